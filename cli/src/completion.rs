@@ -15,7 +15,7 @@ use crate::{
     names, out,
 };
 
-/// The scripts set it to the name of their shell.
+/// The environment variable that the completion scripts set to the name of their shell.
 const VARIABLE: &str = "SHOAL_COMPLETE";
 
 /// If a shell has started this process, answers and exits.

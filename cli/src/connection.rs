@@ -68,7 +68,7 @@ fn variable(name: &str) -> Option<String> {
     env::var_os(name).filter(|value| !value.is_empty()).map(|value| value.to_string_lossy().into_owned())
 }
 
-/// Nothing is read or dialed before a command needs it, so a broken context stops no command that works without a daemon.
+/// A lazy connection to the daemon. A broken context therefore does not affect commands that need no daemon.
 #[derive(Debug)]
 pub(crate) struct Connection {
     flags: Destination,

@@ -21,7 +21,7 @@ pub(crate) enum Exit {
     Conflict = 4,
     /// The service has not converged yet, or its tasks keep failing.
     NotConverged = 5,
-    /// No address, port, node or resource is free for it.
+    /// No address, port, node or resource is free for the request.
     NotPlaced = 6,
     /// No daemon or manager answers, or the managers have no quorum.
     NoManager = 7,

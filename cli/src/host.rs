@@ -1,4 +1,4 @@
-//! What only a host runs: the daemon, its helper processes, and the lab. None of it follows a context.
+//! The commands that only a host runs: the daemon, its helper processes, and the lab. They all ignore contexts.
 
 mod stdio;
 

@@ -28,7 +28,7 @@ pub(crate) fn log(raw: &[u8]) -> Vec<u8> {
         }
         rest = &rest[c.len_utf8()..];
         if c == '\n' && coloured {
-            // The next line may belong to another task.
+            // Reset the colours, because the next line may belong to another task.
             out.push_str("\u{1b}[0m");
             coloured = false;
         }

@@ -79,7 +79,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
 
 fn not_understood(e: &clap::Error) -> ExitCode {
     let verb = unbuilt::verb(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
-    // As in Docker, `run` exits with the program's own status, so other errors have a status of their own.
+    // As in Docker, `run` exits with its program's status. So its own errors use 125 instead of the usual status.
     let failed = if verb.as_deref() == Some("run") { Exit::NotRun } else { Exit::Usage };
     if let Some(sentence) = unbuilt::sentence(e, verb.as_deref()) {
         return end(&Failure::new(failed, sentence));

@@ -28,7 +28,7 @@ fn write(dir: &Path) -> io::Result<()> {
     clap_mangen::generate_to(Cli::command(), dir)?;
     std::fs::write(dir.join("shoal.bash"), completion::script("bash")?)?;
     std::fs::write(dir.join("shoal.fish"), completion::script("fish")?)?;
-    // A function that zsh loads at the first Tab has to complete at once, which the script of `shoal completion` does not.
+    // zsh autoloads this file at the first Tab, and expects completions from that call. `shoal completion zsh` gives none then.
     generate_to(Shell::Zsh, &mut Cli::command(), "shoal", dir)?;
     Ok(())
 }

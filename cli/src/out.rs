@@ -18,7 +18,7 @@ pub(crate) fn line(text: impl AsRef<str>) -> Result<(), Failure> {
     settle(io::stdout().lock().write_all(line.as_bytes()))
 }
 
-/// Prints a line of a plan or a list. It stays one line, whatever its text has.
+/// Prints one line of a plan or a list. Line breaks in the text do not split it.
 pub(crate) fn row(text: impl AsRef<str>) -> Result<(), Failure> {
     line(one_line(text.as_ref()))
 }

@@ -6,11 +6,11 @@ use shoal_rt::durable;
 use std::path::Path;
 
 const NAME: &str = "format";
-/// Raise it when an earlier release would misread one of those files. A new field with a default needs no new format.
-/// The first two releases wrote format 1, without this file.
+/// The current format. Raise it when an earlier release would misread a file, but not for a new field with a default. The first
+/// two releases wrote format 1 without recording it.
 const FORMAT: u32 = 1;
 
-/// Refuses a directory of a later format before anything in it is touched, and records the format of any other.
+/// Refuses a data directory of a later format before anything in it is touched. Otherwise records the current format.
 pub(super) fn settle(data_dir: &Path) -> anyhow::Result<()> {
     let path = data_dir.join(NAME);
     let Some(bytes) = durable::read(&path)? else {

@@ -37,7 +37,7 @@ const GONE_FOR: Duration = Duration::from_millis(500);
 /// How long a runtime may take to move a link into a container that it starts.
 const UNCLAIMED_FOR: Duration = Duration::from_secs(60);
 
-/// The managers, as this host's users reach them.
+/// The client through which this host's users call the managers.
 type Managers = HostControlClient<Boxed<HostControlServer<HostControl>>>;
 
 #[derive(Clone)]
@@ -55,10 +55,10 @@ impl GuestService {
         Self { cluster, managers, journal, telling: Arc::default() }
     }
 
-    /// Connects a container. Finishes even if the caller goes away, so that the container is released if that fails.
+    /// Connects a container. It runs to the end even if the caller disconnects, so a failed attempt is always released.
     async fn place(&self, spec: pb::GuestSpec) -> Result<pb::AttachGuestReply, Status> {
         let key = key(&spec.container, &spec.link)?;
-        // The runtime may have released this container before, or another one with the same address.
+        // Send pending releases first: one may be for this container, or for another one with the same address.
         self.settle().await?;
         self.cluster.host().released().send_if_modified(|released| released.remove(&key));
         let spec = pb::GuestSpec { boot: self.cluster.host().boot().to_owned(), ..spec };
@@ -75,7 +75,7 @@ impl GuestService {
         match self.release(of(&key)).await {
             Ok(()) => {
                 if let Some(id) = id {
-                    // The runtime may use the name of the link again at once.
+                    // Wait until the link is gone, because the runtime may reuse its name at once.
                     let _ = timeout(DETACH_LIMIT, guests.wait_until_disconnected(id)).await;
                 }
             }
@@ -93,7 +93,7 @@ impl GuestService {
 
     /// The subnets of a network, if containers can be connected to it now.
     async fn subnets(&self, network: &str) -> Result<Vec<pb::GuestAddress>, Status> {
-        // The caller may want the address of a container that was released a moment ago.
+        // Send pending releases first: the caller may want the address of a container that was just released.
         self.settle().await?;
         let asked = pb::ListNetworksRequest { networks: vec![network.to_owned()], node: String::new() };
         let found = timeout(DETACH_LIMIT, self.managers.clone().list_host_networks(asked)).await;
@@ -169,14 +169,14 @@ impl GuestService {
         }
         let why =
             guests.obstacle(id).unwrap_or_else(|| "this host receives no assignments from the managers".to_owned());
-        // Not every runtime releases a container that it could not connect.
+        // Release the guest here, because not every runtime releases a container that it could not connect.
         let request = pb::ReleaseGuestsRequest { ids: vec![id.0], ..Default::default() };
         let _ = self.release(request).await;
         Err(Status::unavailable(format!("the container could not be connected within {ATTACH_LIMIT:?}: {why}")))
     }
 }
 
-/// For each guest, since when a condition has held without interruption.
+/// For each guest, the time since which a condition has been true without interruption.
 #[derive(Debug, Default)]
 struct Lasting(BTreeMap<WorkloadId, Instant>);
 

@@ -103,7 +103,7 @@ pub fn check(file: &Path) -> anyhow::Result<Vec<String>> {
 /// Raises this thread's priority, so that a manager that is short of CPU answers heartbeats first. Otherwise its hosts
 /// reconnect, which costs even more.
 fn prefer_this_thread() {
-    // On Linux, each thread has its own nice value (setpriority(2)). A lab without root may not lower it.
+    // On Linux, each thread has its own nice value (setpriority(2)). Lowering it fails in a lab without root.
     if let Err(error) = rustix::process::setpriority_process(None, -10) {
         tracing::debug!(%error, "cannot raise the priority of heartbeats");
     }
@@ -113,7 +113,7 @@ fn prefer_this_thread() {
 /// inherit it, and some programs close every descriptor up to their limit one by one.
 const OPEN_FILES: u64 = 1 << 20;
 
-/// The usual soft limit is 1024, but each container's network namespace takes five descriptors.
+/// Raises the limit of open files. The usual soft limit is 1024, but each container's namespace takes five descriptors.
 fn raise_open_files() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(soft, hard)| {
         let wanted = hard.min(OPEN_FILES);

@@ -12,7 +12,7 @@ pub(crate) fn admit(group: Option<&Group>, socket: &Path) {
     share(group, socket, 0o660);
 }
 
-/// Lets the group reach the sockets in the run directory. The agent closes that directory at each start, so this comes later.
+/// Lets the group reach the sockets in the run directory. Call it after the agent's start, which resets the permissions.
 pub(crate) fn let_through(group: Option<&Group>, run_dir: &Path) {
     share(group, run_dir, 0o710);
 }

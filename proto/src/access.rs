@@ -26,13 +26,13 @@ pub enum Who {
     Forwarder,
     /// A node that is a manager now, by its certificate and by what this host knows.
     Manager,
-    /// A node with a manager's certificate that was not removed. A member of the Raft group that is behind may not know
-    /// its leader yet, so Raft itself decides about the rest.
+    /// A node that has a manager's certificate and was not removed. Raft does any further checks, because a lagging member may
+    /// not know its leader yet.
     Member,
 }
 
 impl Call {
-    /// The row of this call in the table.
+    /// Who may make this call.
     pub const fn who(self) -> Who {
         match self {
             Call::CertificateAuthorityJoin => Who::Stranger,

@@ -16,15 +16,15 @@ pub enum Needs {
     /// The caller needs the right for some stack. A command is then checked when it is applied, and a list leaves out
     /// what its caller may not see.
     Somewhere(Right),
-    /// The caller needs the right for the containers, volumes or network that the first message names. Their host knows
-    /// no users, so the layer reads that message.
+    /// The caller needs the right for the containers, volumes or network that the first message names. Their host knows no users,
+    /// so the authorization layer reads that message itself.
     Named(Right),
     /// The caller needs the right for all stacks.
     Everywhere(Right),
 }
 
 impl Call {
-    /// The row of this call in the table.
+    /// The right that a user needs for this call.
     pub const fn needs(self) -> Needs {
         match self {
             Call::CertificateAuthorityJoin

@@ -13,7 +13,7 @@ use crate::{
 
 /// Endpoints that take more bytes than this travel in parts of this size.
 const PART_BYTES: usize = 16 << 10;
-/// The size of a piece for the rest of a message, which has to be copied to be split.
+/// The piece size for the rest of a message, after its endpoints are taken out. Splitting the rest needs a copy.
 const PIECE_BYTES: usize = 256 << 10;
 
 fn endpoints(message: &mut AssignmentsReply) -> Option<&mut Vec<Bytes>> {
@@ -27,8 +27,8 @@ fn endpoints(message: &mut AssignmentsReply) -> Option<&mut Vec<Bytes>> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLarge;
 
-/// Splits a message for a host at this level into several smaller ones, if it needs that. They share the bytes of its
-/// endpoints.
+/// Splits a large message into smaller ones that a host at feature level `host` can read. The parts share the bytes of the
+/// endpoints instead of copying them.
 pub fn split(mut message: AssignmentsReply, host: Level) -> Result<Vec<AssignmentsReply>, TooLarge> {
     let all = endpoints(&mut message).filter(|all| all.iter().map(Bytes::len).sum::<usize>() > PART_BYTES);
     let parts = all.map(std::mem::take).unwrap_or_default().into_iter().flat_map(|network| cut(network, PART_BYTES));
@@ -55,7 +55,7 @@ fn cut(whole: Bytes, bytes: usize) -> impl Iterator<Item = EndpointsPart> {
     })
 }
 
-/// Gives each task its own copy of the container's spec. Stops before the copies can exhaust the manager.
+/// Gives each task its own copy of the container's spec. Fails before the copies can exhaust the manager's memory.
 fn repeat_specs(tasks: &mut [TaskAssignment]) -> Result<(), TooLarge> {
     let places: BTreeMap<u64, usize> = tasks.iter().enumerate().map(|(nth, task)| (task.id, nth)).collect();
     let mut bytes = 0;

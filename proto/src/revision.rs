@@ -25,7 +25,7 @@ struct Known {
     publish: u32,
 }
 
-/// The first two releases name no revision.
+/// The fields that each earlier revision knows. The first two releases send no revision number.
 const REVISIONS: [Known; SPEC_REVISION as usize] = [
     Known { service: 12, container: 29, mount: 9, placement: 9, update: 9, publish: 4 },
     Known { service: 22, container: 50, mount: 22, placement: 11, update: 14, publish: 4 },
@@ -91,7 +91,7 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
     }
 }
 
-/// What identifies a port, however a client spells its defaults. It keeps its address when its mode or target changes.
+/// The key that matches a port between two specs. It ignores the mode, and the target unless no port number is published.
 fn port(publish: &pb::Publish) -> (u32, Option<u32>, &str) {
     let protocol = if publish.protocol.is_empty() { "tcp" } else { &publish.protocol };
     (publish.published, (publish.published == 0).then_some(publish.target), protocol)

@@ -42,7 +42,7 @@ impl Directory {
 
 pub(crate) struct Canonical<'a> {
     pub(crate) directory: &'a Directory,
-    /// Whether variables have been replaced. If not, a text that contains one cannot be split, and stays as it is.
+    /// Whether variables have been replaced. If not, a text that contains a variable cannot be split, and stays as it is.
     pub(crate) interpolated: bool,
     pub(crate) budget: &'a mut Budget,
     pub(crate) report: &'a mut Report,

@@ -38,7 +38,7 @@ fn stays(rule: &Rule, key: &str, node: &mut Node, report: &mut Report) -> bool {
     if node.is_nothing() && !rule.is_named {
         return false;
     }
-    // `ipam: {driver: default}` is common and changes nothing, so it gets no note.
+    // `ipam: {driver: default}` is common and changes nothing, so the user gets no note about it.
     if matches!(rule.verdict, Verdict::Ignored(_)) && node.as_text() == Some("default") {
         return false;
     }

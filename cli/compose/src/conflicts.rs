@@ -31,7 +31,7 @@ fn subnets(project: &Project, report: &mut Report) {
     let pools = project.networks.values().filter(|network| !network.external).flat_map(|network| &network.ipam.config);
     let given = pools.filter_map(|pool| pool.subnet.as_ref());
     let mut subnets: Vec<_> = given.filter_map(|text| Some((parse::subnet(text).ok()?.trunc(), &text.at))).collect();
-    // After sorting, a subnet that contains others is directly followed by one of them.
+    // After sorting, a subnet that contains other subnets comes directly before one of them, so comparing neighbours is enough.
     subnets.sort();
     for ((outer, other), (inner, at)) in subnets.iter().zip(subnets.iter().skip(1)) {
         if outer.contains(inner) {

@@ -76,7 +76,7 @@ impl fmt::Display for Diagnostic {
 
 /// One load reports at most this many errors, and as many notes. The rest are dropped.
 const MAX_DIAGNOSTICS: usize = 1_000;
-/// The maximum length of a problem or an advice. Both quote names and values, which may have any length.
+/// The maximum length of a diagnostic's `problem` or `advice`. Both quote names and values, which may have any length.
 const MAX_SENTENCE_BYTES: usize = 1_000;
 /// An error quotes at most this much of a value.
 const MAX_SHOWN_BYTES: usize = 100;

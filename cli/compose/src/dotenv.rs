@@ -23,7 +23,7 @@ pub(crate) enum Format {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) name: String,
-    /// It is `None` for a name alone, which takes its value from the environment.
+    /// `None` if the line has only a name. The value then comes from the environment.
     pub(crate) value: Option<String>,
     pub(crate) at: Position,
     /// Whether the value would differ in the other [`Format`].
@@ -107,7 +107,7 @@ fn unquoted<'a>(raw: &str, lines: &mut impl Iterator<Item = (usize, &'a str)>) -
             match c {
                 _ if c == quote => {
                     let rest = chars.as_str().trim_start();
-                    // Compose refuses `"-a" "-b"`, and Swarm keeps it as it is.
+                    // Text after the closing quote, as in `"-a" "-b"`, keeps the value as written, like in Swarm.
                     let is_whole = rest.is_empty() || rest.starts_with('#');
                     return Some(if is_whole { (out, quote == '"') } else { (written, false) });
                 }

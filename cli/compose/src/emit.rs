@@ -5,7 +5,7 @@ use crate::tree::{Node, Value};
 /// How dollar signs are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dollars {
-    /// They are written as `$$`, because the variables have been replaced already.
+    /// Each `$` is written as `$$`, because the variables have been replaced already.
     Doubled,
     AsTheyAre,
 }
@@ -77,7 +77,7 @@ fn is_block(text: &str) -> bool {
         && text.lines().all(|line| line.trim_end() == line && !line.chars().any(needs_escape))
 }
 
-/// YAML allows no other control characters, and treats some as line breaks.
+/// Whether YAML needs the character escaped. It forbids most control characters, and treats some as line breaks.
 fn needs_escape(c: char) -> bool {
     (c.is_control() && c != '\t') || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }

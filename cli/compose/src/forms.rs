@@ -192,7 +192,7 @@ fn text_of<'a>(map: &'a Map, key: &str) -> &'a str {
     map.get(key).and_then(Node::as_text).unwrap_or_default()
 }
 
-/// Returns no identity, so these items never replace each other.
+/// Gives a list item no identity, so merging files never replaces it.
 pub(crate) fn unlike(_: &Map) -> Vec<String> {
     Vec::new()
 }
@@ -209,7 +209,7 @@ pub(crate) fn target(map: &Map) -> Vec<String> {
     vec![text_of(map, "target").trim_end_matches('/').to_owned()]
 }
 
-/// Swarm merges secrets and configs by source, and Compose by target.
+/// Identifies a secret or config by its source, as Swarm does when it merges files, and by its target, as Compose does.
 pub(crate) fn source_or_target(map: &Map) -> Vec<String> {
     let source = text_of(map, "source");
     let target = Some(text_of(map, "target")).filter(|target| !target.is_empty()).unwrap_or(source);

@@ -7,10 +7,10 @@
 use saphyr_parser::{Parser, ScanError};
 use std::{borrow::Cow, ops::Range};
 
-/// Each repair costs a pass over the text. This limits all passes together.
+/// The limit on the bytes that all repairs together may scan. Each repair parses the text again.
 const SCANNED_MAX_BYTES: usize = 32 << 20;
 
-/// Returns the text with those lines indented. If it is still not valid YAML, returns the original text.
+/// Indents the continuation lines that YAML rejects. Returns the original text if that does not make it valid YAML.
 pub(crate) fn mended(text: &str) -> Cow<'_, str> {
     let margin = |line: &str| line.len() - line.trim_start_matches([' ', '-']).len();
     let blanks = " ".repeat(1 + text.lines().map(margin).max().unwrap_or_default());

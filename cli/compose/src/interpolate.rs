@@ -63,7 +63,7 @@ struct Template<'a> {
     free_bytes: usize,
 }
 
-/// The problem, and what to do.
+/// An error: the problem, and advice for the user.
 type Wrong = (String, String);
 
 impl<'a> Template<'a> {

@@ -33,7 +33,7 @@ const HOOKS: &str = "run the command from the entrypoint";
 const ADDRESSES: &str = "Shoal assigns MAC and link-local addresses";
 const OWN_NAMESPACE: &str = "each container has its own namespace";
 
-/// A refused key is accepted with these values, because it then restricts nothing.
+/// Keys that are normally refused, each with the value that is accepted because it restricts nothing.
 pub(crate) const UNRESTRICTED: [(&str, &str); 1] = [("userns_mode", "host")];
 
 pub const KEYS: &[Key] = &[

@@ -22,7 +22,7 @@ pub(crate) const MAX_TEXT_BYTES: usize = 16 << 20;
 pub(crate) struct Budget {
     values: usize,
     text_bytes: usize,
-    /// The first error. All later requests get the same one, so it is reported once.
+    /// The error of the first exceeded limit. All later requests return the same error, so it is reported once.
     excess: Option<Diagnostic>,
 }
 

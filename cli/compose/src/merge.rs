@@ -58,7 +58,7 @@ pub(crate) fn merge(rule: Option<&Rule>, earlier: Node, later: Node) -> Node {
     Node { value, at, tag }
 }
 
-/// Removes what `!reset` marks, and the tags.
+/// Removes the values that are tagged `!reset`, and clears the tags of all others.
 pub(crate) fn settle(node: &mut Node) {
     node.tag = None;
     match &mut node.value {

@@ -39,7 +39,7 @@ keys! {
         /// Replaces the image's command, also if it is empty.
         pub command: Option<Vec<String>>,
         pub entrypoint: Option<Vec<String>>,
-        /// It includes the variables of `env_file`.
+        /// The environment, including the variables of `env_file`.
         pub environment: BTreeMap<String, Spanned<String>>,
         /// Labels of the containers. Those of the service are in `deploy`.
         pub labels: BTreeMap<String, String>,
@@ -60,7 +60,7 @@ keys! {
         pub allow_to: Vec<Spanned<String>> as "x-shoal-allow-to",
         pub resolve_early: bool as "x-shoal-resolve-early",
 
-        /// It includes the mounts of `tmpfs`.
+        /// The mounts, including those of the key `tmpfs`.
         pub volumes: Vec<Spanned<Mount>>,
         pub secrets: Vec<Spanned<Grant>>,
         pub configs: Vec<Spanned<Grant>>,

@@ -252,8 +252,8 @@ fn links(services: &mut Map, loader: &mut Loader<'_>) {
     }
 }
 
-/// Removes the allow rules that name these services. Such a name would get no stack prefix, and so would admit a
-/// service outside of the stack.
+/// Removes the `x-shoal-allow-from` rules that name a service in `gone`. Such a name would get no stack prefix, so the rule would
+/// admit a service outside of the stack.
 fn forget_clients(services: &mut Map, gone: &BTreeSet<String>) {
     for rules in services.values_mut().filter_map(|service| service.keys().get_mut("x-shoal-allow-from")) {
         if let Value::List(rules) = &mut rules.value {

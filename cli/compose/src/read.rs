@@ -95,7 +95,7 @@ pub(crate) fn none_of(text: &str, words: &[&str]) -> Invalid {
     )
 }
 
-/// Defines enums whose variants are words. The first one applies if the key is missing.
+/// Defines enums that are read from keywords. The first variant is the default if the key is missing.
 macro_rules! words {
     ($(
         $(#[$attribute:meta])*
@@ -214,7 +214,7 @@ pub struct Pids(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Billionths(pub u64);
 
-/// The words of YAML 1.1, which Docker accepts too.
+/// Parses a boolean. Like Docker, it also accepts the words of YAML 1.1, such as `yes`.
 fn boolean(s: &str) -> Option<bool> {
     match s.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "y" => Some(true),

@@ -72,7 +72,7 @@ fn in_circles(all: &BTreeMap<String, Spanned<Service>>) -> BTreeSet<&str> {
             }
         }
     }
-    // In this order, a walk against the edges stays in the component of its start.
+    // Follow the edges backwards, last finished service first. In this order, each walk stays inside one component.
     let mut circles = BTreeSet::new();
     while let Some(start) = finished.pop() {
         let mut todo = Vec::from_iter(seen.remove(start).then_some(start));

@@ -54,9 +54,9 @@ pub(crate) enum Shape {
     Hosts,
     /// A map with the keys that the table lists.
     Map,
-    /// As `Map`. It also accepts `external: {name: NAME}`, an old form of `external` and `name`.
+    /// Like `Map`, but also accepts `external: {name: NAME}`, an old form of `external` and `name`.
     Object,
-    /// As `Map`. Its other keys belong to its `driver`.
+    /// Like `Map`, but a later file that names another `driver` replaces the whole map.
     Driver,
     /// A map whose keys are names that the user chooses.
     Named,
@@ -70,7 +70,7 @@ pub(crate) enum Shape {
     Any,
 }
 
-/// A row of the table, with the rows below it.
+/// One row of the table of Compose keys, with the rows of its nested keys.
 #[derive(Debug)]
 pub(crate) struct Rule {
     /// The last part of the path other than `*`.

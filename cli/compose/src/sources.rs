@@ -50,7 +50,7 @@ impl<'a> Loader<'a> {
         loader
     }
 
-    /// Counts files that the caller has read against the budget. Returns none of them if one exceeds it.
+    /// Counts files that the caller has read against the size limits. Returns an empty list if a limit is exceeded.
     fn admitted<'f>(&mut self, files: &'f [Source]) -> &'f [Source] {
         for file in files {
             let start = Position { file: file.name.as_str().into(), line: 1, column: 1 };
@@ -62,7 +62,7 @@ impl<'a> Loader<'a> {
         files
     }
 
-    /// Adds the variables of the files to `variables`, which take precedence. Among the files, later ones do.
+    /// Adds the variables of the files to `variables`, without overriding any. Among the files, a later one wins.
     fn with_files(&mut self, variables: Variables, files: &[Source]) -> Variables {
         let mut added = BTreeMap::new();
         for file in files {
@@ -91,7 +91,7 @@ impl<'a> Loader<'a> {
         tree
     }
 
-    /// `open` lists the files that include these, so that a cycle is detected.
+    /// Merges `files` into one tree. `open` is the chain of including files, which is used to detect a cycle.
     fn files(&mut self, files: &[Source], scope: &Scope, open: &mut Vec<String>) -> Option<Node> {
         let mut merged: Option<Node> = None;
         for file in files {

@@ -98,8 +98,8 @@ fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) 
     Ok(())
 }
 
-/// With a `host_port`, the old task must end before the new one can start, so this forces `stop-first`. Docker would
-/// wait forever.
+/// Builds the policy of an update or a rollback. A `host_port` forces `stop-first`, because the old task must free the port
+/// before the new one can start. Docker would wait forever.
 fn rolling(
     config: &UpdateConfig,
     usual: UpdatePolicy,

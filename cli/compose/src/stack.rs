@@ -25,8 +25,8 @@ pub struct Stack {
 }
 
 impl Project {
-    /// A key becomes `STACK_KEY`, unless it has a `name` or is external. A service has its key as an alias, so that
-    /// others of the stack find it as `db`. Networks that no service uses are left out.
+    /// Names each object `STACK_KEY`, unless it has a `name` or is external. A service keeps its key, such as `db`, as an alias,
+    /// so that the stack's other services find it. Networks that no service uses are left out.
     pub fn in_stack(self, stack: &str) -> Result<Stack, Vec<Diagnostic>> {
         let mut report = Report::default();
         let mut project = self;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::Position;
 
-/// Sorted, so that two runs print the same.
+/// A YAML map. It is sorted, so that two runs print the same output.
 pub(crate) type Map = BTreeMap<String, Node>;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

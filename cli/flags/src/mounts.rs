@@ -41,7 +41,7 @@ fn volume(text: &str) -> Result<Mount, Usage> {
         (Some(target), None, None, None) if target.starts_with('/') => ("", target, None),
         _ => return Err(bad()),
     };
-    // These look like paths, so do not create a volume with that name.
+    // Such a source looks like a relative path, so do not create a volume with that name.
     if !source.starts_with('/') && (source.contains('/') || source.starts_with('.')) {
         return Err(bad());
     }
@@ -49,7 +49,7 @@ fn volume(text: &str) -> Result<Mount, Usage> {
     let mut mount = Mount::new(self::source(kind, source)?, target);
     for option in options.iter().flat_map(|options| options.split(',')) {
         match option {
-            // These have no effect: Shoal sets no SELinux labels, and consistency matters only on macOS.
+            // These options have no effect: Shoal sets no SELinux labels, and consistency matters only on macOS.
             "rw" | "z" | "Z" | "consistent" | "cached" | "delegated" => {}
             "ro" => mount.read_only = true,
             "nocopy" => mount.volume.no_copy = true,
@@ -143,7 +143,7 @@ fn in_memory(text: &str) -> Result<Mount, Usage> {
     Ok(mount)
 }
 
-/// 0 means the default.
+/// Parses a size. 0 selects the default.
 fn size(text: &str) -> Result<Option<u64>, String> {
     bytes(text).map(|bytes| (bytes > 0).then_some(bytes))
 }

@@ -60,7 +60,7 @@ pub fn spec(c: &Create) -> Result<pb::NetworkSpec, Usage> {
     Ok(spec)
 }
 
-/// The driver determines the scope. A different `--scope` is an error, so that it is not silently ignored.
+/// Refuses a `--scope` that differs from the driver's scope, instead of ignoring it silently.
 fn check_scope(driver: &str, scope: &str) -> Result<(), Usage> {
     let why = match (driver, scope) {
         ("bridge", "local") | ("overlay", "swarm" | "global" | "cluster") => return Ok(()),

@@ -152,8 +152,8 @@ pub fn refuse_image_volumes(spec: &pb::RunSpec, other: &str, image: &pb::Inspect
     }
 }
 
-/// Returns a warning if published ports lead nowhere. A port reaches its container through the network of the default
-/// route, but not if that is a macvlan network.
+/// Returns a warning if published ports cannot reach the container. That happens if its default route is on a macvlan network, or
+/// if all its networks are internal.
 pub fn unreached(spec: &pb::RunSpec, known: &[pb::Network]) -> Option<String> {
     let is = |n: &&pb::Network, text: &str| {
         NetworkId(n.id).to_string() == text || n.spec.as_ref().is_some_and(|s| s.name == text)

@@ -20,7 +20,7 @@ use crate::{
     units::{Attachment, Port, Words},
 };
 
-/// Its networks are as the user has named them.
+/// A service's spec in which networks are still the names or ids that the user typed.
 pub type Spec = ServiceSpec<String>;
 
 pub fn create(c: &Create, random: u64) -> Result<Spec, Usage> {
@@ -268,7 +268,7 @@ fn settle_container(container: &mut ContainerSpec, s: &Settings) -> Result<(), U
     s.health.apply(&mut container.health)
 }
 
-/// An empty text restores the default.
+/// Sets a text field if its flag was given. An empty value restores the default.
 fn text(field: &mut Option<String>, value: Option<&String>) {
     set(field, value.map(|value| (!value.is_empty()).then(|| value.clone())));
 }

@@ -8,7 +8,7 @@ use crate::{Usage, args::container::Create, run, units::Words};
 pub(super) fn sidecar(Words(words): &Words) -> Result<Sidecar, Usage> {
     let bad = |why: &str| Usage::new(format!("sidecar: {:?} is invalid: {why}", words.join(" ")));
     let create: Create = crate::parse(words).map_err(|error| {
-        // Drop what follows the first empty line, because it is the usage of `create`.
+        // Cut clap's error at its first empty line. The rest is the usage text of `create`.
         let text = error.to_string();
         let why: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
         bad(why.join(" ").trim_start_matches("error: "))

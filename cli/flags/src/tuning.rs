@@ -55,7 +55,7 @@ pub struct Single {
     #[arg(long, value_name = "NAMESPACE", value_parser = is_hosts)]
     pub ipc: Option<bool>,
     /// Weight of the container while the cores are busy; 'run' and 'create' also take -c [default: 1024]
-    // Docker's `-c` is not declared here: clap would take that of `run --entrypoint sh IMAGE -c …` for it.
+    // Docker's short form `-c` is not declared: clap would mistake the `-c` in `run --entrypoint sh IMAGE -c …` for it.
     #[arg(long, value_name = "WEIGHT")]
     pub cpu_shares: Option<u32>,
     /// json-file, local, or none; journald and syslog send the output there too

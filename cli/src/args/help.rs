@@ -40,10 +40,10 @@ const SECTIONS: [(&str, &str); 7] = [
     ("Scheduling", "replicas mode constraint placement rebalance restart max-concurrent schedule"),
 ];
 
-/// A command with fewer flags has one list.
+/// The help groups the flags of a command into sections only if it has more than this many.
 const LONG_LIST: usize = 30;
 
-/// Lines that begin with `shoal` are commands, and a test parses them.
+/// The examples in the help. A test parses every line that begins with `shoal`.
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// Adds groups, sections and examples to the help. `path` has the words of the command, without `shoal`.

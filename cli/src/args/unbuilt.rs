@@ -108,7 +108,7 @@ const VOLUME_FLAGS: &[(&str, &str)] = &[
     ("--type", CSI),
 ];
 
-/// Flags that mean something else for other commands, by the command's first word.
+/// Unsupported flags whose advice depends on the command, keyed by the command's first word.
 const FLAGS_OF: &[(&str, &[(&str, &str)])] = &[
     ("run", RUN_FLAGS),
     ("create", RUN_FLAGS),

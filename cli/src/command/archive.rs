@@ -55,7 +55,7 @@ where
         Some(device) if device.metadata().is_ok_and(|there| !there.is_file()) => {
             write(&mut std::fs::File::create(device).map_err(cannot)?).await
         }
-        // An earlier archive stays until the new one is whole. Only the owner can read it.
+        // An existing archive is replaced only when the new one is complete. Only the owner can read the new file.
         Some(path) => {
             let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
             let mut file = tempfile::NamedTempFile::new_in(dir).map_err(cannot)?;

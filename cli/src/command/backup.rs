@@ -25,7 +25,7 @@ use envelope as format;
 #[cfg(feature = "host")]
 use state as format;
 
-/// The limit of a backup, which is read into memory as the cluster's state is.
+/// The maximum size of a backup. It is read into memory whole, like the cluster's state.
 const BACKUP_MAX_BYTES: usize = 2 << 30;
 
 pub(super) async fn take(client: &Client, a: &cluster::Backup) -> Result<(), Failure> {

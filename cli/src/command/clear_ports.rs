@@ -1,12 +1,12 @@
-//! Warns of published ports of services on encrypted networks, while a host is outside the routing mesh
-//! ([`shoal_common::mesh`]). Such a host passes connections on outside of any overlay.
+//! Warns if a service on an encrypted network publishes ports while a host is outside the routing mesh ([`shoal_common::mesh`]).
+//! Such a host forwards connections without using an overlay.
 
 use shoal_client::Client;
 use shoal_proto::pb;
 
 use crate::{failure::Failure, out};
 
-/// Checks services that were just created or changed. That has succeeded, so an error here only suppresses the warning.
+/// Prints the warnings for services that were just created or changed. Errors are ignored: the change has succeeded.
 pub(super) async fn warn(client: &Client, services: Vec<String>) {
     for warning in warnings(client, services).await.unwrap_or_default() {
         out::note(format!("warning: {warning}"));

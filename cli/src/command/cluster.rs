@@ -280,7 +280,7 @@ struct Versions {
 #[serde(rename_all = "PascalCase")]
 struct Version {
     version: String,
-    /// This tells builds of one version apart. It is empty for a daemon of the first two releases.
+    /// Distinguishes builds of the same version. Empty for a daemon of the first two releases.
     build: String,
     /// The highest feature level that the build knows. It is 0 for a daemon of the first two releases.
     feature_level: u32,

@@ -24,7 +24,7 @@ const CNI_PLUGINS: [&str; 2] = ["/opt/cni/bin", "/usr/lib/cni"];
 const PODMAN_PLUGINS: [&str; 1] = ["/usr/lib/netavark"];
 /// The plugin's file name in each of these directories.
 const PLUGIN: &str = "shoal";
-/// The same program under this name gives addresses to the links of other CNI plugins.
+/// Under this file name, the program acts as an IPAM plugin: it gives addresses to the links of other CNI plugins.
 const IPAM_PLUGIN: &str = "shoal-ipam";
 
 pub(super) async fn run(daemon: &Connection, a: &Export) -> Result<(), Failure> {
@@ -81,7 +81,7 @@ fn refuse_closed(spec: &pb::NetworkSpec) -> Result<(), Failure> {
     Err(Failure::usage(format!("network {name} is not attachable: create it with --attachable to use it elsewhere")))
 }
 
-/// Links this program into the directories that exist, or creates the first one.
+/// Links this program into each of the directories that exists. If none exists, it creates the first one.
 fn install(directories: &[&str], names: &[&str]) -> Result<(), Failure> {
     let program = std::env::current_exe()?;
     let exist: Vec<&&str> = directories.iter().filter(|directory| Path::new(directory).is_dir()).collect();

@@ -121,7 +121,7 @@ async fn copied(from: &Path) -> Result<Arc<File>, Failure> {
     Ok(Arc::new(copy))
 }
 
-/// Reads at a position of its own, so that several readers can share the file.
+/// Reads the file from its start with a private offset, so that several readers can share the file.
 fn from_the_start(file: Arc<File>) -> archive::Chunks {
     let chunks = stream::try_unfold((file, 0), |(file, at)| async move {
         let read = move || {

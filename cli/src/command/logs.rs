@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::log_output::{Line, LogOutput};
 use crate::{connection::Connection, failure::Failure, out};
 
-/// After this time without a line, print which tasks have not started.
+/// If no log line arrives for this long, the command prints which tasks have not started.
 const SILENCE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {

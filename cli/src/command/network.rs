@@ -126,7 +126,7 @@ async fn ls(client: &Client, a: &Ls) -> Result<(), Failure> {
     })
 }
 
-/// Rejects unknown filters. [`fits`] knows every filter that passes.
+/// Rejects unknown filters. [`fits`] handles all filters that this function accepts.
 fn check(filter: &KeyValue) -> Result<(), Failure> {
     let is_known = match filter.key.as_str() {
         "driver" | "name" | "id" | "label" => true,

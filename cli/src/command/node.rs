@@ -74,7 +74,7 @@ async fn ls(client: &Client, wanted: &Rows) -> Result<(), Failure> {
     }
     show::rows(listing.format.as_ref(), "ID", &rows, || {
         let header = ["ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "VERSION", "CONDITIONS"];
-        // A healthy cluster has Docker's columns only.
+        // Show the column of conditions only if a node has one. Otherwise the table has Docker's columns.
         let columns = header.len() - usize::from(rows.iter().all(|n| n.conditions.is_empty()));
         let cells = rows.iter().map(|n| {
             let id = if n.is_self { format!("{} *", n.id) } else { n.id.clone() };

@@ -1,4 +1,4 @@
-//! Commands that run on several hosts. One that fails does not stop the others.
+//! Commands that run on several hosts. A failure on one host does not stop the others.
 
 use futures::{StreamExt as _, stream};
 use shoal_client::{Client, nodes};
@@ -17,7 +17,7 @@ const AT_ONCE: usize = 8;
 /// A host that a command runs on.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Target {
-    /// `None` is the daemon's own host, which answers without managers too.
+    /// `None` means the daemon's own host, which answers even without managers.
     pub(super) id: Option<u64>,
     /// The name is empty if there is no id.
     pub(super) name: String,
@@ -30,7 +30,7 @@ impl Target {
         if self.id.is_some() { format!("{}: {text}", self.name) } else { text.to_string() }
     }
 
-    /// Prints all but the first of this host's failures, and returns that one for [`on_each`].
+    /// Prints all of this host's failures except the first, which it returns for [`on_each`] to print.
     pub(super) fn report_all(&self, failures: impl IntoIterator<Item = Failure>) -> Result<(), Failure> {
         let mut failures = failures.into_iter();
         let first = failures.next();

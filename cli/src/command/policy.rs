@@ -25,7 +25,7 @@ struct Suggestion {
 struct Rules {
     service: String,
     stack: String,
-    /// All rules, as the stack's file has to have them.
+    /// The service's complete rules, as they must appear in the stack file.
     allow_from: Vec<String>,
     allow_to: Vec<String>,
     /// The flags of `service update` that add the rules that the service lacks.
@@ -64,7 +64,7 @@ fn rules(wire: pb::SuggestedRules) -> Result<Rules, Failure> {
 }
 
 impl Suggestion {
-    /// Prints commands, and then the keys for each stack's file. All other lines are comments both for a shell and in
+    /// Returns the shell commands, and then the keys for each stack file. All other lines are comments, both for a shell and in
     /// YAML.
     fn lines(&self) -> Vec<String> {
         let watched = humantime::format_duration(Duration::from_secs(self.watched_seconds));

@@ -1,4 +1,4 @@
-//! The prunes: they ask the user, and print what was removed.
+//! The `prune` commands. They ask for confirmation, and print what was removed.
 
 use shoal_client::{
     Client,

@@ -115,7 +115,7 @@ async fn deploy(client: &Client, a: &Deploy) -> Result<ExitCode, Failure> {
     }
 }
 
-/// A dry run exits with 2 if there are changes, so a file that is refused makes it exit with 1.
+/// Runs a dry run. Exit status 2 means that there are changes, so a refused file exits with 1 instead.
 async fn dry_run(client: &Client, a: &Wanted) -> Result<ExitCode, Failure> {
     let answer = async { diff(client, wanted(client, a).await?, None).await }.await;
     answer.map_err(|why| if why.exit == Exit::Usage { Failure { exit: Exit::General, ..why } } else { why })
@@ -151,8 +151,8 @@ async fn diff(client: &Client, request: pb::DeployStackRequest, plan: Option<&Pa
     Ok(code)
 }
 
-/// Gives the images their digests. A service whose image is the same in the file keeps its digest if the registry does not
-/// answer, and in any case with `only_new`.
+/// Pins the images to their digests. A service whose image is unchanged keeps its present digest if the registry does not answer.
+/// With `only_new`, such a service always keeps it.
 async fn pin(client: &Client, request: &mut pb::DeployStackRequest, only_new: bool) -> Result<(), Failure> {
     let there = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
     let there = there.into_iter().filter_map(|service| service.spec);
@@ -241,7 +241,7 @@ fn in_order(mut names: BTreeSet<String>, dependencies: &[pb::Dependency]) -> Vec
     while !names.is_empty() {
         let waits = |name: &&String| dependencies.iter().any(|d| d.service == **name && names.contains(&d.on));
         let (later, next): (BTreeSet<String>, BTreeSet<String>) = names.iter().cloned().partition(|name| waits(&name));
-        // A stack file has no cycle of dependencies, but a plan may have been written by anybody.
+        // The loader refuses dependency cycles in a stack file, but an edited plan may still contain one.
         if next.is_empty() {
             ordered.extend(later);
             break;

@@ -90,7 +90,7 @@ fn write(directory: &Path, export: &mut Export) -> io::Result<()> {
     create(&directory.join("setup.sh"), 0o700, export.setup.as_bytes())?;
     let mut notes = Vec::new();
     for (stack, file) in &export.stacks {
-        // JSON is YAML too. It stays as it is if the loader cannot write it out.
+        // JSON is valid YAML, so the file stays JSON if the loader cannot convert it.
         let mut source = Source { name: format!("{stack}.yml"), text: format!("{file:#}\n") };
         let no_file = |_: &str| Err(io::ErrorKind::NotFound.into());
         let around = Surroundings { directory: ".".to_owned(), ..Surroundings::default() };
@@ -109,7 +109,7 @@ fn create(path: &Path, mode: u32, content: &[u8]) -> io::Result<()> {
     File::options().write(true).create_new(true).mode(mode).open(path)?.write_all(content)
 }
 
-/// Swarm's API never returns a secret, so a task reads them. A secret that Shoal has already stays as it is.
+/// Copies secrets through a task that mounts them, because Swarm's API never returns one. Skips those that Shoal has.
 async fn copy_secrets(
     engine: &Engine,
     client: &Client,

@@ -63,7 +63,7 @@ pub(super) async fn run(client: &Client, verb: &Volume) -> Result<(), Failure> {
     }
 }
 
-/// The host that `--node` names. `None` is the daemon's own, which answers without managers too.
+/// The host that `--node` names. `None` means the daemon's own host, which answers even without managers.
 async fn node(client: &Client, on: &On) -> Result<Option<NodeId>, Failure> {
     Ok(if on.node.is_empty() { None } else { Some(nodes::one(client, &on.node).await?.id) })
 }
@@ -113,7 +113,7 @@ async fn list_all(client: &Client, ls: &Ls) -> Result<(), Failure> {
     })
 }
 
-/// Rejects unknown filters. [`fits`] knows every filter that passes.
+/// Rejects unknown filters. [`fits`] handles all filters that this function accepts.
 fn check(filter: &KeyValue) -> Result<(), Failure> {
     match (filter.key.as_str(), filter.value.as_str()) {
         ("name" | "label" | "driver", _) | ("dangling", "true" | "false" | "1" | "0") => Ok(()),

@@ -18,7 +18,7 @@ const ROOT: &str = "/sys/fs/cgroup";
 /// The parent cgroup of all labs.
 const ABOVE_LABS: &str = "shoal";
 
-/// A killed process leaves its cgroup only when the kernel has cleaned up. Removal is retried for this long.
+/// How often to try removing a cgroup. A killed process leaves its cgroup only when the kernel has cleaned up.
 const EMPTY_TRIES: u32 = 400;
 const EMPTY_PAUSE: Duration = Duration::from_millis(5);
 

@@ -58,7 +58,7 @@ pub(super) fn remove(layout: &Layout, lock: Lock) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Hosts mount in their own namespaces, so there is rarely anything to unmount here.
+/// Unmounts everything below `dir`. There is rarely anything, because hosts mount in their own namespaces.
 fn unmount_below(dir: &Path) -> Result<(), Failure> {
     let table = Path::new("/proc/self/mountinfo");
     let text = fs::read(table).map_err(|e| cannot("read", table, &e))?;

@@ -89,7 +89,7 @@ pub(super) fn run(host_dir: &Path, socket: &Path, command: &[OsString]) -> io::R
     }
 }
 
-/// Puts this program's directory first, so that `shoal` on the host is this program.
+/// Returns PATH with `first`, this program's directory, in front. `shoal` on the host is then this program.
 fn path_with(first: Option<&Path>) -> OsString {
     let inherited =
         env::var_os("PATH").unwrap_or_else(|| "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".into());
@@ -98,7 +98,7 @@ fn path_with(first: Option<&Path>) -> OsString {
     env::join_paths(dirs).unwrap_or(inherited)
 }
 
-/// Searches the child's PATH, not this process's.
+/// Looks a program up in `path`, which is the child's PATH and not this process's.
 fn find(program: &OsStr, path: &OsStr) -> PathBuf {
     let program = Path::new(program);
     if program.components().count() > 1 || program.is_absolute() {

@@ -89,7 +89,7 @@ impl LabHost<'_> {
         network::plug(&switch, name, &init, state)
     }
 
-    /// Cuts the cable first, because a host without power sends nothing to its peers.
+    /// Switches the host off. Its cable is removed first, because a host without power sends nothing to its peers.
     pub(super) fn power_off(&self) -> Result<(), Failure> {
         if let Some(switch) = living(&init_pid(&self.layout.switch()))? {
             network::unplug(&switch, self.name)?;

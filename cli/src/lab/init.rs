@@ -30,7 +30,7 @@ use super::{layout::init_pid, prepare, process::Process};
 pub(crate) const VERB: &str = "lab-host-init";
 
 const READY: &str = "ready";
-/// The argument that selects the second step.
+/// The argument that makes this program run as the init itself, instead of launching one.
 const PROPER: &str = "proper";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub(super) fn lock_dir(dir: &Path) -> io::Result<Flock<fs::File>> {
     Ok(Flock::lock(fs::File::open(dir)?, FlockArg::LockExclusive).map_err(|(_, e)| e)?)
 }
 
-/// Runs either step. Arguments: DIR KIND, and a third word for the second step.
+/// Launches an init, or runs as one. The arguments are DIR and KIND, and a third word for the init itself.
 pub(crate) fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = args.collect();
     let kinds = [Kind::Host, Kind::HostWithoutCgroups, Kind::Switch];
@@ -99,7 +99,7 @@ fn doing(what: &str) -> impl Fn(Errno) -> io::Error {
     move |e| io::Error::other(format!("cannot {what}: {}", e.desc()))
 }
 
-/// The first step.
+/// Creates the namespaces, starts the init in them, and records its process.
 fn launch(dir: &Path, kind: Kind) -> io::Result<()> {
     // Get the path now: /proc may belong to another namespace later.
     let exe = env::current_exe()?;
@@ -135,10 +135,10 @@ fn launch(dir: &Path, kind: Kind) -> io::Result<()> {
     }
 }
 
-/// The second step. Never returns, except after an error.
+/// Runs as the init: prepares the host, reports that it is ready, and reaps orphans. Returns only after an error.
 fn proper(dir: &Path, kind: Kind) -> io::Result<()> {
     let mut go = [0];
-    // An error means that the first step died before it recorded this process.
+    // An error means that the launcher died before it recorded this process.
     io::stdin().read_exact(&mut go)?;
     let name = dir.file_name().unwrap_or_default();
     let ready = match kind {

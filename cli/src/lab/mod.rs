@@ -84,7 +84,7 @@ pub(crate) fn run(lab: &Lab) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Takes no lock, because the command may run for any time.
+/// Runs a command on a host. It does not lock the lab, because the command may run indefinitely.
 fn exec(layout: &Layout, exec: &crate::args::lab::Exec) -> Result<ExitCode, Failure> {
     let hosts = State::load(layout)?.find(std::slice::from_ref(&exec.host))?;
     let host = hosts.first().copied().expect("a name that was found is a host of the lab");

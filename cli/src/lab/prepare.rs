@@ -61,8 +61,8 @@ pub(super) fn without_cgroups(name: &OsStr) -> io::Result<()> {
         fs::create_dir(at(own))?;
     }
     mount_run(&at("run"))?;
-    // Mount both while the machine's are still visible: in a user namespace, the kernel allows a new mount only if a
-    // full one is visible.
+    // Mount sysfs and proc while the machine's own are still visible. In a user namespace, the kernel allows a new mount only if
+    // a complete one is visible.
     for (kind, place) in [("sysfs", "sys"), ("proc", "proc")] {
         mount(Some(kind), &at(place), Some(kind), HARDENED, NONE).map_err(|e| match e {
             Errno::EPERM => io::Error::other(format!(

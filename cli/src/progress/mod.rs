@@ -1,5 +1,4 @@
-//! Shows the progress of work that takes a while: [`follow`] that of a service, [`pull`] that of an image, and
-//! [`ByteNotes`] that of an archive. All of it goes to stderr.
+//! Shows the progress of slow work on stderr: [`follow`] for a service, [`pull`] for an image, and [`ByteNotes`] for an archive.
 
 pub(crate) mod follow;
 pub(crate) mod pull;
@@ -9,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::out;
 
-/// The time between two lines of progress that do not replace each other.
+/// The time between two progress lines when they are appended instead of redrawn.
 const NOTE_EVERY: Duration = Duration::from_secs(3);
 
 /// Prints every few seconds how many bytes have been transferred.

@@ -1,4 +1,4 @@
-//! The rows of listings that Docker's API has no part in. The others are in `shoal-docker`.
+//! The rows of listings that only the commands use. Rows that Docker's API shares are in `shoal-docker`.
 //!
 //! `lab ls` does not exist in Docker; its names are in snake_case.
 

@@ -98,7 +98,7 @@ impl UpgradeRow {
         self.role != Turn::Worker
     }
 
-    /// Later versions compare as greater.
+    /// A sort key in which later versions compare as greater.
     fn age(&self) -> (u32, Vec<u64>, &str) {
         let numbers = self.engine_version.split(|c: char| !c.is_ascii_digit());
         (self.level, numbers.filter_map(|number| number.parse().ok()).collect(), &self.engine_version)
@@ -124,7 +124,7 @@ pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
 
     let all_equal = hosts.iter().all(|host| host.newest);
     let too_old = hosts.iter().find(|host| host.level < level && host.problem.is_empty());
-    // A host that is down cannot be upgraded now, but it does not stop the others if it is a worker.
+    // Skip a worker that is down: it cannot be upgraded now, and need not hold up the other hosts.
     let next = too_old.or_else(|| {
         hosts.iter().find(|host| all_equal || !host.newest && (host.is_manager() || host.problem.is_empty()))
     });

@@ -35,10 +35,10 @@ const TAIL: u32 = 200;
 struct Browser(mpsc::Sender<String>);
 
 impl Browser {
-    /// JSON has no raw newline, so no text can begin another message.
+    /// Sends one event. JSON contains no raw newline, so the data cannot inject another event.
     async fn send(&self, event: &str, data: &(impl Serialize + Sync)) {
         let data = serde_json::to_string(data).unwrap_or_default();
-        // The send cannot fail for long: this future is dropped together with the receiver.
+        // An error is ignored: the receiver is gone, and this future is dropped together with it.
         let _ = self.0.send(format!("event: {event}\ndata: {data}\n\n")).await;
     }
 

@@ -8,7 +8,7 @@ use shoal_json::{Object, is_set};
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Unit {
     Same,
-    /// As [`Unit::Same`], but 0 is a value too.
+    /// Like [`Unit::Same`], but 0 is copied instead of counting as unset.
     Count,
     Nanoseconds,
     NanoCpus,
@@ -81,7 +81,7 @@ pub(crate) fn push(to: &mut Value, keys: &[&str], value: Value) {
     }
 }
 
-/// A Compose file would take `$` for a variable.
+/// Escapes each `$` as `$$`, because a Compose file would read it as a variable.
 pub(crate) fn with_doubled_dollars(value: Value) -> Value {
     match value {
         Value::String(text) => text.replace('$', "$$").into(),

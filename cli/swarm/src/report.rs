@@ -66,7 +66,7 @@ pub(crate) fn volumes(swarm: &Swarm) -> Vec<String> {
     volumes.into_iter().map(line).collect()
 }
 
-/// Leaves out the volumes whose data is on another file system, such as NFS.
+/// The named volumes of a task, except those whose data is on another file system, such as NFS.
 fn named_volumes(task: &Value) -> impl Iterator<Item = &str> {
     let mounts = task["ContainerSpec"]["Mounts"].as_array().into_iter().flatten();
     let local = mounts.filter(|mount| {

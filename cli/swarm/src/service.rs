@@ -136,7 +136,7 @@ fn mode(from: &Object, to: &mut Value) -> Result<(), Invalid> {
         let Some(from) = Some(from.object(key)?).filter(Object::exists) else { continue };
         put(to, &["deploy", "mode"], mode.into());
         if !replicas.is_empty() {
-            // A stack file has one number for both, so `MaxConcurrent` is lost only if it differs.
+            // A stack file has one number for `MaxConcurrent` and `TotalCompletions`. Nothing is lost if they are equal.
             if from.peek("MaxConcurrent") == from.peek("TotalCompletions") {
                 from.ignore(&["MaxConcurrent"]);
             }
@@ -165,7 +165,7 @@ fn task(task: &Object, to: &mut Value) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Returns the path of `Env` if it has a name without a value. In a stack file, that would copy a variable of the shell.
+/// Copies `Env`, except names without a value, which a stack file would fill from the shell. If any exist, returns its path.
 fn environment(spec: &Object, to: &mut Value) -> Result<Option<String>, Invalid> {
     let (set, names): (Vec<_>, Vec<_>) = spec.get::<Vec<String>>("Env")?.into_iter().partition(|it| it.contains('='));
     set.into_iter().for_each(|variable| push(to, &["environment"], variable.into()));

@@ -25,7 +25,7 @@ pub(crate) fn configs(swarm: &Swarm, problems: &mut Vec<String>) -> BTreeMap<Fil
 }
 
 pub(crate) fn script(swarm: &Swarm, uses: &BTreeMap<Name, Uses>) -> String {
-    // A stack's file has only what its own services use.
+    // A stack file declares only the objects that its own services use. This script creates the others.
     let of_owner = |object: &Value| stack_of(object).and_then(|stack| uses.get(&lower_case(stack)?));
     let networks = swarm.networks.iter().filter(|network| {
         let is_in_a_file = of_owner(network).is_some_and(|uses| uses.networks.contains(text(network, "/Name")));

@@ -115,7 +115,7 @@ fn correct(task: &mut pb::Container, described: &pb::Description) {
     let phase = task.phase();
     if let Some(status) = task.status.as_mut().filter(|_| described.running && phase != Some(Phase::Exited)) {
         if phase == Some(Phase::Created) {
-            // The message says what the task waits for, and would be shown as the output of a failed check.
+            // Clear the message. It says what the task waits for, but would be shown as the output of a failed health check.
             (status.phase, status.message) = (Phase::Running.to_string(), String::new());
         }
         status.since_ms = described.started_at_ms;

@@ -1,5 +1,5 @@
-//! A context names a cluster and the endpoints of its managers. A command never reaches another cluster through it,
-//! even if a host's name or address now belongs to one.
+//! A context names a cluster and the endpoints of its managers. Each connection checks the cluster's id, so a command never
+//! reaches another cluster that has taken over a host's name or address.
 
 mod key;
 pub mod store;
@@ -17,7 +17,7 @@ use crate::{
 
 pub use key::Key;
 
-/// This is more managers than a cluster should have. Each one that is off delays a command by some seconds.
+/// The most endpoints of a context: more than a cluster should have managers. Each dead one delays a command by seconds.
 pub const ENDPOINTS_MAX: usize = 16;
 /// How long a manager may take to name its cluster. It outlasts an election.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);

@@ -101,7 +101,7 @@ pub struct Watch {
     update: Option<Update>,
     /// The change to wait for is a rollback itself.
     rolls_back: bool,
-    /// There was no change: the service has to run as it is.
+    /// The deploy did not change the service, so the wait only checks that it runs.
     is_kept: bool,
     removed: bool,
     summary: Summary,
@@ -286,7 +286,7 @@ impl Watch {
         let failed = tasks.iter().filter(|t| {
             t.task.spec_version == service.spec_version && matches!(t.state, TaskState::Failed | TaskState::Rejected)
         });
-        // Scaling creates no new spec version. Failures from before it say nothing about it.
+        // Scaling creates no new spec version. Tasks of this version may have failed before the scaling, which is not its fault.
         let is_fresh = service.spec_version == service.version;
         let is_well = |t: &&ParsedTask<'_>| t.wanted && t.state == TaskState::Running || t.state == TaskState::Complete;
         let well: BTreeSet<Slot> = tasks.iter().filter(is_well).map(|t| t.slot).collect();
@@ -296,7 +296,7 @@ impl Watch {
             if self.is_kept && well.contains(&t.slot) {
                 continue;
             }
-            // The policy may have given the slot up, and then no new failure will come.
+            // The restart policy may have given up on the slot. Then this failure is the last one, and has to count.
             let may_be_final = (condition == RestartCondition::None || attempts > 0) && !busy.contains(&t.slot);
             if self.fingerprint.is_none() && !is_fresh && !self.is_kept && !may_be_final {
                 self.old_failures.insert(t.task.id);

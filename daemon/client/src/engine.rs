@@ -34,7 +34,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Without a version in the path, Docker answers in its newest one, which has all fields.
+    /// Sends a GET. The path has no API version, so Docker answers in its newest one, which has all fields.
     pub async fn get(&self, path: &str) -> Result<Value, Error> {
         self.json(Method::GET, path, &Value::Null).await
     }
@@ -88,7 +88,7 @@ impl Engine {
         }
     }
 
-    /// The output of an exec goes to its caller alone, and into no log.
+    /// Reads a secret through an exec, because the output of an exec goes only to its caller and into no log.
     pub async fn read_secret(&self, container: &str, secret: &Value) -> Result<Vec<u8>, Error> {
         let cat = json!({"AttachStdout": true, "Cmd": ["cat", format!("/run/secrets/{}", text(&secret["ID"]))]});
         let exec = self.json(Method::POST, &format!("/containers/{container}/exec"), &cat).await?;

@@ -41,7 +41,7 @@ pub struct Report {
     pub volumes: Vec<String>,
     pub images: pb::PruneImagesReply,
     pub freed_bytes: u64,
-    /// For each of these claims, an unused volume of its name was kept: it may be all that is left of the claimed data.
+    /// Claims whose data is missing. An unused volume of the same name was kept, because it may be the only copy left.
     pub kept_for: Vec<pb::Claim>,
     pub failures: Vec<Status>,
 }
@@ -107,7 +107,7 @@ impl Prune<'_> {
                 continue;
             }
             match volumes::remove(self.client, self.node, &name).await {
-                // The right to remove volumes holds for all of them or for none.
+                // The permission covers all volumes or none, so stop at the first denial.
                 Err(denied) if denied.code() == Code::PermissionDenied => return Err(denied),
                 answer => {
                     if report.is_removed(answer) {
@@ -159,8 +159,8 @@ fn is_chosen(choice: &Choice, container: &pb::Container, described: Option<&pb::
 }
 
 impl Report {
-    /// Records a failed removal. It is no failure if the object is in use by now, is gone already, or is not the caller's
-    /// to remove, as a network of the cluster is not a worker's.
+    /// Returns whether the object was removed, and records a failure. These are no failures: the object is in use by now, it is
+    /// gone already, or the caller may not remove it (a worker and a network of the cluster).
     fn is_removed(&mut self, answer: Result<(), Status>) -> bool {
         let Err(status) = answer else { return true };
         if !matches!(status.code(), Code::FailedPrecondition | Code::NotFound | Code::PermissionDenied) {

@@ -6,8 +6,7 @@ use tonic::{Code, Status};
 
 use crate::{Client, request_id};
 
-/// If somebody else changes the service between our read and our write, the change is repeated on the new version, this
-/// many times at most.
+/// How often a change is attempted. It is repeated if somebody else changes the service between our read and our write.
 const MAX_ATTEMPTS: u32 = 3;
 
 /// Lists the services with these names, or all services if there are no names.

@@ -1,5 +1,5 @@
-//! The volumes of hosts, and the claims that tie tasks to them. Where a node is optional, `None` is the daemon's own
-//! host, which answers without managers too.
+//! The volumes of hosts, and the claims that tie tasks to them. A node of `None` means the daemon's own host, which answers even
+//! without managers.
 
 pub mod moving;
 

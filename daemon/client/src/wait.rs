@@ -18,7 +18,7 @@ use crate::{
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// With the pause, these outlast an election or the restart of a daemon.
+/// How often a wait reconnects. With the pauses between them, the attempts outlast an election or a daemon's restart.
 const MAX_RECONNECTS: u32 = 60;
 /// How long a new floating address may lack a holder. It usually gets one in about two seconds.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,8 +45,7 @@ impl Reconnects {
     }
 }
 
-/// Waits until a service has converged or cannot converge. `progress` gets each new state, with the warnings that it has
-/// not had before.
+/// Waits until a service has converged or cannot converge. `progress` is called with each new state and any new warnings.
 pub async fn service(
     client: &Client,
     id: ServiceId,
@@ -148,7 +147,7 @@ pub struct CaStatus {
     rotation: String,
     /// The hosts that have not taken the rotation's latest step yet.
     pub waiting: Vec<String>,
-    /// The hosts that cannot take it, because they are down.
+    /// The hosts that cannot take the rotation's latest step, because they are down.
     pub down: Vec<String>,
 }
 
@@ -175,7 +174,7 @@ impl CaStatus {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Rotated {
     Done(CaStatus),
-    /// These hosts have not taken the next step in time. If there are none, the leader has not.
+    /// These hosts have not taken the next step in time. An empty list means that the leader is late.
     Stalled(Vec<String>),
     /// These hosts are down, and the rotation was not forced.
     Blocked(Vec<String>),

@@ -22,7 +22,7 @@ pub struct HostStatus {
     pub hostname: String,
     /// inactive, joining, active or error.
     pub state: String,
-    /// The reason for that state.
+    /// The reason for `state`.
     pub message: String,
     pub warning: String,
     pub waiting_tasks: Vec<String>,
@@ -96,7 +96,7 @@ pub struct ClusterInfo {
     pub default_addr_pool: Vec<String>,
     pub subnet_size: u32,
     pub data_path_port: u32,
-    /// Only the API fills it in.
+    /// Set only in Docker's API, not in the output of commands.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spec: Option<serde_json::Value>,
     // Shoal's own fields.

@@ -101,7 +101,7 @@ impl Named {
         digits(&self.id).zip(digits(text)).is_some_and(|(own, given)| own.starts_with(given))
     }
 
-    /// If so, Docker removes the image by its id only with `--force`.
+    /// Whether the image has names in several repositories. Docker then removes it by its id only with `--force`.
     pub fn is_in_several_repositories(&self) -> bool {
         self.references.iter().any(|name| split(name).0 != split(self.reference()).0)
     }

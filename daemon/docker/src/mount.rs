@@ -70,7 +70,7 @@ pub struct TmpfsOptions {
     pub uid: u32,
     #[serde(rename = "GID", skip_serializing_if = "is_default")]
     pub gid: u32,
-    /// Only the API fills it in, for services.
+    /// Set only in Docker's API, and only for services.
     #[serde(skip_serializing_if = "is_default")]
     pub options: Vec<[&'static str; 1]>,
 }

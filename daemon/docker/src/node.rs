@@ -20,8 +20,8 @@ pub struct Row {
     #[serde(rename = "ID")]
     pub id: String,
     pub hostname: String,
-    /// Unknown, Ready or Down. A host that sends heartbeats but follows no change is Outdated if it is too old for the
-    /// cluster's feature level, and otherwise Stalled.
+    /// Unknown, Ready, Down, Outdated or Stalled. The last two mean that the host sends heartbeats but applies no changes. It is
+    /// Outdated if it is too old for the cluster's feature level.
     pub status: String,
     /// Active, Pause or Drain.
     pub availability: String,
@@ -222,7 +222,7 @@ pub fn inspected(n: &pb::Node) -> Node {
     }
 }
 
-/// A host may send heartbeats although the other managers cannot reach it. Only a voter is known to be reachable.
+/// Whether the other managers reach this one. Heartbeats do not prove that, so only a voter counts as reachable.
 fn reachability(n: &pb::Node) -> &'static str {
     match n.liveness() {
         pb::Liveness::Ready if !n.raft_fault.is_empty() => "unreachable",

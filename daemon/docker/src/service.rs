@@ -78,7 +78,7 @@ pub struct Service<S = ServiceSpec> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_status: Option<JobStatus>,
     // Shoal's own fields.
-    /// It changes only when the tasks have to be replaced. For example, a change of ports does not change it.
+    /// Changes only when the tasks have to be replaced. For example, it stays the same when ports change.
     pub spec_version: Version,
     pub sidecars: Vec<Sidecar>,
     pub earlier: Vec<Earlier>,
@@ -157,7 +157,7 @@ pub fn inspected(s: &pb::Service) -> Service {
     with_spec(s, s.spec.clone().unwrap_or_default().into())
 }
 
-/// As [`inspected`], with the caller's form of the spec.
+/// Like [`inspected`], but shows `shown` as the spec.
 pub(crate) fn with_spec<S>(s: &pb::Service, shown: S) -> Service<S> {
     let spec = s.spec.clone().unwrap_or_default();
     let vip = |v: &pb::Vip| VirtualIp {

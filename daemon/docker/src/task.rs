@@ -31,7 +31,7 @@ pub struct Row {
     pub ports: String,
     /// pending, assigned, preparing, starting, running, complete, shutdown, failed, rejected or orphaned.
     pub state: String,
-    /// The full reason for that state.
+    /// The full reason for `state`.
     pub message: String,
     pub exit_code: Option<i32>,
     /// For a failed task: the number of consecutive failures in its slot, including its own.
@@ -159,7 +159,7 @@ pub struct Status {
     pub timestamp: String,
     pub state: String,
     pub message: String,
-    /// Only the API fills it in.
+    /// Set only in Docker's API, not in `shoal inspect`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub err: Option<String>,
     pub container_status: ContainerStatus,
@@ -193,7 +193,7 @@ pub struct Attachment {
 pub struct Network {
     #[serde(rename = "ID")]
     pub id: String,
-    /// Only the API fills it in.
+    /// Set only in Docker's API, not in `shoal inspect`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spec: Option<NetworkSpec>,
 }

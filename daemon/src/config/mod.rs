@@ -90,7 +90,7 @@ impl Config {
         checked.with_context(|| path.display().to_string())
     }
 
-    /// The field of an error is the name of a setting.
+    /// Merges the flags over the file's settings. An error names the invalid setting as its field.
     fn merge(flags: &Settings, file: Settings, socket: &Path) -> Result<Self, Invalid> {
         let default_bridge = default_bridge(flags, &file)?;
         let image_marks = image_marks(flags, &file)?;
@@ -174,7 +174,7 @@ impl Config {
         self.data_dir.join("joining.json")
     }
 
-    /// Why the log of this host may not be used any more, if that was recorded.
+    /// The recorded reason why this host must no longer use its Raft log, if there is one.
     pub(crate) fn retired(&self) -> Result<Option<String>, durable::Error> {
         Ok(durable::read(&self.retirement())?.map(|why| String::from_utf8_lossy(&why).into_owned()))
     }

@@ -55,8 +55,8 @@ impl Cluster {
         Ok((joined, description))
     }
 
-    /// An address that is missing at a start may be lost, or its link may be late. So it counts as behind NAT only if
-    /// the host was behind NAT before, or if the settings name both addresses.
+    /// Decides at a restart whether the advertised address is behind NAT. A missing address may also be lost, or on a link that
+    /// is not up yet. So NAT is assumed only if it was used before, or if the settings name both addresses.
     async fn origin_at_restart(&self, advertised: IpAddr, before: &Joined) -> anyhow::Result<AddressOrigin> {
         let listening = self.listening(advertised);
         let local = match before.origin.and_then(|origin| origin.local) {

@@ -81,8 +81,8 @@ impl Cluster {
             let (credentials, agent) = (present.credentials.clone(), present.agent.clone());
             let manager = self.handle.manager();
             present.end().await;
-            // The servers have stopped now. If the leader reached this host just before, it may be a voter that the
-            // others need.
+            // The servers have stopped now. If the leader reached this host just before, the host may already be a voter that the
+            // quorum needs, so it stays.
             if manager.is_ok_and(|manager| manager.consensus.leadership().borrow().has_members()) {
                 *active = Some(self.again(credentials).await.map_err(failed)?);
                 return Ok(who);

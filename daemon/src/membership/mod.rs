@@ -324,12 +324,12 @@ impl Cluster {
             leaving.store(&self.config.joined()).map_err(|e| text(&e))?;
         }
         self.handle.set_member(false);
-        // Remove the identity first. A crash after it leaves a host in no cluster, not a second copy of a node.
+        // Remove the identity first. After a crash, the host is then in no cluster, instead of being a second copy of a node.
         durable::remove(&self.config.identity()).map_err(|e| text(&e))?;
         remove_dir(&self.config.raft_dir()).map_err(|e| text(&e))?;
         self.host.clear().await.map_err(|e| text(&e))?;
         durable::remove(&self.config.joined()).map_err(|e| text(&e))?;
-        // Any fault concerned the log that was just removed.
+        // Clear the fault: it was about the log that was just removed.
         self.handle.set_fault(None);
         Ok(())
     }

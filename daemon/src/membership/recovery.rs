@@ -85,7 +85,7 @@ impl Cluster {
             }
             self.again(credentials).await
         };
-        // Start again even after a failure, which has left everything as it was.
+        // Restart the membership even after a failure, because a failure changes nothing.
         match again.await {
             Ok(present) => *active = Some(present),
             Err(error) => {
@@ -103,7 +103,7 @@ impl Cluster {
         Ok(Continued { manager, workers: shown(workers), removed: shown(removed) })
     }
 
-    /// Asks Raft instead of the state, because a host whose demotion is incomplete still votes.
+    /// Whether the managers have a quorum. It asks Raft, not the state, because a partly demoted host still votes.
     async fn has_quorum(&self) -> bool {
         let Ok(manager) = self.handle.manager() else { return false };
         timeout(READ_TIMEOUT, manager.consensus.read()).await.is_ok_and(|read| read.is_ok())

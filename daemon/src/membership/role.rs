@@ -59,8 +59,8 @@ fn is_old(identity: &Identity, now: Timestamp) -> bool {
         || now.0 > identity.issued.0 + identity.expires.0.saturating_sub(identity.issued.0) / 2
 }
 
-/// This host may not use its log any more: its state differs from that of the others, or the cluster goes on without
-/// it.
+/// Why this host must no longer use its Raft log: its state differs from the other managers', or the cluster has continued
+/// without it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Retired(String);
@@ -179,7 +179,7 @@ impl RoleController {
             None => {
                 let created = bootstrap::create(&dir, &self.credentials, bootstrap::new_incarnation()).await?;
                 joined.incarnation = Some(created.clone());
-                // This must be on disk before the first vote.
+                // The log store's id must be on disk before the first vote.
                 joined.store(&path).with_context(|| format!("cannot write {}", path.display()))?;
                 created
             }
@@ -289,7 +289,7 @@ impl RoleController {
 
     async fn become_worker(&self) -> anyhow::Result<()> {
         let manager = self.slot.send_replace(None);
-        // Forget the store first: if a crash follows, a later promotion starts with a new log.
+        // Clear the log store's id first. After a crash, a later promotion then starts with a new log.
         let path = self.config.joined();
         if let Some(joined) = Joined::find(&path)?.filter(|joined| joined.incarnation.is_some()) {
             Joined { incarnation: None, ..joined }.store(&path).context("cannot forget the log")?;
@@ -300,7 +300,7 @@ impl RoleController {
                 manager.consensus.shutdown().await;
                 remove_dir(&dir)?;
             }
-            // This process has not opened the log, so it may be one that could not be read. Keep it.
+            // This process has not opened the log, perhaps because it is unreadable. Move it aside instead of deleting it.
             None if dir.exists() => {
                 let aside = durable::set_aside(&dir).map_err(durable::Error::into_io)?;
                 tracing::warn!(kept = %aside.display(), "moved this host's unusable Raft log aside");

@@ -141,8 +141,7 @@ impl Plugin {
             Call::ReleaseAddress { network, address } => {
                 match timeout(RELEASE_TIMEOUT, self.release(network, address)).await {
                     Ok(Err(error)) if !error.is_transient => return Err(error),
-                    // The failure does no harm: an unused lease expires, and an endpoint's address is freed with the
-                    // endpoint.
+                    // Other failures do no harm: an unused lease expires, and an endpoint's address is freed with the endpoint.
                     Ok(_) | Err(_) => {}
                 }
             }
@@ -212,8 +211,8 @@ impl Plugin {
         Ok(Answer::Endpoint { mac: endpoint.mac.is_none().then_some(guest.mac) })
     }
 
-    /// Each lease has an address of each family, and Docker gets one of them. The other is free again when the endpoint
-    /// takes over the lease.
+    /// Leases an address for Docker. A lease has one address of each family, and Docker gets one of them. The other is freed when
+    /// the endpoint takes over the lease.
     async fn address(&self, pool: Pool, wish: Option<IpAddr>, is_gateway: bool) -> Result<Answer, CallError> {
         let (subnet, gateway) = self.subnet(&pool).await?;
         let (network, prefix_len) = (pool.network.clone(), subnet.prefix_len());

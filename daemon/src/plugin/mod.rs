@@ -50,7 +50,7 @@ fn fail(why: impl Display) -> ExitCode {
 
 /// What the runtime has written to standard input.
 fn request() -> io::Result<Vec<u8>> {
-    /// Runtimes send about 1 KiB.
+    /// The size limit of a request. Runtimes send about 1 KiB.
     const LIMIT_BYTES: u64 = 1 << 20;
     let mut input = Vec::new();
     match io::stdin().take(LIMIT_BYTES + 1).read_to_end(&mut input)? as u64 {

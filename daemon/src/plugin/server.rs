@@ -12,7 +12,7 @@ use crate::config::Config;
 
 /// The first and the longest pause between the end of one process and the start of the next.
 const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
-/// A process that lived for this long is replaced after the first pause again.
+/// If a process has lived this long, the restart pause goes back to its shortest value.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 /// Starts a plugin server, which replaces that of an earlier daemon. If no plugin is configured, it stops the old server
@@ -29,7 +29,7 @@ pub(crate) async fn supervise(config: Config) {
             .args([&config.socket, plugin, &config.run_dir, &config.data_dir])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            // A signal to the daemon's group does not end it.
+            // In its own process group, the server survives a signal to the daemon's group.
             .process_group(0)
             .spawn()
     };

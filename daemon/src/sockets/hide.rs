@@ -8,8 +8,8 @@ use axum::{
 };
 use serde_json::Value;
 
-/// Filters the JSON instead of the types, so that future routes and fields are covered too. Streams have no such
-/// fields.
+/// Removes the sensitive fields from a response. It filters JSON instead of types, so that future routes and fields are covered
+/// too. Streams have no such fields.
 pub(super) async fn contents(response: Response) -> Response {
     let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
     if !is_json || response.body().size_hint().exact().is_none_or(|bytes| bytes == 0) {

@@ -70,7 +70,7 @@ fn words(field: &str, words: Vec<String>) -> Result<Vec<String>, Invalid> {
     Ok(words)
 }
 
-/// Blanks separate the words in a line of resolv.conf.
+/// Checks one word of resolv.conf. It must contain no blank, because blanks separate the words there.
 fn resolv_conf_word(field: String, word: String) -> Result<String, Invalid> {
     if word.is_empty() || word.chars().any(|c| c.is_whitespace() || c.is_control()) {
         return Err(Invalid::new(field, word, "one word without blanks"));

@@ -115,7 +115,7 @@ pub(super) fn subnet(field: impl Into<String>, text: &str) -> Result<IpNet, Inva
     read(field, text, A_SUBNET)
 }
 
-/// Ids count from 1, so 0 is a field that was left out.
+/// Reads a required id. Ids count from 1, so 0 means that the field is missing.
 pub(super) fn id<T>(field: impl Into<String>, n: u64, wrap: impl FnOnce(u64) -> T) -> Result<T, Invalid> {
     if n == 0 { Err(Invalid::new(field, n, "an id above 0")) } else { Ok(wrap(n)) }
 }

@@ -50,7 +50,7 @@ impl From<SubnetSpec> for pb::SubnetSpec {
     }
 }
 
-/// The managers fill in how many addresses are in use.
+/// Leaves the counts of addresses empty. The managers fill them in.
 impl From<Subnet> for pb::Subnet {
     fn from(s: Subnet) -> Self {
         Self {
@@ -65,8 +65,7 @@ impl From<Subnet> for pb::Subnet {
     }
 }
 
-/// The managers have already checked the subnet. A host of another version may have other rules, and must not apply
-/// them.
+/// Reads a subnet without validating it again. The managers have checked it, and a host of another version may have other rules.
 impl TryFrom<pb::SettledSubnet> for Subnet {
     type Error = Invalid;
 

@@ -43,8 +43,8 @@ pub fn run_spec<E: From<Invalid>>(
     Ok(spec)
 }
 
-/// Converts the spec of a container that exists. New checks must not go here: a host could not read its assignment if
-/// an older release had accepted one such container.
+/// Converts the spec of an existing container. Add no new checks here: if an older release accepted a container that fails them,
+/// its host could no longer read its assignment.
 pub(super) fn recorded<E: From<Invalid>>(
     r: pb::RunSpec,
     resolve: impl Fn(&str) -> Result<NetworkId, E>,

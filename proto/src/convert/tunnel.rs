@@ -13,7 +13,7 @@ use super::{
     field::id,
 };
 
-/// A host has the links of two turns at a time.
+/// The most keys that a host has at a time: those of two consecutive key rotations (turns).
 const TURNS: usize = 2;
 
 pub(super) fn keys(on_wire: BTreeMap<u64, Vec<u8>>) -> Result<BTreeMap<Turn, PublicKey>, Invalid> {

@@ -11,7 +11,7 @@ use crate::{
 keys! {
     pub struct Network {
         pub name: Option<Spanned<String>>,
-        /// Whether it exists already, so that the stack neither creates nor removes it.
+        /// Whether the network exists already, so that the stack neither creates nor removes it.
         pub external: bool,
         /// Default: overlay.
         pub driver: Option<Spanned<String>>,

@@ -14,7 +14,7 @@ use crate::{
     units::{KeyValue, Since, Words, bytes, cpus, ip, ip4, ip6, key_value, pids, seconds, since, words},
 };
 
-/// The container commands again, below `container`, as in Docker.
+/// The subcommands of `shoal container`. As in Docker, they repeat the top-level commands for containers.
 #[derive(Debug, Subcommand)]
 pub enum Container {
     /// Create a container and start it

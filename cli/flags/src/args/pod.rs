@@ -1,4 +1,4 @@
-//! `pod`, with Podman's words.
+//! `pod …`. The commands have the same names as in Podman.
 
 use clap::{Args, Subcommand};
 use shoal_common::Name;

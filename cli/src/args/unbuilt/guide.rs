@@ -1,5 +1,5 @@
-//! The guide lists what becomes of every command and flag of Docker. `testdata/docker.txt` has those that Docker 28 prints
-//! as its help.
+//! Checks `docs/reference/docker.md`, which says how Shoal handles each of Docker's commands and flags. `testdata/docker.txt`
+//! lists those from the help of Docker 28.
 
 use clap::CommandFactory as _;
 use std::{collections::BTreeMap, fmt::Write as _, fs};
@@ -9,7 +9,7 @@ use super::{super::Cli, VERBS, flags};
 const DOCKER: &str = include_str!("../../../testdata/docker.txt");
 const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/docker.md");
 
-/// Groups of Docker's commands that Shoal has elsewhere.
+/// Returns Shoal's name for a Docker command.
 fn moved(command: &str) -> &str {
     match command {
         "swarm unlock" => "unlock",

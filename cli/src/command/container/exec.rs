@@ -35,7 +35,7 @@ pub(super) async fn run(client: &Client, a: &Exec) -> Result<ExitCode, Failure> 
         }
         found => found?,
     };
-    // A sidecar runs before its task does.
+    // A sidecar may already run while its task is still starting.
     if found.phase() == Some(Phase::Created) && a.sidecar.is_none() {
         return Err(Failure::new(Exit::Conflict, format!("container {} does not run: start it first", a.container)));
     }

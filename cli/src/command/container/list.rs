@@ -78,7 +78,7 @@ fn shortened(text: &str, most: usize) -> String {
 const STATUSES: [&str; 7] = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
 const HEALTHS: [&str; 4] = ["starting", "healthy", "unhealthy", "none"];
 
-/// Rejects unknown filters. [`fits`] knows every filter that passes.
+/// Rejects unknown filters. [`fits`] handles all filters that this function accepts.
 fn check(filter: &KeyValue) -> Result<(), Failure> {
     let KeyValue { key, value } = filter;
     let bad = |known: &str| Err(Failure::usage(format!("filter: \"{key}={value}\" is invalid: {known}")));

@@ -36,7 +36,7 @@ impl LogOptions {
 
     async fn lines(&self, client: &Client, of: &pb::Container) -> Result<Lines, Failure> {
         if of.phase() == Some(Phase::Created) && !self.follow {
-            // It has never run, so there is no output.
+            // The container has never run, so there is no output.
             return Ok(stream::empty().boxed());
         }
         let request =
@@ -62,7 +62,7 @@ pub(super) async fn run(client: &Client, a: &Logs) -> Result<(), Failure> {
     let follow = a.follow && until_ms.is_none_or(|until_ms| until_ms > now().0);
     let wanted = LogOptions::new(follow, a.tail.0, a.since, a.timestamps);
     let found = of_type(client, &a.container, &a.on.node, Kind::Container).await?;
-    // A sidecar runs before its task does.
+    // A sidecar may already run while its task is still starting.
     let status = found.status.clone().filter(|_| a.sidecar.is_none());
     let of = pb::Container { id: part(&found, a.sidecar.as_ref())?, status, ..found };
     let mut lines = wanted.lines(client, &of).await?;
@@ -90,7 +90,7 @@ pub(in crate::command) async fn merged(
     for container in of {
         match wanted.lines(client, container).await {
             Ok(lines) => all.push(lines),
-            // It has never been started.
+            // The container has never been started.
             Err(failure) if failure.exit == Exit::NotFound => {}
             Err(failure) => return Err(failure),
         }

@@ -77,7 +77,7 @@ async fn watch(
     let mut following = session.follow_in_background();
     let why = {
         let running = pin!(async { life::started(client, start).await.map_err(Failure::from) });
-        // The container may show something before the managers know that it runs. Ctrl-C must reach it then, too.
+        // The container may print output before the managers know that it runs. Ctrl-C must already reach it then.
         let ending = pin!(session::pass_signals(client, found, &mut following, signals));
         match select(running, ending).await {
             Either::Left((Ok(()), ending)) => return ending.await,
@@ -104,7 +104,7 @@ async fn create_container(client: &Client, a: &Create) -> Result<WorkloadId, Fai
         refuse_without_command(a, &image)?;
         let platforms =
             image.platform.parse::<Platform>().ok().zip(Platform::new("linux", std::env::consts::ARCH, "").ok());
-        // The architecture of this program says nothing about that of another machine.
+        // A remote daemon may run on another architecture than this program.
         if let Some((own, host)) =
             platforms.filter(|_| !client.is_remote()).filter(|(own, host)| a.platform.is_none() && !host.runs(own))
         {

@@ -19,7 +19,7 @@ use crate::{failure::Failure, out};
 
 /// The file beside a stack file that sets variables for it.
 const DOT_ENV: &str = ".env";
-/// The name under which a file is checked if its stack has none yet.
+/// The placeholder name for checking a file whose stack has no name yet.
 const ANY_STACK: &str = "stack";
 
 /// The stack files, with their directory and their variables.

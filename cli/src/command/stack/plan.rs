@@ -8,8 +8,8 @@ use std::{fs, path::Path};
 use crate::failure::{Exit, Failure};
 
 const MAGIC: &str = "shoal plan ";
-/// Raise this when the request gets a field, because an earlier release would silently drop it. Files of format 1 have
-/// no first line.
+/// The version of the plan format. Raise it when the request gets a field, which an earlier release would silently drop. Format 1
+/// has no line with the version.
 const FORMAT: u32 = 2;
 /// A change has at most 1 MiB, but the plan also contains its description.
 const PLAN_MAX_BYTES: usize = 32 << 20;

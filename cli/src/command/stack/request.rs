@@ -134,7 +134,7 @@ fn network_spec(name: &str, network: &Spanned<Network>) -> Result<pb::NetworkSpe
         encrypted: options.encrypted,
         ..Default::default()
     };
-    // Only a bridge names a node.
+    // Only a bridge network names a node, so any node id will do for this check.
     convert::network_spec(spec.clone(), |_| Ok::<_, Invalid>(NodeId(1)))
         .map_err(|why| refused(&network.at, why.to_string(), "change this network"))?;
     Ok(spec)

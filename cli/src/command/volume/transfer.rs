@@ -1,4 +1,4 @@
-//! The content of volumes on its way from and to hosts. It is streamed, and never held in memory as a whole.
+//! Transfers the content of volumes from and to hosts. It is streamed, and never held in memory as a whole.
 
 use futures::{Stream, TryStreamExt as _};
 use shoal_client::{Client, volumes};

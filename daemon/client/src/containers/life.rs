@@ -62,7 +62,7 @@ pub async fn start(client: &Client, of: &pb::Container) -> Result<Start, Error> 
     Ok(start)
 }
 
-/// The first half of [`start`], for a caller that reads the container's output while it waits with [`started`].
+/// Requests a start without waiting. The caller can then read the container's output while it waits with [`started`].
 pub async fn request_start(client: &Client, of: &pb::Container) -> Result<Start, Status> {
     let request = pb::StartContainerRequest { container: reference(of), again: false, request_id: request_id() };
     let reply = client.hosts().start_container(request).await;
@@ -224,13 +224,13 @@ async fn members(client: &Client, of: &pb::Container) -> Result<Vec<pb::Containe
     Ok(super::members(of, &client.hosts().list_containers(request).await?.into_inner().containers))
 }
 
-/// Docker's clients look for these words.
+/// The error for a container that does not run. Docker's clients match on its wording.
 fn not_running(container: &pb::Container) -> Status {
     Status::failed_precondition(format!("container {} is not running", container.name()))
 }
 
-/// Names exactly this container. Managers try names before ids, and another container may have the name `task-7`. No
-/// name contains a plus sign, but the number of an id may.
+/// Refers to a container by an id like `task-+7`. Managers try names before ids, and another container may be named `task-7`. A
+/// name cannot contain a plus sign, but `+7` still parses as a number.
 fn reference(of: &pb::Container) -> Option<pb::ContainerRef> {
     Some(pb::ContainerRef { container: of.id().to_string().replace('-', "-+"), node: String::new() })
 }

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use crate::{Client, state::ContainerExt as _, wait::Reconnects};
 
-/// How long to wait for a state on which the result of a request does not depend.
+/// The timeout of best-effort waits, whose outcome does not change the result of the request.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One start of a container by a user. Restarts by its policy belong to the same start.
@@ -48,7 +48,7 @@ pub enum Until {
 }
 
 impl Until {
-    /// The goal's name on the wire, and the nearest one that managers below feature level 5 know.
+    /// The goal's name on the wire, and the closest goal that managers below feature level 5 understand.
     fn words(self) -> [&'static str; 2] {
         match self {
             Self::Started => ["started", "running"],
@@ -59,8 +59,8 @@ impl Until {
     }
 }
 
-/// Returns the container as it is at the goal, or as it last was if it is gone. Returns `None` if the managers do not
-/// remember it.
+/// Waits for the goal, and returns the container. A removed container is returned in its last state, or as `None` if the managers
+/// no longer remember it.
 pub async fn until(client: &Client, start: Start, goal: Until) -> Result<Option<pb::Container>, Status> {
     let (id, start) = (start.container.0, start.number);
     let request = |until: &str| pb::AwaitContainerRequest { id, start, until: until.into(), limit_ms: 0 };

@@ -24,7 +24,7 @@ pub const DEFAULT: &str = "default";
 const CONTEXTS: &str = "contexts";
 const CONTEXT: &str = "context.json";
 const CURRENT: &str = "current";
-/// The largest context has a few thousand bytes.
+/// The size limit of a context's file. Real ones have a few thousand bytes at most.
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Clone)]

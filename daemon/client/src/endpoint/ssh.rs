@@ -20,7 +20,7 @@ use tokio::{
 use super::Attendance;
 use crate::Client;
 
-/// `shoal dial-stdio` prints it once it has reached the daemon. The daemon's bytes follow.
+/// The line that `shoal dial-stdio` prints once it has reached the daemon. The daemon's bytes follow.
 pub const GREETING: &str = "shoal dial-stdio 1\n";
 
 /// How much the start files of the remote shell may print before the greeting.
@@ -31,7 +31,7 @@ const LINE_MAX_BYTES: u64 = 4096;
 const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
 
 const OPTIONS: [&str; 4] = [
-    // A host that is off must not keep the user from the next one, or keep `logs -f` waiting for ever.
+    // A host that is off must not delay the attempt at the next host, or keep `logs -f` waiting forever.
     "ConnectTimeout=10",
     "ServerAliveInterval=15",
     // These override settings that the user may have for interactive logins.
@@ -39,9 +39,9 @@ const OPTIONS: [&str; 4] = [
     "RemoteCommand=none",
 ];
 
-/// Ctrl-C reaches the whole process group, but a command still needs its connection then: `run` passes the signal on to
-/// its container. ssh leaves ignored signals ignored, and ends when its input does. In a process group of its own, it
-/// could not ask for a password.
+/// A shell script that runs ssh with signals ignored. Ctrl-C reaches the whole process group, but `run` still needs the
+/// connection to forward it to the container. A separate process group would keep ssh from asking for a password. ssh ends when
+/// its input does.
 const WITHOUT_SIGNALS: &str = r#"command -v ssh >/dev/null || { echo 'ssh is not installed here' >&2; exit 255; }; trap '' HUP INT QUIT TERM; exec ssh "$@""#;
 
 /// `[USER@]HOST[:PORT][/SOCKET]`. No part can be taken for an option by ssh, or means anything to a shell.

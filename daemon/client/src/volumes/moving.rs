@@ -24,7 +24,7 @@ use crate::{
     wait,
 };
 
-/// This is well within the 30 s after which the managers end the lease.
+/// How often the move's lease is renewed. The managers end it after 30 s without a renewal.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the old host may take to learn that its volume instance is no longer claimed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,8 +75,8 @@ pub async fn source(client: &Client, volumes: &BTreeSet<String>) -> Result<Named
     nodes::one(client, &hosts.keys().next().map_or_else(|| nodes::SELF.to_owned(), NodeId::to_string)).await
 }
 
-/// Divides the claimed volumes of one host into the groups that have to move together: the volumes of one slot, and so
-/// those of all slots that share one.
+/// Divides the claimed volumes of one host into groups that must move together. The volumes of one slot form a group. Slots that
+/// share a volume are in the same group.
 pub fn groups(claims: &[pb::Claim]) -> Vec<BTreeSet<String>> {
     let mut by_slot: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for claim in claims.iter().filter(|claim| !claim.is_missing()) {
@@ -90,7 +90,7 @@ pub fn groups(claims: &[pb::Claim]) -> Vec<BTreeSet<String>> {
 }
 
 impl<'a> Move<'a> {
-    /// After an error, no task was stopped.
+    /// Checks that the volumes can move, and asks the managers to stop their tasks. If it fails, no task was stopped.
     pub async fn begin(
         client: &'a Client,
         names: &BTreeSet<String>,
@@ -206,7 +206,7 @@ impl<'a> Move<'a> {
         Ok(())
     }
 
-    /// Returns only when the lease has ended. It keeps trying while the managers do not answer.
+    /// Renews the move's lease, and returns only when the lease has ended. It keeps trying while the managers do not answer.
     async fn renew(&self) -> Status {
         loop {
             sleep(RENEW_INTERVAL).await;

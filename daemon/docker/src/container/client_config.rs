@@ -13,7 +13,7 @@ use crate::Labels;
 
 pub const LABEL: &str = "shoal.docker.sent";
 
-/// It is stored in a label, so fields may be added but must never change.
+/// The settings as the client sent them. They are stored in a label, so fields may be added but must never change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ClientConfig {

@@ -68,7 +68,7 @@ pub struct State {
     pub error: String,
     pub started_at: String,
     pub finished_at: String,
-    /// It is `None` only in the API, for a container without a health check.
+    /// `None` only in Docker's API, for a container without a health check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     // Shoal's own fields.

@@ -168,8 +168,8 @@ pub(super) fn environment(of: &Object) -> Result<(BTreeMap<String, String>, Vec<
     Ok((set, unset))
 }
 
-/// Refuses a name without a value if the container would inherit that variable. `docker run -e NAME` sends such a name
-/// whenever the user's shell lacks the variable, so the other cases have to be accepted.
+/// Refuses an `Env` entry without a value if it would unset an inherited variable, which Shoal cannot do. Other such entries are
+/// accepted, because `docker run -e NAME` sends one whenever the user's shell lacks the variable.
 pub(super) fn refuse_unset(names: &[String], inherited: &[String]) -> Result<(), Invalid> {
     match inherited.iter().filter_map(|entry| entry.split_once('=')).find(|(name, _)| names.iter().any(|n| n == name)) {
         Some((name, _)) => {

@@ -79,7 +79,7 @@ impl Exec {
             detach_keys: Keys::parse_or_default(&fields.get::<String>("DetachKeys")?)?,
             size: window(fields.get("ConsoleSize")?),
         };
-        // Some clients repeat here the container from the URL, and `Detach` from the later request to start.
+        // Some clients repeat the container's id in this body, or send `Detach`, which belongs to the later start request.
         fields.ignore(&["Container", "Id", "Detach"]);
         fields.refuse_unread().map(|()| exec)
     }

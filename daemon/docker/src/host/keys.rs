@@ -11,9 +11,9 @@ pub struct Keys {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Pressed {
-    /// Send these to the process.
+    /// Send these bytes to the process.
     Through(Vec<u8>),
-    /// Send these to the process, then detach.
+    /// Send these bytes to the process, then detach.
     Leave(Vec<u8>),
 }
 

@@ -14,7 +14,7 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Choice {
     pub created_before_ms: Option<u64>,
-    /// `KEY` or `KEY=VALUE`: an object needs all of these, and none of the next.
+    /// `KEY` or `KEY=VALUE`. An object is pruned only if it has all of `labels`, and none of `without_labels`.
     pub labels: Vec<String>,
     pub without_labels: Vec<String>,
 }
@@ -30,7 +30,7 @@ impl Choice {
         })
     }
 
-    /// `created_ms`: 0 if it is not known.
+    /// Whether the filters select an object. `created_ms` is 0 if its creation time is unknown.
     pub fn fits(&self, created_ms: u64, labels: &Labels) -> bool {
         self.created_before_ms.is_none_or(|before| created_ms != 0 && created_ms < before)
             && self.labels.iter().all(|label| has_label(labels, label))

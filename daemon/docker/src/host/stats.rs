@@ -59,7 +59,7 @@ struct CpuUsage {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 struct Memory {
-    /// The usage without the file cache. Clients subtract the cache that `stats` lists, so `stats` lists none.
+    /// The usage without the file cache. The field `stats` stays empty, or clients would subtract the cache a second time.
     usage: u64,
     limit: u64,
     stats: Empty,
@@ -70,7 +70,7 @@ struct Pids {
     current: u64,
 }
 
-/// It is always empty, because hosts do not measure block I/O.
+/// Always empty, because hosts do not measure block I/O.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 struct BlockIo {
     io_service_bytes_recursive: [Empty; 0],

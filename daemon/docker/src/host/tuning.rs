@@ -53,7 +53,7 @@ pub(super) fn read(host: &Object, to: &mut pb::ContainerSpec, sent: &mut ClientC
     refuse_zeros(host, to.privileged)
 }
 
-/// Refuses the unsupported fields in which 0 or an empty list is a setting too.
+/// Refuses the unsupported fields for which 0 or an empty list is a real setting, and does not mean "unset".
 fn refuse_zeros(host: &Object, privileged: bool) -> Result<(), Invalid> {
     if host.optional::<i64>("MemorySwappiness")?.is_some_and(|swappiness| swappiness != -1) {
         return Err(host.unsupported("MemorySwappiness"));

@@ -37,7 +37,7 @@ pub(crate) fn bind(text: &str) -> Result<pb::Mount, Invalid> {
     mount.create_source = is_path;
     for option in options.split(',') {
         match option {
-            // These have no effect: Shoal sets no SELinux labels, and consistency matters only on macOS.
+            // These options have no effect: Shoal sets no SELinux labels, and consistency matters only on macOS.
             "" | "rw" | "z" | "Z" | "consistent" | "cached" | "delegated" => {}
             "ro" => mount.read_only = true,
             "nocopy" => mount.no_copy = true,

@@ -200,7 +200,7 @@ pub struct Reservations {
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: u64,
     pub memory_bytes: u64,
-    /// Only the API fills it in.
+    /// Set only in Docker's API, not in `shoal inspect`.
     #[serde(skip_serializing_if = "is_default")]
     pub generic_resources: Vec<GenericResource>,
 }
@@ -267,7 +267,7 @@ pub struct PortConfig {
     /// 0 means any free port.
     pub published_port: u32,
     pub publish_mode: String,
-    /// Only the API fills it in.
+    /// Set only in Docker's API, not in `shoal inspect`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     // Shoal's own fields.

@@ -45,7 +45,7 @@ pub struct JoinTokens {
     pub manager: String,
 }
 
-/// The result is above 0, and small enough for a client that reads numbers as floats.
+/// Hashes a spec to a version number. It is above 0, and small enough for a client that reads numbers as floats.
 fn version(spec: &impl Serialize) -> Version {
     Version { index: 1 + (id::hash(&value(spec).to_string()) >> 32) }
 }

@@ -17,7 +17,7 @@ pub fn shown(kind: FileKind, file: &pb::File) -> SecretOrConfig {
 
 pub fn parse_create(kind: FileKind, body: &[u8]) -> Result<pb::CreateFileRequest, Invalid> {
     let sent = &Object::parse(body)?;
-    // No error may repeat a secret.
+    // Drop the parser's error, because it could quote the secret.
     let data = sent.get::<String>("Data").ok().and_then(|data| BASE64.decode(data.as_bytes()).ok());
     let request = pb::CreateFileRequest {
         kind: kind.to_string(),
@@ -30,7 +30,7 @@ pub fn parse_create(kind: FileKind, body: &[u8]) -> Result<pb::CreateFileRequest
     sent.refuse_unread().map(|()| request)
 }
 
-/// Unlike in Docker, the content may change: it becomes a new version.
+/// Parses an update of a secret or config. Unlike in Docker, the content may change, which creates a new version.
 pub fn parse_update(
     kind: FileKind,
     body: &[u8],

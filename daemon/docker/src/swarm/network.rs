@@ -93,7 +93,7 @@ pub fn parse_create(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
     let DriverOptions { mtu, encrypted, bridge, macvlan } = DriverOptions::read(&driver, "", &options)
         .map_err(|invalid| invalid.clone().at(format!("Options.{}", invalid.field)))?;
     labels.remove(spelling::LABEL);
-    // A stack's network gets no such label, or `shoal stack deploy` would see a difference and create it again.
+    // Keep the client's spelling of the options in a label. Not for a stack: `shoal stack deploy` would see a change.
     if !options.is_empty() && !labels.contains_key(STACK_LABEL) {
         labels.insert(spelling::LABEL.to_owned(), super::objects::value(&options).to_string());
     }

@@ -14,7 +14,7 @@ use tonic::Code;
 
 use super::{Answer, Engine, query::Query, refusal::Refusal};
 
-/// A client that may not see a join token gets this instead. Docker's command prints it as a part of a command line.
+/// The placeholder for a join token that the client may not see. Docker's command prints it inside a command line.
 const HIDDEN_TOKEN: &str = "hidden-on-this-socket:run-shoal-join-token";
 
 impl Engine {

@@ -21,7 +21,7 @@ impl Engine {
         Ok(found.iter().map(|found| file::shown(kind, found)).collect())
     }
 
-    /// Only a socket that writes shows the content of a config.
+    /// Returns a secret or a config. Only a writable socket shows the content of a config.
     pub(super) async fn file(&self, kind: FileKind, name: &str) -> Answer<SecretOrConfig> {
         let mut shown = file::shown(kind, &self.one_file(kind, name).await?);
         shown.spec.data.take_if(|_| !self.writes);

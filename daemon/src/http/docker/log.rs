@@ -91,8 +91,8 @@ pub(super) fn content_type(raw: bool, version: Version) -> &'static str {
     }
 }
 
-/// Puts Docker's header, which has the stream and the length, before a piece of output. The length of a host's message
-/// always fits.
+/// Puts Docker's frame header, with the stream and the length, before a piece of output. A host's message is always short enough
+/// for the 32-bit length.
 pub(super) fn frame(stderr: bool, bytes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes();
     [&[if stderr { 2 } else { 1 }, 0, 0, 0], &length, bytes].concat()
@@ -167,7 +167,7 @@ impl Engine {
             let is_gap = !reply.gap.is_empty();
             let gap = || format!("shoal: lines of node {} are missing: {}", reply.node, reply.gap).into_bytes();
             Line {
-                // Docker's command asks for these, and replaces them by names.
+                // Docker's command asks for these ids, and replaces them by names.
                 details: format!(
                     "com.docker.swarm.node.id={},com.docker.swarm.service.id={},com.docker.swarm.task.id={}",
                     id::long(&NodeId(reply.node_id).to_string()),

@@ -115,7 +115,7 @@ impl Engine {
     }
 }
 
-/// Docker has two messages for a missing network, and clients look for either, so this has both.
+/// The error for a missing network. It contains both of Docker's messages, because clients match on either.
 fn missing(name: &str) -> Refusal {
     let mut missing = Refusal::missing("network", name);
     missing.message += &format!(" (network {name} not found)");

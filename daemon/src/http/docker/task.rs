@@ -30,7 +30,7 @@ impl Engine {
         let are_few = are_named || (filters.values("label").count() > 0 && services.len() <= MAX_LOOKUPS);
         let requests = match filters.values("node").collect::<Vec<_>>()[..] {
             _ if are_few => services.iter().map(|service| of_service(service.id)).collect(),
-            // Several nodes may have one name.
+            // Narrow the request only by a node's id, because several nodes may have the same name.
             [node] if id::own(node) != node => vec![pb::ListTasksRequest { node: id::own(node), ..Default::default() }],
             _ => vec![pb::ListTasksRequest::default()],
         };
@@ -38,8 +38,8 @@ impl Engine {
         let mut found: Vec<pb::Task> = found.into_iter().flatten().collect();
         filters.tasks(&mut found, &services)?;
         if !are_named {
-            // A list of all services lacks their earlier specs. The services added here have them, and replace the
-            // first entries.
+            // The list of all services lacks their earlier specs. Fetch the updating services again with those specs; the new
+            // entries override the old ones.
             let updating = updating(&found, &services);
             services.extend(self.some_services(updating).await?);
         }

@@ -7,7 +7,7 @@ use std::{fmt, str::FromStr};
 pub(super) struct Version(pub(super) u16, pub(super) u16);
 
 impl Version {
-    /// Docker's own clients need 1.40 or later, and speak any version that the server names.
+    /// The newest version served. Docker's own clients need 1.40 or later, and adapt to the version that the server names.
     pub(super) const NEWEST: Self = Self(1, 44);
     /// Older releases of Traefik always speak this version.
     pub(super) const OLDEST: Self = Self(1, 24);

@@ -75,7 +75,7 @@ fn tuning(sent: &Object, log: &Object, present: &Tuning) -> Result<Tuning, Inval
         unconfined: privileges.object("Seccomp")?.one_of("Mode", &["default", UNCONFINED])? == UNCONFINED,
         apparmor: match privileges.object("AppArmor")?.one_of("Mode", &["default", "disabled"])?.as_str() {
             "disabled" => Some(UNCONFINED.to_owned()),
-            // Docker cannot name a profile, so a named one stays.
+            // Docker's API cannot name an AppArmor profile, so the service keeps the named profile that it has.
             "" => present.apparmor.clone().filter(|profile| profile != UNCONFINED),
             _ => None,
         },
@@ -122,7 +122,7 @@ fn mount(sent: &Object, present: &[Mount], minor: u16) -> Result<Mount, Invalid>
     let is_anonymous = |mount: &Mount| matches!(mount.source, MountSource::Anonymous(_));
     let has_same_source = |it: &Mount| it.source == new.source || is_anonymous(it) && is_anonymous(&new);
     let same = present.iter().find(|it| it.target == new.target && has_same_source(it)).unwrap_or(&new);
-    // An old client drops the options that it does not know.
+    // An old client drops the options that it does not know, so take those from the present mount.
     let unless_sent = if minor < LATEST_MINOR { same } else { &new };
     let (bind, volume) = (sent.object("BindOptions")?, sent.object("VolumeOptions")?);
     let (driver, tmpfs) = (volume.object("DriverConfig")?, sent.object("TmpfsOptions")?);
@@ -169,7 +169,7 @@ fn mount_source(sent: &Object) -> Result<MountSource, Invalid> {
     }
 }
 
-/// Docker has two lists, and Shoal has one. Its order stays if possible, because a new order would replace all tasks.
+/// Merges Docker's lists of secrets and configs into one. The present order is kept, because a new one would replace all tasks.
 fn files(sent: &Object, present: &[FileMount]) -> Result<Vec<FileMount>, Invalid> {
     let secrets = sent.each("Secrets", |sent| file(sent, FileKind::Secret, ["SecretID", "SecretName"], present))?;
     let configs = sent.each("Configs", |sent| file(sent, FileKind::Config, ["ConfigID", "ConfigName"], present))?;

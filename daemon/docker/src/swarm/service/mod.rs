@@ -46,7 +46,7 @@ pub fn parse_create(body: &[u8], name: &str) -> Result<pb::ServiceSpec, Invalid>
     translate(&Object::parse(body)?, &defaults, LATEST_MINOR)
 }
 
-/// Reads the next spec of a service. `minor` is that of the client's API version.
+/// Reads the updated spec of a service. `minor` is the client's minor API version.
 pub fn parse_update(body: &[u8], present: &pb::ServiceSpec, minor: u16) -> Result<pb::ServiceSpec, Invalid> {
     let (mut sent, shown) = (shoal_json::parse(body)?, plain(present));
     for (_, parent, key) in ADDED.into_iter().filter(|(since, ..)| minor < *since) {
@@ -62,7 +62,7 @@ fn translate(body: &Object, present: &Spec, minor: u16) -> Result<pb::ServiceSpe
     let mut spec = pb::ServiceSpec::from(read::spec(body, present, minor)?);
     let shown = plain(&spec);
     body.refuse_unread_except(&shown)?;
-    // `docker stack deploy` compares no spellings, and its specs must equal those of `shoal stack deploy`.
+    // Keep no spelling for `docker stack deploy`. It needs none, and its specs must equal those of `shoal stack deploy`.
     let patch = spelled::difference(&shown, body).filter(|_| !spec.labels.contains_key(STACK_IMAGE_LABEL));
     spec.labels.extend(patch.map(|patch| (spelling::LABEL.to_owned(), patch.to_string())));
     Ok(spec)

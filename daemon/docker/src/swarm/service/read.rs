@@ -26,7 +26,7 @@ pub(super) type Spec = ServiceSpec<String>;
 /// The image as the stack file names it. Only `docker stack deploy` and `shoal stack deploy` set this label.
 pub(super) const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 
-/// For a new service, `present` has the defaults. `minor` is that of the client's API version.
+/// Reads `sent` on top of `present`, which has the defaults for a new service. `minor` is the client's minor API version.
 pub(super) fn spec(sent: &Object, present: &Spec, minor: u16) -> Result<Spec, Invalid> {
     let (task, endpoint) = (&sent.object("TaskTemplate")?, &sent.object("EndpointSpec")?);
     task.one_of("Runtime", &["container"])?;
@@ -128,7 +128,7 @@ fn ports(endpoint: &Object, present: &Spec) -> Result<(Vec<Publish>, Vec<NamedPo
         let host_ip = same.and_then(|n| before.remove(n).host_ip);
         Ok(Publish { published, target, protocol, mode: sent.parsed("PublishMode")?.unwrap_or_default(), host_ip })
     })?;
-    // Docker's clients see only the first name of each published port, so they cannot remove another one.
+    // Docker's clients see only the first name of each published port. Keep the names that they cannot see.
     let known = &present.container.ports;
     let shown_name = |port: &Publish| known.iter().find(|it| (it.port, it.protocol) == (port.target, port.protocol));
     let was_shown = |name: &NamedPort| present.publish.iter().any(|port| shown_name(port) == Some(name));
@@ -146,7 +146,7 @@ fn resources(sent: &Object) -> Result<Resources, Invalid> {
         let (nano_cpus, memory_bytes) = (unsigned(sent, "NanoCPUs")?, unsigned(sent, "MemoryBytes")?);
         Ok::<_, Invalid>(Amount { nano_cpus: nano_cpus.unwrap_or(0), memory_bytes: memory_bytes.unwrap_or(0) })
     };
-    // In these two fields, 0 is a setting too.
+    // In these two fields, 0 is a real setting and does not mean "unset".
     for key in ["SwapBytes", "MemorySwappiness"] {
         if let Some(value) = sent.optional::<i64>(key)? {
             let reason = "Shoal does not support this field: limit swap with 'shoal service update --memory-swap'";

@@ -42,8 +42,8 @@ pub fn shown(service: &pb::Service, networks: &Networks, host: Option<IpAddr>, w
     shown
 }
 
-/// Docker gives a service with a port a VIP on its network `ingress`, and Prometheus finds services only by their VIPs.
-/// Shoal has no such network, but each host answers at the port.
+/// The address to show as the service's VIP on Docker's network `ingress`, because Prometheus finds services only by their VIPs.
+/// Shoal has no such network, but each host answers at the published port.
 fn ingress_address(service: &pb::Service, host: Option<IpAddr>) -> Option<IpAddr> {
     let port = service.ports.iter().find(|port| port.mode == PublishMode::Ingress.to_string());
     port.filter(|_| service.vips.is_empty()).and_then(|port| port.host_ip.parse().ok().or(host))

@@ -30,7 +30,7 @@ fn checked_patch(shown: &Value, spec: &pb::ServiceSpec) -> Option<Value> {
     difference(shown, &patched).filter(|_| meant == spec)
 }
 
-/// Returns the patch that leads from `shown` to the fields that were read of `body`.
+/// Returns the patch that turns `shown` into what the client sent in `body`. Only the fields that were read count.
 pub(super) fn difference(shown: &Value, body: &Object) -> Option<Value> {
     let mut sent = body.recorded();
     // Networks are always shown by id. `Target` is not recorded, so the patch must not replace a whole list of them.

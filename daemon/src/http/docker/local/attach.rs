@@ -88,7 +88,7 @@ impl Attached {
 
     async fn follow(self, mut from: Reader, mut to: Writer, input: Input, mut output: Output) {
         let typing = async {
-            // The host reads no input before the start, and unread input would block other calls.
+            // Wait for the start. The host reads no input before it, and unread input would block other calls.
             if !self.starts().await {
                 return;
             }
@@ -117,7 +117,7 @@ impl Attached {
         let start = Start::coming(&self.container);
         match until(&self.client, start, Until::Started).await {
             Ok(Some(pb::Container { status: Some(status), .. })) => status.start >= start.number && !status.unstarted,
-            // The session does not depend on managers.
+            // The managers gave no answer. Go on, because the session does not need them.
             Ok(_) | Err(_) => true,
         }
     }

@@ -85,7 +85,7 @@ impl Engine {
     }
 }
 
-/// The name in the parameter `key`, with the tag or digest of the parameter `tag` in place of its own.
+/// Returns the image name in the parameter `key`. If the parameter `tag` is set, it replaces the name's tag or digest.
 pub(super) fn reference(query: &Query, key: &str) -> Result<String, Invalid> {
     let (name, tag) = (query.text(key), query.text("tag"));
     let untagged = name.split('@').next().unwrap_or(name);

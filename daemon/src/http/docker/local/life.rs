@@ -70,7 +70,7 @@ impl Engine {
     pub(super) async fn remove_container(&self, name: &str, query: &Query) -> Answer<StatusCode> {
         refuse(query, "link")?;
         let (found, force) = (self.one_container(name).await?, query.is_set("force"));
-        // Clients look for Docker's words.
+        // Clients match on Docker's wording of these errors.
         let conflict = |message| Err(Refusal::new(StatusCode::CONFLICT, message));
         if found.wanted() == Some(Wanted::Removed) {
             return conflict(format!("removal of container {name} is already in progress"));
@@ -134,7 +134,7 @@ pub(super) fn refuse(query: &Query, name: &str) -> Result<(), Invalid> {
     }
 }
 
-/// Clients look for Docker's words.
+/// The error for a container that does not run. Clients match on Docker's wording.
 pub(super) fn not_running(name: &str) -> Refusal {
     Refusal::new(StatusCode::CONFLICT, format!("container {name} is not running"))
 }

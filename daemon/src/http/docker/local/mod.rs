@@ -135,7 +135,7 @@ fn volumes() -> Router<Engine> {
         .route("/volumes/{name}", delete(async |e: Of, name: Name, q: Query| e.remove_volume(&name, &q).await))
 }
 
-/// The names of images contain slashes, so the router cannot find the verb behind them.
+/// Routes the requests for one image. Image names contain slashes, so the router cannot find the verb after the name.
 async fn image(e: Of, rest: Name, method: Method, uri: Uri, headers: HeaderMap, body: Body) -> Response {
     let q = Query::of(&uri);
     match (method.as_str(), rest.rsplit_once('/').unwrap_or(("", &rest))) {

@@ -45,7 +45,7 @@ impl Engine {
     }
 }
 
-/// Scripts look for Docker's sentences.
+/// The last lines of a pull. They use Docker's wording, because scripts match on it.
 fn pulled(name: &str, image: &pb::InspectImageReply, id_before: Option<&str>) -> Vec<Progress> {
     let digest = image.repo_digest.split_once('@').map(|(_, digest)| format!("Digest: {digest}"));
     let status = match image.image.as_ref().is_some_and(|image| Some(image.id.as_str()) == id_before) {

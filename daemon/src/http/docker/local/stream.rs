@@ -163,8 +163,8 @@ pub(super) fn size(query: &Query) -> Result<pb::WindowSize, Invalid> {
 }
 
 impl Reader {
-    /// Passes on what the client sends, and returns when it leaves: by the detach keys, or by the end of its input. With
-    /// `stdin_once`, that end is the end of the process's input instead, and the client stays for the rest of the output.
+    /// Forwards the client's input until the client presses the detach keys or its input ends. With `stdin_once`, the end of
+    /// input only closes the process's stdin, and the client stays for the rest of the output.
     pub(super) async fn pass(&mut self, to: &Input, mut keys: Option<Keys>, stdin_once: bool) {
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(length @ 1..) = self.0.read(&mut piece).await {
@@ -232,7 +232,7 @@ impl Writer {
                     self.write(true, &message.stderr).await?;
                 }
                 Ok(Ok(None)) => return Ok(None),
-                // The answer to the start says why a container could not be started.
+                // The container could not start. The response to the start request reports why.
                 Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => return Ok(None),
                 Ok(Err(status)) => {
                     self.report(status.message()).await;
