@@ -64,9 +64,9 @@ pub struct Agent {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentStatus {
-    /// Whether it has a session with a manager's dispatcher.
+    /// Whether the agent has a session with a manager's dispatcher.
     pub connected: bool,
-    /// Why it is not connected; empty if it is, or if it has not tried yet.
+    /// Why the agent is not connected. Empty if it is connected, or has not tried yet.
     pub unconnected: String,
     /// The generation of the current assignment.
     pub generation: Generation,
@@ -107,8 +107,8 @@ impl Agent {
             closed: BTreeSet::new(),
             answering: BTreeSet::new(),
         };
-        // Assume the keys that the managers know until the kernel has been observed. Otherwise other hosts would stop
-        // sending to this one whenever its daemon starts.
+        // Until the kernel has been read, report the WireGuard keys that the managers already know. Otherwise other hosts would
+        // stop sending to this one whenever its daemon starts.
         let own = membership.credentials.current().node;
         let keys = assignment_rx.borrow().tunnels.get(&own).map(|own| own.keys.clone()).unwrap_or_default();
         let (found, found_rx) = watch::channel(LinkFacts { underlay_mtu: facts.underlay_mtu, keys });
@@ -230,7 +230,7 @@ impl Agent {
     /// Waits until the managers say that this host was removed from the cluster.
     pub async fn removed(&self) {
         if self.session_state.clone().wait_for(|session_state| session_state.removed).await.is_err() {
-            // The agent has ended, so the answer never comes.
+            // The agent has ended, so no manager can report a removal any more.
             std::future::pending().await
         }
     }

@@ -52,7 +52,7 @@ pub(crate) fn is_alive(state: &ContainerState) -> bool {
     }
 }
 
-/// The network namespace of a task, container or guest. It is the host's if the guest's runtime moves the link itself.
+/// The network namespace of a task, container or guest. A guest whose runtime moves the link itself has the host's.
 pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
     match assignment.guests.get(&id).map(|guest| guest.spec.wiring) {
         None => Ns::Task(assignment.stack(id)),
@@ -61,13 +61,13 @@ pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
     }
 }
 
-/// Whether a shutdown or a crash of the host has ended the task, and the managers do not know that yet.
+/// Whether a shutdown or a crash of the host has ended the task, while the managers still record it as running.
 pub(crate) fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
     matches!(container, ContainerState::Exited(exit) if exit.is_by_host())
         && (task.desired, task.known) == (DesiredState::Running, TaskState::Running)
 }
 
-/// Whether an ended task keeps its network because it may resume. It may if nobody else can have its addresses.
+/// Whether an ended task keeps its network, to resume after a reboot. It does only if nobody else can have its addresses.
 fn keeps_network(assignment: &Assignment, task: &TaskAssignment, container: &ContainerState) -> bool {
     task.resumes && is_down(task, container) && shared_address(assignment, task).is_none()
 }
@@ -91,8 +91,8 @@ pub(crate) fn shared_address(assignment: &Assignment, task: &TaskAssignment) -> 
 pub(crate) struct Namespaces {
     /// The workloads to connect to their networks: those that run or should run, and guests that exist.
     pub(crate) wanted: BTreeSet<WorkloadId>,
-    /// The namespaces to leave alone: the container still runs, but the managers have removed its task and reassigned
-    /// its addresses.
+    /// The namespaces to leave alone: their containers still run, but the managers have removed the tasks and reassigned the
+    /// addresses.
     pub(crate) held: BTreeSet<WorkloadId>,
     /// Running containers with a self-managed namespace ([`shoal_plan::SelfManaged`]). It must be repaired before their next
     /// start.
@@ -105,8 +105,7 @@ impl Namespaces {
     /// `guests` lists the guests that exist.
     pub(crate) fn of(assignment: &Assignment, containers: &Containers, guests: &BTreeSet<WorkloadId>) -> Self {
         let runs = |id: &WorkloadId| containers.get(id).is_some_and(is_alive);
-        // For as long as a container uses the network of another one, that network exists, whether the other one runs or
-        // not.
+        // A shared network namespace stays while any container uses it, even if its owner has ended.
         let uses = |(id, c): &(&WorkloadId, &Arc<ContainerAssignment>)| {
             runs(id) || (c.wanted == Wanted::Running && c.spec.kind != Kind::Sidecar)
         };

@@ -1,5 +1,5 @@
-//! The daemon's side of floating addresses ([`crate::floating`]). It passes the duties on, keeps a failover agent running
-//! while there are any, and tells the managers which addresses the kernel has.
+//! The daemon's side of floating addresses ([`crate::floating`]). It tells the failover agent which addresses to hold or to stand
+//! by for (its duties), keeps that process running, and reports to the managers which addresses the kernel has.
 
 use std::{io, process::Stdio, time::Duration};
 use tokio::{
@@ -20,12 +20,12 @@ use crate::{
 /// How often the daemon checks the duties, the failover agent and the kernel.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// Passes the duties on, and reports in `known` which addresses the kernel has. Never returns.
+/// Passes the duties to the failover agent, and reports in `known` which floating addresses the kernel has. Never returns.
 pub(crate) async fn run(host: Host, known: watch::Sender<Surroundings>) {
     let mut launcher = Launcher { host, ordered: None, agent: None };
     let mut logged = None;
     loop {
-        // Without an assignment, the orders of an earlier daemon stay.
+        // Without an assignment, the failover agent keeps the duties that an earlier daemon wrote.
         let duties = launcher.host.assignment().node.as_ref().map(|node| node.floating.clone());
         let failure = duties.and_then(|duties| launcher.direct(duties).err()).map(|error| error.to_string());
         if let Some(error) = failure.as_ref().filter(|_| failure != logged) {
@@ -62,7 +62,7 @@ impl Launcher {
         self.agent.take_if(|agent| !matches!(agent.try_wait(), Ok(None)));
         if is_needed && self.agent.is_none() && orders::lock(run_dir)?.is_some() {
             let mut command = Command::new(self.host.program());
-            // With its own process group, a signal to the daemon's group does not end it.
+            // The failover agent gets its own process group, so that a signal to the daemon's group does not end it.
             command.arg0("shoal").arg(VERB).arg(run_dir).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
             self.agent = Some(self.host.kernel().spawn(&mut command)?);
         }

@@ -222,7 +222,7 @@ fn note(dir: &Path, versions: &Versions) -> io::Result<()> {
 /// Deletes all files of a host that leaves its cluster.
 pub(crate) fn clear(run_dir: &Path) -> io::Result<()> {
     let dir = directory(run_dir);
-    // This fails harmlessly if we mounted nothing, because the run directory is a tmpfs itself.
+    // If the run directory is a tmpfs itself, nothing was mounted here, and this fails harmlessly.
     let _ = unmount(&dir, UnmountFlags::DETACH);
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

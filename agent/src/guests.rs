@@ -1,5 +1,5 @@
-//! Guests are the containers of other runtimes. The reconciler connects them like any other container. This module has
-//! their DNS queries answered, and tells when they are connected.
+//! Guests are the containers of other runtimes. The reconciler connects them like any other container. This module makes the
+//! resolver answer their DNS queries, and reports when they are connected.
 
 use nix::net::if_::if_nametoindex;
 use shoal_common::{
@@ -30,7 +30,7 @@ use crate::{
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Has the resolver listen in the namespaces of guests, and at the host's address that the user has named.
+/// Makes the resolver listen in the namespaces of guests, and at the host's `dns-listen` address.
 pub(crate) struct GuestNames {
     names: Names,
     host: Host,
@@ -75,7 +75,7 @@ impl GuestNames {
     async fn serve(&mut self) -> bool {
         let assignment = self.assignment.borrow_and_update().clone();
         self.converged.mark_unchanged();
-        // Serve every guest that exists, even if it is not connected yet, so that both steps run in parallel.
+        // Serve DNS even to guests that are not connected yet, so that DNS and the network are set up in parallel.
         let exists = |(id, guest): &(&WorkloadId, &Arc<GuestAssignment>)| self.host.has_guest(**id, guest);
         let exist = assignment.guests.iter().filter(exists).map(|(id, _)| *id).collect();
         let guests = scopes(&assignment, &exist).into_iter();
@@ -90,7 +90,7 @@ impl GuestNames {
         let ended: Vec<WorkloadId> = self.serving.keys().filter(|guest| !wanted.contains_key(guest)).copied().collect();
         for guest in ended {
             self.serving.remove(&guest);
-            // Another guest may be in the same namespace, and need the address now.
+            // Stop first: another guest in the same namespace may need the resolver's address now.
             if let Err(error) = self.names.stop(guest).await {
                 tracing::debug!(error = chain(&error), %guest, "the resolver does not stop serving a container yet");
             }
@@ -153,7 +153,7 @@ impl Guests {
         self.served.wait_for(|served| served.iter().any(is_same)).await.ok().map(drop)
     }
 
-    /// Waits until the host has removed its links.
+    /// Waits until the host has removed the guest's links.
     pub async fn wait_until_disconnected(&mut self, guest: WorkloadId) {
         // This fails only if the agent has ended.
         let _ = self.assignment.wait_for(|assignment| !assignment.guests.contains_key(&guest)).await;

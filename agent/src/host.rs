@@ -58,7 +58,7 @@ pub struct HostConfig {
     pub host_ns: Option<PathBuf>,
     /// The host's own resolv.conf, with the upstream DNS servers.
     pub resolv_conf: PathBuf,
-    /// An address of the host at which the resolver also answers other clients than containers.
+    /// An address of the host at which the resolver also answers clients that are not containers.
     pub dns_listen: Option<SocketAddr>,
 }
 
@@ -194,7 +194,7 @@ impl Host {
         *lock(&self.0.assignment) = assignment;
     }
 
-    /// The guests to disconnect, although the managers were not told yet that their runtimes have released them.
+    /// The guests to disconnect: their runtimes have released them, but the managers do not know that yet.
     pub fn released(&self) -> &watch::Sender<BTreeSet<GuestKey>> {
         &self.0.released
     }
@@ -211,18 +211,18 @@ impl Host {
         let exists = || match guest.spec.wiring {
             Wiring::Ours => self.0.kernel.adopt(id, guest),
             Wiring::Theirs => self.0.kernel.has_guest(&guest.spec),
-            // We cannot see where Docker has moved the link. Docker always releases it, even after a crash.
+            // The link is out of sight once Docker has moved it. Docker always releases the guest, even after a crash.
             Wiring::Moved => true,
         };
         guest.spec.boot == self.0.boot && !is_released && exists()
     }
 
-    /// The address on a link of this host at which packets to the advertised one arrive.
+    /// The local address at which packets to this host's advertised address arrive.
     pub(crate) fn local_address(&self, advertised: IpAddr) -> IpAddr {
         self.0.kernel.local_address(advertised)
     }
 
-    /// [`HostConfig::supervisor`].
+    /// The program that this host starts for its helper processes: see [`HostConfig::supervisor`].
     pub(crate) fn program(&self) -> &Path {
         &self.0.program
     }
@@ -248,8 +248,7 @@ impl Host {
         &self.0.resolver
     }
 
-    /// Returns when the daemon may end without interrupting the names and published ports of this host. Call it while
-    /// the agent still runs.
+    /// Waits until the daemon can end without interrupting this host's DNS and published ports. Call it while the agent runs.
     pub async fn finish(&self) {
         self.0.resolver.finish().await;
     }

@@ -21,7 +21,7 @@ pub(crate) struct Checked {
     pub(crate) generation: Generation,
     /// The commands that would remove the differences.
     pub(crate) differences: Vec<String>,
-    /// The rule of another program that cuts containers off, if that was asked for.
+    /// The firewall rule of another program that cuts containers off, if the check asked for it.
     pub(crate) firewall: Option<String>,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Surroundings {
     pub(crate) underlay: Vec<IpNet>,
     pub(crate) routes: Vec<IpNet>,
     pub(crate) own: Vec<IpAddr>,
-    /// [`crate::failover`] keeps these up to date.
+    /// The floating addresses that this host has. [`crate::failover`] keeps them up to date.
     pub(crate) floating: Vec<IpAddr>,
     pub(crate) conditions: Vec<Condition>,
 }
@@ -77,8 +77,7 @@ pub(crate) async fn follow(
 /// The host's conditions. `space` describes the disk with the images.
 fn conditions(space: Option<Space>, shuts_down: bool, before: &[Condition]) -> Vec<Condition> {
     let mut found = Vec::new();
-    // The condition clears at a higher mark than it starts, so that a disk near the mark does not flap and fill the
-    // log.
+    // The condition clears only with more free space than it starts at, so that it does not flap and fill the Raft log.
     let was_low = before.iter().any(|condition| condition.is(Code::DiskLow));
     let is_low = |space: &Space| space.is_exhausted() || (was_low && space.free_bytes < space.reserve_bytes() * 5 / 4);
     if let Some(space) = space.filter(is_low) {

@@ -116,13 +116,12 @@ pub(crate) async fn remove(host: &Host, volume: &str, is_moved: bool) -> Result<
     })
 }
 
-/// The names of the tasks and containers that mount the volume, whether or not they have ever run, and of the slots that
-/// return to it.
+/// The names of the tasks and containers that mount the volume, even if they never ran, and of the slots that claim it.
 fn assigned(assignment: &Assignment, volume: &str) -> BTreeSet<String> {
     let mounts = |spec: &ContainerSpec| {
         spec.mounts.iter().any(|mount| match &mount.source {
             MountSource::Volume(name) | MountSource::Anonymous(name) => name.as_str() == volume,
-            // The runtime knows the volumes of tasks that run.
+            // A template's volume name is not known here. The runtime knows it once the task runs.
             MountSource::Template(_) | MountSource::Bind(_) | MountSource::Tmpfs => false,
         })
     };
@@ -177,8 +176,7 @@ impl InventoryReporter {
         Self { known, removed, assignment, sent: None, at: Instant::now() }
     }
 
-    /// Waits until there is an inventory to send. Most hosts have no volumes, and send their empty one only along with
-    /// other reports.
+    /// Waits until there is an inventory to send. An empty one, which most hosts have, is sent only along with other reports.
     pub(crate) async fn news(&mut self) {
         loop {
             let again = sleep_until(self.at + RESEND_EVERY);

@@ -1,4 +1,4 @@
-//! The tools for trees of files that layers, volumes and the root file systems of containers share.
+//! Tools for trees of files. Layers, volumes and the root file systems of containers all use them.
 
 pub mod attributes;
 pub mod ids;

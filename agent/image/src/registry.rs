@@ -109,7 +109,7 @@ impl Images {
     }
 }
 
-/// Pulls of one name for different platforms share nothing.
+/// The key under which concurrent pulls are shared. Pulls of one name for different platforms get different keys.
 fn flight(image: &Reference, platform: Option<&Platform>) -> String {
     platform.map_or_else(|| image.canonical(), |platform| format!("{} {platform}", image.canonical()))
 }

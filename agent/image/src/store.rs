@@ -178,8 +178,8 @@ impl Images {
         .await
     }
 
-    /// Gives an image another name. An image that had this name loses it. No registry has the name, so the image is no
-    /// longer garbage collected.
+    /// Gives an image another name. An image that had this name loses it. The tagged image is no longer garbage collected,
+    /// because no registry has it under this name.
     pub async fn tag(&self, image: &str, name: &str) -> Result<(), Error> {
         let (this, image, name) = (self.clone(), image.to_owned(), name.parse::<Reference>()?);
         if name.digest().is_some() {
@@ -207,8 +207,8 @@ impl Images {
         config_path(&self.0.dir, id)
     }
 
-    /// Begins the addition of an image. The caller must keep the result from before it looks up the first layer until
-    /// the image has its name.
+    /// Begins the addition of an image, and protects its layers from removal. The caller must hold the result from before the
+    /// first lookup of a layer until the image has its name.
     pub(crate) fn incoming(&self) -> Incoming {
         Incoming(self.clone(), lock(&self.0.writing).begin())
     }
@@ -309,7 +309,7 @@ impl Images {
         let dir = self.layers_dir().join(layer);
         let bytes = usage::content_bytes(&dir);
         let mut known = lock(&self.0.layer_bytes);
-        // If the layer was removed meanwhile, only a part of it was measured.
+        // Do not cache the size of a layer that was removed meanwhile: only a part of it was measured.
         if dir.is_dir() {
             known.insert(layer.to_owned(), bytes);
         }

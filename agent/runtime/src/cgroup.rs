@@ -80,12 +80,11 @@ pub(crate) fn limits_pids() -> bool {
     }
 }
 
-/// Creates the cgroups that containers share. On version 2, libcontainer 0.7 looks whether each one exists and then creates
-/// it, so it fails with EEXIST if two containers start at once. On version 1 it does not.
+/// Creates the parent cgroups that containers share. On version 2, libcontainer 0.7 checks for each one and then creates it, so
+/// it fails with EEXIST if two containers start at once. Version 1 has no such race.
 pub(crate) fn create_parents(cgroup: &str, cgroups: Cgroups) {
     if let (Cgroups::Unified, Some(parent)) = (cgroups, Path::new(cgroup.trim_start_matches('/')).parent()) {
-        // If this fails, libcontainer meets the same error. It reports it, or continues without a cgroup in a user
-        // namespace.
+        // If this fails, libcontainer meets the same error and reports it. In a user namespace, it runs without a cgroup instead.
         let _ = fs::create_dir_all(Path::new(ROOT).join(parent));
     }
 }
@@ -99,8 +98,8 @@ pub(crate) fn directories(cgroup: &str) -> Vec<PathBuf> {
     hierarchies().into_iter().map(|root| root.join(relative)).filter(|dir| dir.is_dir()).collect()
 }
 
-/// Limits memory and swap together to `both`, or to twice the memory as Docker does. libcontainer would fail on a kernel that
-/// does not count swap, which has neither file.
+/// Limits memory and swap together to `both`, or else to twice the memory, as Docker does. This is not left to libcontainer,
+/// which fails on a kernel without swap accounting.
 pub(crate) fn limit_swap(cgroup: &str, memory_bytes: u64, both: Option<u64>) -> io::Result<()> {
     let both = both.unwrap_or(memory_bytes.saturating_mul(2));
     if memory_bytes == 0 || both == u64::MAX {
@@ -138,7 +137,7 @@ pub(crate) fn is_frozen(cgroup: &str) -> bool {
 /// Thaws a cgroup. A frozen process handles no signal; on version 1, not even SIGKILL.
 pub(crate) fn thaw(cgroup: &str) {
     if is_frozen(cgroup) {
-        // If this fails, the processes do not end, and the caller reports that.
+        // If the thaw fails, the processes do not end, and the caller reports that.
         let _ = freeze(cgroup, false);
     }
 }
@@ -172,7 +171,7 @@ pub(crate) fn remove(cgroup: &str) -> Result<(), Error> {
 }
 
 fn remove_tree(dir: &Path) -> io::Result<()> {
-    // The usual case: it has no processes and no child cgroups.
+    // Usually the cgroup has no processes and no child cgroups, so this succeeds.
     match fs::remove_dir(dir) {
         Ok(()) => return Ok(()),
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -66,8 +66,8 @@ pub struct Options {
     pub stop_signal: Option<String>,
     /// Uses the supervisor's network namespace, which is the host's, instead of `netns`.
     pub host_network: bool,
-    /// Whatever the container syncs to its root file system survives a power cut. Otherwise syncs are ignored, which is
-    /// faster and suits containers that are replaced instead of restarted.
+    /// Whether data that the container syncs to its root file system survives a power cut. If not, syncs are ignored, which is
+    /// faster and suits containers that are never restarted.
     pub durable: bool,
     pub tuning: Tuning,
 }
@@ -79,7 +79,6 @@ pub struct Size {
     pub columns: u16,
 }
 
-/// Something that is mounted into a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
     pub source: MountSource,
@@ -153,7 +152,7 @@ impl Fault {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ContainerState {
-    /// Its supervisor runs, but its first process does not run yet.
+    /// The container's supervisor runs, but its first process does not run yet.
     Created,
     Running {
         pid: i32,

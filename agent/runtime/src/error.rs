@@ -91,7 +91,7 @@ pub enum Error {
     NoDevice(String),
     #[error("{} does not exist on this host: {}", .0.display(), instead_of(.0))]
     NoMountSource(PathBuf),
-    // The cause is not a `#[source]`, because a supervisor reports only this text.
+    // The cause is part of the message instead of a `#[source]`, because a supervisor reports only the message.
     #[error("cannot mount {kind} {device} for volume {volume}: {why}")]
     MountVolume { volume: String, kind: String, device: String, why: io::Error },
     #[error(
@@ -139,7 +139,7 @@ impl Error {
     }
 }
 
-/// What to do about a path that a container mounts and its host does not have.
+/// Advice for the user when a container mounts a path that its host does not have.
 fn instead_of(path: &Path) -> &'static str {
     match path.ends_with("docker.sock") {
         true => "mount /var/run/docker.sock without the choice 'host', and the container gets a socket of its own",

@@ -87,8 +87,7 @@ struct Inner {
 #[derive(Debug)]
 struct Entry {
     record: Arc<Record>,
-    /// Why the record cannot be read from the disk at the moment. Until it can, `record` has only what follows from the
-    /// ID.
+    /// Why the record cannot be read from the disk at the moment. Meanwhile, `record` has only what can be derived from the ID.
     unread: Option<String>,
     state: ContainerState,
     started_at_ms: Option<u64>,
@@ -103,7 +102,7 @@ enum Busy {
     No,
     /// The supervisor has not reported the start yet.
     Starting,
-    /// Its files are being deleted.
+    /// The container's files are being deleted.
     Removing,
 }
 
@@ -185,7 +184,7 @@ impl Runtime {
         &self.0.images
     }
 
-    /// Removes a name. If it is the last one, removes the image too, which is refused while a container of it exists.
+    /// Removes a name of an image. With the last name, the image goes too; that is refused while a container of it exists.
     pub async fn remove_image(&self, reference: &str) -> Result<(), Error> {
         let (this, reference) = (self.clone(), reference.to_owned());
         blocking("remove an image", move || {
@@ -419,8 +418,7 @@ impl Entry {
         }
     }
 
-    /// Whether the container is neither running nor finally ended. Such a container must be checked again, because only
-    /// ends are reported.
+    /// Whether the container is neither running nor finally ended. It must then be polled, because inotify reports only ends.
     fn is_unsettled(&self) -> bool {
         match self.state {
             ContainerState::Created => true,

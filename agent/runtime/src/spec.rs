@@ -93,9 +93,8 @@ pub(crate) struct HostSupport {
 }
 
 impl HostSupport {
-    /// The daemon's protection against out-of-memory kills must not apply to containers. Only root on the host may
-    /// lower a score below the value that root has set (programs of a desktop have several hundred, for example). In a
-    /// user namespace the score therefore stays.
+    /// The container's OOM score adjustment. By default it is 0, so that the daemon's protection does not extend to containers.
+    /// In a user namespace, a positive score is inherited instead, because only root on the host may lower it.
     fn container_oom_score_adj(&self, wanted: i32) -> i32 {
         if wanted != 0 {
             return wanted;
@@ -113,8 +112,8 @@ pub(crate) fn bounding(record: &Record, host: &HostSupport) -> Result<Vec<&'stat
     capabilities::chosen(&usual, &record.options, host.capabilities)
 }
 
-/// Reads those capabilities from a container's `config.json`. Older releases wrote them into the OCI field, not the
-/// annotation.
+/// Reads the bounding set of capabilities from a container's `config.json`. Older releases wrote it into the OCI field instead of
+/// the annotation.
 pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
     match (&config["annotations"][BOUNDING], &config["process"]["capabilities"]["bounding"]) {
         (Value::String(names), _) => names.split_whitespace().collect(),
@@ -123,7 +122,7 @@ pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
     }
 }
 
-/// Builds `config.json`. The payload sets the capabilities and the seccomp filter, so libcontainer gets neither.
+/// Builds `config.json`. The new process sets its capabilities and seccomp filter itself, so libcontainer gets neither.
 /// `bounding` is stored for later exec processes.
 pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, bounding: &[&str]) -> Value {
     let options = &record.options;
@@ -154,8 +153,7 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, 
         "linux": {
             "cgroupsPath": record.cgroup,
             "namespaces": namespaces,
-            // A host without cgroups gets no resources. Otherwise libcontainer would try at least to filter devices,
-            // and fail.
+            // A host without cgroups gets no resource settings. Otherwise libcontainer would try to filter devices, and fail.
             "resources": (host.cgroups != Cgroups::None).then(|| resources(&record.resources, &options.tuning, host)),
             "devices": host.devices.iter().map(Node::specified).collect::<Vec<_>>(),
             "maskedPaths": MASKED,
@@ -226,7 +224,7 @@ fn mounts(record: &Record, dir: &Dir, host: &HostSupport) -> Vec<Value> {
     out
 }
 
-/// Cgroups that the user mounts keep the user's options: an init system in a container writes to them.
+/// The cgroup paths to make read-only. Those that the user mounts are left out: an init system in a container writes to them.
 fn read_only(record: &Record, cgroups: Vec<PathBuf>) -> Vec<PathBuf> {
     let is_users = |path: &PathBuf| record.options.mounts.iter().any(|mount| path.starts_with(&mount.target));
     READONLY.iter().map(PathBuf::from).chain(cgroups.into_iter().filter(|path| !is_users(path))).collect()

@@ -99,7 +99,7 @@ fn supervise_container(dir: &Path) -> ExitCode {
             record.netns = format!("/proc/self/fd/{}", netns.insert(file).as_raw_fd()).into();
         }
         let container = start(&record, &dir, io.client, terminations)?;
-        // From now on, the container keeps the namespace alive.
+        // From now on, the container keeps its network namespace alive.
         drop(netns);
         // The container runs even if the daemon is gone.
         let _ = say(report, &Report::Running(container.started.clone()));
@@ -198,7 +198,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     mounts::attach(record, dir)?;
     write_files(record, dir)?;
 
-    // libcontainer sets the container's score on this process, from which the container inherits it.
+    // Save our own OOM score. libcontainer overwrites it with the container's, so that the container inherits it.
     let own_oom_score = fs::read_to_string(OOM_SCORE_ADJ).map_err(os("read our own out-of-memory score"))?;
     let cgroups = Cgroups::of_host();
     cgroup::create_parents(&record.cgroup, cgroups);
@@ -303,7 +303,7 @@ fn write_files(record: &Record, dir: &Dir) -> Result<(), Failure> {
 }
 
 impl Running {
-    /// Waits for the end of the first process, and records it. Then only the attached clients must still be notified.
+    /// Waits for the end of the first process, and records it. The caller must then notify the attached clients.
     fn wait(mut self, record: &Record, dir: &Dir) -> Result<(Pump, i32), Failure> {
         let code = self.pump.run(self.started.pid, &self.pidfd).map_err(os("wait for the container"))?;
         let oom = cgroup::oom_killed(&record.cgroup);

@@ -35,9 +35,9 @@ const REMOVED: &str = ".removed";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
     pub name: String,
-    /// Its path on this host.
+    /// The volume's path on this host.
     pub path: PathBuf,
-    /// The containers that mount it, whether they run or not.
+    /// The containers that mount the volume, whether they run or not.
     pub used_by: Vec<String>,
     pub about: AboutVolume,
 }
@@ -79,7 +79,7 @@ pub(crate) fn open(dir: &Path) -> Result<Volumes, Error> {
     fs::create_dir_all(&records).map_err(Error::file("create the directory", records))?;
     let described = |name: String| {
         let about = about(dir, &name).map(|about| with_id(dir, &name, about)).unwrap_or_else(|error| {
-            // No container can use it until its options can be read.
+            // No container can use the volume until its options can be read.
             tracing::warn!(volume = name, %error, "the options of a volume cannot be read");
             AboutVolume::default()
         });
@@ -88,7 +88,7 @@ pub(crate) fn open(dir: &Path) -> Result<Volumes, Error> {
     Ok(names(dir)?.into_iter().map(described).collect())
 }
 
-/// Gives an id to a volume of an earlier release.
+/// Gives an id to a volume that an earlier release created without one.
 fn with_id(dir: &Path, name: &str, about: AboutVolume) -> AboutVolume {
     if about.copy.is_some() {
         return about;
@@ -193,14 +193,13 @@ pub(crate) fn make(dir: &Path, name: &str, options: &VolumeOptions) -> Result<Op
     Ok(new)
 }
 
-/// Creates the directory of a volume.
 pub(crate) fn make_directory(dir: &Path, name: &str) -> Result<PathBuf, Error> {
     let path = dir.join(name);
     fs::create_dir_all(&path).map_err(Error::file("create the volume", &path))?;
     Ok(path)
 }
 
-/// All names, sorted.
+/// The names of all volumes, sorted.
 pub(crate) fn names(dir: &Path) -> Result<Vec<String>, Error> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir).map_err(Error::file("read", dir))? {

@@ -105,7 +105,7 @@ fn attached(assignment: &Assignment, endpoint: &Endpoint) -> pb::Attached {
     })
 }
 
-/// Prefers the last report, which is newer than the managers' record. The time comes from the container itself.
+/// The status of a container. The last report wins over the managers' older record. The time comes from the container.
 fn status(known: &RunStatus, report: Option<&RunReport>, there: Option<&ContainerState>) -> RunStatus {
     let Some(report) = report else { return known.clone() };
     RunStatus {

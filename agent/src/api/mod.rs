@@ -1,4 +1,4 @@
-//! What this host answers to its own users and to managers: about its containers, their processes and their logs.
+//! This host's API for its own users and for managers: its containers, their processes and their logs.
 
 pub(crate) mod containers;
 pub(crate) mod listing;

@@ -1,7 +1,7 @@
 //! The garbage collection of images: automatic above a high-water mark, and on request when a user prunes.
 //!
-//! A host does not know the earlier versions of services, so it asks a manager before it removes an image. Without an
-//! answer, it removes none that has a name.
+//! A host does not know the earlier versions of services, so it asks a manager before it removes an image. Without an answer, it
+//! removes only images that have no name.
 
 mod plan;
 mod usage;
@@ -60,7 +60,7 @@ impl Disk {
         &self.0.host
     }
 
-    /// Uses the session of this agent from now on. Must be called for each agent that starts.
+    /// Asks the managers through this agent's session from now on. Must be called for each agent that starts.
     pub fn follow(&self, agent: &Agent) {
         *self.0.manager.lock().unwrap_or_else(PoisonError::into_inner) = agent.manager();
     }
@@ -168,7 +168,7 @@ impl Disk {
     }
 }
 
-/// The images of all tasks, sidecars and containers of a host, whether or not they exist yet, and of its pulls ahead of
+/// The images of all assigned tasks, sidecars and containers, even those not created yet, and the images that are pulled ahead of
 /// updates.
 fn assigned(assignment: &Assignment) -> Vec<String> {
     let tasks = assignment.tasks.values().map(|task| &*task.container);

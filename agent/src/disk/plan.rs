@@ -50,7 +50,7 @@ impl Kept {
         if image.containers > 0 {
             Some(Self::Used)
         } else if image.references.is_empty() {
-            // Its names were given to other images. Nothing can refer to it any more.
+            // The image's names were given to other images, so nothing can refer to it any more.
             None
         } else if image.is_loaded {
             Some(Self::Loaded)
@@ -117,13 +117,13 @@ impl<'a> Layers<'a> {
         Self(users)
     }
 
-    /// The size of the image's layers that others have too.
+    /// The size of those layers of the image that other images have too.
     pub(super) fn shared_bytes(&self, image: &StoredImage) -> u64 {
         let is_shared = |layer: &str| self.0.get(layer).is_some_and(|users| *users > 1);
         image.layer_bytes.iter().filter(|(layer, _)| is_shared(layer)).map(|(_, bytes)| bytes).sum()
     }
 
-    /// Takes an image away. Returns the size of the layers that no other has.
+    /// Subtracts an image from the counts. Returns the size of the layers that no other image has.
     fn release(&mut self, image: &StoredImage) -> u64 {
         let freed = image.layer_bytes.values().sum::<u64>() - self.shared_bytes(image);
         for layer in image.layer_bytes.keys() {

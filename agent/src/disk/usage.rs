@@ -51,7 +51,7 @@ impl Disk {
     fn container(&self, ContainerUsage { status, written_bytes, log_bytes }: ContainerUsage) -> pb::ContainerUsage {
         let id: Option<WorkloadId> = status.id.parse().ok();
         let assignment = self.0.host.assignment();
-        // Its user may have renamed it since it started.
+        // The user may have renamed the container since it started.
         let renamed = id.and_then(|id| assignment.containers.get(&id)).map(|assigned| assigned.spec.name.to_string());
         let task = status.labels.get(containers::TASK_LABEL);
         let name = task.cloned().or(renamed).or_else(|| status.labels.get(containers::NAME_LABEL).cloned());

@@ -21,11 +21,11 @@ use super::{
     orders::{self, Duties},
 };
 
-/// The most rivals that are remembered for one address in one round.
+/// The most machines that are remembered, in one round, as other users of one address.
 const MAX_RESPONDERS: usize = 8;
 
-/// Runs until the host has no duty. If the daemon wants an agent of another build, this one ends and leaves the
-/// addresses.
+/// Runs until the host has no floating address to hold or stand by for. It also ends if the daemon wants a failover agent of
+/// another build; the addresses then stay.
 pub(super) fn run(run_dir: &Path) -> io::Result<()> {
     let Some(_lock) = orders::lock(run_dir)? else { return Ok(()) };
     let mut agent = FailoverAgent { kernel: Addresses::open()?, managed: BTreeMap::new(), sockets: BTreeMap::new() };
@@ -51,7 +51,7 @@ struct FailoverAgent {
     sockets: BTreeMap<(u32, u16), Socket>,
 }
 
-/// An address for which this host has a duty and a suitable link.
+/// A floating address that this host holds or stands by for, and for which it has a suitable link.
 struct ManagedAddress {
     link: Link,
     election: Election,
@@ -94,7 +94,7 @@ impl FailoverAgent {
 
     fn survey(&mut self, duties: &Duties) -> Result<Survey, shoal_kernel::Refusal> {
         let survey = self.kernel.survey(duties.keys().copied())?;
-        // Linux answers ARP on every link. So a second link on the same switch looks like a rival.
+        // Linux answers ARP on every link. So a second link of this host on the same switch looks like another machine.
         let is_contested =
             |(ip, _): &(IpAddr, u32)| self.managed.get(ip).is_some_and(|managed| !managed.heard.is_empty());
         if survey.held.iter().any(is_contested) {

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 pub(super) const ROUND: Duration = Duration::from_millis(500);
 
-/// After this many rounds without a rival, the holder takes the address. It has sent three probes by then.
+/// The designated holder takes the address after this many rounds in which no other machine used it. That covers three probes.
 const HOLDER_TAKES: u32 = 4;
-/// After this many, the standby takes it. The difference is longer than a new assignment needs to reach both hosts.
+/// The standby takes the address after this many silent rounds. Its extra wait lets a new assignment reach both hosts.
 const STANDBY_TAKES: u32 = 9;
 /// The rounds between announcements. Switches limit the rate of ARP, so the standby probes only after it misses one.
 const ANNOUNCE_EVERY: u32 = 2;
@@ -18,11 +18,12 @@ const ANNOUNCE_EVERY: u32 = 2;
 const RENEW_EVERY: u32 = 4;
 /// The rounds between the holder's probes. A machine outside the cluster reveals that it has the address only if asked.
 const PROBE_EVERY: u32 = 10;
-/// A conflict is over after this many rounds without a rival.
+/// A conflict is over after this many rounds in which no other machine used the address.
 const CALM: u32 = 4;
 /// The round of a conflict in which the holder with the higher MAC address gives way. A standby gives way at once.
 const TIE_BREAK: u32 = 4;
-/// The round of a conflict in which any holder gives way. One of our hosts would have yielded, so the rival is foreign.
+/// The round of a conflict in which any holder gives way. A Shoal host would have yielded by then, so the other machine is
+/// outside the cluster.
 const GIVE_UP: u32 = 12;
 
 /// What this host knows about one address at the beginning of a round.
@@ -39,7 +40,7 @@ pub(super) struct Facts {
 /// What to do in one round, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Op {
-    /// Adds the address, or begins its lifetime again.
+    /// Adds the address, or restarts its lifetime in the kernel.
     Renew,
     Release,
     Announce,
@@ -49,7 +50,7 @@ pub(super) enum Op {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Election {
     duty: Option<Duty>,
-    /// Rounds since a rival was heard, or since the duty began.
+    /// Rounds since another machine last used the address, or since this host became its holder or standby.
     silent: u32,
     /// Rounds since this host took or found the address.
     held: u32,
@@ -59,8 +60,7 @@ pub(super) struct Election {
 
 impl Election {
     pub(super) fn round(&mut self, facts: Facts) -> Vec<Op> {
-        // Start over after a change of duty or a loss of the address, because no probes have confirmed the silence so
-        // far.
+        // Start over if this host has changed its role or lost the address: no probe has confirmed yet that it is free.
         if self.duty != Some(facts.duty) || (self.held > 0 && !facts.has_it) {
             *self = Self { duty: Some(facts.duty), ..Self::default() };
         }

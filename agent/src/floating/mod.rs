@@ -1,8 +1,8 @@
 //! Floating addresses on this host.
 //!
-//! The assignment names the host's duties. The failover agent, a separate process, takes an address while no other
-//! machine answers for it (`election`). So an address stays without a daemon, and moves without a manager. The daemon
-//! passes the duties on in a file (`orders`).
+//! The assignment names the host's duties: the addresses that it holds or stands by for. The failover agent, a separate process,
+//! takes an address while no other machine answers for it (`election`). So an address stays without a daemon, and moves without a
+//! manager. The daemon passes the duties on in a file (`orders`).
 
 mod agent;
 mod election;
@@ -18,7 +18,7 @@ use orders::Duties;
 /// The subcommand of the failover agent: `shoal float RUN_DIR`.
 pub const VERB: &str = "float";
 
-/// Runs the failover agent until the host has no duty.
+/// Runs the failover agent until the host has no floating address to hold or stand by for.
 pub fn float(run_dir: &Path) -> ExitCode {
     match agent::run(run_dir) {
         Ok(()) => ExitCode::SUCCESS,

@@ -17,7 +17,7 @@ pub(crate) struct HealthReport {
     pub(crate) conditions: Vec<WorkloadCondition>,
 }
 
-/// A condition that changes too often for the log, so it travels only in health reports.
+/// A condition that changes too often for the Raft log, so only health reports carry it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct WorkloadCondition {
     /// The container or the service that it concerns. `None` stands for the whole host.
@@ -43,7 +43,7 @@ impl From<&WorkloadCondition> for pb::Symptom {
 }
 
 impl HealthReport {
-    /// The conditions that go into the host's description, and so into the log.
+    /// The conditions that go into the host's description, and so into the Raft log.
     pub(crate) fn host_conditions(&self) -> Vec<Condition> {
         let upstream = self.silent_upstream.iter().map(|servers| {
             let servers = servers.iter().map(|server| server.ip().to_string()).collect::<Vec<_>>().join(", ");

@@ -1,4 +1,4 @@
-//! Which paths a host probes, and when one counts as broken. Pure.
+//! Chooses the network paths that a host probes, and decides when one counts as broken. It does no I/O.
 
 use shoal_common::{
     NetworkId, NodeId, Vtep, WorkloadId,
@@ -48,7 +48,7 @@ fn answers(row: &EndpointAssignment) -> bool {
     row.serving && !row.may_filter
 }
 
-/// A network that enforces its policy would drop the probes, like any other packet of their container.
+/// Whether probes can run on a network: it must be an overlay that enforces no policy, because a policy would drop them.
 fn carries_probes(network: &NetworkAssignment) -> bool {
     matches!(network.kind, NetworkKind::Overlay { .. }) && network.policy != PolicyMode::Enforce
 }
@@ -84,7 +84,7 @@ impl Paths {
             self.0.range((network, NodeId(0))..=(network, NodeId(u64::MAX))).filter(|(_, it)| it.failures > 0);
         let failing: Vec<WorkloadId> = failing.map(|(_, it)| it.path.endpoint).collect();
         let ring = rows.range(from..).chain(rows.range(..from)).take(WINDOW);
-        // A path that fails is probed until it passes, at another endpoint of its host if there is one.
+        // A failing path is probed until it passes. Another endpoint on the same remote host is used if there is one.
         let candidates = failing.iter().filter_map(|id| rows.get_key_value(id)).chain(ring);
         let mut chosen: Vec<Path> = Vec::new();
         for (id, row) in candidates.filter(|(_, row)| answers(row) && Some(row.node) != own) {
@@ -99,7 +99,7 @@ impl Paths {
         chosen
     }
 
-    /// Takes the results of one round, and forgets the paths that were not in it.
+    /// Records the results of one round, and forgets the paths that the round did not probe.
     pub(crate) fn note(&mut self, round: impl IntoIterator<Item = (Path, pb::ProbeResult)>) {
         let mut before = std::mem::take(&mut self.0);
         for (path, result) in round {

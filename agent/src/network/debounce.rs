@@ -5,8 +5,8 @@ use tokio::time::Instant;
 
 /// The pause between the first notification of the kernel and the pass: one change causes several notifications.
 const SETTLE: Duration = Duration::from_millis(20);
-/// The pause after a change of our own, which causes notifications too. It is longer, so that a series of changes
-/// causes few passes.
+/// The pause after the reconciler's own changes, which cause notifications too. It is longer, so that a series of changes causes
+/// few passes.
 const OWN_SETTLE: Duration = Duration::from_millis(200);
 /// After our own changes, the pause is this many times as long as an observation, so observing takes at most 1 % of the
 /// time. With thousands of endpoints, one observation takes tens of milliseconds.

@@ -17,8 +17,7 @@ use crate::resolver::{Client, PortError};
 
 /// How often the request for the ports is repeated. A program that occupied one of them may have ended.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
-/// The shorter interval while the host lacks a port's address. That may be a floating address, which arrives within 2
-/// s.
+/// The retry interval while the host lacks a port's address. A floating address arrives within 2 s.
 const EXPECT_AGAIN: Duration = Duration::from_secs(1);
 /// The pause after a failed request.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
@@ -41,8 +40,8 @@ impl PortStatus {
         !self.open.contains(listener) && !self.closed.contains_key(listener)
     }
 
-    /// Whether no rule may lead to the port: it is closed, or there is no answer for it yet. Before the first answer,
-    /// the rules of an earlier daemon stay, because removing them would cut its connections.
+    /// Whether the firewall must not forward the port: the resolver cannot listen there, or has not answered for it yet. Before
+    /// the first answer, the rules of an earlier daemon stay, because removing them would cut connections.
     fn is_shut(&self, listener: &Listener) -> bool {
         self.closed.contains_key(listener) || (self.is_pending(listener) && !self.unasked)
     }
@@ -93,7 +92,7 @@ impl Ports {
         });
     }
 
-    /// Ports that no rule may lead to.
+    /// Published ports that the firewall must not forward.
     pub(crate) fn shut(&self) -> BTreeSet<Listener> {
         let status = self.status.borrow();
         self.publishers.keys().filter(|listener| status.is_shut(listener)).copied().collect()
@@ -109,8 +108,8 @@ impl Ports {
         closed.collect()
     }
 
-    /// A message for each port that cannot be published. A service's port that is bound to one address is no fault on
-    /// hosts that neither have nor advertise that address.
+    /// A message for each port that cannot be published. A service's port that is bound to one address is left out on hosts that
+    /// neither have nor advertise that address.
     pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Publisher, String)> {
         let status = self.status.borrow();
         let mut once = BTreeSet::new();
@@ -161,7 +160,7 @@ impl Requester {
             };
             let (wanted, number) = (wanted.unwrap_or_default(), *ended.borrow_and_update());
             let again = match self.resolver.listen_at(wanted.clone()).await {
-                // If a resolver process has ended meanwhile, its answer is worthless.
+                // The answer counts only if the resolver process has not ended meanwhile.
                 Ok(closed) if *ended.borrow() == number => {
                     let pause = if closed.values().any(PortError::is_elsewhere) { EXPECT_AGAIN } else { TRY_AGAIN };
                     let again = (!wanted.is_empty()).then_some(pause);

@@ -33,7 +33,7 @@ pub(crate) struct Converged {
     pub(crate) taken: Vec<(Publisher, String)>,
     /// The guests that exist. Any other assigned guest has been deleted by its runtime.
     pub(crate) guests: BTreeSet<WorkloadId>,
-    /// The workloads that are not in `wired`, because the resolver does not listen at one of their published ports yet.
+    /// The workloads that are not ready to start, because the resolver does not listen at one of their published ports yet.
     pub(crate) unlistened: BTreeSet<WorkloadId>,
     /// What is wrong with the host's own network: at most one condition for each code.
     pub(crate) conditions: Vec<Condition>,

@@ -66,18 +66,18 @@ pub(crate) struct Reconciler {
     facts: HostFacts,
     /// What the kernel says about this host's links. The session reports it to the managers.
     found: watch::Sender<LinkFacts>,
-    /// [`HostFacts::answering`], as observed last.
+    /// The keys of the WireGuard peers that answer ([`HostFacts::answering`]), as observed last.
     answering: BTreeSet<PublicKey>,
     assignment: watch::Receiver<Arc<Assignment>>,
     converged: watch::Sender<Converged>,
     worlds: Desired,
-    /// The desired world before its last change.
+    /// The desired state of the kernel before its last change.
     before: World,
-    /// The desired world of the last pass. It was computed from the next two fields.
+    /// The desired state of the kernel in the last pass. It was computed from the next two fields.
     desired: World,
     planned: Arc<Assignment>,
     namespaces: Namespaces,
-    /// Namespaces that are as desired: they were observed to be so, or we made them so.
+    /// Namespaces that are in their desired state, as observed or after our changes.
     done: BTreeSet<Ns>,
     failures: BTreeMap<Ns, Failure>,
     /// Operations that failed in the last pass over their namespace.
@@ -242,7 +242,7 @@ impl Reconciler {
             let mut asked = self.ports.changes();
             let _ = timeout(FIRST_PORTS_TIMEOUT, asked.wait_for(|status| !status.unasked)).await;
         }
-        // No rule leads to a port before the resolver listens there.
+        // The firewall forwards a published port only once the resolver listens there.
         let closed = self.ports.shut();
         // Many changes do not concern the network, for example a container that began to run.
         if is_other || other_underlay || closed != self.facts.closed || self.answering != self.facts.answering {
@@ -255,8 +255,8 @@ impl Reconciler {
                 }
             }
             changed = scope::changed(&self.desired, &wanted);
-            // Skip the observation only if nothing has failed. That includes failures that affect no container yet,
-            // such as a bridge whose name is taken.
+            // Skip reading the kernel only if nothing has failed. Even a failure that affects no container yet counts, such as a
+            // bridge whose name is taken.
             let concerns_links = |op: &Op| !matches!(op, Op::SetFirewall { .. });
             if self.failures.is_empty() && !self.failed.iter().any(concerns_links) {
                 assumed = expected(&self.desired, &wanted, &changed, &self.done);
@@ -304,7 +304,7 @@ impl Reconciler {
     async fn observe_underlay(&mut self) -> bool {
         let now = match self.kernel.underlay_mtu(self.facts.vtep).await {
             Ok(now) => now,
-            // Without its address the host cannot be reached anyway, so everything stays as it is.
+            // A host that has lost its address cannot be reached anyway, so nothing is changed.
             Err(error) => {
                 tracing::debug!(error = chain(&error), "cannot read the underlay's MTU");
                 return false;
@@ -343,7 +343,7 @@ impl Reconciler {
                     actual.namespaces.append(&mut expected.namespaces);
                     actual
                 }
-                // Nothing was learned, so nothing is reported as wrong, and no namespace loses its state.
+                // The read was inconsistent. Discard it: report no failure, and keep what is known about each namespace.
                 Err(error) if error.is_torn() => {
                     tracing::debug!(error = chain(&error), "the kernel's networking changed while it was read");
                     return false;
@@ -372,7 +372,7 @@ impl Reconciler {
                 self.settle.acted(Instant::now());
             }
             if guessed && !failed.is_empty() {
-                // An assumption was wrong. The next round observes everything in scope.
+                // The assumed state of a namespace was wrong. The next round observes all namespaces in scope.
                 continue;
             }
             self.done.extend(&scope);

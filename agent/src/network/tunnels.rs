@@ -8,18 +8,18 @@ use shoal_common::{
 use shoal_plan::{Link, Namespace, names};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The keys of the links.
+/// The public keys of this host's WireGuard links.
 pub(crate) fn keys(tunnel: Option<&Namespace>) -> BTreeMap<Turn, PublicKey> {
     let links = tunnel.into_iter().flat_map(|tunnel| &tunnel.links);
     links.filter_map(|(name, link)| Some((names::turn_of(name)?, link.key?))).collect()
 }
 
-/// The keys of the hosts that answer.
+/// The public keys of the WireGuard peers that answer.
 pub(crate) fn answering(tunnel: Option<&Namespace>) -> BTreeSet<PublicKey> {
     links(tunnel).flat_map(|link| link.answering.iter().copied()).collect()
 }
 
-/// The hosts of a network that answer through no link.
+/// The other hosts of a network that answer on none of this host's WireGuard links.
 pub(crate) fn silent(assignment: &Assignment, network: NetworkId, tunnel: &Namespace) -> BTreeSet<Vtep> {
     let own = assignment.node.as_ref().map(|node| node.id);
     let rows = assignment.endpoints.get(&network).into_iter().flatten().map(|(_, row)| row);
@@ -36,7 +36,7 @@ fn links(tunnel: Option<&Namespace>) -> impl Iterator<Item = &Link> {
     tunnel.into_iter().flat_map(|tunnel| tunnel.links.values()).map(|link| &**link)
 }
 
-/// Whether the managers know a key of this host. Before that, other hosts could not answer its containers.
+/// Whether the managers know a WireGuard key of this host. Until they do, other hosts cannot answer its containers.
 pub(crate) fn is_known(assignment: &Assignment, keys: &BTreeMap<Turn, PublicKey>) -> bool {
     let own = assignment.node.as_ref().and_then(|node| assignment.tunnels.get(&node.id));
     own.is_some_and(|own| own.keys.iter().any(|(turn, key)| keys.get(turn) == Some(key)))

@@ -11,8 +11,7 @@ use tokio::time::timeout;
 use super::{health_report::paused, listening, namespace, packet};
 use crate::Host;
 
-/// `ETH_P_ALL` in network byte order. Such a socket sees incoming packets before any firewall, and outgoing ones after
-/// all.
+/// `ETH_P_ALL` in network byte order. Such a socket sees incoming packets before all firewalls, and outgoing ones after them.
 const ALL_PROTOCOLS: i32 = 3_u16.to_be() as i32;
 /// PACKET_OUTGOING of packet(7).
 const OUTGOING: u8 = 4;
@@ -75,7 +74,7 @@ impl PacketCapture {
 
     async fn inspect(&self) -> pb::WitnessReply {
         let mut conditions = self.host.health_report().borrow().conditions.clone();
-        // The health report may be some seconds old, so pauses are read again.
+        // The health report may be some seconds old, so check again which containers are paused.
         conditions.retain(|it| !it.condition.is(Code::Paused));
         conditions.extend(self.asked.workloads.iter().filter_map(|id| paused(&self.host, workload(*id)?)));
         let symptoms = conditions.iter().map(Into::into).collect();

@@ -73,13 +73,13 @@ pub(crate) async fn upstream(host: &Host) -> Vec<SocketAddr> {
     upstream_servers(&text, |link| if_nametoindex(link).ok())
 }
 
-/// Returns the upstream name servers if none of them answers. They are checked only after a container has needed them,
-/// because a cluster without access to the outside has no fault.
+/// Returns the upstream name servers if none of them answers. They are checked only after a container has needed them, because a
+/// cluster may be cut off from the outside on purpose.
 async fn silent_upstream(host: &Host, assignment: &Assignment) -> Option<Vec<SocketAddr>> {
     let has_containers = !assignment.tasks.is_empty() || !assignment.containers.is_empty();
     let counts = if has_containers { host.name_counts().await } else { Counts::default() };
     let servers = Some(upstream(host).await).filter(|servers| counts.forwarded > 0 && !servers.is_empty())?;
-    // Any answer will do: a server for internal names may refuse the root.
+    // Any answer counts, even a refusal: a server for internal names may refuse to resolve the root zone.
     let asked = select_ok(servers.iter().map(|server| Box::pin(lookup(&OwnWay, *server, ".", false))));
     let is_answered = timeout(UPSTREAM_TIMEOUT, asked).await.is_ok_and(|answer| answer.is_ok());
     (!is_answered).then_some(servers)

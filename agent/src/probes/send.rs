@@ -18,14 +18,14 @@ use super::packet;
 
 /// How long to wait for a connection. It allows for one retransmission of the SYN, which TCP sends after a second.
 const TCP_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Most servers do not answer an empty datagram, so a healthy trace waits this long.
+/// How long to wait for a UDP answer. Most servers ignore an empty datagram, so even a healthy trace waits this long.
 const UDP_TIMEOUT: Duration = Duration::from_millis(400);
 /// How long to wait for the first pings, and for the second attempt, which tries more sizes.
 const PING_TIMEOUT: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1000)];
 const SMALL_BYTES: u16 = 84;
 /// The largest ping that is sent. The MTU of loopback is larger than an IP packet can be.
 const MAX_BYTES: u16 = 65_000;
-/// How many messages are read at a time. The socket also gets the container's own ICMP traffic from that address.
+/// How many ICMP messages are read at a time. The socket also gets the container's own ICMP traffic from the probed address.
 const READS: usize = 256;
 
 #[derive(Debug, Clone, Copy)]

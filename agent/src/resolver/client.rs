@@ -90,8 +90,7 @@ struct Inner {
     assignments: watch::Sender<Arc<Assignment>>,
 }
 
-/// A connection that is opened on demand, for one request at a time. The number identifies the process that it leads
-/// to.
+/// A connection that is opened on demand, for one request at a time. The number identifies the resolver process.
 #[derive(Debug, Default)]
 struct LazyConnection(Mutex<Option<(u64, Connection)>>);
 
@@ -120,7 +119,7 @@ impl Client {
         &self.0.supervisor.resolv_conf
     }
 
-    /// Counts the processes that have ended. The next one must be given every container again.
+    /// Counts the resolver processes that have ended. Each new one must be told again which containers to serve.
     pub(crate) fn ended(&self) -> watch::Receiver<u64> {
         self.0.supervisor.ended.subscribe()
     }
@@ -138,11 +137,10 @@ impl Client {
         self.0.assignments.send_replace(assignment);
     }
 
-    /// Keeps the process running and up to date. Never ends by itself.
+    /// Keeps the resolver's process running and up to date. Never ends by itself.
     pub(crate) async fn run(&self) {
         let keep_running = async {
-            // Wait for an assignment. Until then, a process of another build answers better than a new one that knows
-            // no names.
+            // Wait for an assignment before replacing a resolver of another build: a new one would know no names yet.
             let _ = self.0.assignments.subscribe().wait_for(|assignment| assignment.node.is_some()).await;
             self.0.supervisor.run().await;
         };
@@ -158,7 +156,7 @@ impl Client {
         let (mut assignments, mut ended) = (self.0.assignments.subscribe(), self.ended());
         // The assignment may have been set before this loop started.
         assignments.mark_changed();
-        // The number of the process that was sent names last, and those names.
+        // The names that were sent last, and the number of the resolver process that got them.
         let mut held = None;
         loop {
             let changed = tokio::select! {
@@ -170,7 +168,7 @@ impl Client {
             }
             let assignment = assignments.borrow_and_update().clone();
             if assignment.node.is_none() {
-                // There is no assignment yet. What the process has from an earlier daemon is better than nothing.
+                // There is no assignment yet, so the resolver keeps the names that an earlier daemon sent.
                 continue;
             }
             let names = Arc::new(names::of(&assignment));
@@ -208,7 +206,7 @@ impl Client {
         Ok(())
     }
 
-    /// Has the resolver answer a container's DNS queries at this address. Returns once it does.
+    /// Makes the resolver answer a container's DNS queries at this address. Returns once it listens.
     pub(crate) async fn serve(&self, address: ListenAddress, task: WorkloadId, scope: Scope) -> Result<(), Error> {
         let ListenAddress { ns, at } = address;
         let netns = self.0.kernel.netns(ns).map_err(|source| Error::Namespace { task, source })?;
@@ -248,8 +246,8 @@ impl Client {
         done(self.ask(&self.0.serving, &Request::Stop { task }, &[]).await?)
     }
 
-    /// Has the resolver listen at these ports of the host, and at no others, until its process ends. Returns the ports
-    /// at which it cannot, and why.
+    /// Makes the resolver listen at exactly these ports of the host, until its process ends. Returns the ports that failed, and
+    /// why.
     pub(crate) async fn listen_at(
         &self,
         ports: impl IntoIterator<Item = (Listener, Vec<SocketAddr>)>,
@@ -289,8 +287,7 @@ impl Client {
         fds: &[BorrowedFd<'_>],
         limit: Duration,
     ) -> Result<Reply, Error> {
-        // Do this before taking the lock. Otherwise each caller in the queue would wait for the full time, one after
-        // another.
+        // Wait for the resolver before taking the lock. Otherwise the queued callers would time out one after another.
         self.up().await?;
         let mut connection = slot.0.lock().await;
         let number = match &*self.0.supervisor.state.borrow() {

@@ -24,7 +24,7 @@ pub(super) struct Handover(watch::Sender<Pending>);
 
 #[derive(Debug, Default)]
 struct Pending {
-    /// The sockets at which containers ask for names, by inode.
+    /// The DNS sockets of the containers, by inode.
     sockets: BTreeMap<u64, OwnedFd>,
     /// Whether the next resolver has yet to listen at the published ports.
     ports: bool,

@@ -1,5 +1,5 @@
-//! The part of an assignment that the resolver needs. The first message has all of it, and later ones only the changes.
-//! So one more container does not cost a message about hundreds of others.
+//! The part of an assignment that the resolver needs. The first message has all of it, and later ones only the changes. So a new
+//! container costs only a small message.
 
 use shoal_common::assignment::{Assignment, AssignmentDelta};
 use std::sync::Arc;

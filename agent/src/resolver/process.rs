@@ -39,8 +39,8 @@ impl Process {
             Err(Errno::SRCH) => return Ok(None),
             Err(errno) => return Err(errno.into()),
         };
-        // While the connection is open, its listener still runs. So the PID still belonged to it when the pidfd was
-        // opened.
+        // The connection is still open, so its listener still runs. So the pidfd refers to that process, not to a later one with
+        // the same PID.
         let mut hung_up = [PollFd::new(connection, PollFlags::RDHUP)];
         poll(&mut hung_up, Some(&Timespec::default()))?;
         let gone = hung_up[0].revents().intersects(PollFlags::HUP | PollFlags::RDHUP | PollFlags::ERR);
@@ -53,7 +53,7 @@ impl Process {
         let mut found = BTreeMap::new();
         for entry in fs::read_dir(format!("/proc/{}/fd", self.pid.as_raw_nonzero()))? {
             let Some(number) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            // An error means that the process has closed it meanwhile.
+            // An error means that the process has closed the descriptor meanwhile.
             let Ok(fd) = pidfd_getfd(&self.fd, number, PidfdGetfdFlags::empty()) else { continue };
             let socket = Socket::from(fd);
             if socket.local_addr().is_ok_and(|local| local.as_socket() == Some(at)) {
@@ -71,7 +71,7 @@ impl Process {
         }
     }
 
-    /// Waits until it ends. Returns whether it did. Blocks.
+    /// Waits up to `limit` for the process to end. Returns whether it has ended. Blocks.
     pub(super) fn ends_within(&self, limit: Duration) -> io::Result<bool> {
         let end = Instant::now() + limit;
         loop {

@@ -58,7 +58,7 @@ struct Serving {
     end: CancellationToken,
 }
 
-/// The descriptors of [`super::wire::Request::Serve`].
+/// The descriptors that come with [`super::wire::Request::Serve`].
 #[derive(Debug)]
 struct Sockets {
     udp: StdUdpSocket,

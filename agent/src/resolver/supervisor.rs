@@ -24,7 +24,7 @@ use super::{
 /// How long a new process may take until it answers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 const START_PAUSE: Duration = Duration::from_millis(5);
-/// The first and the longest pause between the end of one resolver and the start of the next. Each may end at once.
+/// The first and the longest pause before the resolver is restarted. The pause grows if it keeps ending at once.
 const RESTART: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 /// A process that has run for this long resets the restart backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
@@ -58,10 +58,9 @@ pub(crate) enum Error {
     Stays(Process),
 }
 
-/// The state of the resolver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum State {
-    /// The process answers. The number counts the processes that have ended before it, and so identifies it.
+    /// The process answers. The number identifies it: it is the count of the processes that ended before it.
     Up(u64),
     /// The process does not answer, for this reason.
     Down(String),
@@ -189,16 +188,15 @@ impl ResolverSupervisor {
                         return Ok((connection, process));
                     }
                     if !self.handover.begin(process.as_ref()) {
-                        // This daemon is ending, and the next one may have the resolver's build. So leave the resolver
-                        // alone.
+                        // This daemon is ending. Leave the resolver alone, because the next daemon may be of the same build as
+                        // it.
                         std::future::pending::<()>().await;
                     }
                     replace(&connection, process).await?;
                 }
                 Err(_) => match started.as_mut().map(Child::try_wait) {
                     Some(Ok(None)) => {}
-                    // Our child has exited because another resolver still held the lock. That one is ending, so try
-                    // again.
+                    // Our child has exited because an older resolver, which is ending, still held the lock. Try again.
                     Some(Ok(Some(status))) if status.success() => started = None,
                     Some(Ok(Some(status))) => return Err(Error::Ended(status)),
                     None => started = Some(self.start().map_err(Error::Start)?),

@@ -83,11 +83,9 @@ pub(super) enum Reply {
     Failed(String),
 }
 
-/// One end of a connection.
 #[derive(Debug)]
 pub(super) struct Connection(UnixStream);
 
-/// One received message.
 #[derive(Debug, Default)]
 pub(super) struct Frame {
     bytes: Vec<u8>,

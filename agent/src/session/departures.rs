@@ -1,11 +1,11 @@
-//! Tracks whether other hosts have stopped sending to the tasks that are about to end on this host. The task loop asks,
-//! and the session gets the answer from a manager.
+//! Tracks whether other hosts have stopped sending to the tasks that are about to end on this host. The task loop requests a
+//! confirmation, and the session gets it from a manager.
 
 use shoal_common::Generation;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Clones share the question and the answer.
+/// Clones share the request and the confirmation.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Departures(Arc<Inner>);
 
@@ -35,7 +35,7 @@ impl Departures {
         self.0.confirmed.subscribe()
     }
 
-    /// Waits for a question that has no answer yet.
+    /// Waits until the task loop requests a generation that no manager has confirmed yet.
     pub(crate) async fn question(&self) -> Generation {
         let mut asked = self.0.asked.subscribe();
         loop {

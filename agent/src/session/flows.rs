@@ -1,5 +1,4 @@
-//! Reports to the managers which flows this host observes on networks in the mode `learn`. Other networks cost nothing
-//! here.
+//! Reports to the managers which services connect to which, on networks in the policy mode `learn`. Other networks cost nothing.
 
 mod learner;
 

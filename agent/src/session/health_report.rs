@@ -10,8 +10,8 @@ use crate::Host;
 
 const REPEAT: Duration = Duration::from_secs(10);
 
-/// When this session last sent a report, and its paths and conditions. The clock and the disk always differ, so they
-/// are left out.
+/// The time of this session's last health report, with its paths and conditions. The clock and disk readings are left out,
+/// because they always differ.
 #[derive(Debug, Default)]
 pub(super) struct LastHealthReport(Option<(Instant, pb::Checkup)>);
 

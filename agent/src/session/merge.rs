@@ -1,4 +1,4 @@
-//! Adds a message of the managers to the assignment.
+//! Applies a manager's message to the assignment.
 
 use shoal_common::assignment::{Assignment, AssignmentDelta};
 use shoal_proto::pb::assignments_reply::Kind;
@@ -14,8 +14,7 @@ pub(super) fn merged(
         Kind::Complete(whole) => {
             let whole = Assignment::try_from(whole).map_err(|e| format!("its assignment is invalid: {e}"))?;
             let delta = AssignmentDelta::between(before, &whole);
-            // A removed host has emptied its assignment by itself, so the managers' one may differ at the same
-            // generation.
+            // A removed host has emptied its own assignment, so the managers' version may differ at the same generation.
             if is_removed && whole.generation >= next.generation {
                 next = whole;
             } else {

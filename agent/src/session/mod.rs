@@ -73,7 +73,7 @@ pub(crate) struct Session {
     pub(crate) host: crate::Host,
     pub(crate) credentials: Credentials,
     pub(crate) description: NodeDescription,
-    /// This and the next field have the parts of the description that change while the agent runs.
+    /// The facts about this host's links. Like `surroundings`, they are a part of its description that may change.
     pub(crate) found: watch::Receiver<LinkFacts>,
     pub(crate) surroundings: watch::Receiver<Surroundings>,
     /// The managers' addresses when the agent was started.
@@ -111,7 +111,7 @@ impl End {
             "{doing}: {}",
             if status.message().is_empty() { chain(status) } else { status.message().to_owned() }
         );
-        // A refusal that names another node is misdirected, and must not end the containers of this host.
+        // A refusal that names another node is not meant for this host, and must not end its containers.
         match Removed::in_status(status) {
             Some(removed) if removed.node == own => End::Removed(reason),
             Some(_) | None => End::Lost(reason),
@@ -224,7 +224,7 @@ impl Session {
             let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
             self.manager.send_replace(Some(client.clone()));
             let (owed, owes) = watch::channel(Generation(0));
-            // Whichever ends first ends the session.
+            // The session ends when any of these ends.
             tokio::select! {
                 end = self.assignments(client.clone(), owed, stall) => end,
                 end = self.heartbeats(DispatcherClient::new(for_heartbeats), owes, tempo) => end,
@@ -320,7 +320,7 @@ impl Session {
             return Err("it sent the assignment of another node".to_owned());
         }
         let next = Arc::new(next);
-        // A higher generation is stored even if nothing else is new: it tells how far the managers' log has come.
+        // Store a higher generation even if nothing else has changed: it shows how far the managers' log has come.
         if next.generation > before.generation || !delta.changes_nothing(&before) {
             self.remember(next.clone(), delta).await?;
         }
@@ -449,8 +449,8 @@ impl Session {
                 volumes: new_volumes.as_ref().map(Into::into),
                 ..batch.iter().cloned().collect()
             };
-            // No time limit: the report may queue behind those of thousands of hosts, and to repeat it would lengthen
-            // that queue. The manager limits each write, and the heartbeats notice if it is lost.
+            // No time limit: the report may queue behind those of thousands of hosts, and a retry would lengthen that queue. The
+            // manager limits each write, and the heartbeats detect a lost manager.
             match client.report_status(request).await {
                 Ok(_) => {
                     self.reports.acknowledged(&batch);
@@ -459,12 +459,13 @@ impl Session {
                     failures = 0;
                 }
                 Err(status) if status.code() == Code::InvalidArgument => {
-                    // The manager would refuse it again. The next comparison finds what the managers lack.
+                    // Drop the report, because the manager would refuse it again. The next comparison finds what the managers
+                    // lack.
                     tracing::error!(error = status.message(), "a manager refused a report as invalid");
                     self.reports.acknowledged(&batch);
                     volumes.acknowledged(new_volumes);
                 }
-                // This happens during an election, for example. The stream of assignments may go on meanwhile.
+                // A manager refuses reports during an election, for example. The stream of assignments may go on meanwhile.
                 Err(status) if failures + 1 < REPORT_ATTEMPTS && Removed::in_status(&status).is_none() => {
                     tracing::debug!(error = status.message(), "a manager did not accept a report");
                     failures += 1;

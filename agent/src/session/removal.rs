@@ -1,15 +1,14 @@
-//! Decides whether this host was removed from its cluster. It then ends its containers, so one wrong answer must not be
+//! Decides whether this host was removed from its cluster. A removed host ends its containers, so one wrong answer must not be
 //! enough.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a minority of the known managers must say that this host was removed before the host believes it. A single
-/// manager that is wrong or hostile must not end the containers of hosts that cannot reach the other managers for a
-/// moment.
+/// How long this host waits before it believes a minority of the managers that it was removed. Otherwise one wrong or hostile
+/// manager could end its containers while the other managers are briefly unreachable.
 const MINORITY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// When the current series of rounds began in which some manager refused this host, and none accepted it.
+/// Since when some manager has refused this host in every round, while none has accepted it.
 #[derive(Debug, Default)]
 pub(crate) struct Removal(Option<Instant>);
 
@@ -19,8 +18,7 @@ impl Removal {
         self.0 = None;
     }
 
-    /// Ends a round in which `refusals` of the `known` managers said that this host was removed. Returns whether to
-    /// believe it.
+    /// Ends a round in which `refusals` of the `known` managers said that this host was removed. Returns whether to believe them.
     pub(crate) fn is_certain(&mut self, refusals: usize, known: usize, now: Instant) -> bool {
         self.0 = (refusals > 0).then(|| self.0.unwrap_or(now));
         2 * refusals > known || self.0.is_some_and(|since| now >= since + MINORITY_TIMEOUT)

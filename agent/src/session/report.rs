@@ -18,7 +18,6 @@ const BATCH: usize = 256;
 /// The states of a task before it runs.
 const WAITS: [TaskState; 2] = [TaskState::Preparing, TaskState::Starting];
 
-/// Handle on the reports of one agent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reports(Arc<Shared>);
 
@@ -36,7 +35,7 @@ impl Reports {
         }
     }
 
-    /// Takes the last report of a workload back, unless the managers have it. Returns whether it did.
+    /// Withdraws the last report of a workload, unless the managers already have it. Returns whether it was withdrawn.
     pub(crate) fn withdraw(&self, id: WorkloadId) -> bool {
         let mut merged = self.merged();
         merged.unsent.remove(&id) && merged.latest.remove(&id).is_some()
@@ -151,7 +150,7 @@ impl Merged {
     }
 }
 
-/// Whether the managers may lack this report. An assignment does not show the steps of a start, so these are repeated.
+/// Whether the managers may lack this report. An assignment does not show the steps of a start, so their reports are repeated.
 fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
     match report {
         Report::Task(TaskReport { task, state, .. }) => {
@@ -162,7 +161,7 @@ fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
             (known.start, known.phase, known.exit_code, known.restarts, known.health)
                 != (run.start, run.phase, run.exit_code, run.restarts, run.health)
         }),
-        // The managers remove a pull from the assignment once they know its result. This one is still there.
+        // The managers remove a pull from the assignment once they know its result, so a finished pull is sent again.
         Report::Pull(pull) => !pull.status.is_under_way(),
     }
 }

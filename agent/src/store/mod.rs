@@ -65,7 +65,7 @@ struct Disk {
     held: Option<Generation>,
     /// The generation that was last loaded or stored.
     stored: Generation,
-    /// Whether damaged rows were moved aside, so that only this process has written the present ones.
+    /// Whether a damaged database was already moved aside. If so, only this process has written to the current one.
     replaced: bool,
 }
 
@@ -142,7 +142,7 @@ impl AssignmentStore {
         Assignment { generation: disk.stored, ..Assignment::default() }
     }
 
-    /// The stored assignment, for a process without an agent. It may be behind, so no container may be started for it.
+    /// The stored assignment, for a process without an agent. It may be out of date, so no container may be started from it.
     pub(crate) fn last(&self) -> Option<Assignment> {
         self.rows_dir().exists().then(|| self.read().ok()?.1).flatten()
     }
@@ -172,7 +172,7 @@ impl AssignmentStore {
         let mut rows = match disk.rows.take() {
             Some(rows) => rows,
             None => match Rows::open(&self.rows_dir()) {
-                // Only this process has written to it, so nothing of value is lost.
+                // Delete the damaged database: only this process has written to it, so nothing of value is lost.
                 Err(Error::Damaged { .. }) if std::mem::replace(&mut disk.replaced, true) => {
                     let dir = self.rows_dir();
                     fs::remove_dir_all(&dir).map_err(|source| Error::Write { path: dir.clone(), source })?;
@@ -213,7 +213,7 @@ impl AssignmentStore {
             Ok(()) | Err(_) => {}
         }
         durable::remove(&self.first_file().with_extension("migrated")).map_err(Error::File)?;
-        // The mark goes last: rows without a mark would be used.
+        // Delete the mark (the highest generation acted on) last, because rows without a mark would be loaded.
         disk.mark.forget()
     }
 
@@ -231,7 +231,8 @@ impl AssignmentStore {
         self.0.dir.join("assignment")
     }
 
-    /// Turns the file of the first release into rows, unless there are rows. The file is kept under another name.
+    /// Converts the first release's assignment file into database rows, unless there are rows. The file is kept under another
+    /// name.
     fn migrate(&self) -> Result<(), Error> {
         let path = self.first_file();
         let Some(bytes) = durable::read(&path).map_err(Error::File)? else { return Ok(()) };

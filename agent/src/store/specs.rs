@@ -1,5 +1,5 @@
-//! Stores a large spec once for all tasks that have it. Such a task has a row of its own kind, which names the spec by a
-//! number. A task with a small spec keeps its ordinary row, which earlier releases can read too.
+//! Stores a large spec once for all tasks that have it. The rows of those tasks refer to the spec by a number. A task with a
+//! small spec keeps its ordinary row, which earlier releases can read too.
 
 use serde::{Deserialize, Deserializer, de::Error as _};
 use shoal_common::{

@@ -117,7 +117,7 @@ impl Tasks {
             }
             // A sidecar is reported as part of its task.
             Some(Assigned::Container(_)) if is_sidecar => {}
-            // Its network namespace still has its addresses, so do not report the removal yet: after that report, the
+            // Do not report the removal while the container's network namespace still has its addresses: after that report, the
             // managers give the addresses and the name to other containers.
             Some(Assigned::Container(of))
                 if (of.wanted == Wanted::Removed || (is_pod && of.wanted == Wanted::Stopped))
@@ -152,7 +152,7 @@ impl Tasks {
             life.sidecar_problem.clone_from(&tie.sidecar_problem);
         }
         if !matches!(step, Step::Start(_)) {
-            // Its user may have stopped it while it waited for its restart.
+            // The user may have stopped the container while it waited for its restart.
             life.run.restart_at = None;
         }
         if life.retry_at.is_some_and(|until| now < until) {
@@ -174,8 +174,8 @@ impl Tasks {
                     self.start(id, of, (stack, of_stack.unwrap_or(of)));
                 }
             }
-            // Before a task stops, hosts stop sending it connections. A standalone container is behind no VIP, and a
-            // task that is no longer assigned has no network.
+            // Drain a task first, so that hosts stop sending it connections. Standalone containers need no drain: they are behind
+            // no VIP. Neither do unassigned tasks, which have no network.
             Step::Stop if matches!(assigned, Some(Assigned::Task(task)) if !task.endpoints.is_empty()) => {
                 let drain = life.drain.get_or_insert_with(|| {
                     self.departures.ask(assignment.generation);
@@ -217,7 +217,7 @@ impl Tasks {
         }
         life.fail_if_unwired(wired, converged.failure(assignment, id), now);
         life.recover_once_wired(wired, assigned.restart());
-        // Until the network is ready for this start, `closed` describes an earlier start. The port may be free by now.
+        // Ignore port failures until the network is ready: they belong to an earlier start, and the port may be free now.
         life.fail_without_port(container, converged.closed.get(&id).filter(|_| wired));
         wired
     }

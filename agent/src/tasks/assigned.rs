@@ -78,7 +78,7 @@ impl<'a> Assigned<'a> {
         matches!(self, Self::Container(container) if container.spec.kind == Kind::Pod)
     }
 
-    /// Whether it is a pod that has been reported as running. Only its user ends it.
+    /// Whether this is a pod that has been reported as running. Only its user can end such a pod.
     pub(super) fn is_running_pod(self) -> bool {
         let is_running = |known: &RunStatus| (known.start, known.phase) == (self.start(), Phase::Running);
         matches!(self, Self::Container(container) if self.is_pod() && is_running(&container.known))
@@ -88,7 +88,7 @@ impl<'a> Assigned<'a> {
         matches!(self, Self::Container(container) if container.spec.kind == Kind::Sidecar)
     }
 
-    /// Whether other containers may go on sharing its network.
+    /// Whether other containers may go on sharing this workload's network.
     pub(super) fn keeps_network(self) -> bool {
         match self {
             Self::Task(_) => self.shall_run(),
@@ -171,9 +171,9 @@ impl<'a> Assigned<'a> {
         match self {
             Self::Task(task) => match (task.desired, task.known) {
                 (DesiredState::Shutdown, _) => Goal::Stop,
-                // The managers know that it is unhealthy, so names and VIPs lead to other tasks by now.
+                // The managers know that the task is unhealthy, so names and VIPs lead to other tasks by now.
                 (DesiredState::Running, TaskState::Unhealthy) => Goal::Stop,
-                // Its container is gone. The managers replace the task once that is reported.
+                // The task's container is gone. The managers replace the task once that is reported.
                 (DesiredState::Running, known) if known >= TaskState::Running && container.is_none() => Goal::Stop,
                 (DesiredState::Running, _) => Goal::Run(self),
             },

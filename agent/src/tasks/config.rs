@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, slice};
 use super::links;
 use crate::{containers, volumes::ANONYMOUS};
 
-/// What all containers with the same network stack have in common.
+/// The hostname, hosts file and resolv.conf, which all containers on one network stack share.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
     hostname: String,
@@ -148,8 +148,8 @@ pub(crate) fn gateways(assignment: &Assignment) -> Vec<IpAddr> {
     default.into_iter().flat_map(|network| &network.subnets).map(|subnet| subnet.gateway).collect()
 }
 
-/// `replaced` is true if the container is replaced instead of restarted, as those of services are. Nobody uses its
-/// anonymous volumes again, so they are deleted with it.
+/// `replaced` is true for a container that is never restarted, such as a service's task. Its anonymous volumes are then deleted
+/// with it.
 fn options(spec: &ContainerSpec, replaced: bool) -> Options {
     let is_own = |m: &&Mount| replaced && matches!(m.source, MountSource::Anonymous(_));
     let mount = |m: &Mount| {
@@ -163,7 +163,7 @@ fn options(spec: &ContainerSpec, replaced: bool) -> Options {
                 MountSource::Volume(name) | MountSource::Anonymous(name) => {
                     shoal_runtime::MountSource::Volume(name.to_string())
                 }
-                // A task's templates are already filled in, and the runtime refuses this name in other containers.
+                // Only a standalone container still has an unfilled template here. The runtime refuses it as a volume name.
                 MountSource::Template(name) => shoal_runtime::MountSource::Volume(name.clone()),
                 MountSource::Tmpfs => shoal_runtime::MountSource::Tmpfs {},
             },

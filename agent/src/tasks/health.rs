@@ -46,7 +46,7 @@ impl HealthMonitor {
         self.health
     }
 
-    /// Why it is unhealthy, if it is.
+    /// Why the container is unhealthy, if it is.
     pub(crate) fn why(&self) -> &str {
         &self.why
     }

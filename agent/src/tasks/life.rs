@@ -17,7 +17,7 @@ use super::{
 };
 use crate::network::progress::Failure;
 
-/// How long wiring a task's network may fail before the task fails. Another host may do better.
+/// How long the setup of a task's network may keep failing before the task fails. Another host may do better.
 const WIRE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The first and the longest pause before a failed step is tried again.
 const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
@@ -46,20 +46,20 @@ pub(super) struct Life {
     /// Why the last step failed.
     pub(super) last_error: String,
     pub(super) backoff: Backoff,
-    /// When the setup of its network first failed.
+    /// When the setup of the container's network first failed.
     pub(super) unwired_since: Option<Instant>,
     /// Set while the task waits for hosts to stop sending it connections, before it is stopped.
     pub(super) drain: Option<Drain>,
     pub(super) health: Option<Checks>,
-    /// When the daemon noticed that it had ended by itself.
+    /// When the daemon noticed that the container had ended by itself.
     pub(super) ended_at: Option<Instant>,
     /// Whether this host restarts the task after a reboot, without a manager ([`super::resume`]).
     pub(super) resumes: bool,
     /// The time between the stop signal and SIGKILL. It is kept here, because the assignment may drop the task first.
     pub(super) grace: Duration,
-    /// The sidecar that has to run before it starts.
+    /// The sidecar that must run before this task starts.
     pub(super) waits_for: Option<String>,
-    /// The problem of one of its sidecars that was reported last.
+    /// The last reported problem of one of this task's sidecars.
     pub(super) sidecar_problem: Option<String>,
     /// The restart state of a standalone container.
     pub(super) run: Run,
@@ -72,11 +72,10 @@ pub(super) struct Life {
 /// The state of a container that runs as assigned. Passes skip the container while this stays the same.
 #[derive(Debug, Clone)]
 pub(super) struct Steady {
-    /// Its row in the assignment, and the row of its network's owner. Pointers are compared: a changed row is a new
-    /// `Arc`.
+    /// The assignment's rows of the container and of its network's owner. Pointers are compared: a changed row is a new `Arc`.
     pub(super) assigned: [Arc<dyn Any + Send + Sync>; 2],
     pub(super) started_at_ms: u64,
-    /// Whether the owner of its network runs.
+    /// Whether the container that owns the network runs.
     pub(super) owner_runs: bool,
     /// How many resolver processes had ended.
     pub(super) resolvers: u64,
@@ -94,14 +93,14 @@ impl PartialEq for Steady {
 #[derive(Debug)]
 pub(super) struct Checks {
     pub(super) started_at_ms: u64,
-    /// `None` if it has no health check, or shall not run any more.
+    /// `None` if the container has no health check, or must stop.
     pub(super) watch: Option<HealthMonitor>,
 }
 
 /// The restart state of a standalone container since the user last started it.
 #[derive(Debug)]
 pub(super) struct Run {
-    /// The sequence number of that start.
+    /// The sequence number of the user's last start.
     pub(super) start: u64,
     /// How often the restart policy has restarted the container.
     pub(super) restarts: u32,
@@ -129,16 +128,16 @@ pub(super) struct Tie {
     pub(super) sidecar_problem: Option<String>,
     /// Why a sidecar cannot start.
     pub(super) failure: Option<String>,
-    /// Whether other containers still run on its network stack.
+    /// Whether other containers still run on this container's network stack.
     pub(super) is_in_use: bool,
 }
 
 /// Why a container has to end, although its assignment says that it should run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// It is a sidecar, and its task is over. `by_itself` is true if nobody stopped the task.
+    /// The container is a sidecar, and its task is over. `by_itself` is true if nobody stopped the task.
     Over { by_itself: bool },
-    /// The network stack that it shares is gone, or is being removed.
+    /// The network stack that the container shares is gone, or is being removed.
     CutOff,
 }
 
@@ -215,7 +214,7 @@ impl Run {
         true
     }
 
-    /// Begins a pause, or ends it if it is over.
+    /// Begins the pause before a restart if none is running. Returns whether the pause is over.
     fn has_paused(&mut self, now: Instant) -> bool {
         self.restart_at.get_or_insert_with(|| now + self.pause.delay());
         self.restart_at.take_if(|at| now >= *at).is_some()
@@ -281,7 +280,7 @@ impl Life {
         self.serving.as_ref().is_some_and(|serving| serving.is_alive(scope))
     }
 
-    /// Notes whether its restart policy wants to start the container again.
+    /// Notes whether the restart policy wants to start the container again.
     pub(super) fn note_restart_policy(&mut self, by_policy: bool) {
         self.run.by_user &= self.failure.is_some();
         self.retries = by_policy && !self.run.by_user;
@@ -322,7 +321,7 @@ impl Life {
         }
     }
 
-    /// Applies the effects of the other containers that share its network stack.
+    /// Updates this container's state from that of the other containers on its network stack.
     pub(super) fn note_tie(&mut self, tie: &Tie, container: Option<&ContainerState>, now: Instant) {
         if tie.end == Some(End::Over { by_itself: true }) {
             // A sidecar's log is kept as long as its task's.

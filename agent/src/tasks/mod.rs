@@ -149,7 +149,7 @@ impl Tasks {
                 () = shutdown.cancelled() => return,
                 changed = self.assignment.changed() => {
                     if changed.is_err() { return }
-                    // Do this first, so that the name of a removed task is gone at once.
+                    // Update the resolver first, so that the name of a removed task is gone at once.
                     let assignment = self.assignment.borrow_and_update().clone();
                     self.names.set_assignment(&assignment);
                 }
@@ -175,7 +175,7 @@ impl Tasks {
         let now = Instant::now();
         let explains = self.lives.values().filter_map(|l| l.explains_at(now));
         let due = self.lives.values().filter(|life| !life.busy).filter_map(Life::due);
-        // An ended task needs two more passes: one in which it may resume, and one that deletes its files.
+        // An ended task needs two more passes: one that may restart it after a reboot, and one that deletes its files.
         let ended = self.lives.values().filter_map(|life| life.ended_at);
         let after_end = ended.flat_map(|at| [at + resume::TIMEOUT, at + KEPT_FOR]).filter(|at| *at > self.last_pass_at);
         due.chain(explains).chain(after_end).min()

@@ -17,7 +17,7 @@ pub(crate) struct Names {
     resolver: Client,
     /// Counts the resolver processes that have ended.
     pub(crate) ended: watch::Receiver<u64>,
-    /// The containers that the resolver may serve. It stops serving all others. `None`: this is not known yet.
+    /// The containers that the resolver may serve, or `None` while they are unknown. The resolver stops serving all others.
     kept: watch::Sender<Option<BTreeSet<WorkloadId>>>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// Whether this is still valid for a container with this scope.
+    /// Whether the resolver still serves the container, and with this scope.
     pub(crate) fn is_alive(&self, scope: &Scope) -> bool {
         *self.ended.borrow() == self.at && self.scope == *scope
     }
@@ -62,7 +62,7 @@ impl Names {
         }
     }
 
-    /// Has the resolver answer a container's queries. Returns once it listens.
+    /// Makes the resolver answer a container's queries. Returns once it listens.
     pub(crate) async fn serve(&self, address: ListenAddress, task: WorkloadId, scope: Scope) -> Result<Serving, Error> {
         let ended = self.resolver.ended();
         let at = *ended.borrow();
@@ -70,12 +70,12 @@ impl Names {
         Ok(Serving { ended, at, scope })
     }
 
-    /// Has the resolver stop serving a container. Returns once its sockets are closed.
+    /// Makes the resolver stop serving a container. Returns once its sockets are closed.
     pub(crate) async fn stop(&self, task: WorkloadId) -> Result<(), Error> {
         self.resolver.stop(task).await
     }
 
-    /// Has the resolver stop serving all containers except these.
+    /// Makes the resolver stop serving all containers except these.
     pub(super) fn retain(&self, kept: BTreeSet<WorkloadId>) {
         self.kept.send_if_modified(|before| before.replace(kept.clone()) != Some(kept));
     }

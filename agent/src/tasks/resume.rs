@@ -1,4 +1,4 @@
-//! Restarts tasks after a reboot, if no manager answers. If one does, their services replace them instead.
+//! Restarts tasks after a reboot, if no manager answers. If a manager answers, it replaces the tasks instead.
 //!
 //! The managers may have replaced a task while its host was off. So a task resumes only if its addresses and its data
 //! cannot get a second user:
@@ -22,11 +22,11 @@ use crate::containers::{Containers, is_down, shared_address};
 /// How long to wait for a manager before a task resumes. After a power cut, the managers need time to start too.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The tasks that wait for a manager, each with the reason.
+/// The tasks that cannot restart after a reboot without a manager, each with the reason.
 pub(crate) type BlockedTasks = BTreeMap<WorkloadId, String>;
 
 impl Tasks {
-    /// Notes which tasks are to resume. The pass that follows starts them.
+    /// Marks the tasks that this host restarts after a reboot without a manager. The next pass starts them.
     pub(super) fn resume(&mut self, assignment: &Assignment, containers: &Containers, sharing: &Sharing, now: Instant) {
         let (is_alone, volumes) =
             (!self.session_state.borrow().connected, self.host.runtime().known_volumes().borrow().clone());

@@ -1,4 +1,4 @@
-//! What to report to the managers about a container. Like the next step, it follows from the present state alone.
+//! What to report to the managers about a container. The report depends only on the container's present state.
 
 use shoal_common::{
     container::{Phase, Wanted},
@@ -73,7 +73,7 @@ pub(super) struct Observation<'a> {
     pub(super) container: Option<(&'a ContainerState, u64)>,
     pub(super) image: &'a Image,
     pub(super) failure: Option<&'a Unstarted>,
-    /// The result of its health checks, if it has any, and the reason.
+    /// The result of the container's health checks, if it has any, and the reason.
     pub(super) health: Option<(Health, &'a str)>,
     /// Whether a failed start is retried.
     pub(super) retries: bool,
@@ -162,7 +162,7 @@ pub(super) fn of_pod(wanted: Wanted, is_ready: bool, failure: Option<&Unstarted>
     }
 }
 
-/// The status of an ended container. If the last start failed, that is reported: the exit belongs to an earlier start.
+/// The status of an ended container. A failure of the last start takes precedence, because the exit belongs to an earlier one.
 fn ended(seen: &Observation<'_>, exit: &Exit) -> Option<Status<Phase>> {
     match seen.failure {
         Some(failure) => Status::failed(Phase::Exited, failure),

@@ -26,17 +26,17 @@ pub(crate) struct View<'a, T, H> {
     pub(crate) start: u64,
     pub(crate) restart: Restart,
     pub(crate) image: &'a Image,
-    /// Whether its network is ready, or it needs none.
+    /// Whether the container's network is ready, or it needs none.
     pub(crate) wired: bool,
-    /// Whether the resolver listens for it, or it needs none.
+    /// Whether the resolver listens for the container, or it needs no resolver.
     pub(crate) named: bool,
-    /// The lines of its `/etc/hosts`, if they are not written yet.
+    /// The lines of the container's `/etc/hosts`, if they are not written yet.
     pub(crate) unwritten: Option<H>,
-    /// Whether it runs with outdated secrets or configs.
+    /// Whether the container runs with outdated secrets or configs.
     pub(crate) stale: bool,
-    /// Whether its start has failed.
+    /// Whether the container's start has failed.
     pub(crate) has_failed: bool,
-    /// Whether it has ended, and is kept for a while so that its log can be read.
+    /// Whether the container has ended, and is kept for a while so that its log can be read.
     pub(crate) kept: bool,
 }
 
@@ -55,7 +55,7 @@ pub(crate) enum Image {
 pub(crate) struct Unstarted {
     pub(crate) why: String,
     pub(crate) fault: Fault,
-    /// Whether the cause is its network, which may become ready later.
+    /// Whether the cause is the container's network, which may become ready later.
     pub(crate) unwired: bool,
 }
 
@@ -93,13 +93,13 @@ impl Restart {
     }
 }
 
-/// The next thing to do. A step that needs the assignment contains it, so it cannot exist without one.
+/// The next thing to do for a container. A step that needs the container's assignment carries it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step<T, H> {
     /// Do nothing until the state changes.
     Wait,
     FetchImage(T),
-    /// Open its resolver's sockets.
+    /// Open the sockets at which the resolver answers the container.
     ServeNames,
     Start(T),
     /// Update the `/etc/hosts` of a running container.
@@ -109,7 +109,7 @@ pub(crate) enum Step<T, H> {
     Stop,
     /// Remove what is left of the container.
     Remove,
-    /// Drop its in-memory state, because nothing else is left of it.
+    /// Drop the container's in-memory state, because nothing else is left of it.
     Forget,
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn next<T: Copy, H: Copy>(view: &View<'_, T, H>) -> Step<T, H> {
         (Goal::Run(of), Some((ContainerState::Exited(exit), start))) => {
             if start < view.start || view.restart.follows_exit(exit) { beginning(view, of) } else { Step::Wait }
         }
-        // It cannot be stopped yet. It will run or fail in a moment.
+        // A container that is being started cannot be stopped yet. It will run or fail in a moment.
         (Goal::Stop | Goal::Remove, Some((ContainerState::Created, _))) => Step::Wait,
         (Goal::Stop | Goal::Remove, Some((ContainerState::Running { .. }, _))) => Step::Stop,
         // The container stays until the managers know of its end: a report that is not sent yet must survive a restart

@@ -1,7 +1,7 @@
 //! Checks the volumes of a task before it starts.
 //!
-//! A task waits for the task that it replaces to release their volume. A host that was cut off learns of the new task
-//! together with the order to stop the old one, and two databases on the same files would destroy them.
+//! A new task waits until the task that it replaces has released their volume. A host that was cut off learns of both changes at
+//! once, and two databases on the same files would corrupt them.
 
 use shoal_common::{assignment::Assignment, chain, data::VolumeInstances};
 use shoal_runtime::{ContainerConfig, MountSource, Runtime};
@@ -13,7 +13,7 @@ use super::{activity::Activity, assigned::Assigned};
 /// How often to check again if the runtime reports no change.
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Fails if a volume is missing, or is not the instance that the slot used before. The managers may not know that yet.
+/// Fails if a volume is missing, or is not the instance that the slot used before. The managers may not know of the loss yet.
 pub(super) async fn check_instances(runtime: &Runtime, copies: &VolumeInstances) -> Result<(), String> {
     for (volume, copy) in copies {
         let found = runtime.instance_of(volume.as_str()).await.map_err(|e| chain(&e))?;
@@ -25,7 +25,7 @@ pub(super) async fn check_instances(runtime: &Runtime, copies: &VolumeInstances)
     Ok(())
 }
 
-/// Waits until no container that has to end uses a volume of this one. Returns early if this one is no longer `wanted`.
+/// Waits until no ending container uses any of this container's volumes. Returns early if it is no longer `wanted`.
 pub(super) async fn wait_until_free(
     runtime: &Runtime,
     config: &ContainerConfig,

@@ -25,7 +25,7 @@ impl Life {
         self.unready_since = unready.then(|| *self.unready_since.get_or_insert(now));
     }
 
-    /// When to report the reason for the wait next. It is repeated, because a running step's activity changes.
+    /// When to report next why the task waits. The report is repeated, because a running step's activity changes.
     pub(super) fn explains_at(&self, now: Instant) -> Option<Instant> {
         let first = self.unready_since? + EXPLAIN_AFTER;
         Some(if now < first { first } else { now + EXPLAIN_AFTER })

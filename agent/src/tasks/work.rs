@@ -64,7 +64,7 @@ impl Tasks {
         });
     }
 
-    /// Has the resolver listen for a container. `stack` is the owner of its network stack.
+    /// Makes the resolver listen for a container. `stack` is the owner of its network stack.
     pub(super) fn serve_names(&mut self, id: WorkloadId, stack: WorkloadId, scope: Scope) {
         let names = self.names.clone();
         let activity = Activity::new("waiting for this host's resolver to listen for it");
@@ -222,8 +222,7 @@ impl Tasks {
         });
     }
 
-    /// Returns a check of whether the task should still run. A step may wait long for its turn, so it checks again
-    /// then.
+    /// Returns a function that tells whether the task should still run. A step calls it after waiting for its turn.
     fn still_wanted(&self, id: WorkloadId) -> impl Fn() -> bool + Send + 'static {
         let assignment = self.assignment.clone();
         move || Assigned::find(&assignment.borrow(), id).is_some_and(Assigned::shall_run)

@@ -48,8 +48,8 @@ impl Attributes {
         })
     }
 
-    /// The owner comes first, because changing it clears the set-user-ID bit and the capabilities of a program. The mode
-    /// follows the access control list, which changes it.
+    /// Sets the owner first, because changing it clears a program's set-user-ID bit and capabilities. Sets the mode after the
+    /// access control list, because setting that list changes the mode.
     pub fn apply(&self, path: &Path, xattrs: Xattrs) -> io::Result<()> {
         if let Some((uid, gid)) = self.owner {
             lchown(path, Some(uid), Some(gid))?;
@@ -57,8 +57,8 @@ impl Attributes {
         for (name, value) in self.extended.iter().filter(|(name, _)| xattrs.has(name)) {
             match lsetxattr(path, name.as_slice(), value, XattrFlags::empty()) {
                 Ok(()) => {}
-                // The file system or this type of file has no extended attributes, or a user namespace may not set this
-                // one.
+                // Skip an attribute that the file system or the type of file does not support, or that a user namespace may not
+                // set.
                 Err(Errno::OPNOTSUPP | Errno::PERM) if xattrs == Xattrs::OfImages || self.mode.is_none() => {}
                 Err(e) => {
                     let name = String::from_utf8_lossy(name);

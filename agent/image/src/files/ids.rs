@@ -1,5 +1,5 @@
-//! The user and group IDs that exist for this process: all of them, or those of its user namespace. Without root on the
-//! host there is only one of each, which stands for the user who started the process, and its number is 0.
+//! The user and group IDs that exist for this process: all of them, or those of its user namespace. Without root on the host,
+//! only the ID 0 exists. It stands for the user who started the process.
 
 use std::{fs, io, ops::RangeInclusive};
 

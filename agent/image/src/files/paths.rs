@@ -1,4 +1,4 @@
-//! Paths in a tree that is the root of a container. No symbolic link leads out of it.
+//! Resolves and creates paths inside a container's root. No symbolic link can lead out of that root.
 
 use rustix::io::Errno;
 use std::{

@@ -1,4 +1,4 @@
-//! The size of a directory.
+//! Measures the size of a directory.
 
 use std::{
     collections::BTreeSet,

@@ -2,8 +2,8 @@
 //! attributes that it has in the layers below, as with containerd.
 //!
 //! A layer is unpacked once for all images, and in any order, so it cannot know what is below it. It only marks these
-//! directories, and a container's first start looks them up. Builders that run commands write every entry. Their layers
-//! have no marks, and cost one call each.
+//! directories, and a container's first start looks them up. Builders that run commands write an entry for every directory. Their
+//! layers have no marks, and cost one system call each.
 
 use rustix::{
     fs::{XattrFlags, lgetxattr, lsetxattr},
@@ -21,7 +21,7 @@ use crate::files::{
     paths::resolve,
 };
 
-/// The name of the mark among the attributes of overlayfs, which images cannot set and containers do not see.
+/// The attribute that marks implied directories. It is an overlayfs attribute: images cannot set it, nor containers see it.
 const MARK: &str = "shoal.implied";
 /// The values of the mark: the directory itself is implied, or one inside it is.
 const ITSELF: u8 = b'y';
@@ -33,7 +33,7 @@ pub(crate) fn mark(layer: &Path, implied: &BTreeSet<PathBuf>, ids: &Ids) -> io::
     for path in implied.iter().flat_map(|path| path.ancestors()).collect::<BTreeSet<_>>() {
         let value = if implied.contains(path) { ITSELF } else { INSIDE };
         match lsetxattr(layer.join(path), &name, &[value], XattrFlags::empty()) {
-            // If the file system has no extended attributes, the directory belongs to root.
+            // If the file system has no extended attributes, the directory stays unmarked and belongs to root.
             Ok(()) | Err(Errno::OPNOTSUPP) => {}
             Err(e) => return Err(e.into()),
         }
@@ -46,7 +46,7 @@ pub(crate) fn is_implied(directory: &Path, ids: &Ids) -> bool {
     lgetxattr(directory, ids.overlay_attribute(MARK), &mut value).is_ok() && value == [ITSELF]
 }
 
-/// Gives the implied directories in `root` their attributes. `layers` are mounted there, and the lowest is the first.
+/// Gives the implied directories in `root` their attributes. `layers` lists the layers that are mounted there, lowest first.
 pub fn inherit(layers: &[PathBuf], root: &Path, ids: &Ids) -> io::Result<()> {
     let stack = Stack { layers, mark: ids.overlay_attribute(MARK) };
     let mut implied = BTreeSet::new();
@@ -124,7 +124,7 @@ impl Stack<'_> {
     }
 }
 
-/// Whether there is a directory, and no symbolic link on the way to it.
+/// Whether `path` is a directory, with no symbolic link on the way to it.
 fn is_directory(root: &Path, path: &Path) -> bool {
     resolve(root, path).is_ok_and(|found| found == path) && root.join(path).is_dir()
 }

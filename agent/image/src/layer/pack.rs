@@ -1,7 +1,7 @@
 //! Writes the content of a volume, or a layer, as a tar archive.
 //!
-//! It has types, modes, owners, times, hard links, holes and the extended attributes of [`Xattrs::OfVolumes`]. Sockets are
-//! left out: they mean nothing without their process.
+//! The archive keeps types, modes, owners, times, hard links, holes and the extended attributes of [`Xattrs::OfVolumes`]. Sockets
+//! are left out: they mean nothing without their process.
 
 use rustix::fs::{FileType, Mode, OFlags, Timespec, lgetxattr};
 use shoal_archive::{Content, Entry, Kind, Writer};
@@ -75,7 +75,7 @@ impl<W: Write> Packer<W> {
             return Err(io::Error::other(format!("the path has more than {PATH_MAX_BYTES} bytes")));
         }
         let metadata = match fs::symlink_metadata(place) {
-            // A running container has removed it.
+            // A running container has removed the file meanwhile.
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             found => found?,
         };

@@ -32,7 +32,7 @@ pub(super) const WHITEOUT: &[u8] = b".wh.";
 const AUFS: &[u8] = b".wh..wh.";
 pub(super) const OPAQUE: &[u8] = b".wh..wh..opq";
 
-/// All paths in it are relative to `root`, and have no symbolic link before their last name.
+/// A directory that is being filled. All paths here are relative to `root`, and only their last part may be a symbolic link.
 #[derive(Debug)]
 pub(super) struct Tree<'a> {
     root: &'a Path,
@@ -40,7 +40,7 @@ pub(super) struct Tree<'a> {
     /// The times of the directories that have an entry. They are set at the end, because each new file changes the time
     /// of its directory.
     times: BTreeMap<PathBuf, Timespec>,
-    /// Directories without an entry.
+    /// Directories for which the archive has no entry.
     implied: BTreeSet<PathBuf>,
     /// The parent of the last entry, as named in the archive and as resolved. The next entry usually has the same
     /// parent.
@@ -209,8 +209,8 @@ impl<'a> Tree<'a> {
         let place = self.root.join(&path);
         match mknodat(CWD, &place, FileType::CharacterDevice, Mode::empty(), 0) {
             Ok(()) => {
-                // If no lower layer has the directory, overlayfs lists its whiteouts as files, unless it has an origin.
-                // Without extended attributes, the whiteout still does its job.
+                // Set `origin` on the parent. Otherwise overlayfs lists the whiteout as a file if no lower layer has that
+                // directory. If this fails, the whiteout still hides its file.
                 let _ = self.flag(parent, "origin", b"");
                 Ok(())
             }

@@ -86,7 +86,7 @@ impl Processor {
             "arm" => ARM.iter().any(|(level, _)| *level == variant),
             _ => false,
         };
-        // A variant that means nothing here, such as amd64/v8 from a careless builder, is the last choice.
+        // An unknown variant, such as amd64/v8 from a careless builder, is the last choice.
         let last = (!is_a_level && self.0.iter().any(|(own, _)| *own == architecture)).then_some(self.0.len());
         self.0.iter().position(|own| *own == (architecture, variant)).or(last)
     }

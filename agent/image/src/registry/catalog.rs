@@ -34,7 +34,7 @@ pub(super) struct Chosen {
     pub(super) layers: Vec<(Descriptor, String)>,
 }
 
-/// Documents that are still to be read, the next one last.
+/// The manifests and indexes that are still to be read. The next one is at the end.
 struct Walk {
     pending: Vec<Step>,
     read: usize,

@@ -11,8 +11,7 @@ use super::{
 
 pub(super) struct Server {
     endpoint: Endpoint,
-    /// Whether the server could not be reached. Later requests ask it last, so that they do not all wait for its
-    /// timeout.
+    /// Whether the server could not be reached. Later requests ask it last, so that they do not all wait for its timeout.
     is_unreachable: AtomicBool,
 }
 

@@ -14,7 +14,7 @@ use std::{error::Error as StdError, fmt, io};
 const REASON_MAX_BYTES: usize = 1000;
 const QUOTE_MAX_BYTES: usize = 300;
 
-/// A shorter value in a URL's query is no secret. Hiding it would also hide ordinary words.
+/// The shortest value in a URL's query that is hidden as a secret. Hiding shorter ones would also hide ordinary words.
 const SECRET_MIN_BYTES: usize = 8;
 
 #[derive(Debug, Clone)]

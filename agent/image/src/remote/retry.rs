@@ -12,7 +12,7 @@ use super::failure::{Failure, Kind};
 
 /// The limit of attempts in a row that bring no data. If a fifth of all requests fail, one in 15,000 fails six times.
 const ATTEMPTS: u32 = 6;
-/// The limit for a server that has never answered. Its name is probably wrong, and the user should learn that soon.
+/// The limit of attempts at a server that has never answered. Its name is probably wrong, so the pull should fail soon.
 const ATTEMPTS_UNREACHABLE: u32 = 2;
 /// The pause doubles with each failure, so that all pauses together take about six seconds.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);

@@ -111,8 +111,8 @@ fn identity((cert_name, cert): (&str, &[u8]), (key_name, key): (&str, &[u8])) ->
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// The usual verification, and one addition that OpenSSL and Go have too: a server may present a certificate that is
-/// itself trusted. webpki refuses that if it says `CA:TRUE`, as those of `openssl req -x509` do.
+/// The usual verification, except that a server may present a certificate that is itself trusted, as OpenSSL and Go allow. webpki
+/// refuses such a certificate if it says `CA:TRUE`, as those of `openssl req -x509` do.
 #[derive(Debug)]
 struct Verifier {
     trusted: Vec<CertificateDer<'static>>,

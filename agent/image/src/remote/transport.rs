@@ -79,8 +79,7 @@ impl Transport {
         Err(Failure::permanent(format!("{} redirects more than {REDIRECTS_MAX} times", server(&first))))
     }
 
-    /// The address of the proxy for a URL, without its password. Loopback is never proxied, because it would be the
-    /// proxy's own.
+    /// The address of the proxy for a URL, without its password. Loopback is never proxied: the proxy would connect to itself.
     fn proxy(&self, url: &Url) -> Option<String> {
         let proxy = self.proxies.intercept(&url.as_str().parse().ok()?).filter(|_| !is_loopback(url))?;
         Some(server(&proxy.uri().to_string().parse().ok()?))

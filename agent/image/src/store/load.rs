@@ -114,7 +114,7 @@ fn spool(archive: impl Read, root: &Path) -> io::Result<()> {
     let packed = bounds.borrow().packed(archive);
     let archive = BufReader::with_capacity(CHUNK_BYTES, Unpacked { inner: decompress(packed)?, bounds: &bounds });
     extract(archive, root, Owners::ThisUser, |entry| match &entry.kind {
-        // The limits do not count holes, and hashing them could take years.
+        // Refuse sparse files: the size limits do not count holes, and hashing them could take years.
         Kind::File(content) if content.is_sparse() => {
             Err(io::Error::other(format!("{:?} is a sparse file", entry.path)))
         }

@@ -1,8 +1,8 @@
 //! Pins the layers of images that are being added. No name refers to them yet, but they must not be deleted.
 //!
-//! A lookup of a layer does not say for which image it is. So the layer is pinned until all images that were being
-//! added at that moment have their names, or have failed. Other layers can be deleted meanwhile, which matters on a
-//! busy host, where some pull is always under way.
+//! A lookup of a layer does not say which image needs it. So the layer stays pinned until every addition that ran at that moment
+//! has finished or failed. Other layers can be deleted meanwhile, which matters on a busy host, where some pull is always under
+//! way.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Where each image came from, and when it was last used. Only an image that can be pulled again is garbage collected.
 //!
-//! On disk: the files `pulled/ID` and `loaded/ID`. An image may have both. The time of `pulled/ID` is that of the
-//! image's last use. It holds `REPOSITORY@DIGEST` of the last pull, or nothing.
+//! On disk: the files `pulled/ID` and `loaded/ID`. An image may have both. The modification time of `pulled/ID` is the image's
+//! last use. That file holds `REPOSITORY@DIGEST` of the last pull, or nothing.
 
 use shoal_common::Reference;
 use shoal_rt::{durable, mutex::lock};

@@ -11,8 +11,7 @@ use super::{Images, is_layer_name, tags::ImageId};
 use crate::{Error, Space, StoredImage};
 use shoal_common::Reference;
 
-/// A file that reserves disk space. A removal must write the table of names before it frees anything, even on a full
-/// disk.
+/// A file that reserves disk space, so that a removal can write the table of names on a full disk before it frees anything.
 const SPARE: &str = "spare";
 /// This is enough for a table of about a thousand names.
 const SPARE_BYTES: u64 = 256 << 10;
@@ -153,7 +152,7 @@ impl Images {
     /// Frees the spare space if the disk is full.
     fn use_spare(&self) {
         if self.space().is_ok_and(|space| space.free_bytes < SPARE_BYTES) {
-            // It may be gone already.
+            // The spare file may be gone already.
             let _ = fs::remove_file(self.0.dir.join(SPARE));
         }
     }

@@ -1,4 +1,4 @@
-//! The list of images.
+//! Lists the images of this host.
 
 use shoal_common::Reference;
 use std::collections::BTreeSet;

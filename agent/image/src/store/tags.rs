@@ -48,7 +48,7 @@ impl ImageId {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Tags(BTreeMap<String, ImageId>);
 
-/// The content of the file.
+/// The content of `tags.json`.
 struct TagsFile {
     tags: Tags,
     /// What is wrong with the entries that were left out.

@@ -31,7 +31,7 @@ const BPF_PROG_LOAD: i32 = 5;
 const BPF_PROG_ATTACH: i32 = 8;
 const BPF_PROG_TYPE_CGROUP_DEVICE: u32 = 15;
 const BPF_CGROUP_DEVICE: u32 = 6;
-/// Programs of parent cgroups, for example systemd's, are run too.
+/// With this flag, the programs of parent cgroups, for example systemd's, run too.
 const BPF_F_ALLOW_MULTI: u32 = 2;
 const BPF_DEVCG_ACC_MKNOD: i32 = 1;
 const BPF_DEVCG_ACC_READ: i32 = 2;
@@ -54,7 +54,7 @@ struct Load {
     flags: u32,
 }
 
-/// The first fields of the same union for `BPF_PROG_ATTACH`.
+/// The first fields of the kernel's `union bpf_attr` for `BPF_PROG_ATTACH`.
 #[repr(C)]
 struct Attach {
     target: u32,
@@ -68,7 +68,7 @@ struct Attach {
 pub(crate) struct Filter(OwnedFd);
 
 impl Filter {
-    /// Fails if the kernel does not support such programs, and with EPERM in a user namespace.
+    /// Loads the device filter. Fails if the kernel does not support such BPF programs, and with EPERM in a user namespace.
     pub(crate) fn load(devices: &[Node]) -> io::Result<Self> {
         let program = program(ALLOWED, devices);
         let load = Load {
@@ -147,7 +147,7 @@ fn program(allowed: &[(u32, Option<u32>)], chosen: &[Node]) -> Vec<u64> {
             instruction(JUMP_IF_NOT, KIND, 0, 7, kind),
             instruction(JUMP_IF_NOT, MAJOR, 0, 6, constant(device.major)),
             instruction(JUMP_IF_NOT, MINOR, 0, 5, constant(device.minor)),
-            // The register of the answer serves as scratch space until the end.
+            // The result register serves as scratch space until the end.
             instruction(COPY, ANSWER, ACCESS, 0, 0),
             instruction(AND, ANSWER, 0, 0, refused),
             instruction(JUMP_IF_NOT, ANSWER, 0, 2, 0),

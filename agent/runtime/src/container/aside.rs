@@ -23,7 +23,7 @@ const WHY: &str = "why";
 /// Moves the directory of a container to `dir`.
 pub(crate) fn container(dir: &Path, container: &Path, why: &str) -> Result<SetAside, Error> {
     let path = durable::set_aside_in(container, dir).map_err(Error::Durable)?;
-    // The reason is also in the log, so an error here does not matter.
+    // The reason is also logged, so a failure to write this file does not matter.
     let _ = fs::write(path.join(WHY), why);
     tracing::error!(from = %container.display(), to = %path.display(), why, "a container cannot be read: its files were set aside");
     Ok(SetAside { path, why: why.to_owned() })
@@ -36,7 +36,7 @@ pub(crate) fn in_place(file: &Path, why: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Lists the containers in `dir`, by ID. Of several with one ID, the latest counts.
+/// Lists the set-aside containers in `dir`, by ID. If several have the same ID, the latest counts.
 pub(crate) fn containers(dir: &Path) -> Result<BTreeMap<String, SetAside>, Error> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,

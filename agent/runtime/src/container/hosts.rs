@@ -13,14 +13,14 @@ use std::{
 
 use super::record::Dir;
 
-/// The name of the file in the container's directory.
+/// The name of the hosts file in the container's directory.
 pub(crate) const FILE: &str = "hosts";
-/// The file that lists all lines that may be ours. It exists only if they have changed since the container started.
+/// The file that lists the lines that Shoal may have written to `/etc/hosts`. It exists only if they changed since the start.
 const OURS: &str = "hosts.ours";
 
 const LOCALHOST: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n";
 
-/// The content of the file when the container starts.
+/// The content of `/etc/hosts` when the container starts.
 pub(crate) fn first(lines: &[String]) -> String {
     with(LOCALHOST, &[], lines)
 }
@@ -40,7 +40,7 @@ fn with(text: &str, ours: &[String], wanted: &[String]) -> String {
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Deletes the list at a start, because the file is then written from scratch.
+/// Deletes the list of Shoal's lines at a start, because `/etc/hosts` is then written from scratch.
 pub(crate) fn forget(dir: &Dir) -> io::Result<()> {
     match fs::remove_file(dir.at(OURS)) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),

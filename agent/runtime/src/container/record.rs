@@ -45,7 +45,7 @@ pub(crate) struct Record {
     /// The time between the stop signal and SIGKILL, if the supervisor stops the container by itself.
     #[serde(default)]
     pub(crate) stop_grace: Option<Duration>,
-    /// The AppArmor profile of all its processes.
+    /// The AppArmor profile of all the container's processes.
     #[serde(default)]
     pub(crate) apparmor: Option<String>,
     #[serde(default)]
@@ -78,7 +78,7 @@ pub(crate) struct Record {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Started {
     pub(crate) pid: i32,
-    /// Field 22 of `/proc/PID/stat`. It tells the process from a later one with the same pid.
+    /// Field 22 of `/proc/PID/stat`. It distinguishes the process from a later one with the same pid.
     pub(crate) start_ticks: u64,
     /// Ticks count from the boot, so they are comparable only within one boot.
     pub(crate) boot_id: String,
@@ -127,8 +127,8 @@ impl Dir {
         Ok(true)
     }
 
-    /// Reads the first process. An unreadable file counts as none, because nothing can be done to a process without its
-    /// pid.
+    /// Reads the record of the first process. An unreadable file counts as absent, because the process is out of reach without
+    /// its pid.
     pub(crate) fn started(&self) -> Result<Option<Started>, Error> {
         readable(json::read(&self.at("state.json"), "a container's state"))
     }
@@ -184,7 +184,7 @@ impl Dir {
     }
 }
 
-/// Renames an unreadable file in its directory. From then on, it counts as absent.
+/// Treats an unreadable file as absent, and renames it within its directory.
 fn readable<T>(read: Result<Option<T>, json::Error>) -> Result<Option<T>, Error> {
     match read {
         Err(json::Error::Garbled { path, source, .. }) => aside::in_place(&path, &source.to_string()).map(|()| None),
@@ -192,7 +192,6 @@ fn readable<T>(read: Result<Option<T>, json::Error>) -> Result<Option<T>, Error>
     }
 }
 
-/// Milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

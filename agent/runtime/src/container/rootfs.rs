@@ -76,16 +76,16 @@ fn make_own_files(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Moves the process into a new mount namespace. Its mounts stay there, but unmounts on the host take effect in it too.
+/// Moves the process into a new mount namespace. Its mounts do not reach the host, but the host's unmounts reach it.
 pub(crate) fn leave_host_mounts() -> io::Result<()> {
     nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
     Ok(())
 }
 
-/// Opens the container's network namespace, and detaches the directory in which the host mounts such namespaces. A copy
-/// of that directory in each supervisor would cost more with every container: the kernel would repeat each new mount in
-/// all copies, and libcontainer reads the list of mounts several times.
+/// Opens the container's network namespace, and detaches the directory in which the host mounts such namespaces. Otherwise each
+/// container would slow down later starts: the kernel would repeat each new mount in every supervisor's copy of that directory,
+/// and libcontainer reads the list of mounts several times.
 pub(crate) fn take_netns(path: &Path) -> io::Result<File> {
     let namespace = File::open(path)?;
     if let Some(directory) = path.parent().filter(|directory| directory.parent().is_some()) {
@@ -112,7 +112,7 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
     let lower = lower(&record.layers)?;
     let mut others = format!("upperdir={},workdir={}", escape(&dir.at("upper"))?, escape(&dir.at("work"))?);
     if !ids.are_all() {
-        // See `Ids::overlay_attribute`.
+        // In a user namespace, overlayfs must use `user` attributes: see `Ids::overlay_attribute`.
         others.push_str(",userxattr");
     }
     // With short relative names, 128 layers fit into the options. Any further layers are named by descriptors.
@@ -131,7 +131,7 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
     let mounted = if record.options.durable {
         mount_with(dir, flags, &options)
     } else {
-        // Nobody needs these files after a power cut, so they need not be synced at the unmount.
+        // With `volatile`, the unmount does not sync the files. Nobody needs them after a power cut.
         match mount_with(dir, flags, &format!("{options},volatile")) {
             Err(e) if e.raw_os_error() == Some(nix::libc::EINVAL) => mount_with(dir, flags, &options),
             volatile => volatile,
@@ -141,8 +141,8 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
     mounted
 }
 
-/// The lower directories, highest first. overlayfs refuses a directory that it is given twice (ELOOP), and builders write
-/// the same empty layer for each step that changes nothing. The highest of equal layers hides all that the others have.
+/// The lower directories, highest first and without duplicates, which overlayfs refuses (ELOOP). Builders write the same empty
+/// layer for each step that changes nothing. Only the highest of equal layers is kept, because it hides the others.
 fn lower(layers: &[String]) -> io::Result<Vec<&str>> {
     let mut seen = BTreeSet::new();
     let layers = layers.iter().rev().map(String::as_str).filter(|layer| seen.insert(*layer));
@@ -154,7 +154,7 @@ fn lower(layers: &[String]) -> io::Result<Vec<&str>> {
     Ok(lower)
 }
 
-/// Adds what the layers alone do not provide. This happens only once, because later the files belong to the container.
+/// Completes the root file system with what the layers lack. It runs only once, because later the files are the container's.
 pub(crate) fn complete(record: &Record, dir: &Dir, ids: &Ids) -> io::Result<()> {
     let layers: Vec<PathBuf> = record.layers.iter().map(|layer| record.layers_dir.join(layer)).collect();
     implied::inherit(&layers, &dir.at("rootfs"), ids)?;

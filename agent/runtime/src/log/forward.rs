@@ -168,7 +168,7 @@ impl Connection {
 }
 
 impl Origin {
-    /// A line has no newline, so its text cannot begin another field or message. Fields and priorities are Docker's.
+    /// Formats a line with Docker's fields and priorities. A line has no newline, so it cannot inject another field or message.
     fn message(&self, line: &LogLine) -> String {
         let Self { tag, name, id, image, host, .. } = self;
         let (text, severity) = (&line.text, if line.stream == LogStream::Stderr { 3 } else { 6 });

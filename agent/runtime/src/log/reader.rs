@@ -137,7 +137,7 @@ struct Reader {
 struct Open {
     inode: u64,
     file: BufReader<File>,
-    /// Whether nothing has been read from it yet.
+    /// Whether nothing has been read from this file yet.
     is_new: bool,
 }
 
@@ -190,8 +190,8 @@ impl Reader {
         Ok(Batch { lines, is_more: true })
     }
 
-    /// Opens the files that are newer than the newest open one. Starts with the newest: then a concurrent rotation can
-    /// show a file twice, but not hide one.
+    /// Opens the files that were created since the last call. It starts with the newest, so that a concurrent rotation may show a
+    /// file twice, but cannot hide one.
     fn open_newer(&mut self) -> Result<(), Error> {
         let known = self.files.back().map(|open| open.inode);
         let mut newer = VecDeque::new();
@@ -213,8 +213,8 @@ impl Reader {
             }
         }
         self.files.extend(newer);
-        // This limits the disk space that a slow reader keeps from being freed: it keeps open all files of a log, and
-        // as many again that have been rotated away. The file that it is reading is one of them.
+        // Open files keep their disk space after a rotation. So a slow reader keeps at most twice as many open as a log has. It
+        // never closes the file that it is reading.
         if self.most == 0 {
             self.most = 2 * self.files.len().max(FILES);
         }

@@ -21,7 +21,7 @@ pub(crate) fn limits(policy: &LogPolicy) -> (u64, usize) {
     (bytes, usize::try_from(policy.files).ok().filter(|n| *n > 0).unwrap_or(FILES))
 }
 
-/// The writing end, held by the supervisor.
+/// The writing end of a container's log. The supervisor holds it.
 #[derive(Debug)]
 pub(crate) struct Log {
     dir: PathBuf,
@@ -89,8 +89,8 @@ impl Log {
         }
     }
 
-    /// The length of the leading lines that fit into the current file, or into the next one if that is full. It covers
-    /// at least one line.
+    /// The length in bytes of the leading lines that fit into the current file, or into the next file if the current one is full.
+    /// At least one line is included.
     fn fitting(&self, encoded: &[u8]) -> usize {
         let end = |at| at + 1;
         let first = encoded.iter().position(|b| *b == b'\n').map_or(encoded.len(), end);

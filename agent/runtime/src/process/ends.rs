@@ -27,7 +27,7 @@ pub(crate) struct Ends {
     pub(crate) is_terminal: bool,
 }
 
-/// The other ends, for the process.
+/// The process's ends of its standard streams.
 #[derive(Debug)]
 pub(crate) struct ChildEnds {
     pub(crate) stdin: OwnedFd,

@@ -80,7 +80,7 @@ fn check(file: &Path) -> io::Result<()> {
     let mut begin = [0; 4];
     // A program may be executable but not readable. Then the kernel decides.
     let Ok(length) = File::open(file).and_then(|mut file| file.read(&mut begin)) else { return Ok(()) };
-    // Rust's `exec` would run any other file with a shell, which Docker does not do.
+    // Refuse a file that is neither ELF nor a `#!` script. Rust's `exec` would run it with a shell, and Docker does not.
     match MAGIC.iter().any(|magic| begin[..length].starts_with(magic)) {
         true => Ok(()),
         false => Err(io::Error::from_raw_os_error(nix::libc::ENOEXEC)),

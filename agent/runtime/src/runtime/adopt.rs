@@ -70,7 +70,7 @@ impl Runtime {
                 drop(containers);
                 self.changed();
             }
-            // The next daemon sets a damaged record aside.
+            // A damaged record stays here for now. The next daemon sets it aside.
             Err(Unreadable::Damaged(why) | Unreadable::ForNow(why)) => entry.unread = Some(why),
             Ok(None) => {}
         }
@@ -100,7 +100,7 @@ impl Runtime {
 }
 
 impl Entry {
-    /// The complete record, for callers that need more than what follows from the ID.
+    /// The container's complete record. Fails while it cannot be read from the disk.
     pub(super) fn whole(&self) -> Result<&Arc<Record>, Error> {
         match &self.unread {
             None => Ok(&self.record),

@@ -99,7 +99,7 @@ fn inside(
     thread::scope(|scope| scope.spawn(apart).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Takes a copy of a running container's mounts, without `/proc`: its links lead to the files of other processes.
+/// Enters a copy of a running container's mounts. `/proc` is unmounted, because its links lead to other processes' files.
 #[allow(clippy::disallowed_methods, reason = "the thread is its own, and ends afterwards")]
 fn enter(pid: i32) -> io::Result<()> {
     setns(File::open(format!("/proc/{pid}/ns/mnt"))?, CloneFlags::CLONE_NEWNS)?;

@@ -94,7 +94,7 @@ impl Runtime {
         let mut containers = self.containers();
         if let Some(entry) = containers.get_mut(id)
             && entry.busy == Busy::No
-            // A concurrent call may have checked later and finished sooner. An end is final.
+            // Never change a final end: a concurrent call may have recorded it after this call read the files.
             && !*entry.ended.borrow()
         {
             let news = entry.state != state;

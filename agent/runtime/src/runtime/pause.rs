@@ -1,4 +1,4 @@
-//! Pauses containers with the freezer of their cgroups. Only the kernel knows that one is paused.
+//! Pauses containers with the freezer of their cgroups. The paused state is kept only in the kernel.
 
 use super::{Runtime, blocking};
 use crate::{Error, cgroup};

@@ -19,7 +19,7 @@ const MARK: &str = "shutdown.json";
 impl Exit {
     /// The exit reason of a container that was stopped because its host shut down. It is stored, so it must not change.
     pub const SHUTDOWN: &str = "its host was shut down";
-    /// The exit reason of a container whose end no supervisor has recorded. It is stored too.
+    /// The exit reason of a container whose end no supervisor has recorded. It is stored, so it must not change.
     pub const LOST: &str = "its supervisor died, or the host was restarted";
 
     pub fn is_by_shutdown(&self) -> bool {

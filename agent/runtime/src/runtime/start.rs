@@ -68,7 +68,7 @@ impl Runtime {
             if again {
                 return Err(error);
             }
-            // If this fails, the next daemon adopts the container as an ended one.
+            // Remove the container. If that fails, the next daemon adopts it as an ended one.
             let mounted = self.record(&id).map(|record| mounts::volumes(&record)).unwrap_or_default();
             if let Err(e) = self.remove(&id).await {
                 tracing::warn!(container = id, error = %e, "a container that did not start could not be removed");
@@ -125,7 +125,7 @@ impl Runtime {
         match look() {
             None => Ok(None),
             Some((record, _, Busy::No, true)) => Ok(Some(record)),
-            // Its supervisor is about to end, or an earlier daemon is just starting it.
+            // The container's supervisor is about to end, or is still in a start that an earlier daemon began.
             Some((record, ContainerState::Exited(_), Busy::No, false)) => {
                 let end = tokio::time::timeout(KILL_TIMEOUT, self.wait(id)).await;
                 end.map_err(|_| Error::Exists(id.to_owned()))??;

@@ -25,7 +25,7 @@ pub enum Export {
 }
 
 impl Runtime {
-    /// What is recorded about each volume. When a container has started, this contains its volumes.
+    /// What is recorded about each volume. It includes a container's volumes by the time that container has started.
     pub fn known_volumes(&self) -> watch::Receiver<Arc<Volumes>> {
         lock(&self.0.volumes).subscribe()
     }
@@ -127,9 +127,8 @@ impl Runtime {
         self.delete_volume(name, false).await
     }
 
-    /// Removes the old instance of a volume that was moved. It does not count as removed by a user: a backup from
-    /// before the move still claims it, and its slot must not start empty. This is refused if a container may have
-    /// written to it since the export.
+    /// Removes the old instance of a volume that was moved. Fails if a container may have written to it since the export. It is
+    /// not listed as removed by a user: a backup from before the move still claims it, and that slot must not start empty.
     pub async fn remove_moved_volume(&self, name: &str) -> Result<(), Error> {
         self.delete_volume(name, true).await
     }
@@ -182,9 +181,8 @@ impl Runtime {
         mounts::volumes(record).into_iter().for_each(|volume| *mounted.entry(volume).or_default() += 1);
     }
 
-    /// Removes the volumes that were created for a container that did not start, unless another container has mounted
-    /// them. No program has written to them. If they stayed, they would tie the task to this host, and it could not be
-    /// tried on another.
+    /// Removes the volumes that were created for a container that did not start, unless another container has mounted them. They
+    /// hold no data, but would tie the task to this host, so that it could not be tried on another.
     pub(super) async fn remove_unwritten(&self, volumes: impl Iterator<Item = &String>) {
         for volume in volumes {
             if self.mounts_of(volume) > 1 {

@@ -1,5 +1,5 @@
-//! The AppArmor profile of containers. A process without one would get the host's profile for each path that it executes,
-//! although the program there is the image's.
+//! The AppArmor profile of containers. Without it, the host's profiles would apply to the image's programs, because AppArmor
+//! selects a profile by the program's path.
 //!
 //! The daemon loads the profile and notes it in the container's record. Each new process of the container enters it.
 

@@ -20,7 +20,6 @@ use super::seccomp::{self, Profile};
 /// The size of an instruction: `struct sock_filter` in linux/filter.h.
 const INSTRUCTION: usize = 8;
 
-/// A compiled filter.
 #[derive(Debug, Clone)]
 pub(crate) struct Filter(Vec<sock_filter>);
 
@@ -36,7 +35,7 @@ impl Filter {
             return Ok(kept);
         }
         let bytes = compile(&profile)?;
-        // If this fails, for example because the disk is full, the next start compiles it again.
+        // If caching the filter fails, for example because the disk is full, the next start compiles it again.
         let _ = fs::create_dir_all(dir).and_then(|()| durable::replace(&path, &bytes).map_err(durable::Error::into_io));
         Self::parse(&bytes).ok_or_else(|| io::Error::other("libseccomp has compiled an incomplete filter"))
     }

@@ -117,8 +117,7 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The staging directory of the n-th mount, if that mounts a subpath of a volume, or a path of the host that must be
-/// private.
+/// The staging directory of the n-th mount. Only subpaths of volumes, and host paths with private propagation, need one.
 fn part(dir: &Dir, n: usize) -> PathBuf {
     dir.at("parts").join(n.to_string())
 }

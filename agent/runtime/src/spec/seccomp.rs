@@ -163,7 +163,7 @@ pub(crate) struct Profile {
 pub(crate) struct Rule {
     pub(crate) calls: Vec<&'static str>,
     pub(crate) action: ScmpAction,
-    /// The rule applies only if the first argument is like this.
+    /// If set, the rule applies only to calls whose first argument matches.
     pub(crate) argument: Option<ScmpArgCompare>,
 }
 

@@ -61,7 +61,7 @@ pub struct ExecConfig {
     /// The user, as `uid[:gid]` or names. The default is the container's.
     pub user: Option<String>,
     pub tty: bool,
-    /// The initial size of its terminal.
+    /// The initial size of the process's terminal.
     pub size: Option<Size>,
     /// Reads standard input from the session. Otherwise it is empty.
     pub stdin: bool,
@@ -76,7 +76,7 @@ pub struct ExecConfig {
 const REAP_TRIES: u32 = 200;
 const REAP_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a [`Parent::Check`] may take to kill its processes. The container could have stopped it.
+/// How long a [`Parent::Check`] may take to kill its processes. It may hang, because the container can stop it with a signal.
 const CHECK_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -117,8 +117,8 @@ pub(crate) fn supervise(dir: &Path) -> ExitCode {
     }
 }
 
-/// Whether a process of this program will stay in the container, where the container can inspect it. `start` reports
-/// files that cannot be read.
+/// Whether a process of Shoal will stay in a container that can inspect it with `CAP_SYS_PTRACE`. An unreadable file counts as
+/// no, and `start` reports it.
 fn is_parent_exposed(dir: &Path) -> bool {
     let Ok(Request { config: ExecConfig { time_limit: Some(_), .. }, container, .. }) = request(dir) else {
         return false;

@@ -1,7 +1,7 @@
 //! A process of ours that stays in the container, as the parent of a program.
 //!
-//! A program that was not written to be a first process ignores signals without a handler, and never collects children
-//! that lost their parents. Only a process inside the container can do that for it.
+//! As PID 1, an ordinary program ignores the signals that it has no handler for, and never reaps orphans. Only a parent inside
+//! the container can pass on signals and reap for it.
 
 #![allow(unsafe_code, reason = "fork(2), sigwait(3) and their like have no safe interface")]
 
@@ -43,16 +43,16 @@ const DESCRIPTORS_MAX: u32 = 1024;
 pub(crate) enum Parent {
     /// The first process, with `--init`. It passes signals on. For `is_open`, see [`mod@open`].
     Init { is_open: bool },
-    /// The parent of a health check. When the time is up, it kills and collects all processes of the check. The first
-    /// process would otherwise inherit them, and stay zombies until the container cannot fork.
+    /// The parent of a health check. When the time is up, it kills and reaps all processes of the check. Otherwise the first
+    /// process would inherit them, and their zombies would pile up until the container cannot fork.
     Check,
 }
 
 /// The program of this process.
 const OWN: &str = "/proc/self/exe";
 
-/// Runs this program again from a read-only mount, unless it is there. The container sees a [`Parent`] as
-/// `/proc/PID/exe`, and could otherwise replace the program `shoal` of its host through it.
+/// Re-executes this program from a read-only mount, unless it already runs from one. Otherwise the container could overwrite the
+/// host's `shoal` through the `/proc/PID/exe` of a [`Parent`].
 pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
     let is_read_only = |path: &Path| {
         let flags = rustix::fs::statvfs(path).map_err(io::Error::from)?.f_flag;
@@ -60,7 +60,7 @@ pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
     };
     let program = dir.join("init");
     if is_read_only(Path::new(OWN)).map_err(os("check our own program"))? {
-        // The mount stays alive while it is open. Detached, it no longer keeps `dir` from being deleted.
+        // The mount stays alive while the program is open. Detaching it allows `dir` to be deleted.
         let _ = unmount(&program, UnmountFlags::DETACH);
         return Ok(());
     }
@@ -88,8 +88,8 @@ impl Parent {
         let (mut is_ready, ready) = io::pipe()?;
         // SAFETY: there is only one thread, so the child can go on like any other process.
         if let ForkResult::Parent { child } = unsafe { fork() }? {
-            // The parent closes the descriptors that the program closes when it starts, because other processes wait
-            // for them to be closed.
+            // The parent never calls execve(2), so it must close its inherited descriptors itself. Other processes wait for them
+            // to close.
             let kept = ready.as_raw_fd().cast_unsigned();
             close(3, kept - 1);
             close(kept + 1, u32::MAX);
@@ -103,7 +103,7 @@ impl Parent {
         drop(ready);
         is_ready.read_to_end(&mut Vec::new())?;
         if self != Self::Check {
-            // A terminal sends its signals to the program's group, and not to the first process as well.
+            // The program gets its own process group, so that a terminal signals only the program, and not its parent too.
             setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
             // This fails harmlessly if there is no terminal.
             let _ = tcsetpgrp(io::stdin(), getpid());

@@ -43,7 +43,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(crate) struct Payload {
     confined: Confined,
-    /// The size of its terminal, if it has one.
+    /// The size of the process's terminal, if it has one.
     size: Option<Size>,
     /// The process that stays in the container as the program's parent, if any.
     parent: Option<Parent>,
@@ -60,10 +60,10 @@ pub(crate) struct Confined {
     limits: Vec<Ulimit>,
     no_new_privileges: bool,
     apparmor: Option<String>,
-    /// The new owner of an exec process's terminal, if it has one. The supervisor gets the terminal too late, when the
-    /// process already runs.
+    /// The new owner of an exec process's terminal, if it has one. The process sets the owner itself, because the supervisor gets
+    /// the terminal only when the process already runs.
     pub(crate) terminal_of: Option<Uid>,
-    /// For an exec process: the first process of the container. While it lives, no other process has its pid, so we have
+    /// For an exec process: the container's first process. If that still lives, its pid was not reused, so the exec process has
     /// joined the right container.
     pub(crate) first: Option<Arc<OwnedFd>>,
 }
@@ -101,7 +101,7 @@ impl Payload {
 
     fn refuse(&self, why: &Unrunnable) -> ExecutorValidationError {
         if let Some(fault) = &self.fault {
-            // This fits into the empty pipe at once. If the reader is gone, nobody needs the reason.
+            // The message fits into the empty pipe, so the write does not block. If the reader is gone, nobody needs the reason.
             let _ = rustix::io::write(fault, &serde_json::to_vec(why).unwrap_or_default());
         }
         ExecutorValidationError::ArgValidationError(why.reason.clone())

@@ -75,7 +75,7 @@ impl Stop {
         matches!(self.state, State::Signalled { .. })
     }
 
-    /// Sends the signal that is due, if any. The process has not been reaped yet, so no other has its pid.
+    /// Sends the signal that is due, if any. The process has not been reaped yet, so its pid cannot have been reused.
     pub(crate) fn advance(&mut self, pid: i32, pidfd: &OwnedFd) {
         let now = Instant::now();
         let is_terminated = self.descriptor().is_some_and(|signals| matches!(signals.read_signal(), Ok(Some(_))));

@@ -1,4 +1,4 @@
-//! Which of a container's kernel settings was refused. libcontainer's errors name neither the setting nor the cause.
+//! Finds the sysctl of a container that the kernel refused. libcontainer's errors name neither the setting nor the cause.
 
 use nix::sched::{CloneFlags, setns, unshare};
 use std::{
@@ -14,7 +14,7 @@ pub(crate) fn explain(record: &Record, failure: Failure) -> Failure {
     if !matches!(failure, Failure::Container(_)) || record.options.tuning.sysctls.is_empty() {
         return failure;
     }
-    // The thread leaves the host's namespaces, and ends there.
+    // Use a separate thread, because the check leaves the host's namespaces for good.
     let refused = thread::scope(|scope| scope.spawn(|| first_refused(record)).join());
     refused.ok().and_then(Result::ok).flatten().unwrap_or(failure)
 }

@@ -1,8 +1,8 @@
 //! Volumes that are file systems of their own: NFS, CIFS, a disk, memory, or another path of the host.
 //!
-//! The supervisor of each container mounts them in its own mount namespace, where they end with it. So a server that does
-//! not answer delays one container, and no other process of the host. Memory is different: the containers of a host
-//! share it, so the daemon mounts it once, until the volume is removed.
+//! The supervisor of each container mounts them in its own mount namespace, where they end with it. So a server that does not
+//! answer delays one container, and no other process of the host. A volume in memory is different: the containers of a host share
+//! it, so the daemon mounts it once, until the volume is removed.
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use shoal_common::service::Backing;
@@ -62,7 +62,7 @@ fn mount_at(path: &Path, name: &str, backing: &Backing) -> Result<(), Error> {
     if !flags.intersects(MountFlags::BIND) {
         return mount(&backing.device, path, &backing.kind, flags, data.as_c_str()).map_err(|e| failed(e.into()));
     }
-    // The kernel ignores the other flags in the first call.
+    // A bind mount ignores all other flags, so a remount applies them.
     mount(&backing.device, path, "", flags & (MountFlags::BIND | MountFlags::REC), None)
         .and_then(|()| {
             let more = flags - MountFlags::REC;
@@ -126,7 +126,7 @@ fn address(backing: &Backing, data: &[String]) -> io::Result<Option<String>> {
     }
     let found = (server, 0).to_socket_addrs()?.next();
     let found = found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{server} has no address")))?;
-    // Of several such options, the kernel uses the last.
+    // If the options have several server addresses, the kernel uses the last.
     Ok(Some(format!("{key}={}", found.ip())))
 }
 

@@ -36,7 +36,7 @@ pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::A
     }
 }
 
-/// A task with a health check counts as running from its first success on.
+/// Derives a task's health from its state. A task with a health check counts as running only after its first success.
 fn health(known: TaskState) -> Health {
     if known < TaskState::Running {
         Health::Starting

@@ -124,7 +124,7 @@ impl node_containers_server::NodeContainers for Sessions {
         let inputs = inputs.map(|input| input.map(Into::into)).boxed();
         match self.host.runtime().attach(&containers::id(container)).await {
             Ok(session) => Ok(Response::new(process::serve(async { Ok(session) }, inputs))),
-            // The client attaches first, and starts the container once we say that we listen. So wait for the start.
+            // A client attaches first and starts the container afterwards, so wait for that start.
             Err(Error::NoSuchContainer(_) | Error::NotRunning(_)) => {
                 let waiter = self.host.waiting().wait(container, size);
                 let started = async move {
@@ -167,7 +167,7 @@ impl node_containers_server::NodeContainers for Sessions {
             let id = containers::id(WorkloadId(container));
             let stats = match self.host.runtime().stats(&id).await {
                 Ok(stats) => stats,
-                // It has ended since the client listed it.
+                // The container has ended since the client listed it.
                 Err(Error::NotRunning(_)) => continue,
                 Err(error) => return Err(refused(error)),
             };
@@ -263,7 +263,7 @@ impl node_containers_server::NodeContainers for Sessions {
         self.check(&request)?;
         let (runtime, asked) = (self.host.runtime().clone(), request.into_inner().containers);
         let assignment = self.host.assignment();
-        // This reads and parses a file for each container.
+        // Describing a container reads and parses a file, which blocks.
         let described = tokio::task::spawn_blocking(move || {
             asked.into_iter().map(|asked| describe::container(&runtime, &assignment, asked)).collect()
         });

@@ -27,7 +27,7 @@ impl Reconciler {
         let _ = asked.answer.send(checked);
     }
 
-    /// The differences between the kernel and the desired world that concern one network.
+    /// Lists how the kernel differs from the desired state of one network.
     async fn check(&mut self, network: NetworkId) -> Result<Checked, String> {
         self.pass(Due::These(BTreeSet::new())).await;
         let planned = self.planned.clone();
@@ -44,7 +44,7 @@ impl Reconciler {
         let actual = self.kernel.observe(&scope).await.map_err(|error| chain(&error))?;
         let link = link_of(network, assigned);
         let concerns = |op: &Op| match (op.ns(), op.link()) {
-            // The host's tables concern every network.
+            // The firewall tables of the host's namespace concern every network.
             (Ns::Host, None) => true,
             (Ns::Host, Some(of)) => of == link.as_str() || !op.concerns(&self.desired).is_disjoint(&own),
             (Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_), _) => true,

@@ -44,7 +44,7 @@ impl PortError {
 #[derive(Debug, Default)]
 pub(super) struct Ports {
     open: Mutex<BTreeMap<Listener, Open>>,
-    /// The run directory, where the host's duties for floating addresses are stored.
+    /// The run directory, which lists the floating addresses that this host holds or stands by for.
     run_dir: Option<PathBuf>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Ports {
 struct Open {
     to: watch::Sender<Vec<SocketAddr>>,
     listening: JoinHandle<()>,
-    /// Whether it is bound to a floating address, which the host may not have yet.
+    /// Whether the port is bound to a floating address, which the host may not have yet.
     floats: bool,
 }
 
@@ -76,7 +76,7 @@ impl Ports {
         for listener in surplus {
             if let Some(Open { listening, .. }) = open.remove(&listener) {
                 listening.abort();
-                // Wait until its socket is closed: the next listener may need the same port.
+                // Wait until the old listener's socket is closed: the next listener may need the same port.
                 let _ = listening.await;
             }
         }
@@ -144,8 +144,8 @@ fn socket(Listener { transport, at }: Listener, floats: bool) -> io::Result<Sock
         socket.set_reuse_address(true)?;
     }
     if floats {
-        // A standby must listen before it takes the address, because no daemon may run then. The option covers IPv6
-        // too.
+        // A standby must listen before it takes a floating address, because the daemon may be down at the failover. The option
+        // covers IPv6 too.
         socket.set_freebind_v4(true)?;
     }
     socket.bind(&at.into())?;
@@ -158,8 +158,7 @@ fn socket(Listener { transport, at }: Listener, floats: bool) -> io::Result<Sock
 
 /// Whether a published port is refused because the resolver cannot listen there, and why.
 enum Refusal {
-    /// The port is in use. That refuses it only if a server has it: a client's connection from this port will soon be
-    /// gone.
+    /// The port is in use. It is refused only if a server has it, because a client's connection from this port will soon be gone.
     Taken,
     Elsewhere,
     /// The port is not refused. Either nobody can listen there (no IPv6, no SCTP), or the error is not about the port

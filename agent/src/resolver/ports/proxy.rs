@@ -98,7 +98,7 @@ pub(super) async fn udp(socket: UdpSocket, to: watch::Receiver<Vec<SocketAddr>>)
     loop {
         let (length, client) = match socket.recv_from(&mut datagram).await {
             Ok(received) => received,
-            // An earlier datagram could not be delivered.
+            // The error refers to an earlier datagram that could not be delivered.
             Err(error) => {
                 tracing::trace!(%error, "cannot receive a datagram");
                 continue;

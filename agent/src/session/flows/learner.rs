@@ -63,7 +63,7 @@ impl Learner {
         }
     }
 
-    /// Takes all connections that the kernel has now.
+    /// Records the flows of new connections. `connections` lists all that the kernel tracks now.
     pub(super) fn note(&mut self, connections: &[Connection]) {
         let before = mem::replace(&mut self.tuples, connections.iter().filter_map(tuple).collect());
         let new: BTreeSet<ObservedFlow> =
@@ -139,8 +139,7 @@ fn tuple(connection: &Connection) -> Option<Tuple> {
     if port.protocol != Protocol::Udp && (!is_answered || port.number == CLOSED_PORT) {
         return None;
     }
-    // If a connection is older than the learning, conntrack takes the sender of the first packet that it sees for the
-    // client.
+    // For a connection that began before the learning, conntrack may mistake the server for the client.
     let is_reversed = is_answered && port.number >= FIRST_CLIENT_PORT && (1..FIRST_CLIENT_PORT).contains(&client_port);
     Some(match is_reversed {
         true => (server, port.number, client, ExposedPort { number: client_port, ..port }),

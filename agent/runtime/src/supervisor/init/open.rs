@@ -1,9 +1,8 @@
 //! Makes the init process readable for its container. Cron jobs write to `/proc/1/fd/1`, and read `/proc/1/environ`.
 //!
-//! The process is a fork of its supervisor, and so it is not *dumpable*: the kernel keeps the container away from its
-//! descriptors, its memory and its program, which were the host's. Lifting that is safe once the process has only the
-//! container's streams, rights and filters, its memory has only the container's record, and its program is on a
-//! read-only mount.
+//! The process is a fork of its supervisor, so it is not *dumpable*: the kernel hides its descriptors, memory and program from
+//! the container. Showing them is safe under three conditions. The process has only the container's streams, rights and filters.
+//! Its memory has only the container's record. Its program is on a read-only mount.
 
 use nix::{libc, sys::prctl::set_dumpable};
 use std::{env, fs, io, os::unix::ffi::OsStrExt as _};
@@ -11,7 +10,7 @@ use std::{env, fs, io, os::unix::ffi::OsStrExt as _};
 /// With one of these capabilities, a container could write to the host's libraries through `/proc/1/map_files`.
 const OPEN_MAPPED_FILES: [&str; 2] = ["CAP_SYS_ADMIN", "CAP_CHECKPOINT_RESTORE"];
 
-/// Whether the first process may be opened to a container with these capabilities.
+/// Whether a container with these capabilities may be allowed to read `/proc/1` of its init process.
 pub(crate) fn is_safe(bounding: &[&str]) -> bool {
     !OPEN_MAPPED_FILES.iter().any(|capability| bounding.contains(capability))
 }
