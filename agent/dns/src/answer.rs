@@ -73,7 +73,7 @@ enum Verdict<'z> {
     /// No container here has the name, but it may be a public name.
     Unowned,
     Foreign,
-    /// The name belongs to a view.
+    /// The name belongs to a view: the DNS schema of Kubernetes or Mesos.
     Viewed(Box<Viewed>),
     /// The query is not of class IN, for example `CH TXT version.bind`.
     OtherClass,
@@ -132,7 +132,7 @@ fn verdict<'z>(question: &Query, edns: Option<&Edns>, scope: &'z Scope, zone: &'
     }
 }
 
-/// Whether an entry can answer for the type.
+/// Whether an entry can answer a query for the record type `wanted`.
 fn has(entry: &Entry<'_>, wanted: RecordType) -> bool {
     match wanted {
         RecordType::A => !entry.v4.is_empty(),

@@ -4,7 +4,7 @@ use hickory_proto::rr::Name;
 use shoal_common::service::{NamedPort, Protocol};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// A serving endpoint.
+/// An endpoint that serves: one target of an SRV answer.
 #[derive(Debug, Clone)]
 pub(crate) struct Instance {
     /// The task's name: `web.1.`

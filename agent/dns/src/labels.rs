@@ -42,7 +42,7 @@ impl Labels {
         Self::join(text.strip_suffix('.').unwrap_or(text).split('.').map(str::as_bytes))
     }
 
-    /// The name with these labels. `None` if one is empty or too long, or the name is.
+    /// Joins labels into a name. `None` if a label is empty or too long, or if the whole name is too long.
     pub(crate) fn join<'l>(from: impl IntoIterator<Item = &'l [u8]>) -> Option<Self> {
         let mut labels = Self::empty();
         for label in from {
@@ -105,7 +105,7 @@ impl Labels {
         &self.bytes[usize::from(self.starts[n]) + 1..usize::from(self.starts[n + 1])]
     }
 
-    /// Some of the labels, as a key.
+    /// The labels in `range`, in wire form, for use as a lookup key.
     pub(crate) fn wire(&self, range: std::ops::Range<usize>) -> &[u8] {
         &self.bytes[usize::from(self.starts[range.start])..usize::from(self.starts[range.end])]
     }

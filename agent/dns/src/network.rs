@@ -1,7 +1,7 @@
 //! The names of one network: its part of the assignment, with indexes.
 //!
 //! A changed endpoint changes only its own rows of the indexes, and the records of a name are assembled for each query.
-//! A task that resolves early counts as serving here; only its VIP waits until it really serves.
+//! Some tasks get their DNS records before they are healthy. They count as serving here, but not behind a VIP.
 
 use hickory_proto::rr::Name;
 use imbl::OrdMap;
@@ -30,7 +30,7 @@ pub(crate) use tasks::Task;
 
 pub(crate) type Services = BTreeMap<ServiceId, Arc<ServiceAssignment>>;
 
-/// The names of one network. All maps but that of the services share their rows with earlier versions.
+/// The names of one network. Its maps share unchanged rows with earlier versions, except for the map of services.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
     pub(crate) name: Box<[u8]>,
@@ -217,7 +217,7 @@ impl Network {
         Some(owners.iter().filter(move |owner| owner.precedence == precedence))
     }
 
-    /// What this name stands for, if somebody has it. A container's own endpoint counts before it serves.
+    /// Looks up a name. `None` if it has no owner. The querying container (`asks`) finds itself even before it serves.
     pub(crate) fn entry(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<Entry<'_>> {
         let mut entry = Entry::default();
         for owner in self.owners(name)? {
@@ -249,7 +249,7 @@ fn vips(service: &ServiceAssignment) -> impl Iterator<Item = IpAddr> + use<> {
     service.vip4.map(IpAddr::from).into_iter().chain(service.vip6.map(IpAddr::from))
 }
 
-/// An alias is free text. Those that are not domain names are left out, because no query can contain them.
+/// The DNS names of an endpoint. Skips aliases that are not valid domain names, because no query can contain them.
 fn names_of(row: &EndpointAssignment) -> Vec<(Labels, Precedence)> {
     let mut names: Vec<(Labels, Precedence)> =
         Labels::parse(&row.task_name).into_iter().map(|name| (name, Precedence::Task)).collect();

@@ -104,7 +104,7 @@ pub(crate) struct Body<'a> {
 pub(crate) struct Addressee<'a> {
     pub(crate) metadata: Metadata,
     pub(crate) question: Option<&'a Query>,
-    /// The query's EDNS. If the query has one, the reply has one too.
+    /// The query's EDNS record. If the query has one, the reply has one too.
     pub(crate) edns: Option<&'a Edns>,
     pub(crate) transport: Transport,
 }

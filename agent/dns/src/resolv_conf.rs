@@ -36,7 +36,7 @@ impl ResolvConf {
         conf
     }
 
-    /// Applies the settings of a container. Its servers and its search list replace these, and its options are merged.
+    /// Applies a container's DNS settings. Its servers and search list replace the existing ones, and its options are merged.
     pub fn with(mut self, own: &Dns) -> Self {
         if !own.servers.is_empty() {
             self.servers = own.servers.iter().map(IpAddr::to_string).collect();

@@ -24,7 +24,7 @@ pub struct Asker {
     pub servers: Servers,
 }
 
-/// What answers are computed from.
+/// The state needed to answer the queries of one container.
 pub(crate) struct Responder {
     pub(crate) asker: watch::Receiver<Arc<Asker>>,
     pub(crate) zone: watch::Receiver<Arc<Zone>>,

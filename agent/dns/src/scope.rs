@@ -20,7 +20,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// The scope of the server at an address of the host.
+    /// The scope for a DNS server that listens at an address of the host. It refuses external names.
     pub fn of_host(networks: impl Iterator<Item = NetworkId>) -> Self {
         Self { networks: networks.collect(), only_ours: true, ..Self::default() }
     }

@@ -20,16 +20,16 @@ const ANSWERS_PER_SECOND: u32 = 20_000;
 /// The burst that one container may receive before the rate applies.
 const ANSWERS_AT_ONCE: u32 = 4_000;
 
-/// How long after its last query a container counts as competing. It is longer than the pause after a batch, so a
-/// container that waits for its rate does not free the others from theirs. It is shorter than a burst, so a rare query
-/// slows nobody.
+/// How long after its last query a container counts as competing. This is longer than the pause after a batch, so a
+/// throttled container still competes while it waits. It is shorter than a burst, so an occasional query throttles no
+/// other container.
 const COMPETES_FOR: Duration = Duration::from_millis(50);
 
 /// What all containers of the host share.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pool {
     in_flight: Arc<AtomicUsize>,
-    /// The number of the next share.
+    /// The ID for the next container's `Share`.
     next: Arc<AtomicUsize>,
     recent: Arc<Mutex<Recent>>,
 }
@@ -97,9 +97,9 @@ impl Share {
     }
 }
 
-/// Whether a container with `own` queries in flight may start another one while the host has `all`: it may have no more
-/// than are still free. So `n` greedy containers leave `1/(n+1)` of the total to the others (dynamic thresholds,
-/// Choudhury and Hahne 1998). With a fixed limit, eight containers could take everything.
+/// Whether a container may forward one more query. Its queries in flight (`own`) may not exceed the host's free
+/// permits. So `n` greedy containers leave `1/(n+1)` of the total to the others (dynamic thresholds, Choudhury and
+/// Hahne 1998). With a fixed limit, eight containers could take everything.
 fn may_forward(own: usize, all: usize) -> bool {
     own < IN_FLIGHT.saturating_sub(all)
 }

@@ -1,7 +1,7 @@
 //! Forwards queries for external names to upstream servers.
 //!
-//! Each query has a random ID and comes from a random port. A reply counts only if it matches both, the address of the
-//! server and the question (RFC 5452). So a forger has to guess 32 bits within one round trip.
+//! Each query has a random ID and comes from a random port. A reply must match the ID, the port, the server's address
+//! and the question (RFC 5452). So a forger has to guess 32 bits within one round trip.
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use hickory_proto::{
@@ -29,7 +29,7 @@ use crate::{
     share::Share,
 };
 
-/// How long to wait for one attempt before the next one begins beside it.
+/// How long to wait for a reply before the next attempt starts in parallel.
 const HEAD_START: Duration = Duration::from_millis(1500);
 
 /// How long to wait for any reply. It is less than libc's own timeout of 5 s (resolv.conf(5)), so the client does not

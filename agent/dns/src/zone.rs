@@ -37,7 +37,7 @@ pub struct Zone {
 #[derive(Debug, Clone)]
 struct Link {
     network: NetworkId,
-    /// Both this and the next field are [`Labels::key`]s.
+    /// `alias` and `target` are both [`Labels::key`]s.
     alias: Box<[u8]>,
     target: Box<[u8]>,
 }
@@ -96,8 +96,8 @@ impl Zone {
         zone
     }
 
-    /// Turns these views on, also for later zones ([`Zone::after`]). A view adds names and hides none, but that of
-    /// Kubernetes changes the answers to reverse lookups.
+    /// Turns these views on, also for later zones ([`Zone::after`]). A view adds names and hides none. The Kubernetes
+    /// view also changes the answers to reverse lookups.
     #[must_use]
     pub fn with_views(self, views: Views) -> Zone {
         Zone { views, ..self }
@@ -108,9 +108,9 @@ impl Zone {
         self.generation
     }
 
-    /// Whether queries of a container with this scope may go to upstream servers. If all its networks are internal,
-    /// they may not: a name can carry data out (CVE-2024-29018). The same holds if its networks are not known yet,
-    /// because they could be internal.
+    /// Whether a container's queries may go to upstream servers. False if all its networks are internal, because a
+    /// queried name can leak data (CVE-2024-29018). Also false while its networks are unknown, because they could be
+    /// internal.
     pub(crate) fn reaches_outside(&self, scope: &Scope) -> bool {
         !scope.only_ours && (scope.networks.is_empty() || self.visible(scope).any(|n| !n.internal))
     }
@@ -131,8 +131,8 @@ impl Zone {
         })
     }
 
-    /// Looks up a name, without its first `skip` labels. If several networks have it, the first one whose entry is
-    /// `wanted` is used.
+    /// Looks up a name, without its first `skip` labels. If several networks have the name, uses the first entry that
+    /// `wanted` accepts.
     pub(crate) fn find<'z>(
         &'z self,
         scope: &'z Scope,

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 use shoal_common::Invalid;
 
-/// At most one address of each family, because a container's link has no more on Shoal's networks.
+/// The requested addresses. A container's link on a Shoal network has at most one of each family.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Addresses {
     pub(crate) v4: Option<Ipv4Addr>,

@@ -13,7 +13,7 @@ pub struct Attached {
     pub mac: MacAddr,
     pub mtu: u32,
     pub addresses: Vec<Address>,
-    /// Whether the container has default routes through the gateways below.
+    /// Whether the container has default routes through the gateways of its addresses.
     pub default_route: bool,
     pub nameservers: Vec<IpAddr>,
     pub search: Vec<String>,

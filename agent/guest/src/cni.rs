@@ -4,8 +4,8 @@
 //! into a [`Request`]. The answer goes to standard output: [`success()`], [`versions`], nothing, or [`Failure::json`]
 //! with an exit code other than 0. Section numbers are those of the specification, SPEC.md of containernetworking/cni.
 //!
-//! Not done: the library of the specification refuses a namespace that is the plugin's own (code 8), which a pure
-//! function cannot find out.
+//! Not done: the CNI reference library refuses the plugin's own network namespace (error code 8). This pure code cannot
+//! detect that case.
 
 mod check;
 mod conflist;

@@ -193,7 +193,7 @@ fn endpoint(body: &Fields<'_>) -> Result<Endpoint, Invalid> {
     })
 }
 
-/// Docker numbers protocols as IP does, and sends the last port of a range.
+/// Parses the published ports. Docker sends the protocol as its IP number, and a range with its last port.
 fn ports(options: &Fields<'_>) -> Result<Vec<PortSpec>, Invalid> {
     let mut ports = BTreeMap::new();
     for port in options.objects("com.docker.network.portmap")? {

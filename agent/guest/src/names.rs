@@ -13,7 +13,7 @@ pub(crate) fn names<'a>(texts: impl IntoIterator<Item = &'a str>) -> Vec<Name> {
     names
 }
 
-/// A long name is cut, as Kubernetes does for the host name of a pod.
+/// Turns text into one DNS label. Truncates a long name, as Kubernetes does for the host name of a pod.
 fn label(text: &str) -> Option<Name> {
     let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c.to_ascii_lowercase() } else { '-' };
     let text: String = text.chars().map(allowed).skip_while(|c| !c.is_ascii_alphanumeric()).collect();

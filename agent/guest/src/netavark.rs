@@ -40,7 +40,7 @@ pub enum Request {
     Setup(Box<Wish>),
     /// `teardown`: disconnect the container. It succeeds without output, also if there is nothing to disconnect.
     Teardown { container: String, link: LinkName, netns: Option<String> },
-    /// There is nothing to do, and no output: a `teardown` of what Shoal cannot have connected.
+    /// Succeed without output. The request was a `teardown` for a container that Shoal cannot have connected.
     Nothing,
 }
 

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use shoal_common::{LinkName, MacAddr, Name, port::PortSpec};
 
-/// One link of one container of another runtime, on one of Shoal's networks.
+/// A request of another runtime to connect one link of one container to a Shoal network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wish {
     /// The name of one of Shoal's networks. Only the managers know whether it exists.

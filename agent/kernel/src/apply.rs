@@ -225,7 +225,7 @@ impl Run<'_> {
                 tunnels::set(self.kernel, &namespace, link, gone, come)
             }
             Op::AddVeth { link, mtu, mac, peer_ns, peer, peer_mac, .. } => {
-                // `put` first sends a batch that waits for another namespace, such as the peer's.
+                // `put` first flushes the pending batch if it is for another namespace, such as the peer's.
                 let Some(peer_namespace) = self.kernel.namespace(*peer_ns).map_err(Box::new)? else {
                     return Err(Box::new(Error::Absent(*peer_ns)).into());
                 };

@@ -44,7 +44,7 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, FirewallAcces
         found.extend(access.map(|access| (firewall, access)));
     }
     for (firewall, table) in legacy(ns) {
-        // Without the program, the attempt to change the table reports that it is missing.
+        // If `iptables` is missing, assume no rules. The attempt to add ours then reports the missing program.
         let access = table.as_ref().map_or(Some(FirewallAccess::default()), FirewallAccess::of_iptables);
         found.extend(access.map(|access| (firewall, access)));
     }
@@ -58,8 +58,8 @@ pub(crate) fn foreign(ns: &Namespace) -> Result<Vec<Ruleset>, Refusal> {
     Ok(tables)
 }
 
-/// The legacy tables `filter`; `None` if the program is missing. The programs would create a table that does not exist,
-/// so they are only asked about existing ones.
+/// Reads the `filter` tables of legacy `iptables`. A table is `None` if its program is missing. Only existing tables
+/// are read, because the program would create a missing one.
 fn legacy(ns: &Namespace) -> Vec<(Firewall, Option<Ruleset>)> {
     let mut lists = ns.firewalls.lock().unwrap_or_else(PoisonError::into_inner);
     for (firewall, name) in [(Firewall::LegacyV4, "ip_tables_names"), (Firewall::LegacyV6, "ip6_tables_names")] {

@@ -46,7 +46,7 @@ pub struct Link {
 pub struct Survey {
     /// The floating addresses in the kernel, each with the index of its link.
     pub held: BTreeSet<(IpAddr, u32)>,
-    /// The link for each wanted address. An address that somebody else has given to this host has none.
+    /// The link on which each wanted address belongs. Omits an address that another program has configured on this host.
     pub links: BTreeMap<IpAddr, Link>,
 }
 
@@ -156,7 +156,7 @@ pub(crate) fn is_brief(lifetime: &CacheInfo) -> bool {
 
 /// A socket for the Ethernet frames of one type on one link, which receives those that `filter` passes. It does not block.
 pub fn packet_socket(link: u32, ether_type: u16, filter: &[SockFilter]) -> io::Result<socket2::Socket> {
-    // Without a protocol, it receives nothing until it has its filter and its link.
+    // Open the socket with no protocol, so that it receives nothing until it has its filter and is bound to the link.
     let socket = socket2::Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
     socket.attach_filter(filter)?;
     socket.bind(&link_address(i32::try_from(link).map_err(io::Error::other)?, ether_type))?;

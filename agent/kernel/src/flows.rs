@@ -1,7 +1,7 @@
-//! Which tracked connections to read, and when.
+//! Decides which conntrack entries to read, and when.
 //!
-//! A connection can disagree with a table only if the table has lost its backend, or has begun to translate its UDP port.
-//! So all connections are read once, and after a change of ours the kernel is asked for those alone.
+//! A tracked connection becomes stale only if our nftables table loses its backend, or begins to translate its UDP
+//! port. So all connections are read once. After we change the table, only the affected ones are read again.
 
 use shoal_plan::{
     Backend, Flow, Ns, Shared,
@@ -27,7 +27,7 @@ fn known(namespace: &Namespace) -> MutexGuard<'_, Option<FlowCache>> {
     namespace.flows.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The flows that `matter` and that may disagree with the table. `digest` is the table's, or empty if that is unknown.
+/// The conntrack flows that `matter` accepts, cached where possible. `digest` identifies our nftables table; empty if unknown.
 pub(crate) fn observe(
     namespace: &Namespace,
     digest: &str,
@@ -44,7 +44,7 @@ pub(crate) fn observe(
     Ok(flows)
 }
 
-/// Notes that we have changed the table from one digest to another, and that it has lost these backends.
+/// Updates the conntrack cache after we have changed our nftables table: flows to the `lost` backends must be read again.
 pub(crate) fn follow(
     namespace: &Namespace,
     [before, after]: [&str; 2],

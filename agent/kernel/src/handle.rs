@@ -72,7 +72,7 @@ impl NetNs {
         self.enter(move || Socket::new(domain, kind.nonblocking(), protocol)).await
     }
 
-    /// The names of its links, by index.
+    /// The names of the namespace's links, by index.
     pub async fn links(&self) -> io::Result<BTreeMap<u32, String>> {
         self.enter(|| {
             let all = if_nameindex()?;
@@ -81,7 +81,7 @@ impl NetNs {
         .await
     }
 
-    /// The addresses of its TCP listeners, or of its UDP sockets that have no peer.
+    /// The addresses of the namespace's TCP listeners, or of its unconnected UDP sockets.
     pub async fn listening(&self, is_udp: bool) -> io::Result<Vec<SocketAddr>> {
         // The states are `TCP_CLOSE` and `TCP_LISTEN`.
         let (tables, state) = if is_udp { (["udp", "udp6"], "07") } else { (["tcp", "tcp6"], "0A") };

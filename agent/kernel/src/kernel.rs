@@ -44,7 +44,7 @@ pub struct KernelConfig {
 #[derive(Debug, Clone)]
 pub struct Kernel {
     inner: Arc<Namespaces>,
-    /// If the host is behind NAT, its advertised address and the local one that packets to it arrive at.
+    /// If the host is behind NAT: its advertised address, and the local address that the router translates it to.
     translation: Arc<Mutex<Option<(IpAddr, IpAddr)>>>,
 }
 
@@ -152,19 +152,19 @@ impl Kernel {
         blocking(move || crate::nft::can(inner.host(), Family::Hops, &table.chains)).await
     }
 
-    /// Finds where packets to the advertised address arrive. Returns `None` if a link has that address, or else `local`
-    /// if a router could translate the one to the other.
+    /// Detects whether the host is behind NAT. Returns `None` if a link has the advertised address. Otherwise returns
+    /// `local`, provided that a router could translate the advertised address to it.
     pub async fn locate(&self, advertise: IpAddr, local: Option<IpAddr>) -> Result<Option<IpAddr>, Error> {
         let inner = self.inner.clone();
         blocking(move || Ok(underlay::locate(&mut inner.host().route(), advertise, local, is_ours)?)).await
     }
 
-    /// Makes all clones use this answer of [`Kernel::locate`].
+    /// Stores the result of [`Kernel::locate`], for this `Kernel` and all its clones.
     pub fn translate(&self, advertise: IpAddr, local: Option<IpAddr>) {
         *self.translation.lock().unwrap_or_else(PoisonError::into_inner) = local.map(|local| (advertise, local));
     }
 
-    /// The address on a link of this host at which packets to the advertised one arrive.
+    /// The local address that receives packets sent to `advertise`. The two differ only behind NAT.
     pub fn local_address(&self, advertise: IpAddr) -> IpAddr {
         let translation = *self.translation.lock().unwrap_or_else(PoisonError::into_inner);
         translation.filter(|(from, _)| *from == advertise).map_or(advertise, |(_, local)| local)

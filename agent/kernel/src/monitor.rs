@@ -195,8 +195,8 @@ fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
                 // Only configured entries count, not learned ones.
                 state & (NUD_PERMANENT | NUD_NOARP) != 0
             } else {
-                // The kernel marks a permanent entry as FAILED before it deletes it, so the deletion looks like that of
-                // a dynamic entry that expired. We have entries only in sandboxes, where few entries expire.
+                // The kernel marks a permanent neighbour as FAILED before it deletes it, so the deletion looks like an
+                // expiry. Count both as changes, but only in sandboxes: our entries are there, and few others expire there.
                 let told = matches!(ns, Ns::Sandbox(_)) && kind == RTM_DELNEIGH && state & NUD_FAILED != 0;
                 state & NUD_PERMANENT != 0 || told
             }

@@ -18,11 +18,11 @@ use crate::{
     sysctl, tables,
 };
 
-/// The open `/proc` files that list a namespace's legacy tables. Any thread can read them, which saves the 2 ms that it
-/// takes to enter the namespace.
+/// The open `/proc` files that list a namespace's legacy `iptables` tables. Any thread can read them, which saves the 2
+/// ms that it takes to enter the namespace.
 pub(crate) type Lists = BTreeMap<Firewall, fs::File>;
 
-/// The cached flows of a namespace. They are valid while its table has this digest.
+/// The cached conntrack entries of a namespace. They are valid while our nftables table there has the hash `digest`.
 #[derive(Debug)]
 pub(crate) struct FlowCache {
     pub(crate) digest: String,

@@ -113,7 +113,7 @@ impl Namespaces {
         self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the namespace that was found is the expected one. A guest's path may lead to another one by now.
+    /// Whether `found` is the namespace that `ns` stands for. A guest's path may have been reused for another namespace.
     fn is_it(&self, ns: Ns, found: &netns::Identity) -> bool {
         let Ns::Guest(guest) = ns else { return true };
         self.adopted().get(&guest).is_some_and(|adopted| adopted.inode == found.inode())
@@ -131,7 +131,7 @@ impl Namespaces {
         &self.program
     }
 
-    /// Where the process of a WireGuard link listens.
+    /// The path of the control socket of a user-space WireGuard link.
     pub(crate) fn tunnel(&self, link: &LinkName) -> PathBuf {
         tunnel_dir(&self.run_dir).join(link.as_str())
     }
@@ -168,7 +168,7 @@ pub(crate) struct Adopted {
     /// The inode distinguishes the namespace from a later one with the same path.
     pub(crate) inode: u64,
     pub(crate) link: LinkName,
-    /// The MAC address distinguishes our link from one of the runtime with the same name.
+    /// The MAC address distinguishes our link from a link of the same name that the guest's runtime created.
     pub(crate) mac: MacAddr,
 }
 

@@ -19,8 +19,8 @@ use crate::{
     tables::{Key, Made},
 };
 
-/// How long a table must be unchanged before its missing fingerprint is read. With the fingerprint we still recognise
-/// the table after somebody else has written another one.
+/// How long a table must be unchanged before we read its fingerprint, if we have none yet. The fingerprint proves that
+/// our table is intact after another program has changed the rule set.
 const AT_REST: Duration = Duration::from_secs(5);
 
 /// What we know about a table. Empty if somebody else changed it.
@@ -63,7 +63,7 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Key, ObservedTable>, Re
         let seen = known.map(|made| ObservedTable { digest: Some(made.digest.clone()), leads: made.leads.clone() });
         tables.insert(key, seen.unwrap_or_default());
     }
-    // The generation counts only if nothing changed while we compared.
+    // Remember the rule set's generation number only if no table changed during the comparison.
     memory.generation = generation.filter(|g| all_same && nftables::generation(&mut socket).ok().flatten() == Some(*g));
     if !read.is_empty() {
         // Keep the fingerprint only if nobody else can have changed a table while it was read.
@@ -164,18 +164,18 @@ fn apply(
     let after = nftables::generation(&mut socket).ok().flatten();
     let alone = before.zip(after).is_some_and(|(before, after)| before.wrapping_add(1) == after);
     let kept = memory.generation == before && before.is_some();
-    // In a new namespace, the first table is all there is.
+    // If this is our only table in the namespace, no other table of ours needs to be verified.
     let is_first = fingerprint_now && memory.made.keys().all(|of| Some(of) == key.as_ref());
     memory.generation = after.filter(|_| alone && (kept || is_first));
-    // Somebody else may have changed our table: during this call, or before a change that kept the rest of the table.
+    // Forget the table if another program may have changed it: during this call, or before our partial update.
     let is_known = |made: &Made| alone && (made.print.is_some() || (!fingerprint_now && kept));
     memory.made.retain(|of, made| key.as_ref() != Some(of) || is_known(made));
     memory.store();
     Ok(())
 }
 
-/// Runs a program that changes a foreign table in one transaction, and accounts for it, so that ours need not be read
-/// again.
+/// Runs a program that changes another program's table in one transaction. Records the new generation number, so that
+/// our own tables need not be read again.
 pub(crate) fn beside<T>(ns: &Namespace, run: impl FnOnce() -> T) -> T {
     let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
     let generation = || nftables::generation(&mut ns.filter()).ok().flatten();

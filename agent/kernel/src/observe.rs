@@ -193,7 +193,7 @@ impl Reading {
         (named, others)
     }
 
-    /// Stores what decides about forwarding on a link of the host that is not ours.
+    /// Records the forwarding settings of a host link that is not ours.
     fn foreign(&mut self, name: &LinkName, link: &LinkMessage, role: route::Role) {
         if route::kind(link) == Some(&InfoKind::Bridge) {
             self.seen.foreign_bridges.insert(name.clone());
@@ -206,8 +206,8 @@ impl Reading {
         self.seen.sysctls.extend(settings.into_iter().filter_map(|(path, value)| Some((path, value?.to_string()))));
     }
 
-    /// Fills in the parents of macvlan links. If the parent is not in the host's namespace, the link keeps another
-    /// kind, because we did not create it.
+    /// Fills in the parents of macvlan links. A link whose parent is outside the host's namespace is not ours, so it is
+    /// reported as `LinkKind::Other`.
     fn parents(&mut self, kernel: &Namespaces) -> Result<(), Refusal> {
         for link in std::mem::take(&mut self.macvlans) {
             let host = kernel.host();
@@ -223,8 +223,8 @@ impl Reading {
         Ok(())
     }
 
-    /// Finds the namespaces where the sockets of VXLAN links are. If it is none of ours, the link keeps another kind: what
-    /// it sends may go anywhere.
+    /// Finds the namespace of each VXLAN link's UDP socket. If that namespace is not one of ours, the link's packets
+    /// may go anywhere, so the link is reported as `LinkKind::Other`.
     fn sockets(&mut self, kernel: &Namespaces) -> Result<(), Error> {
         for (name, id) in std::mem::take(&mut self.vxlans) {
             let mut found = id.is_none().then_some(self.namespace.ns);
@@ -246,8 +246,8 @@ impl Reading {
         Ok(())
     }
 
-    /// Reads the state of WireGuard links. A TUN link whose process does not answer keeps another kind, so that it is
-    /// replaced.
+    /// Reads the state of WireGuard links. A TUN link whose process does not answer is reported as `LinkKind::Other`,
+    /// so that the plan replaces it.
     fn tunnels(&mut self, kernel: &Namespaces) -> Result<(), Refusal> {
         if self.namespace.ns != Ns::Tunnel {
             return Ok(());
@@ -308,8 +308,8 @@ impl Reading {
         if !wanted.iter().all(|path| self.seen.sysctls.contains_key(path)) {
             let open = self.namespace.enter(|| sysctl::Open::find(&wanted)).and_then(|open| open).map_err(failed)?;
             self.seen.sysctls = open.read().map_err(failed)?.into();
-            // Keep the files open for the host and the sandboxes: there are few, and they are read whenever an endpoint
-            // moves. There are many tasks.
+            // Keep the sysctl files open, except for tasks, which are too many. The host and the sandboxes are few, and
+            // are read whenever an endpoint moves.
             if !matches!(ns, Ns::Task(_)) && open.has(&wanted) {
                 *kept = open;
             }
@@ -334,8 +334,8 @@ impl Reading {
         seen
     }
 
-    /// Whether this namespace has this ID for `other`. Link indices alone are not unique: each namespace counts its
-    /// links from 1.
+    /// Whether `id` is this namespace's netns ID for `other`. A link index alone does not identify a link, because each
+    /// namespace numbers its links from 1.
     fn knows(&self, other: &Arc<Namespace>, id: Option<i32>) -> bool {
         match id {
             None => Arc::ptr_eq(&self.namespace, other),

@@ -31,12 +31,12 @@ impl Open {
         Ok(Self(open))
     }
 
-    /// Whether all of these are open.
+    /// Whether the files of all these sysctls are open.
     pub(crate) fn has(&self, names: &[String]) -> bool {
         names.iter().all(|name| self.0.contains_key(name))
     }
 
-    /// Their current values. Leaves out those whose link is gone.
+    /// The current values of the open sysctls. Leaves out those whose link is gone.
     pub(crate) fn read(&self) -> io::Result<BTreeMap<String, String>> {
         let mut values = BTreeMap::new();
         for (name, file) in &self.0 {
@@ -67,7 +67,7 @@ pub(crate) fn write_existing(settings: &[(String, String)]) -> io::Result<()> {
     })
 }
 
-/// A number in the namespace of the calling thread, if it exists.
+/// Reads a numeric sysctl in the namespace of the calling thread. `None` if it does not exist.
 pub(crate) fn number(name: &str) -> Option<u64> {
     fs::read_to_string(file(name)).ok()?.trim().parse().ok()
 }

@@ -43,13 +43,13 @@ impl TableRecords {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Made {
-    /// The digest of what it was built from.
+    /// The digest of the chains from which the table was built.
     pub(crate) digest: String,
-    /// Its fingerprint in the kernel. Unknown right after a small change, which costs less than reading the whole
-    /// table.
+    /// The table's fingerprint in the kernel. `None` right after a small change, because reading the whole table would
+    /// cost more than the change.
     pub(crate) print: Option<u64>,
     pub(crate) changed: Instant,
-    /// The backends that it leads to, if this process wrote it.
+    /// The backends to which the table translates connections. `None` if an earlier process wrote the table.
     pub(crate) leads: Option<Set<Backend>>,
 }
 

@@ -37,7 +37,7 @@ pub struct HostFacts {
     pub way_out: Option<LinkName>,
 }
 
-/// The most routes that a host reports. Those to private addresses come first, because subnets are taken from those.
+/// The most routes that a host reports. Routes to private addresses come first, because Shoal allocates its subnets there.
 pub const ROUTES: usize = 256;
 /// The prefix lengths that are reported, for IPv4 and IPv6. A wider route stands for "everything else", like the
 /// 0.0.0.0/1 of a VPN, and a subnet cannot avoid it. A narrower one is widened, because routes to single clients come and

@@ -16,7 +16,7 @@ pub const NEIGHBOUR_LIMITS: [(&str, u64); 4] = [
 
 /// A table counts as nearly full from this percentage on.
 const FULL_PERCENT: u64 = 90;
-/// It stays nearly full down to this percentage, so that the warning does not flap.
+/// A table stays nearly full down to this percentage, so that the warning does not flap.
 const RELIEVED_PERCENT: u64 = 80;
 
 /// The limits and the usage of the kernel's tables.

@@ -15,7 +15,7 @@ use crate::{
     world::{Link, LinkKind, Namespace, World},
 };
 
-/// The assumed state of those `changed` namespaces that a plan need not observe, taken from `before`. `right` lists the
+/// The assumed state, taken from `before`, of the `changed` namespaces that need no observation. `right` lists the
 /// namespaces that we created or verified.
 pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &BTreeSet<Ns>) -> World {
     let wanted = |ns: &Ns| after.namespaces.get(ns);
@@ -40,8 +40,8 @@ pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &B
     before.restrict(&changed.iter().filter(|ns| right.contains(ns) && can_assume(ns)).copied().collect())
 }
 
-/// Fills in the chains of observed tables that match a table desired `before`; an observation has only digests. A table
-/// with known chains can be edited, while any other must be replaced.
+/// An observed table has only a digest. If that matches a table in `before`, this copies that table's chains into
+/// `seen`. A table with known chains can be edited, while any other must be replaced.
 pub fn recognise(seen: &mut World, before: &World) {
     for (ns, seen) in &mut seen.namespaces {
         let Some(before) = before.namespaces.get(ns) else { continue };
@@ -57,8 +57,8 @@ pub fn recognise(seen: &mut World, before: &World) {
     }
 }
 
-/// Whether all links of the host's namespace that are added, changed or removed have names that only Shoal uses. A link
-/// with another name may not be ours although we want it, for example a VLAN link that already existed.
+/// Whether every host link that is added, changed or removed has a name that only Shoal uses. A link with any other
+/// name may belong to another program, for example a VLAN link that already existed.
 fn has_free_names(old: &Namespace, new: &Namespace) -> bool {
     let differs = |name: &&LinkName| old.links.get(*name) != new.links.get(*name);
     old.links.keys().chain(new.links.keys()).filter(differs).all(names::is_ours)

@@ -54,7 +54,7 @@ impl FirewallAccess {
     }
 }
 
-/// The link that a test asks for, as `iptables` and firewalld write it.
+/// The pattern of input links that a test matches, as `iptables` and firewalld write it.
 fn input_pattern(test: &Test) -> Option<String> {
     let Test::Among { field: Field::In, spans, negated: false, .. } = test else { return None };
     let [(Bound::Included(name), _)] = &spans[..] else { return None };
@@ -95,8 +95,8 @@ fn patterns(of: &Namespace) -> BTreeSet<String> {
     of.links.iter().filter_map(|(name, link)| pattern(name, &link.kind)).collect()
 }
 
-/// How `iptables` matches a link that routed packets pass. Links that only Shoal can name share a pattern. So a new
-/// network seldom changes a rule.
+/// The `iptables` pattern for a link that routed packets pass. Links with one of Shoal's prefixes share a pattern, so a
+/// new network seldom changes a rule.
 fn pattern(name: &LinkName, kind: &LinkKind) -> Option<String> {
     let shared = [LinkName::OWN_UPLINK, LinkName::OWN_BRIDGE].iter().find(|of| name.as_str().starts_with(**of));
     // Skip other names, in which `iptables` may see a pattern or a quote.

@@ -27,7 +27,7 @@ const OFF: &str = "0";
 /// Sysctls and their values, in the order in which they are written.
 type Settings = Vec<(String, String)>;
 
-/// The inputs of the table that come from Shoal's own traffic.
+/// What the forwarding table needs to know about Shoal's own traffic.
 pub(crate) fn own(of: &Namespace) -> (Forwards, BTreeSet<String>, bool) {
     let named = of.links.iter().filter(|(name, link)| link.kind == LinkKind::Bridge && !names::is_ours(name));
     (of.forwards, named.map(|(name, _)| name.to_string()).collect(), !of.mesh_ports.is_empty())

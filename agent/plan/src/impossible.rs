@@ -16,8 +16,8 @@ use crate::{
     world::{Link, LinkKind, Namespace, World},
 };
 
-/// The possible part of `desired`, and an [`Op::Impossible`] for each link that is not. `None` if everything is
-/// possible.
+/// Returns `desired` without the links that this host cannot have, and an [`Op::Impossible`] for each of them. `None`
+/// if there are no such links.
 pub(crate) fn without(desired: &World, actual: &World, observed: &BTreeSet<Ns>) -> Option<(World, Vec<Op>)> {
     let host = actual.namespaces.get(&Ns::Host)?;
     let (taken, cutting) = (taken(desired, host), cutting(desired, actual, host, observed));
@@ -72,7 +72,7 @@ fn cutting(
     found
 }
 
-/// Removes these links from the host's namespace, with their ports, and the other ends of those.
+/// Removes the `taken` links from the desired state, together with their bridge ports and the veth peers of those ports.
 fn leave_names(possible: &mut World, taken: &BTreeSet<LinkName>) {
     let Some(host) = possible.namespaces.get_mut(&Ns::Host) else { return };
     let is_lost = |name: &LinkName, link: &Link| {

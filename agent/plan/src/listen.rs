@@ -26,8 +26,8 @@ pub struct Listener {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerTargets {
     pub publisher: Publisher,
-    /// The targets, at least one, all equally good. They are of the other address family if the listener's own has
-    /// none.
+    /// The targets: at least one, in no order of preference. If the listener's address family has no target, they are
+    /// of the other family.
     pub to: Vec<SocketAddr>,
 }
 

@@ -17,7 +17,7 @@ const BLOCK_BITS: u8 = 5;
 /// An IPv6 address ends with the same 32 bits.
 const BLOCK_V6: u128 = 0xfd73_686f_616c_0001_0000_0000_0000_0000;
 const ENCRYPTED: u32 = 1 << (2 * NodeIndex::BITS);
-/// The bits of an address that are also the end of its ingress node's MAC address.
+/// The bits of a mesh address that identify its ingress node. That node's MAC address ends with the same bits.
 pub const INGRESS_BITS: u32 = ENCRYPTED | (((1 << NodeIndex::BITS) - 1) << NodeIndex::BITS);
 /// An index that no host has. A packet sent there goes to the ingress node that its source address names.
 const GATEWAY: u32 = NodeIndex::MAX + 1;

@@ -1,4 +1,4 @@
-//! The names of links, tables and sysctls on the host. By them we know what is ours.
+//! The names of Shoal's links, tables and sysctls. Shoal recognises its own objects by these names.
 
 use ipnet::IpNet;
 use shoal_common::{LinkName, NetworkId, Vni, WorkloadId, network::BridgeOptions, tunnel::Turn};
@@ -12,10 +12,10 @@ pub const TABLE: &str = "shoal";
 /// The table (family `inet`) in the host's namespace that keeps our idle connections.
 pub const IDLE_TABLE: &str = "shoal_idle";
 
-/// The table (family `inet`) in the host's namespace that drops what only Shoal's settings would forward for others.
+/// The table (family `inet`) in the host's namespace that keeps Shoal's forwarding sysctls from making the host a router.
 pub const FORWARD_TABLE: &str = "shoal_forward";
 
-/// The table (family `inet`) in a sandbox that restores the TTL which the sandbox takes from packets.
+/// The table (family `inet`) in a sandbox that undoes the sandbox's decrement of the TTL.
 pub const HOPS_TABLE: &str = "shoal_hops";
 
 /// The table (family `inet`) in a sandbox that enforces the policy of its network.
@@ -33,8 +33,8 @@ pub const PASSING_PREFIX: &str = "shx~";
 
 const TUNNEL_PREFIX: &str = "wg";
 
-/// The alias (`ip link set … alias`) of those of our links in the host's namespace that may have any name: bridges,
-/// which users name, and VLAN links. Without the alias, such a link belongs to somebody else.
+/// The alias (`ip link set … alias`) that marks a host link as ours if its name cannot: a bridge that a user has named,
+/// or a VLAN link. Without the alias, such a link belongs to another program.
 pub const MARK: &str = "shoal";
 
 /// The port at 127.0.0.11 to which a task's namespace redirects DNS queries. It is above the ephemeral range, so that
@@ -163,13 +163,13 @@ pub fn mesh_vxlan(encrypted: bool) -> LinkName {
     link(format!("vx{}", u8::from(encrypted)))
 }
 
-/// The WireGuard link for the keys of this turn, in [`Ns::Tunnel`].
+/// The WireGuard link for the keys of one key rotation (turn), in [`Ns::Tunnel`].
 pub fn tunnel(turn: Turn) -> LinkName {
     // The limit keeps the name short enough. No cluster reaches it, because a turn takes at least 30 s.
     link(format!("{TUNNEL_PREFIX}{}", turn.0.min(999_999_999_999)))
 }
 
-/// The turn of a WireGuard link.
+/// The key rotation (turn) in the name of a WireGuard link.
 pub fn turn_of(link: &LinkName) -> Option<Turn> {
     link.as_str().strip_prefix(TUNNEL_PREFIX)?.parse().ok().map(Turn)
 }

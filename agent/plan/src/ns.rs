@@ -5,8 +5,8 @@ use std::{fmt, str::FromStr};
 
 const GUEST: &str = "guest-";
 
-/// A network namespace that we manage. All but the host's and those of guests are entirely ours, and their files have
-/// the name that this prints.
+/// A network namespace that we manage. Except for the host's and those of guests, each is entirely ours, and its file
+/// is named after the `Display` text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Ns {
     /// The host's own. Only links and tables with our names or our mark are ours there.
@@ -20,8 +20,8 @@ pub enum Ns {
     Sandbox(NetworkId),
     /// One per task or standalone container.
     Task(WorkloadId),
-    /// One per guest: the namespace that another runtime has created for a container. Only the guest's link is ours, and
-    /// what it needs.
+    /// One per guest: the namespace that another runtime has created for a container. We manage only the guest's link
+    /// there, and the settings that the link needs.
     Guest(WorkloadId),
 }
 
@@ -30,7 +30,7 @@ impl fmt::Display for Ns {
         match self {
             Ns::Host => f.pad("host"),
             Ns::Tunnel => f.pad("tunnel"),
-            // The file of the namespace outlives an upgrade, so it keeps this name.
+            // The file of the namespace outlives an upgrade, so it keeps the mesh's former name.
             Ns::Mesh => f.pad("relay"),
             Ns::Sandbox(network) => network.fmt(f),
             Ns::Task(task) => task.fmt(f),

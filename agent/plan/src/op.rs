@@ -44,8 +44,8 @@ pub enum Op {
         link: LinkName,
         mac: Option<MacAddr>,
         mtu: Mtu,
-        /// Whether the bridge is created with our mark. Adding the mark later would let it be observed as somebody
-        /// else's.
+        /// Whether the bridge is created with our mark. If the mark were added later, an observation in between would
+        /// take the bridge for another program's.
         marked: bool,
     },
     /// Puts our mark ([`crate::names::MARK`]) on a link that is ours.
@@ -53,7 +53,7 @@ pub enum Op {
         ns: Ns,
         link: LinkName,
     },
-    /// Records in a link's alias how we have configured it. Then it belongs to its container ([`crate::self_managed`]).
+    /// Records in a link's alias how we have configured the link. Its container may then change it ([`crate::self_managed`]).
     HandOver {
         ns: Ns,
         link: LinkName,
@@ -225,7 +225,7 @@ pub enum Op {
         family: Family,
         chains: Vec<Shared<Chain>>,
         digest: String,
-        /// The targets of its rules.
+        /// The backends to which the table's rules translate connections.
         leads: Set<Backend>,
     },
     DelTable {
@@ -295,7 +295,7 @@ impl Op {
 }
 
 impl Op {
-    /// The link that it is about, if it is about one.
+    /// The link that this operation changes, if any.
     pub fn link(&self) -> Option<&str> {
         match self {
             Op::AddBridge { link, .. }
@@ -338,7 +338,7 @@ impl Op {
         }
     }
 
-    /// Whether this operation must be skipped if that earlier one of its plan has failed. Most are independent.
+    /// Whether this operation must be skipped if the operation `earlier` has failed. Most operations are independent.
     pub fn needs(&self, earlier: &Op) -> bool {
         match self {
             Op::HandOver { ns, .. } => earlier.ns() == *ns,
@@ -346,7 +346,7 @@ impl Op {
         }
     }
 
-    /// Whether it [`needs`](Self::needs) any others.
+    /// Whether this operation [`needs`](Self::needs) any other.
     pub fn has_needs(&self) -> bool {
         matches!(self, Op::HandOver { .. }) || self.is_about_forwarding()
     }
@@ -360,8 +360,8 @@ impl Op {
         )
     }
 
-    /// The namespaces that are not as desired if this fails. If it is about a link of the host's namespace, these are
-    /// only the namespaces that need the link: a bridge that cannot be created must not delay other containers.
+    /// The namespaces that are not as desired if this operation fails. For a link of the host, these are only the
+    /// namespaces that need the link: a bridge that cannot be created must not delay other containers.
     pub fn concerns(&self, desired: &World) -> BTreeSet<Ns> {
         // Containers can start without the firewall's rules, because they still reach each other on their networks.
         if let Op::SetFirewall { .. } = self {

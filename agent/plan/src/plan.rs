@@ -72,8 +72,8 @@ pub fn plan(desired: &World, actual: &World, observed: &BTreeSet<Ns>) -> Vec<Op>
         steps.hand_over.extend(self_managed::hand_over(*ns, want, have));
         tables(*ns, want, have, &mut steps);
         steps.forwarding.extend(forwarding::changes(*ns, want, have));
-        // Pass the links as observed, including those that this plan deletes: they show which entries of a zone are
-        // ours.
+        // Pass the links as observed, including those that this plan deletes: they show which entries of a firewalld
+        // zone are ours.
         steps.firewalls.extend(firewall::changes(*ns, want, actual.namespaces.get(ns).map_or(have, |seen| seen)));
     }
     steps.in_order()
@@ -115,8 +115,8 @@ impl Steps {
 
     fn in_order(self) -> Vec<Op> {
         [
-            // These follow the order of namespaces: first the host's table, which leads to the sandboxes, then their
-            // tables.
+            // Remove the rules for old backends first: in the host's table, which leads to the sandboxes, and then in
+            // the sandboxes' tables.
             self.lead_away,
             self.del_routes,
             self.del_links,
@@ -144,7 +144,7 @@ impl Steps {
             self.add_tables,
             // The host's table comes last, because it leads to the sandboxes.
             self.lead_there,
-            // Flows are deleted after the new tables are in place. Otherwise they would be tracked again at once.
+            // Delete conntrack entries after the new tables are in place. Otherwise the old rules would re-create them.
             self.forget_flows,
             // Firewalls come last, because another program may hold their lock for a while.
             self.firewalls,
@@ -155,7 +155,7 @@ impl Steps {
 
 fn is_ours(ns: Ns, link: &LinkName) -> bool {
     match ns {
-        // Only our own links are observed there.
+        // In the host's namespace, only our own links are observed.
         Ns::Host => true,
         Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) => true,
         // A container may create links of its own.
@@ -173,7 +173,7 @@ fn same_kind(want: &LinkKind, have: &LinkKind) -> bool {
         }
         (LinkKind::Veth { peer: Some(want) }, LinkKind::Veth { peer: Some(have) }) => want == have,
         (LinkKind::Loose { .. }, LinkKind::Veth { .. }) => true,
-        // The other end of one of them is unknown, so assume that they match.
+        // The peer of one of the two veth links is unknown, so assume that they match.
         (LinkKind::Veth { .. }, LinkKind::Veth { .. }) => true,
         (want, have) => want == have,
     }
@@ -194,8 +194,8 @@ fn surplus_links(ns: Ns, want: &Namespace, now: &mut World, steps: &mut Steps) {
     }
 }
 
-/// Deletes a link, and with it what the kernel deletes too: the other end of a veth pair, and macvlan links on a VLAN
-/// link.
+/// Deletes a link. Also removes from `now` what the kernel deletes with it: the other end of a veth pair, and the
+/// macvlan links on a VLAN link.
 fn delete(ns: Ns, name: &LinkName, now: &mut World, steps: &mut Steps) {
     let gone = now.namespaces.get_mut(&ns).and_then(|n| n.links.remove(name));
     if let Some(Link { kind: LinkKind::Veth { peer: Some((peer_ns, peer)) }, .. }) = gone.as_deref()
@@ -263,7 +263,7 @@ fn missing_links(
                 if here {
                     delete(ns, name, now, steps);
                 }
-                // A link of the runtime with this name stays, and adding ours fails.
+                // If the guest's runtime has a link of this name, leave it. Adding our link then fails.
                 if there && is_ours(*peer_ns, peer) {
                     delete(*peer_ns, peer, now, steps);
                 }
@@ -317,7 +317,7 @@ fn missing_links(
     }
 }
 
-/// Whether a veth pair is created from this end: that of the bridge, or the sandbox's end of the uplink.
+/// Whether a veth pair is created from its end in `ns`. That is the bridge's end, or the sandbox's end of an uplink.
 fn makes_pairs(ns: Ns, peer: Ns) -> bool {
     matches!((ns, peer), (Ns::Mesh | Ns::Sandbox(_), _) | (Ns::Host, Ns::Task(_) | Ns::Guest(_)))
 }
@@ -397,7 +397,7 @@ fn differences(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut St
 
 fn peers(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut Steps) {
     let (gone, come) = shared::differences(&have.peers, &want.peers);
-    // A peer that answers is where it should be, whichever of its addresses it sends from.
+    // Do not reset the endpoint of a WireGuard peer that answers, even if it sends from another of its addresses.
     let is_reached =
         |new: &Peer| have.answering.contains(&new.key) && gone.iter().any(|old| (old.key, old.ip) == (new.key, new.ip));
     let stays = |key: &PublicKey| come.iter().any(|new| new.key == *key);

@@ -26,8 +26,8 @@ fn records(of: &Namespace) -> impl Iterator<Item = (&LinkName, &LinkRecord)> {
     of.links.iter().filter_map(|(name, link)| Some((name, link.record.as_ref()?)))
 }
 
-/// Whether a namespace is self-managed. It stays so after its container with `NET_ADMIN` has left, because that one may
-/// have run only to configure it.
+/// Whether a namespace is self-managed. It stays so after its container with `NET_ADMIN` has left, because that
+/// container may have run only to configure the namespace.
 fn self_managed(want: &Namespace, have: &Namespace) -> Option<SelfManaged> {
     want.self_managed.or_else(|| records(have).next().map(|_| SelfManaged::default()))
 }
@@ -40,7 +40,7 @@ pub(crate) fn overlook(ns: Ns, want: &Namespace, now: &mut World) {
         return;
     }
     let mut seen = Namespace { links: Default::default(), ..Namespace::clone(&have) };
-    // `lo` is brought up after the sysctls are set. So they have been set once, and now belong to the containers.
+    // We bring `lo` up after we set the sysctls. So if it is up, the sysctls were set once, and now belong to the containers.
     if have.loopback_up {
         seen.sysctls = want.sysctls.clone();
     }
@@ -56,7 +56,7 @@ pub(crate) fn overlook(ns: Ns, want: &Namespace, now: &mut World) {
             let (mac, addresses) = (record.mac, record.addresses.clone());
             Link { mac, addresses, record: Some(record.clone()), ..Link::new(kind, record.mtu) }
         } else {
-            // No operation finds a link that was renamed, so it stays as it is until its other end is deleted.
+            // Operations find links by name, so they cannot change a renamed link. It stays until its veth peer is deleted.
             let Some(wanted) = want.links.get(&record.name) else { continue };
             seen.routes.extend(want.routes.iter().filter(|route| route.link == record.name).cloned());
             if let LinkKind::Veth { peer: Some((outside, end)) } = &kind
@@ -71,7 +71,7 @@ pub(crate) fn overlook(ns: Ns, want: &Namespace, now: &mut World) {
     now.namespaces.insert(ns, seen.into());
 }
 
-/// Whether a default route must be set: it is new, and the containers have not changed the one before it.
+/// Whether a default route must be set: it is new, and the containers have not changed the previous default route.
 fn is_due(route: &Route, want: &Namespace, have: &Namespace) -> bool {
     let is_of_family = |gateway: &&IpAddr| gateway.is_ipv4() == route.to.addr().is_ipv4();
     let mut present = have.routes.iter().filter(|present| present.to == route.to);

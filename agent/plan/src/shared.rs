@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-/// A set whose copies share what they have in common. Copying and comparing it costs what differs.
+/// A set whose copies share their common parts. A copy is cheap, and a comparison visits only the parts that differ.
 pub type Set<T> = imbl::OrdSet<T>;
 
 /// What is only in the first set, and what is only in the second.

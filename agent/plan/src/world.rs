@@ -24,7 +24,7 @@ pub struct World {
 }
 
 impl World {
-    /// The part of it that lies in these namespaces.
+    /// A copy that has only these namespaces.
     pub fn restrict(&self, to: &BTreeSet<Ns>) -> World {
         let namespaces = self.namespaces.iter().filter(|(ns, _)| to.contains(ns));
         World { namespaces: namespaces.map(|(ns, n)| (*ns, n.clone())).collect() }
@@ -67,7 +67,7 @@ pub struct Namespace {
     /// The sysctls that we set: path below `/proc/sys` to value. An observation has those in [`crate::names::sysctls`]
     /// (and [`crate::names::LINK_SYSCTLS`]) that exist, and those of foreign links that [`crate::forwarding`] needs.
     pub sysctls: Shared<BTreeMap<String, String>>,
-    /// Observed in the host's namespace and in sandboxes: where tracked connections go. Equal ones are listed once.
+    /// The conntrack entries, without duplicates. Only observed in the host's namespace and in sandboxes.
     pub flows: BTreeSet<Flow>,
     /// Desired in the host's namespace: published ports whose connections may lead to other hosts.
     pub mesh_ports: BTreeSet<(Protocol, u16)>,
@@ -83,7 +83,7 @@ pub struct Namespace {
 /// Marks a namespace that its containers may configure ([`crate::self_managed`]).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SelfManaged {
-    /// When its containers ended, if none runs. The namespace is repaired once after each end, for the next start.
+    /// When the namespace's containers ended; `None` while one runs. After each end it is repaired once, for the next start.
     pub ended_at_ms: Option<u64>,
 }
 
@@ -108,13 +108,13 @@ pub struct Link {
     pub mac: Option<MacAddr>,
     pub mtu: Mtu,
     pub up: bool,
-    /// Whether it has our alias ([`crate::names::MARK`]), which marks those of our links in the host's namespace that
-    /// users name.
+    /// Whether the link has our alias ([`crate::names::MARK`]). The alias identifies a host link as ours if a user
+    /// chose its name.
     pub marked: bool,
-    /// The record in its alias. Only observed in a self-managed namespace.
+    /// The record in the link's alias. Only observed in a self-managed namespace.
     pub record: Option<LinkRecord>,
     pub master: Option<LinkName>,
-    /// Its flags as a bridge port. Any other link has the defaults.
+    /// The link's flags as a bridge port. A link that is no port has the defaults.
     pub port: PortFlags,
     /// Its addresses, without the link-local ones that the kernel adds.
     pub addresses: BTreeSet<IpNet>,
@@ -275,7 +275,7 @@ impl Firewall {
         [format!("--zone={}", Self::ZONE)].into_iter().chain(gone).chain(come).collect()
     }
 
-    /// The program that reads and writes it.
+    /// The program that reads and writes this firewall's rules.
     pub fn program(self) -> &'static str {
         match self {
             Firewall::V4 => "iptables-nft",

@@ -24,7 +24,7 @@ use crate::{
     wire::LinkState,
 };
 
-/// The most handshakes per second. Above that, a sender must first prove that it can receive.
+/// The most handshakes per second. Above that rate, a sender must first prove its address with a cookie.
 const HANDSHAKES: u64 = 1_000;
 /// The longest IP packet, with its padding.
 const MAX_PACKET_BYTES: usize = 1 << 16;
@@ -79,7 +79,7 @@ impl Tunnel {
             let mut state = peer.state();
             let is_new = std::mem::take(&mut state.is_new);
             let due = match state.tunn.update_timers(&mut buffer) {
-                // The protocol gives up after 90 s. Start over, so that a host that comes back finds us trying.
+                // WireGuard gives up a handshake after 90 s. Start over, so that the tunnel recovers when the peer returns.
                 TunnResult::Err(WireGuardError::ConnectionExpired) => {
                     state.tunn.format_handshake_initiation(&mut buffer, false)
                 }

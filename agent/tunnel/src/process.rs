@@ -110,7 +110,7 @@ impl Process {
                 due = Instant::now();
             }
         }
-        // The next process of a link with this name may listen there by now.
+        // Remove the socket only if it is still ours. A newer process for a link of this name may have replaced it.
         if mine.is_some() && inode(&self.socket) == mine {
             let _ = fs::remove_file(&self.socket);
         }

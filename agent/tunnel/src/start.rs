@@ -10,7 +10,7 @@ use std::{
 };
 use tokio::process::Command;
 
-/// What the process says on its standard output when it works. Anything else is why it does not.
+/// What the process prints on standard output once it works. Any other output is an error message.
 pub(crate) const READY: &str = "ready";
 
 /// How long the process may take to start. It waits for its UDP port for some of that time.

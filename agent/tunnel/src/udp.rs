@@ -128,8 +128,8 @@ impl<'a> Batch<'a> {
         &mut self.bytes[self.used..]
     }
 
-    /// Adds the datagram of this length that was written to [`Batch::next_buffer`]. First sends the waiting ones if it cannot
-    /// go with them.
+    /// Adds the datagram that was written to [`Batch::next_buffer`]. If its address or length does not fit the batch,
+    /// sends the batch first.
     pub(crate) fn add(&mut self, length: usize, to: SocketAddr) {
         if length == 0 {
             return;

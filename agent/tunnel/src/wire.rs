@@ -1,5 +1,5 @@
-//! The protocol between the daemon and the process. One connection carries one request and its answer. Each ends when
-//! its sender closes its half.
+//! The protocol between the daemon and a tunnel process. One connection carries one request and its answer. Each
+//! message ends when its sender shuts down its side of the connection.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shoal_common::tunnel::PublicKey;

@@ -34,7 +34,7 @@ fn add(archive: &mut Builder<impl Write>, place: &Path, name: &Path) -> io::Resu
         return Err(io::Error::other(format!("a path has more than {PATH_MAX_BYTES} bytes")));
     }
     let metadata = match fs::symlink_metadata(place) {
-        // A running program has removed it.
+        // A running program has removed the file since it was listed.
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         found => found.map_err(about(place))?,
     };

@@ -18,7 +18,7 @@ use crate::{Entry, Kind, PATH_MAX_BYTES, Reader, invalid};
 pub enum Owners {
     /// The files get the owners that the archive names, and keep their setuid, setgid and sticky bits.
     OfArchive,
-    /// The files belong to the user of this process, and lose those bits.
+    /// The files belong to the user of this process, and lose their setuid, setgid and sticky bits.
     ThisUser,
 }
 
@@ -132,7 +132,7 @@ impl Target {
 }
 
 impl Access {
-    /// The owner comes first, because changing it clears the setuid bit.
+    /// Sets the owner before the mode, because changing the owner clears the setuid bit.
     fn apply(self, file: &File) -> io::Result<()> {
         if self.uid.is_some() {
             fchown(file, self.uid, self.gid)?;
@@ -141,7 +141,7 @@ impl Access {
     }
 }
 
-/// Creates a file in place of any other but a directory. An old file is never written to, because it may be a link.
+/// Creates a file, and replaces any existing one except a directory. Never writes into the old file, which may be a link.
 fn replace<T>(path: &Path, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match create() {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => fs::remove_file(path).and_then(|()| create()),

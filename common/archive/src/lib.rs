@@ -1,8 +1,8 @@
 //! Tar archives, for layers, volumes, `image load` and `cp`. The client uses this crate too, so it needs nothing that only
 //! Linux has.
 //!
-//! **Archives are untrusted, and reading one takes bounded memory.** [`Reader`] is the only reader of tar in the program.
-//! The one of the crate `tar` loads extended headers of any size, so the clippy configuration forbids it.
+//! **Archives are untrusted, and reading one takes bounded memory.** [`Reader`] is the only reader of tar in the
+//! program. The reader of the crate `tar` loads extended headers of any size, so the clippy configuration forbids it.
 
 pub mod copy;
 mod entry;

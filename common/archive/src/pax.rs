@@ -40,7 +40,7 @@ impl Records {
         self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix(XATTR)?.to_vec(), value.clone()))).collect()
     }
 
-    /// Returns alternating offsets and lengths. GNU's format 0.1 has all in one record, and 0.0 has one record for each.
+    /// The sparse map, as alternating offsets and lengths. GNU's format 0.1 has one record, and 0.0 has one per number.
     pub(crate) fn sparse_map(&self) -> io::Result<Vec<u64>> {
         let keys: [&[u8]; 3] = [b"GNU.sparse.map", b"GNU.sparse.offset", b"GNU.sparse.numbytes"];
         let values = self.0.iter().filter(|(key, value)| keys.contains(&key.as_slice()) && !value.is_empty());

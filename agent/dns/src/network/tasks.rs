@@ -50,7 +50,7 @@ impl Network {
         tasks.find(|task| task.endpoint.endpoint.addresses().any(|own| own == ip))
     }
 
-    /// The tasks that own this name themselves, not through their service. A service of the same name may hide them.
+    /// The tasks that have this name as their own, not as their service's. Includes those that a service's name hides.
     pub(crate) fn tasks_called(&self, name: &[u8]) -> impl Iterator<Item = Task<'_>> {
         self.names.get(name).into_iter().flat_map(|owners| owners.iter()).filter_map(|owner| match owner.of {
             OwnerId::Endpoint(id) => self.task(id),
@@ -58,7 +58,7 @@ impl Network {
         })
     }
 
-    /// The tasks that serve under a name: those of a service in either mode, or a container.
+    /// The serving tasks that a name leads to: those of a service (VIP or dnsrr), or a standalone container.
     pub(crate) fn tasks_behind(&self, name: &[u8]) -> impl Iterator<Item = Task<'_>> {
         self.owners(name).into_iter().flatten().flat_map(|owner| {
             let (one, service) = match owner.of {

@@ -70,7 +70,7 @@ pub(super) fn find(
     }
 }
 
-/// The name of an address that a service or a task that serves has (§2.3.3, §2.4.3).
+/// The reverse (PTR) name for the address of a service or of a serving task (§2.3.3, §2.4.3).
 pub(super) fn pointer(zone: &Zone, scope: &Scope, domain: &Domain, ip: IpAddr) -> Option<Name> {
     let (network, own) = zone.visible(scope).find_map(|network| Some((network, network.pointer(ip)?)))?;
     let parent: Vec<&[u8]> =
@@ -170,7 +170,7 @@ fn host(task: &Task<'_>) -> Option<String> {
     Some(ip.to_string().replace(['.', ':'], "-"))
 }
 
-/// The tasks of a service that have this label below it: those that serve, and the one that asks.
+/// The tasks of a service that have this host label. Includes serving tasks, and the task that sent the query.
 fn tasks<'z>(
     network: &'z Network,
     host: &[u8],

@@ -37,7 +37,7 @@ pub(super) fn find(zone: &Zone, scope: &Scope, labels: &[&[u8]], domain: &[&[u8]
     let records = match *labels {
         [] => return Some(Records::of_domain(zone.generation())),
         [b"_tcp" | b"_udp"] | [b"_tcp" | b"_udp", b"shoal"] | [b"shoal", b"slave"] => return Some(Records::default()),
-        // Other names are below these two, so they exist without an address too.
+        // `shoal` and `slave` have names below them, so they exist even without an address.
         [b"shoal"] => return Some(Records::of_addresses(managers())),
         [b"slave"] => {
             let hosts = zone.visible(scope).flat_map(|network| network.hosts().iter().copied());
@@ -86,7 +86,7 @@ pub(super) fn name<'z>(task: &Task<'z>) -> &'z str {
 /// The tasks of this name on all networks of the asker. A task on two networks has the addresses of both.
 fn tasks<'z>(zone: &'z Zone, scope: &'z Scope, label: &[u8]) -> Vec<Task<'z>> {
     let Some(key) = Labels::join([label]).map(|label| label.key()) else { return Vec::new() };
-    // The id in a canonical name.
+    // Extract the task's ID if the label is a canonical name: 17 in `web-17-s3`.
     let id = std::str::from_utf8(label).ok().and_then(|label| label.rsplit('-').nth(1)?.parse().ok()).map(WorkloadId);
     let found = zone.visible(scope).flat_map(|network| {
         let named = id.and_then(|id| network.task(id));

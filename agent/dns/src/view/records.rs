@@ -27,7 +27,7 @@ pub(super) struct Records {
     pub(super) authority: Option<SOA>,
 }
 
-/// The types that an answer to ANY chooses from: one of them is enough (RFC 8482 §4.1).
+/// The record types that may answer an ANY query. One of them is enough (RFC 8482 §4.1).
 const TYPES: [RecordType; 6] =
     [RecordType::A, RecordType::AAAA, RecordType::SRV, RecordType::PTR, RecordType::TXT, RecordType::SOA];
 
@@ -53,7 +53,7 @@ impl Records {
         !self.v4.is_empty() || !self.v6.is_empty()
     }
 
-    /// Whether this answers a question for addresses of one family. True for all other types.
+    /// For an A or AAAA query, whether the name has an address of that family. True for all other query types.
     pub(super) fn has_family(&self, wanted: RecordType) -> bool {
         match wanted {
             RecordType::A => !self.v4.is_empty(),

@@ -9,7 +9,7 @@ use super::Version;
 struct Conflist<'a> {
     /// An old runtime reads only this field, and refuses a version that it does not know.
     cni_version: &'a str,
-    /// A newer runtime chooses the latest of these that it knows.
+    /// A newer runtime chooses the latest version in this list that it knows.
     cni_versions: [&'a str; 2],
     name: &'a str,
     plugins: [Plugin<'a>; 1],
@@ -37,8 +37,8 @@ struct Capabilities {
     port_mappings: bool,
 }
 
-/// The text of a list with Shoal's plugin alone. The runtime calls the network `name`, and Shoal calls it `network`.
-/// `socket` is `None` if the daemon listens at the usual place.
+/// The text of a `.conflist` file whose only plugin is Shoal's. The runtime calls the network `name`, and Shoal calls
+/// it `network`. `socket` is `None` if the daemon listens at the default path.
 pub fn conflist(name: &str, network: &str, socket: Option<&str>) -> String {
     let plugin = Plugin {
         r#type: "shoal",

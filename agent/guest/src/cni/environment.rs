@@ -50,7 +50,7 @@ impl Environment {
         link.parse().map_err(|invalid: Invalid| refusal(invalid.at("CNI_IFNAME")))
     }
 
-    /// An absolute path, because the host's daemon opens it, in another working directory.
+    /// `CNI_NETNS`. The path must be absolute, because the daemon opens it from another working directory.
     pub(super) fn netns(&self) -> Result<String, Failure> {
         let netns = self.netns.as_deref().unwrap_or_default();
         let expected = "the absolute path of a network namespace";

@@ -5,7 +5,7 @@ use shoal_common::Invalid;
 
 use super::Version;
 
-/// The codes of the specification, except for those of its library. Runtimes print them and do not act on them.
+/// The error codes of the CNI specification, except those that only its library uses. Runtimes only print them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Code {

@@ -13,7 +13,7 @@ pub(super) fn is_meant(config: &Fields<'_>) -> Result<bool, Invalid> {
     Ok(config.object("ipam")?.text("type")? == Some(TYPE))
 }
 
-/// Shoal's network: the key `network` of `ipam`, or else as for Shoal's own links.
+/// The name of Shoal's network: `ipam.network`, or else the top-level key `network`, or else the configuration's name.
 pub(super) fn network(config: &Fields<'_>) -> Result<String, Invalid> {
     config.object("ipam")?.text("network")?.map_or_else(|| network::network(config), |network| Ok(network.to_owned()))
 }

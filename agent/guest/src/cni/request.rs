@@ -31,7 +31,7 @@ pub enum Request {
     Del {
         container: String,
         link: LinkName,
-        /// It may be the path of a namespace that no longer exists.
+        /// The path of the container's network namespace, which may no longer exist.
         netns: Option<String>,
     },
     /// CHECK: fail if the container is not connected as it was. No output otherwise.
@@ -44,7 +44,7 @@ pub enum Request {
     Status { network: String },
     /// VERSION: answer with [`versions`](super::versions). Podman asks this at almost every command.
     Version,
-    /// There is nothing to do, and no output: a DEL of what Shoal cannot have connected, or a GC without a list.
+    /// Succeed without output. The request was a DEL for a container that Shoal cannot have connected, or a GC without a list.
     Nothing,
     /// A person started the plugin in a shell: print [`about`](super::about) to standard error.
     About,
@@ -76,7 +76,7 @@ fn request(environment: &Environment, config: Result<&Fields<'_>, Failure>) -> R
             let (container, link, netns) = (environment.container()?, environment.link()?, environment.netns()?);
             let mut previous = check::previous(config, &link)?;
             if ipam::is_meant(config)? {
-                // The link is another plugin's.
+                // Another plugin created the link, so its MAC address is not ours to check.
                 previous.mac = None;
             }
             Ok(Request::Check { container, link, netns, previous })
@@ -87,7 +87,7 @@ fn request(environment: &Environment, config: Result<&Fields<'_>, Failure>) -> R
     }
 }
 
-/// Ignore the configuration. After an upgrade or an edit, it may be one that ADD would refuse.
+/// Parses DEL from the environment alone. After an upgrade or an edit, the configuration may no longer be valid.
 fn del(environment: &Environment) -> Result<Request, Failure> {
     let container = match environment.container() {
         Ok(container) => container,
@@ -106,7 +106,7 @@ fn collect(config: &Fields<'_>) -> Result<Request, Failure> {
     let mut valid = BTreeSet::new();
     for item in config.objects(key)? {
         let container = item.required("containerID", "a container's id")?;
-        // ADD accepts no other name, so this one belongs to no container on Shoal's networks.
+        // Skip an invalid link name: ADD refuses it, so no container on Shoal's networks has it.
         if let Ok(link) = item.required("ifname", "the name of a link")?.parse() {
             valid.insert((container.to_owned(), link));
         }

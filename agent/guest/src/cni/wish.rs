@@ -40,8 +40,8 @@ pub(super) fn wish(environment: &Environment, config: &Fields<'_>) -> Result<Wis
     })
 }
 
-/// Refuses limits, because the user would believe that they have an effect. containerd always sends bursts, which limit
-/// nothing without a rate.
+/// Refuses bandwidth limits, because Shoal would not enforce them. Burst sizes are accepted: containerd always sends
+/// them, and they limit nothing without a rate.
 fn refuse_limits(bandwidth: &Fields<'_>) -> Result<(), Failure> {
     let is_zero = |rate: &Value| rate.as_f64() == Some(0.0);
     match ["ingressRate", "egressRate"].into_iter().find(|key| bandwidth.get(key).is_some_and(|rate| !is_zero(rate))) {
@@ -53,7 +53,7 @@ fn refuse_limits(bandwidth: &Fields<'_>) -> Result<(), Failure> {
     }
 }
 
-/// Podman and CRI-O send a list for each network, under the name of its configuration. Others send one list.
+/// The container's aliases. Podman and CRI-O send one list per network, keyed by its `name`. Others send a single list.
 fn aliases<'a>(runtime: &Fields<'a>, name: &str) -> Result<Vec<&'a str>, Invalid> {
     match runtime.get("aliases") {
         Some(Value::Object(_)) => runtime.object("aliases")?.texts(name),

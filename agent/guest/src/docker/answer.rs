@@ -75,7 +75,7 @@ impl Answer {
     }
 }
 
-/// The two drivers have different keys for an error. Docker ignores one under the wrong key.
+/// The answer for an error. Docker's network and IPAM drivers each read the message from a different key.
 pub fn failure(message: &str) -> String {
     json!({"Err": message, "Error": message}).to_string()
 }

@@ -42,7 +42,7 @@ impl Creation {
     /// What goes to standard output, if Shoal's network exists.
     pub fn answer(&self, subnets: &[Subnet]) -> String {
         let mut podman = self.podman.clone();
-        // Without the subnets, Podman refuses `--ip`. With another driver than this, it would choose addresses itself.
+        // Without the subnets, Podman refuses `--ip`. With any other IPAM driver, Podman would choose addresses itself.
         let subnet = |subnet: &Subnet| json!({"subnet": subnet.net, "gateway": subnet.gateway});
         podman.insert("subnets".to_owned(), subnets.iter().map(subnet).collect());
         podman.insert("ipam_options".to_owned(), json!({"driver": "none"}));

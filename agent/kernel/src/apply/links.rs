@@ -126,7 +126,7 @@ fn make_and_move(
 pub(super) fn create(socket: &mut Socket, passing: &LinkName, make: Vec<u8>) -> Result<(), Refusal> {
     match socket.ask_one(make.clone()) {
         Err(refusal) if refusal.errno == Errno::EEXIST => {
-            // A leftover of ours may have this name. If it is something else, the second attempt reports it.
+            // A leftover link of ours may hold the name, so delete it and retry. The retry reports any other cause.
             let _ = socket.ask_one(request::delete_link(passing));
             socket.ask_one(make)
         }

@@ -120,8 +120,8 @@ pub(super) fn takes_away(op: &Op) -> bool {
     }
 }
 
-/// Whether a refusal means that the requested state already holds. Never for a new link: the existing one may be of
-/// another kind.
+/// Whether an errno means that the op's goal already holds. Always false for an op that creates a link, because the
+/// existing link may be of another kind.
 pub(super) fn is_true_already(op: &Op, errno: Errno) -> bool {
     match op {
         Op::AddAddress { .. } | Op::AddFdb { .. } | Op::AddBridgeFdb { .. } | Op::AddRouting { .. } => {

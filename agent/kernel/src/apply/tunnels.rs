@@ -1,5 +1,5 @@
-//! WireGuard links: the kernel's, or where it has none, those of `shoal-tunnel`. Both are created in the host's namespace,
-//! where their UDP socket stays, and moved.
+//! Creates WireGuard links, in the kernel or else with `shoal-tunnel`. Each is created in the host's namespace, where
+//! its UDP socket stays, and then moved to its own.
 
 use nix::errno::Errno;
 use rtnetlink::packet_route::link::InfoKind;

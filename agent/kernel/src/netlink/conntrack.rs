@@ -165,7 +165,7 @@ impl Among {
     }
 }
 
-/// Calls `each` for these connections, at least once.
+/// Calls `each` at least once for every selected connection.
 fn visit(
     socket: &mut Socket,
     among: &BTreeSet<Among>,
@@ -192,7 +192,7 @@ fn visit(
     Ok(())
 }
 
-/// The flows of these connections. Equal ones are returned once.
+/// The flows of the selected connections, without duplicates.
 pub(crate) fn flows(socket: &mut Socket, among: &BTreeSet<Among>) -> Result<BTreeSet<Flow>, Refusal> {
     let mut flows = BTreeSet::new();
     visit(socket, among, |flow, _| flows.extend([flow]))?;

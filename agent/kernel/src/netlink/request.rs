@@ -193,7 +193,7 @@ fn neighbour_message(link: u32, ip: IpAddr) -> NeighbourMessage {
     message
 }
 
-/// Sends frames for `mac` to that host: an entry in the vxlan link's own table (`self`).
+/// Sends frames for `mac` to the host `vtep`: an entry in the vxlan link's own table (`self`).
 pub(crate) fn append_forwarding(link: u32, mac: MacAddr, vtep: IpAddr) -> Vec<u8> {
     let mut message = forwarding_message(link, mac, NeighbourFlags::Own);
     message.header.state = NeighbourState::Permanent;

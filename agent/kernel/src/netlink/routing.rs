@@ -36,7 +36,7 @@ const FRA_FWMASK: u16 = 16;
 const FRA_PROTOCOL: u16 = 21;
 
 const RT_TABLE_MAIN: u32 = 254;
-/// We use this protocol, because systemd-networkd deletes foreign rules and routes of every other one.
+/// Our rules and routes claim to come from the kernel, because systemd-networkd deletes all others that it did not create.
 const RTPROT_KERNEL: u8 = 2;
 
 /// The header of a route or a rule. `kind` is RTN_UNICAST, which equals FR_ACT_TO_TBL, or 0 in a dump.

@@ -20,7 +20,7 @@ const RULES: usize = 20_000;
 /// A table's family and name.
 type Table<'a> = (u8, &'a str);
 
-/// A chain that the kernel enters.
+/// A base chain: one that the kernel calls from a hook.
 struct Entry {
     family: u8,
     table: String,
@@ -28,7 +28,7 @@ struct Entry {
     chain: Chain,
 }
 
-/// The tables with these names that have chains for forwarded or received packets.
+/// Reads the tables whose names `these` accepts, if they have chains for forwarded or received packets.
 pub(crate) fn filters(socket: &mut Socket, these: impl Fn(&str) -> bool) -> Result<Vec<Ruleset>, Refusal> {
     let mut tables: BTreeMap<_, BTreeMap<String, Chain>> = BTreeMap::new();
     let mut found = Vec::new();

@@ -44,7 +44,7 @@ const SMALL_BYTES: usize = 64 << 10;
 const SEND_BUFFER_BYTES: usize = 32 << 20;
 /// In a dump, the kernel fills a datagram up to 32 KiB (`netlink_dump`).
 const DATAGRAM_BYTES: usize = 64 << 10;
-/// How long to wait for an answer. The kernel answers at once, so a later one was lost.
+/// How long to wait for an answer. The kernel answers at once, so a timeout means that the answer was lost.
 const ANSWER_TIMEOUT_SECONDS: i64 = 10;
 /// How often a dump is attempted. If the table changes during a dump, even unchanged entries may be missing from it. If
 /// that happens every time, the read fails.
@@ -168,8 +168,8 @@ impl Socket {
         failed(Errno::EIO.into(), answers)
     }
 
-    /// Sends messages as one nftables transaction: the kernel applies all of them or none. The last answer is the
-    /// acknowledgement of the message before the end of the batch. Refusals of earlier messages come before it.
+    /// Sends messages as one nftables transaction: the kernel applies all of them or none. The kernel first sends any
+    /// refusals, and then acknowledges the last message of the transaction.
     pub(crate) fn transaction(&mut self, messages: Vec<Vec<u8>>) -> Result<(), Refusal> {
         let (first, count) = (self.sequence.wrapping_add(1), messages.len() as u32);
         self.sequence = self.sequence.wrapping_add(count);

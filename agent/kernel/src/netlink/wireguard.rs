@@ -169,7 +169,7 @@ fn peer(peer: &Peer) -> Vec<u8> {
     body
 }
 
-/// Parses a peer. A foreign one, without an endpoint or without exactly one address, gets unspecified addresses.
+/// Parses a peer. If it lacks an endpoint or exactly one allowed address, it is not ours, and gets unspecified addresses.
 fn peer_of(value: &[u8]) -> Option<Peer> {
     let none = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
     let allowed: Vec<_> = attribute(value, WGPEER_A_ALLOWEDIPS).into_iter().flat_map(attributes).collect();

@@ -95,7 +95,7 @@ pub(super) fn info(infos: &[LinkInfo], parent: Option<LinkName>, link: &mut Link
     }
 }
 
-/// A vxlan link with other settings than ours counts as another kind.
+/// The kind of a vxlan link. It is `LinkKind::Other` if the link's settings differ from ours.
 pub(super) fn vxlan(data: &[InfoVxlan]) -> LinkKind {
     let (mut vni, mut local, mut at, mut told) = (None, None, 0, [false; 2]);
     for datum in data {

@@ -16,7 +16,7 @@ use crate::{
     world::{Link, LinkKind, Namespace, SelfManaged},
 };
 
-/// Shared, because they are the same for all containers, and a host may have hundreds.
+/// The sysctls of a container's namespace. All containers share one copy, because a host may have hundreds.
 static SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> = LazyLock::new(|| {
     sysctls([
         ("net/ipv6/conf/all/disable_ipv6", "0"),
@@ -29,7 +29,7 @@ static SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> = LazyLock::new(|| {
     ])
 });
 
-/// The other settings of a guest's namespace belong to its runtime.
+/// For a guest, only turn IPv6 on. The other sysctls of its namespace belong to its runtime.
 static GUEST_SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> =
     LazyLock::new(|| sysctls([("net/ipv6/conf/all/disable_ipv6", "0"), ("net/ipv6/conf/default/disable_ipv6", "0")]));
 
@@ -94,8 +94,8 @@ fn link(cx: &Context<'_>, id: WorkloadId, endpoint: &Endpoint, network: &Network
     };
     let has_parents = matches!(kind, LinkKind::Macvlan { mode: MacvlanMode::Passthru, .. });
     let mut link = Link::new(kind, cx.mtu(network));
-    // A passthru link shares its MAC address with its parent, by which the network may know the host. So leave it
-    // alone.
+    // A passthru link shares its parent's MAC address, and the network may identify the host by that address. So do not
+    // set one.
     link.mac = Some(endpoint.mac).filter(|_| !has_parents);
     link.addresses = network.subnets.iter().filter_map(|subnet| address(endpoint, subnet)).collect();
     link

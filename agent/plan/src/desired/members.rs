@@ -29,9 +29,9 @@ pub(super) struct Members {
     hosts: BTreeMap<Vtep, u32>,
     /// The addresses of all endpoints.
     pub(super) alive: Set<Backend>,
-    /// The addresses of the endpoints that serve behind a VIP.
+    /// The addresses of the endpoints that get new connections through a VIP.
     pub(super) leads: Set<Backend>,
-    /// The same addresses by service, separately for IPv4 (`true`) and IPv6.
+    /// The addresses in `leads`, by service and by family (`true` is IPv4).
     backends: BTreeMap<(ServiceId, bool), nft::Backends>,
     /// The chains of the backends.
     pub(super) chains: Cache<String, Shared<nft::Addresses>, Shared<nft::Chain>>,

@@ -18,18 +18,18 @@ use crate::{
     world::{Fdb, Link, LinkKind, Namespace, Neighbour, PortFlags},
 };
 
-/// What the links are computed from.
+/// The inputs from which the routing mesh's links are computed.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Inputs {
     node: NodeId,
     index: NodeIndex,
     mtu: Mtu,
-    /// The other hosts with tasks, each with whether the path to it is encrypted. An encrypted path always has an
-    /// unencrypted one beside it: a service may have had connections before it got an encrypted network.
+    /// The other hosts with tasks, each with whether the path to it is encrypted. A host with an encrypted path is also
+    /// listed with an unencrypted one, for connections that began before their service got an encrypted network.
     servers: BTreeSet<(MeshPeer, bool)>,
     /// All hosts of the mesh. It is empty unless this host has tasks with published ports.
     ingress_nodes: IngressNodes,
-    /// Whether it has tasks of a service whose connections the mesh encrypts.
+    /// Whether this host has tasks of a service whose connections the mesh encrypts.
     serves_encrypted: bool,
 }
 

@@ -50,13 +50,13 @@ pub struct HostFacts {
     /// The local address to which a router translates `vtep`, if this host is behind NAT.
     pub translated: Option<IpAddr>,
     pub underlay_mtu: Mtu,
-    /// Whether no other program filters incoming packets. Its rules might need their conntrack state.
+    /// Whether no other program filters incoming packets. A filter might need conntrack to track those packets.
     pub is_unfiltered: bool,
     /// Whether the kernel supports our own timeout for idle connections (CONFIG_NF_CONNTRACK_TIMEOUT).
     pub keeps_idle: bool,
     /// Whether rules may change the headers of a packet.
     pub rewrites: bool,
-    /// Published ports at which the resolver does not listen: mostly, another program of the host has them.
+    /// Published ports at which the resolver process cannot listen, usually because another program uses them.
     pub closed: BTreeSet<Listener>,
     /// The keys of other hosts that answer through this host's WireGuard links.
     pub answering: BTreeSet<PublicKey>,
@@ -96,15 +96,15 @@ struct Parts {
 #[derive(Debug, Default)]
 struct Guards(BTreeMap<Ns, Cache<String, nft::Port, Shared<nft::Chain>>>);
 
-/// Computes a single world: see [`Desired::world`].
+/// Computes the desired network state once, without a cache: see [`Desired::world`].
 pub fn desired(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> World {
     Desired::default().world(assignment, host, tasks)
 }
 
 impl Desired {
-    /// The world in which every task and container of `tasks` (those that shall have a namespace now) is connected to
-    /// its networks. An overlay exists on this host for as long as one of them is on it; a bridge for as long as it is
-    /// assigned.
+    /// The desired network state, in which every task and container of `tasks` has a namespace and is connected to its
+    /// networks. An overlay exists on this host while one of `tasks` is on it. A bridge network exists while it is in
+    /// the assignment.
     pub fn world(&mut self, assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> World {
         let Some(cx) = Context::of(assignment, host, tasks) else {
             return World { namespaces: [(Ns::Host, Namespace::empty_host().into())].into() };
@@ -134,7 +134,7 @@ impl CacheKey {
 }
 
 impl Guards {
-    /// The table that lets containers send only from their own addresses, at these bridge ports of a namespace.
+    /// The anti-spoofing table for these bridge ports: each container may send only from its own addresses.
     fn table(&mut self, ns: Ns, ports: &[nft::Port]) -> Option<Table> {
         let chains = self.0.entry(ns).or_default();
         chains.evict_unused();
@@ -180,7 +180,7 @@ fn world(cx: &Context<'_>, parts: &mut Parts) -> World {
     world
 }
 
-/// Where the host must listen in that world, including the ports in [`HostFacts::closed`].
+/// The ports at which the host must listen for `tasks`, including those in [`HostFacts::closed`].
 pub fn listeners(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> Listeners {
     Context::of(assignment, host, tasks).map(|cx| ports::of(&cx).listeners).unwrap_or_default()
 }
@@ -279,8 +279,8 @@ impl<'a> Context<'a> {
         network.mtu.unwrap_or(default)
     }
 
-    /// The endpoint whose network has the container's default route for one address family: the first one that has that
-    /// family and is not internal.
+    /// The endpoint that carries the container's default route for one address family. It is the first endpoint whose
+    /// network has that family and is not internal.
     fn way_out(&self, endpoints: &'a [Endpoint], is_v4: bool) -> Option<WayOut<'a>> {
         endpoints.iter().find_map(|endpoint| {
             let network = self.network(endpoint.network).filter(|n| !n.internal)?;

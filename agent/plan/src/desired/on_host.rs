@@ -24,7 +24,7 @@ pub(super) struct HostBuilder<'a> {
     /// The endpoints of each overlay.
     pub(super) members: &'a BTreeMap<NetworkId, Members>,
     pub(super) table: nft::HostRules,
-    /// The bridge ports, each of which lets only its own container's addresses send.
+    /// The bridge ports that get anti-spoofing rules.
     pub(super) guarded: Vec<nft::Port>,
     /// The other hosts of each overlay.
     pub(super) peers: BTreeSet<(Vtep, Vni)>,

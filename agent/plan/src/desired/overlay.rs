@@ -140,7 +140,7 @@ pub(super) fn namespace(
         ("net/ipv6/conf/all/disable_ipv6", "0"),
         ("net/ipv6/conf/default/disable_ipv6", "0"),
         (names::CLOSE_WAIT, half_closed.as_str()),
-        // Addresses come from the log, so nobody else has them. Checking for duplicates would only delay IPv6.
+        // The managers assign each address only once. Duplicate address detection would only delay IPv6.
         ("net/ipv6/conf/all/accept_dad", "0"),
         ("net/ipv6/conf/default/accept_dad", "0"),
     ]);

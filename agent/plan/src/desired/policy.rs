@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, PartialEq)]
 pub(super) struct Rules(BTreeMap<ServiceId, (Name, Allowed)>);
 
-/// The chains of the last table.
+/// The cached chains of the previous policy table.
 pub(super) type Chains = Cache<String, Peers, Shared<Chain>>;
 
 impl Rules {
@@ -30,7 +30,7 @@ impl Rules {
         Self(services.map(|((_, id), service)| (*id, rules(service))).collect())
     }
 
-    /// An endpoint without a service gets no chain, so all its packets are dropped.
+    /// Builds the network's policy table. An endpoint without a service gets no chain, so all its packets are dropped.
     pub(super) fn table(&self, endpoints: &Endpoints, here: &[(WorkloadId, Endpoint)], chains: &mut Chains) -> Table {
         let mut addresses: BTreeMap<&Name, Vec<IpNet>> = BTreeMap::new();
         for row in endpoints.values() {

@@ -30,8 +30,8 @@ pub(super) struct Ports {
     pub(super) detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
     /// Published ports of services.
     pub(super) ingress: Vec<Balanced>,
-    /// For containers on overlays, the translations from the sandbox's end of the uplink to the container. They exist
-    /// for as long as the container does, so they are in place whenever a rule of the host leads to them.
+    /// The DNAT rules of each overlay's sandbox, from its end of the uplink to a container. They exist for as long as
+    /// the container does, so they are in place before a rule of the host sends connections there.
     pub(super) sandboxes: BTreeMap<NetworkId, Vec<Publication>>,
     /// The host's links over which connections from the host to 127.0.0.1 reach a container.
     pub(super) loopback: BTreeSet<LinkName>,
@@ -64,8 +64,8 @@ pub(super) fn of(cx: &Context<'_>) -> Ports {
     ports
 }
 
-/// Spreads the sandbox's ports over containers. It is odd, so that 65,536 consecutive tasks get different ports, and
-/// large, so that tasks with neighbouring numbers and neighbouring ports do too.
+/// The multiplier that turns a task's ID into a port offset in the sandbox. It is odd, so 65,536 consecutive tasks get
+/// different ports. It is large, so tasks with adjacent IDs and adjacent ports do not collide.
 const PORT_STRIDE: u16 = 40_503;
 
 /// A port of the host.
@@ -137,7 +137,7 @@ impl Ports {
         }
     }
 
-    /// Connections are translated twice: by the host, which leads to the sandbox, and by the sandbox, which leads to
+    /// A connection to a container on an overlay is translated twice: from the host to the sandbox, and from there to
     /// the container. Adds the second translation, and returns the target of the first.
     fn by_sandbox(
         &mut self,

@@ -24,7 +24,7 @@ pub fn is_same_network(before: &Assignment, after: &Assignment) -> bool {
         && are_same(&before.containers, &after.containers, |a, b| of_container(a) == of_container(b))
 }
 
-/// Rows that have not changed are shared, so mostly their pointers are compared.
+/// Compares two maps row by row. Unchanged rows are shared, so most comparisons only check a pointer.
 fn are_same<K: Ord, V>(a: &BTreeMap<K, Arc<V>>, b: &BTreeMap<K, Arc<V>>, same: impl Fn(&V, &V) -> bool) -> bool {
     let pairs = || a.iter().zip(b);
     a.len() == b.len() && pairs().all(|((k, v), (l, w))| k == l && (Arc::ptr_eq(v, w) || same(v, w)))

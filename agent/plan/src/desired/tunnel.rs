@@ -54,16 +54,16 @@ impl Inputs {
         })
     }
 
-    /// The hosts that share an encrypted network with this one, and have keys. A host that has joined again may still
-    /// have its earlier node too; only the later one counts.
+    /// The hosts that share an encrypted network with this one, and have keys. A host that has rejoined may have two
+    /// node records; only the newer one counts.
     fn peers(&self) -> impl Iterator<Item = &TunnelAssignment> {
         let hosts: BTreeSet<Vtep> = self.hosts.iter().map(|(vtep, _)| *vtep).collect();
         let tunnels = self.tunnels.values().map(Arc::as_ref).filter(|tunnel| hosts.contains(&tunnel.vtep));
         tunnels.map(|tunnel| (tunnel.vtep, tunnel)).collect::<BTreeMap<_, _>>().into_values()
     }
 
-    /// The key turn whose link carries packets to a host: the latest one on which it answers. So packets take the old
-    /// link until the new one works.
+    /// The key rotation (turn) whose WireGuard link carries packets to a peer: the latest on which the peer answers. So
+    /// packets take the old link until the new one works.
     fn turn_to(&self, peer: &TunnelAssignment) -> Option<Turn> {
         let common = || self.turn.and_last().filter(|turn| peer.keys.contains_key(turn));
         let answers = |turn: &Turn| peer.keys.get(turn).is_some_and(|key| self.answering.contains(key));

@@ -37,9 +37,9 @@ pub struct Ruleset {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Chain {
-    /// Where the kernel enters it.
+    /// The hook from which the kernel calls this chain, if any.
     pub hook: Option<Hook>,
-    /// Whether its policy is to drop.
+    /// Whether the chain's policy is to drop.
     pub drops: bool,
     pub rules: Vec<Rule>,
 }
@@ -52,11 +52,11 @@ pub enum Hook {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// Its position in its chain, from 1. A verdict map is several rules with one number.
+    /// The rule's position in its chain, from 1. A verdict map becomes several rules with the same number.
     pub number: usize,
     pub tests: Vec<Test>,
     pub verdict: Verdict,
-    /// What it matches, if it is ours ([`super::matches`]).
+    /// If the rule is ours, the text of its matches ([`super::matches`]).
     pub ours: Option<String>,
 }
 
@@ -178,7 +178,7 @@ impl Ruleset {
         Outcome::Undecided
     }
 
-    /// The first rule of a chain that refuses whatever gets there, by itself or by the chain that it jumps to.
+    /// The first rule of a chain that refuses every packet, either itself or through the chain that it jumps to.
     pub(super) fn final_rule<'a>(&self, chain: &'a Chain) -> Option<&'a Rule> {
         chain.rules.iter().find(|rule| self.refuses_all(rule, DEPTH))
     }

@@ -77,9 +77,9 @@ pub fn port(of: &Port) -> Chain {
     Chain::new(of.link.clone(), Entry::Key(Key::Link(of.link.clone())), rules)
 }
 
-/// If a neighbour has connected through an address of the host, and kept its own address, the answers must go through
-/// the host. That includes ICMP errors. It also includes all fragments, because only the first one contains the ports;
-/// the host forwards those that have another destination.
+/// The rules that send a container's answers through the host, if a neighbour has connected to it at an address of the
+/// host. They cover ICMP errors too. They also cover all fragments, because only the first fragment contains the ports.
+/// The host forwards the fragments that were not such answers.
 fn answers(of: &Port) -> Vec<Rule> {
     let Some(bridge) = of.bridge.filter(|_| !of.published.is_empty()) else { return Vec::new() };
     let other = [Ip::V4, Ip::V6].into_iter().flat_map(|ip| [Match::Unreachable(ip), Match::Fragment(ip)]);

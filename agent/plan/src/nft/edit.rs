@@ -1,5 +1,5 @@
-//! The order of the edits that change some chains of a table. The kernel refuses to lead to a chain that does not exist,
-//! and to delete a chain to which something leads.
+//! Orders the edits that change some chains of a table. The kernel refuses a jump to a chain that does not exist, and
+//! refuses to delete a chain that is still referenced.
 
 use std::collections::BTreeSet;
 

@@ -130,7 +130,7 @@ impl HostRules {
         self.ports.iter().map(|port| (port.transport, port.to)).chain(balanced)
     }
 
-    /// The names of the bridges for which this holds.
+    /// The names of the bridges that satisfy the predicate `holds`.
     fn which(&self, holds: impl Fn(&Bridge) -> bool) -> BTreeSet<String> {
         self.bridges.iter().filter(|(_, bridge)| holds(bridge)).map(|(name, _)| name.clone()).collect()
     }
@@ -147,8 +147,8 @@ enum Direction {
     Out,
 }
 
-/// Tags new TCP connections over our links, so that they are kept while they are idle. Once such a connection is
-/// forgotten, its answers find no receiver, or are dropped as new connections.
+/// Tags new TCP connections over our links, so that conntrack keeps them while they are idle. If conntrack forgot one,
+/// its answers would find no receiver, or would be dropped as new connections.
 fn tags(of: &HostRules, direction: Direction) -> Vec<Rule> {
     let tag = |by: Interface| {
         let by = match direction {
@@ -267,7 +267,7 @@ fn loopback() -> IpNet {
 
 fn input(of: &HostRules) -> Vec<Rule> {
     let mut rules = Vec::new();
-    // These links accept packets to 127.0.0.0/8, so that answers can return. Everything else to that block is dropped.
+    // The `loopback` links accept packets to 127.0.0.0/8, so that answers can return. Drop all other packets to that block.
     let to_loopback =
         |these| rule([Match::In(Interface::OneOf(these)), Match::ToNet(loopback()), Match::Fresh], Action::Drop);
     rules.extend(about(of.loopback.clone(), to_loopback));

@@ -18,8 +18,8 @@ pub(super) const CLASS: u16 = 0x7368;
 pub struct Mesh {
     pub vtep: Vtep,
     pub mtu: Mtu,
-    /// The addresses of the serving hosts. Clients with them need SNAT, or such a host would deliver the answer to
-    /// itself.
+    /// The addresses of the serving hosts. A client with one of these addresses needs SNAT, or the serving host would
+    /// deliver the answer to itself.
     pub theirs: Addresses,
     /// Whether other hosts may pass connections on to this one.
     pub serves: bool,

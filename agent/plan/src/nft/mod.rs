@@ -108,7 +108,7 @@ fn table(chains: impl IntoIterator<Item = impl Into<Shared<Chain>>>, leads: Set<
     Table { chains, digest: HEXLOWER.encode(&all.finalize()[..16]), leads: Some(leads), flows }
 }
 
-/// A table that leads to no backend.
+/// Builds a table that only filters, and so has no backends.
 fn guard(chains: Vec<Shared<Chain>>) -> Table {
     table(chains, Set::new(), Flows::default())
 }
@@ -177,7 +177,7 @@ pub(crate) fn translating_as(of: &Table, other: &Table) -> Table {
     table(chains.cloned(), other.leads.clone().unwrap_or_default(), of.flows.clone())
 }
 
-/// Gives each chain of [`Action::GotoOneOf`] a share by the number of its backends.
+/// Sets the weight of each chain in an [`Action::GotoOneOf`] to the number of its backends.
 fn share_out(chains: &mut [Chain]) {
     let backends = |chain: &Chain| chain.rules.iter().map(|rule| rule.action.backends()).sum();
     let sizes: BTreeMap<String, usize> = chains.iter().map(|chain| (chain.name.clone(), backends(chain))).collect();
@@ -195,8 +195,8 @@ fn share_out(chains: &mut [Chain]) {
     }
 }
 
-/// The table without these links. Removes rules that match only these links, and rules that match all links except
-/// these.
+/// A copy of the table that does not mention these links. Removes rules that match only these links, and rules that
+/// match all links except these.
 pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
     let lost = |name: &str| links.iter().any(|link| link.as_str() == name);
     let of_others = |chain: &Shared<Chain>| {
@@ -311,8 +311,8 @@ pub enum Access {
     Mesh(IpNet),
 }
 
-/// Matches packets to this address, but only while the host has it. The standby of a floating address has the rules
-/// too.
+/// Matches packets to this address, but only while the host has it. A host on standby for a floating address has the
+/// same rules, and must not apply them.
 fn to_own(ip: IpAddr) -> Vec<Match> {
     [Match::To([ip].into())].into_iter().chain((!ip.is_loopback()).then_some(Match::ToHere)).collect()
 }

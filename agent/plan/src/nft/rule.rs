@@ -14,14 +14,14 @@ use std::{
 use crate::{ip::Ip, names};
 pub use shoal_common::port::Protocol;
 
-/// Source ports for containers that connect to a neighbour through an address of their host. The answer to such a port
-/// must go through the host, which alone can undo the translation. Linux gives these ports to no client by itself,
-/// because its ephemeral ports are those above (ip-sysctl, `ip_local_port_range`). There are more of them than
-/// ephemeral ports, so they never run out first.
+/// Source ports for containers that connect to a neighbour through an address of their host. An answer to such a port
+/// must go through the host, which alone can undo the translation. These ports lie below Linux's ephemeral range
+/// (ip-sysctl, `ip_local_port_range`), so no client gets one by chance. They outnumber the ephemeral ports, so they
+/// never run out first.
 pub const RETURN_PORTS: RangeInclusive<u16> = 1024..=32_767;
 
-/// The bit of a packet's mark that tells another table that this packet opens one of our connections. It is never set
-/// while the packet is routed, so rules that route by marks do not see it.
+/// The bit of a packet's mark that tells the idle table that the packet opens one of our connections. The bit is never
+/// set during routing, so it does not affect policy routing.
 pub const TAG: u32 = 0x2000_0000;
 
 /// How long an idle TCP connection is kept: 5 days, the kernel's default (nf_conntrack_tcp_timeout_established).
@@ -81,7 +81,7 @@ pub struct Chain {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
     Hook(Hook),
-    /// Rules of other chains name it.
+    /// Rules of other chains jump to the chain by its name.
     Named,
     /// A rule with [`Action::GotoBy`] finds it under this key of a map. The chain can be added or removed together with
     /// its element of the map, without changing any other chain.
@@ -137,7 +137,7 @@ impl Chain {
         &self.digest
     }
 
-    /// The key that leads here.
+    /// The map key that leads to this chain, if any.
     pub fn key(&self) -> Option<&Key> {
         match &self.entry {
             Entry::Key(key) => Some(key),
@@ -197,7 +197,7 @@ pub enum Match {
     ToHere,
     /// The source and the destination are the same one of these addresses.
     ToItself(Addresses),
-    /// Its destination was translated.
+    /// The packet's destination was translated (DNAT).
     Translated,
     /// The packet belongs to an established connection, or is related to one.
     UnderWay,
@@ -213,12 +213,12 @@ pub enum Match {
     Port(Protocol, u16),
     /// The packet's protocol has ports.
     HasPorts,
-    /// On a bridge, the source is another MAC address than this.
+    /// On a bridge, the source MAC address differs from this one.
     NotOwnMac(MacAddr),
-    /// The source is another IPv4 address than this. The unspecified address is allowed, for IPv6 too: a container
-    /// without an address sends from it to ask whether one is free (RFC 5227, RFC 4862).
+    /// The source IPv4 address differs from this one. The unspecified address never matches, in IPv6 either: a
+    /// container sends from it to ask whether an address is free (RFC 5227, RFC 4862).
     NotOwnV4(Option<Ipv4Addr>),
-    /// The source is another IPv6 address than this. Link-local addresses are allowed, because every host creates its
+    /// The source IPv6 address differs from this one. Link-local addresses never match, because every host creates its
     /// own.
     NotOwnV6(Option<Ipv6Addr>),
     /// The frame is ARP, and announces another address than this.
@@ -238,7 +238,7 @@ pub enum Match {
     Tagged,
     /// A process has sent the packet. This includes what the kernel has encapsulated for a process of this namespace.
     FromProcess,
-    /// Its priority is this class of traffic, `MAJOR:0`.
+    /// The packet's priority is this traffic class, `MAJOR:0`.
     Class(u16),
     /// The packet goes from one of these ports to one of [`RETURN_PORTS`].
     Answers(BTreeSet<(Protocol, u16)>),
@@ -344,7 +344,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// How many backends it leads to by itself, if it chooses one for each connection to a VIP.
+    /// The number of backends among which this action chooses directly, for connections to a VIP.
     pub(crate) fn backends(&self) -> usize {
         if let Action::TranslateToOneOf(these) = self { these.len() } else { 0 }
     }

@@ -130,15 +130,15 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
     table(chains, leads, Flows { alive: of.alive.clone(), pools: of.pools.clone(), open: BTreeSet::new() })
 }
 
-/// The table that restores the TTL which the sandbox takes from packets on the uplink. So the way out crosses one
-/// router, as from a bridge. Some servers answer with a small TTL on purpose: the metadata service of EC2 uses 2.
+/// The table that undoes the sandbox's TTL decrement for packets on the uplink. An overlay then seems one hop from the
+/// outside, like a bridge. Some servers answer with a small TTL on purpose: the metadata service of EC2 uses 2.
 pub fn hops() -> Shared<Table> {
     static TABLE: LazyLock<Shared<Table>> = LazyLock::new(|| {
         let uplink = || Interface::Named(names::uplink().to_string());
         let both = |matches: &[Match]| [Ip::V4, Ip::V6].map(|ip| rule(matches, Action::AddHop(ip))).into();
-        // Inbound packets are raised before the sandbox decrements, so that a TTL of 1 is enough. Outbound ones are
-        // raised after it, so that `traceroute` sees the gateway. A packet that turns back is raised only once, or it
-        // could loop for ever.
+        // Raise the TTL of inbound packets before the sandbox decrements it, so that a TTL of 1 is enough. Raise that
+        // of outbound packets afterwards, so that `traceroute` sees the gateway. A packet that turns back is raised
+        // only once, or it could loop for ever.
         let inwards = at(Hook::AfterNatPrerouting, "inwards", both(&[Match::In(uplink())]));
         let outwards = at(Hook::FilterForward, "outwards", both(&[Match::Out(uplink()), Match::NotIn(uplink())]));
         guard(vec![inwards.into(), outwards.into()]).into()
@@ -146,7 +146,7 @@ pub fn hops() -> Shared<Table> {
     TABLE.clone()
 }
 
-/// All ports of an address.
+/// The backend that stands for all ports of an address.
 pub(crate) fn whole(ip: IpAddr) -> Backend {
     Backend { ip, port: None }
 }

@@ -12,19 +12,19 @@ use crate::shared::{Set, Shared};
 /// One nftables table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
-    /// Its chains. An observed table has none.
+    /// The table's chains. Empty in an observed table.
     pub chains: Vec<Shared<Chain>>,
-    /// The hash of the chains' text, in hex. An observed table has the hash with which we created it. That is empty if
-    /// somebody may have changed the table since; then the table is replaced.
+    /// The hash of the chains' text, in hex. An observed table has the hash with which we created it. The hash is empty
+    /// if another program may have changed the table, and the plan then replaces the table.
     pub digest: String,
-    /// The targets of its rules. An observed table has `None` if an earlier process created it.
+    /// The backends to which the rules translate connections. `None` in an observed table that an earlier process created.
     pub leads: Option<Set<Backend>>,
     /// Which tracked connections may exist with this table. This is empty in an observed table.
     pub flows: Flows,
 }
 
-/// Which tracked connections agree with a table. The kernel consults the table only for the first packet of a
-/// connection. So an older connection keeps its target, even if that is gone.
+/// Describes which conntrack entries are valid under a table. The kernel consults NAT rules only for the first packet
+/// of a connection. So an older connection keeps its target, even if that target is gone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flows {
     /// Backends whose established connections may go on. That includes backends that get no new connections while they

@@ -16,7 +16,7 @@ const TRANSPORTS: [Protocol; 2] = [Protocol::Udp, Protocol::Tcp];
 /// The container's table. It is stateless if rules may change packets (`rewrites`). Otherwise it needs NAT, and one NAT
 /// rule makes the kernel track every connection of the container.
 pub fn task(rewrites: bool) -> Shared<Table> {
-    // Shared, because they are the same for all containers, and a host may have hundreds.
+    // All containers share one copy of the table, because a host may have hundreds.
     static STATELESS: LazyLock<Shared<Table>> = LazyLock::new(|| stateless().into());
     static TRANSLATING: LazyLock<Shared<Table>> = LazyLock::new(|| translating().into());
     if rewrites { STATELESS.clone() } else { TRANSLATING.clone() }

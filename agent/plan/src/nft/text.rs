@@ -127,7 +127,7 @@ impl fmt::Display for Match {
             Match::NotOwnArpMac(own) => write!(f, "arp saddr ether != {own}"),
             Match::NotOwnArp(own) => neither(f, "arp saddr ip", [Some(Ipv4Addr::UNSPECIFIED), *own]),
             Match::NotOwnNeighbour(own) => {
-                // nft 1.0.6 has no name for the target.
+                // nft 1.0.6 has no name for the advertisement's target address, so match it by its offset.
                 f.write_str("icmpv6 type nd-neighbor-advert @th,64,16 & 0xffc0 != 0xfe80 ")?;
                 neither(f, "@th,64,128", [Some(Ipv6Addr::UNSPECIFIED), *own].map(|ip| ip.map(|ip| Hex(ip.to_bits()))))
             }
@@ -190,7 +190,7 @@ impl End {
     }
 }
 
-/// As `nft` writes a number of 128 bits.
+/// Prints a 128-bit number as `nft` does.
 struct Hex(u128);
 
 impl fmt::Display for Hex {

@@ -57,8 +57,8 @@ fn change(ns: Ns, family: Family, before: &Table, table: &Table) -> Option<Op> {
     come.iter().all(keeps_entry).then_some(Op::ChangeTable { ns, family, gone, come, before, digest, leads })
 }
 
-/// No rule leads to a target before it answers, or after it stops. So rules that lead to old targets are removed first,
-/// and rules that lead to new ones are added last. Rules that separate links exist before the links and outlive them.
+/// Replaces a table in phases, so that no rule leads to a backend that cannot answer. Rules for old backends are removed
+/// first, and rules for new ones are added last. Rules that isolate links exist before the links and outlive them.
 fn replace(ns: Ns, family: Family, table: &Table, before: Option<&Table>, steps: &mut Steps) {
     let op = |before: Option<&Table>, table: &Table| {
         let whole = || Op::ReplaceTable {

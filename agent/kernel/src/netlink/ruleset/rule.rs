@@ -123,8 +123,8 @@ fn among(loaded: &Loaded, spans: Vec<Span>, negated: bool) -> Option<Test> {
     (mask.len() == value.len()).then_some(Test::Among { field, mask, spans, negated })
 }
 
-/// The keys of the set that a lookup names, with their verdicts if it is a verdict map. `None` for a named set: that of a
-/// block list may have a million elements.
+/// The keys of the set that a lookup uses, with their verdicts if it is a verdict map. Returns `None` for a named set,
+/// because a block list may have a million elements.
 fn elements(socket: &mut Socket, table: Table<'_>, lookup: &[u8]) -> Result<Option<Vec<(Span, Verdict)>>, Refusal> {
     const NFT_SET_ELEM_INTERVAL_END: u32 = 1;
     let Some(set) = attribute(lookup, 1).map(text).filter(|set| set.starts_with("__")) else { return Ok(None) };

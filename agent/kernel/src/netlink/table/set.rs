@@ -45,7 +45,7 @@ pub(super) struct Element {
 pub(super) enum Value {
     Bytes(Vec<u8>),
     Goto(String),
-    /// Only in a set of ranges: the last one ends before this key. Each range ends where the next one begins.
+    /// Marks the end of the last range in a set of ranges. Every other range ends where the next one begins.
     End,
 }
 

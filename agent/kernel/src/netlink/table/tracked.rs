@@ -1,4 +1,4 @@
-//! The expressions about the ends of a packet's tracked connection.
+//! The nftables expressions that test the client or the server of a packet's tracked connection.
 
 use ipnet::IpNet;
 use shoal_plan::nft::{End, Ip};
@@ -39,7 +39,7 @@ impl Expressions<'_> {
         });
     }
 
-    /// Loads the address of an end, cut to the prefix length of this subnet.
+    /// Loads the client's or the server's address, masked to the prefix length of `like`.
     fn subnet(&mut self, end: End, like: IpNet) -> Family {
         self.tracked(if like.addr().is_ipv4() { NFT_CT_SRC_IP } else { NFT_CT_SRC_IP6 }, Some(end), REG_1);
         if like.prefix_len() < like.max_prefix_len() {
@@ -65,7 +65,7 @@ impl Expressions<'_> {
         self.one_of(&these.iter().map(IpNet::addr).collect());
     }
 
-    /// The protocol is that of the connection, so its ICMP errors match too.
+    /// Matches one end's subnet and the server's port. Tests the connection's protocol, so its ICMP errors match too.
     pub(super) fn among_at(&mut self, end: End, protocol: u8, these: &BTreeSet<(IpNet, u16)>) {
         let Some((first, _)) = these.first() else { return };
         self.tracked(NFT_CT_PROTOCOL, None, REG_1);

@@ -1,5 +1,5 @@
-//! The ports that a service has on every host. They lead to the tasks that serve on this host. Without any, they lead to the
-//! other hosts, in proportion to their tasks.
+//! The ports that a service publishes on every host. They lead to the serving tasks on this host. If there are none,
+//! they lead to the other hosts, weighted by their number of tasks.
 
 use shoal_common::{
     ServiceId,
@@ -75,7 +75,7 @@ impl Ports {
         let mut all = Vec::new();
         for (_, host) in ingress.hosts.iter().filter(|(node, _)| **node != cx.node.id) {
             let published = published_at(host, port, ip);
-            // Connections that began outside the mesh may finish there.
+            // Let connections to the host's published port finish. They began without the routing mesh.
             self.alive.extend(published.map(backend));
             let to = match cx.node.mesh.zip(host.mesh) {
                 Some((own, other)) => {
@@ -98,7 +98,7 @@ fn mesh_port(port: &IngressPort) -> u16 {
     port.binding.map_or(port.port, |binding| binding.mesh_port)
 }
 
-/// Where a host is reached if either of the two hosts has no node index.
+/// The published address and port of another host. It is used instead of the mesh if either host has no node index.
 fn published_at(host: &IngressHost, port: &IngressPort, ip: Ip) -> Option<SocketAddr> {
     let address = if ip == Ip::V4 { host.v4.map(IpAddr::V4) } else { host.v6.map(IpAddr::V6) };
     address.filter(|_| port.binding.is_none()).map(|address| SocketAddr::new(address, port.port))
