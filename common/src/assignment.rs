@@ -54,9 +54,9 @@ type ByNetwork<K, V> = BTreeMap<NetworkId, OrdMap<K, V>>;
 tables::assignment! {
     /// The networks of this node's tasks and containers, and its own bridges.
     b'n' networks: BTreeMap<NetworkId, NetworkAssignment>,
-    /// Every endpoint of those networks, on this node and elsewhere. No network has an empty map.
+    /// Every endpoint of the networks in `networks`, on this node and elsewhere. No network has an empty map.
     b'e' endpoints: ByNetwork<WorkloadId, Arc<EndpointAssignment>>,
-    /// Every service of those networks.
+    /// Every service on the networks in `networks`.
     b's' services: BTreeMap<(NetworkId, ServiceId), ServiceAssignment>,
     /// The tasks of this node that have not ended.
     b't' tasks: BTreeMap<WorkloadId, Arc<TaskAssignment>>,
@@ -168,8 +168,8 @@ pub struct EndpointAssignment {
     pub task_name: String,
     /// Additional names of the endpoint: the hostname, if the user gave one, and the aliases on this network.
     pub aliases: Vec<String>,
-    /// Whether names and VIPs lead to it: it runs, and is meant to. Other endpoints still get packets, so that existing
-    /// connections can finish.
+    /// Whether DNS names and VIPs lead to the endpoint: its container runs, and is meant to. Other endpoints still get
+    /// packets, so that existing connections can finish.
     pub serving: bool,
     /// The container may have its own firewall, so a missing answer does not prove that the path to its host is broken.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -214,7 +214,7 @@ pub struct TaskAssignment {
     /// The endpoints, in the order in which the user named the networks: eth0, eth1, …
     pub endpoints: Vec<Endpoint>,
     pub desired: DesiredState,
-    /// The state that the managers know ([`TaskState::for_host`]). The agent's reports continue from here.
+    /// The task's state as the managers know it ([`TaskState::for_host`]). The agent's reports continue from this state.
     pub known: TaskState,
     /// The log index of the service's last change of spec.
     pub spec_version: LogIndex,
@@ -227,12 +227,12 @@ pub struct TaskAssignment {
     /// The volume instances that hold the slot's data. The task does not start with other instances of these volumes.
     #[serde(rename = "copies", default, skip_serializing_if = "VolumeInstances::is_empty")]
     pub instances: VolumeInstances,
-    /// The service would replace this task after a reboot, so the host may restart it if no manager answers then.
+    /// Whether the host may restart the task after a reboot if no manager answers. True if the service would replace it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resumes: bool,
 }
 
-/// The images of a task that this host will get when an old task has stopped.
+/// The images that this host pulls in advance for a new task, while the old task still runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PullAssignment {
@@ -246,11 +246,11 @@ pub struct IngressAssignment {
     pub ports: Vec<IngressPort>,
     /// The hosts with tasks that serve, or that are finishing existing connections.
     pub hosts: BTreeMap<NodeId, IngressHost>,
-    /// All addresses of those hosts that are in the routing mesh. Connections from these addresses cannot be answered
-    /// through another host.
+    /// All addresses of the `hosts` that take part in the routing mesh. Connections from these addresses cannot be
+    /// answered through another host.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub own: BTreeSet<IpAddr>,
-    /// Whether the routing mesh has to encrypt its connections.
+    /// Whether the routing mesh has to encrypt the service's connections.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
 }
@@ -285,7 +285,7 @@ pub struct ContainerAssignment {
     /// The time between the stop signal and SIGKILL: that of the last `stop`, or else the container's own.
     pub stop_grace: Duration,
     pub wanted: Wanted,
-    /// Counts the user's starts. If it differs from that of the running process, the container has to be restarted.
+    /// How often the user has started the container. If the running process has another number, the host restarts it.
     pub start: u64,
     /// The status that the managers know.
     pub known: RunStatus,
@@ -301,7 +301,7 @@ pub struct LinkAssignment {
     pub hostname: Option<String>,
     pub v4: Option<Ipv4Addr>,
     pub v6: Option<Ipv6Addr>,
-    /// The environment and ports in the other container's spec. Its host knows what the image adds.
+    /// The environment in the other container's spec, without the variables of its image, which the host adds itself.
     pub env: BTreeMap<String, String>,
     #[serde(default)]
     pub exposed: BTreeSet<ExposedPort>,
@@ -343,7 +343,7 @@ impl Assignment {
         self.containers.get(&id).and_then(|container| container.spec.networking.shared()).unwrap_or(id)
     }
 
-    /// The containers that share the network stack of others, each after the owner of that stack.
+    /// The containers that share another's network stack, as pairs of the stack's owner and the container.
     pub fn sharing(&self) -> impl Iterator<Item = (WorkloadId, WorkloadId)> {
         self.containers.iter().filter_map(|(id, container)| Some((container.spec.networking.shared()?, *id)))
     }
@@ -357,8 +357,8 @@ impl Assignment {
         task.or_else(container).or_else(guest).unwrap_or_default()
     }
 
-    /// Whether a guest gets default routes through its network. All interfaces of a container are in one namespace, and
-    /// the first one that can have default routes gets them.
+    /// Whether a guest gets default routes through its network. A container with several interfaces has one guest for
+    /// each. The first of them that can have default routes gets them.
     pub fn routes_guest(&self, id: WorkloadId) -> bool {
         let Some(container) = self.guests.get(&id).map(|guest| &guest.spec.key.container) else { return false };
         let has_way_out = |guest: &GuestAssignment| {
@@ -368,7 +368,7 @@ impl Assignment {
         self.guests.iter().find(|(_, guest)| has_way_out(guest)).is_some_and(|(first, _)| *first == id)
     }
 
-    /// Replaces the whole assignment with a newer one. One of the same generation is accepted only if it is equal,
+    /// Replaces the whole assignment with a newer one. An equal assignment of the same generation is accepted too,
     /// because a reconnect sends it again.
     pub fn replace(&mut self, next: Assignment) -> Result<(), Refused> {
         if next.generation < self.generation {
@@ -381,7 +381,7 @@ impl Assignment {
         Ok(())
     }
 
-    /// Makes the tasks in `delta` share the equal specs that this assignment already has, to save memory.
+    /// Saves memory: a task in `delta` whose spec equals one in this assignment gets a pointer to that spec.
     pub fn share_specs_with(&self, delta: &mut AssignmentDelta) {
         if delta.tasks.upsert.is_empty() {
             return;

@@ -33,7 +33,7 @@ pub struct RunSpec {
     pub restart: RestartMode,
     /// `--rm`: the container is removed when it ends.
     pub auto_remove: bool,
-    /// `--link`: other containers of the same host, under names that only this one knows.
+    /// `--link`: other containers of the same host, under aliases that only this container resolves.
     pub links: Vec<ContainerLink>,
     #[serde(default, skip_serializing_if = "Kind::is_container")]
     pub kind: Kind,
@@ -106,7 +106,7 @@ impl Networking {
         matches!(self, Self::None | Self::Own(_))
     }
 
-    /// The container or pod whose network it shares.
+    /// The container or pod whose network this container shares, if any.
     pub fn shared(&self) -> Option<WorkloadId> {
         if let Self::Of(other) = self { Some(*other) } else { None }
     }
@@ -276,7 +276,7 @@ pub struct RunStatus {
     /// The result of the health check, while the container runs and has one.
     #[serde(default)]
     pub health: Option<Health>,
-    /// It could not be started: `message` contains the reason, and `exit_code` the kind of reason.
+    /// The container could not be started: `message` contains the reason, and `exit_code` the kind of reason.
     #[serde(default)]
     pub unstarted: bool,
 }

@@ -10,7 +10,7 @@ use crate::{Invalid, signal};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FileKind {
-    /// The managers send its content only to the hosts that need it.
+    /// The managers send a secret's content only to the hosts that need it.
     Secret,
     Config,
     /// The login for a registry. It is named after the registry.
@@ -189,7 +189,7 @@ impl FileMount {
         !self.on_change.is_restart()
     }
 
-    /// Everybody in the container may read it, as in Docker.
+    /// The default mode lets every user in the container read the file, as in Docker.
     pub const DEFAULT_MODE: u32 = 0o444;
 }
 

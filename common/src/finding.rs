@@ -51,7 +51,7 @@ macro_rules! codes {
                 }
             }
 
-            /// It may contain the placeholders `HOST` and `NAME`, which [`Self::remedy_for`] fills in.
+            /// What an operator can do about the fault. [`Self::remedy_for`] fills in the placeholders `HOST` and `NAME`.
             pub const fn remedy(self) -> &'static str {
                 match self {
                     $(Self::$code => $remedy,)*
@@ -245,7 +245,7 @@ impl Code {
         self.remedy().split("HOST").map(|part| part.replace("NAME", name)).collect::<Vec<_>>().join(host)
     }
 
-    /// Whether it concerns the network path between two hosts.
+    /// Whether the fault concerns the network path between two hosts.
     pub const fn is_of_a_path(self) -> bool {
         matches!(self, Self::PathBroken | Self::PathNarrow | Self::PathDropsTcp)
     }

@@ -17,7 +17,7 @@ pub struct FloatingSpec {
     pub constraints: Vec<Constraint>,
 }
 
-/// A host's duty for an address. It takes the address only while no machine answers for it.
+/// A host's role for a floating address. In either role, it takes the address only while no other machine answers for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Duty {
     Hold,

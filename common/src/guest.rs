@@ -27,7 +27,7 @@ impl fmt::Display for GuestKey {
 pub struct GuestId(String);
 
 impl GuestId {
-    /// IDs have 64 digits, and containerd puts a namespace before some.
+    /// The longest ID. IDs usually have 64 digits, and containerd prefixes some with a namespace.
     const MAX_BYTES: usize = 200;
 
     pub fn as_str(&self) -> &str {
@@ -68,14 +68,14 @@ impl From<GuestId> for String {
     }
 }
 
-/// What a runtime asks for.
+/// Another runtime's request to connect a container to a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GuestSpec {
     pub key: GuestKey,
     /// The file of the container's network namespace on its host.
     pub netns: String,
-    /// Identifies the namespace. A file such as `/proc/7/ns/net` may lead to another one later.
+    /// The inode of the container's network namespace. A path such as `/proc/7/ns/net` may lead to another one later.
     pub inode: u64,
     /// The host's boot id (`/proc/sys/kernel/random/boot_id`). No container survives a reboot.
     pub boot: String,
@@ -92,10 +92,10 @@ pub struct GuestSpec {
 /// Who sets up the network interface of a guest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wiring {
-    /// Shoal sets it up, in the namespace that the runtime has created.
+    /// Shoal sets up the interface, in the namespace that the runtime has created.
     #[default]
     Ours,
-    /// Another program sets it up, and only needs the addresses from Shoal.
+    /// Another program sets up the interface, and only needs the addresses from Shoal.
     Theirs,
     /// Shoal creates the link in the host's namespace, and the runtime moves it into the container. Docker does so.
     Moved,

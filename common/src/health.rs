@@ -44,7 +44,7 @@ pub struct Probe {
 }
 
 impl HealthCheck {
-    /// Docker's defaults.
+    /// The default settings are the same as Docker's.
     const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
     const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
     const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);

@@ -7,8 +7,8 @@
 pub struct Invalid {
     pub field: String,
     pub value: String,
-    /// A clause that stands on its own: `expected a number from 1 to 65535`. Snapshots and managers of other releases
-    /// know the field by its stored name.
+    /// Why the value is refused, as a whole clause: `expected a number from 1 to 65535`. The serialized name must not
+    /// change, because snapshots and managers of other releases use it.
     #[serde(rename = "expected")]
     pub reason: String,
 }

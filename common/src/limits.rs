@@ -1,5 +1,5 @@
-//! Limits on what users may ask a cluster to run. The managers' API enforces them. `apply` does not, so a log that
-//! exceeds them still opens.
+//! Limits on what users may ask a cluster to run. The managers' API enforces them. The state machine (`apply`) does
+//! not, so an existing Raft log that exceeds them still loads.
 
 /// How many tasks all services together may have. The leader needs about 5 kB for each pending task.
 pub fn tasks_max(hosts: usize) -> usize {

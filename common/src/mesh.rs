@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Invalid, Mtu, Vtep};
 
-/// A small number that a host keeps for as long as it is in the cluster. Two indexes fit into one IPv4 address.
+/// A host's number in the routing mesh, fixed while it is in the cluster. Two such indexes fit into one IPv4 address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct NodeIndex(u16);
 
 impl NodeIndex {
     pub const BITS: u32 = 13;
-    /// Three numbers are reserved: those of the subnet itself, of its gateway and of its broadcast address.
+    /// The highest index. Three numbers are reserved, for the subnet itself, its gateway and its broadcast address.
     pub const MAX: u32 = (1 << Self::BITS) - 3;
 
     /// All indexes, beginning with one that is derived from this number.
@@ -61,7 +61,7 @@ pub struct MeshPeer {
 #[serde(deny_unknown_fields)]
 pub struct MeshBackend {
     pub to: MeshPeer,
-    /// The address families at which its published ports reach the tasks that serve.
+    /// Whether the host's published ports reach serving tasks over IPv4.
     pub has_v4: bool,
     pub has_v6: bool,
 }

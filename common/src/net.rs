@@ -121,7 +121,7 @@ impl MacAddr {
         MacAddr([0x02, 0x42, a, b, c, d])
     }
 
-    /// The same for an endpoint that has no IPv4 address: the last 32 bits of its IPv6 address.
+    /// Like `of_v4`, for an endpoint that has no IPv4 address. Uses the last 32 bits of its IPv6 address.
     pub fn of_v6(ip: Ipv6Addr) -> MacAddr {
         let o = ip.octets();
         MacAddr([0x02, 0x43, o[12], o[13], o[14], o[15]])

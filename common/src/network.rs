@@ -12,7 +12,7 @@ pub enum Driver {
     Overlay,
     /// A bridge on one host.
     Bridge(BridgeOptions),
-    /// Containers get links on a link of the host, so they are in the same LAN as the host.
+    /// Each container gets a macvlan link on a link of the host, so it is in the same LAN as the host.
     Macvlan(MacvlanOptions),
 }
 

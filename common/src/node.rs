@@ -124,7 +124,7 @@ pub struct NodeDescription {
     /// `None`: the host has opted out of a default bridge.
     #[serde(default)]
     pub default_bridge: Option<DefaultBridge>,
-    /// The keys of its WireGuard links, if it has any.
+    /// The public keys of the host's WireGuard links, by key rotation.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<Turn, PublicKey>,
     /// The generic resources of the host, such as GPUs. Tasks cannot share them.
@@ -135,14 +135,14 @@ pub struct NodeDescription {
     pub routes: Vec<IpNet>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
-    /// Whether it can join the routing mesh ([`crate::mesh`]), which keeps the addresses of clients. Some kernels do not
-    /// allow that in a user namespace.
+    /// Whether the host can join the routing mesh ([`crate::mesh`]), which preserves the addresses of clients. Some
+    /// kernels do not allow that in a user namespace.
     #[serde(rename = "relays", default, skip_serializing_if = "std::ops::Not::not")]
     pub supports_mesh: bool,
-    /// The addresses of all its links, up to [`NodeDescription::MAX_LOCAL`].
+    /// The addresses of all the host's links, up to [`NodeDescription::MAX_LOCAL`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<IpAddr>,
-    /// The floating addresses that it has now.
+    /// The floating addresses that the host has now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub floating: Vec<IpAddr>,
 }

@@ -1,4 +1,4 @@
-//! Who may connect to whom on an overlay. Rules only allow, and they name services.
+//! Network policy: which services may connect to each other on an overlay. Rules can only allow, never deny.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use crate::{Invalid, Name, port::ExposedPort};
 pub enum PolicyMode {
     #[default]
     Open,
-    /// All connections are allowed, and hosts report the flows that they observe.
+    /// All connections are allowed, and hosts report the ones that they see, so that users can derive rules.
     Learn,
     /// Packets that no rule allows are dropped.
     Enforce,
@@ -140,11 +140,11 @@ pub struct ObservedFlow {
 }
 
 impl ObservedFlow {
-    /// How many flows one network remembers.
+    /// How many observed connections one network remembers.
     pub const MAX: usize = 4096;
-    /// How many outbound flows of one service are remembered. Without this limit, a crawler would fill the whole list.
+    /// How many connections to the outside are remembered per service. Without this limit, a crawler would fill the list.
     pub const MAX_OUTSIDE: usize = 64;
-    /// How many flows a host sends in one report.
+    /// How many observed connections a host sends in one report.
     pub const MAX_PER_REPORT: usize = 256;
 }
 

@@ -114,8 +114,8 @@ pub struct IngressPort {
 #[serde(deny_unknown_fields)]
 pub struct Binding {
     pub host_ip: IpAddr,
-    /// A host without a task cannot reach that address of another host. It passes connections on to this port, which
-    /// exists only inside the routing mesh ([`crate::mesh`]).
+    /// The port to which a host without a task forwards connections, because it cannot reach `host_ip` on another host.
+    /// The port exists only inside the routing mesh ([`crate::mesh`]).
     #[serde(rename = "relay_port")]
     pub mesh_port: u16,
 }
@@ -214,7 +214,7 @@ pub struct PublishedPort {
 }
 
 impl PublishedPort {
-    /// Whether a host cannot publish both at the same time.
+    /// Whether the two ports conflict, so that a host cannot publish both.
     pub fn clashes(&self, other: &PublishedPort) -> bool {
         let same_family = |a: IpAddr, b: IpAddr| a.is_ipv4() == b.is_ipv4();
         let ips = match (self.host_ip, other.host_ip) {

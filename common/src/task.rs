@@ -70,9 +70,9 @@ impl TaskState {
         }
     }
 
-    /// The state that the managers send back to the task's host. After a reboot, the host needs to know whether a task
-    /// has run or was unhealthy. It does not need the steps of a start, each of which would cost a message and a disk
-    /// write.
+    /// The coarser state that the managers send back to the task's host. After a reboot, the host needs to know whether
+    /// a task has run or was unhealthy. It does not need the steps of a start, each of which would cost a message and a
+    /// disk write.
     #[must_use]
     pub fn for_host(self) -> Self {
         if matches!(self, Self::Preparing | Self::Starting) { Self::Assigned } else { self }

@@ -10,7 +10,7 @@ use crate::LogIndex;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Trust {
-    /// The log entry that last changed this value. A host never goes back to a lower one.
+    /// The index of the log entry that last changed the trusted CAs. A host never goes back to a lower index.
     pub step: LogIndex,
     /// The root certificates. The first one issues certificates. During a rotation there are two.
     pub roots: Vec<Certificate>,

@@ -11,8 +11,8 @@ use crate::Invalid;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PublicKey(pub [u8; 32]);
 
-/// Counts the key rotations of the hosts. Each turn has its own WireGuard links, so the previous turn's links carry
-/// packets until the new ones work. 0 means that no network was ever encrypted.
+/// The number of a WireGuard key rotation, called a turn. Each turn has its own links, so the previous turn's links
+/// carry packets until the new ones work. 0 means that no network was ever encrypted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Turn(pub u64);
 

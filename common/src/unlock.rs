@@ -32,7 +32,7 @@ impl FromStr for UnlockKey {
     fn from_str(s: &str) -> Result<Self, Invalid> {
         let digits = s.trim().strip_prefix(Self::PREFIX).map(str::to_ascii_uppercase);
         let bytes = digits.and_then(|digits| BASE32_NOPAD.decode(digits.as_bytes()).ok()?.try_into().ok());
-        // The value is not repeated: it may be almost right, and many people read logs.
+        // The error does not quote the key: it may be almost right, and many people read logs.
         bytes.map(Self).ok_or_else(|| {
             Invalid::new("unlock key", "(not shown)", "SHOAL-UNLOCK-1-… as printed by 'shoal unlock-key'")
         })

@@ -6,7 +6,7 @@ use std::{fmt, net::IpAddr, str::FromStr, time::Duration};
 
 use crate::{Invalid, Name, NodeId, UserId, WorkloadId};
 
-/// A role, or a permission to reach beyond the stacks that a role is granted for.
+/// A role (view, deploy, admin), or an extra permission that reaches outside the stacks for which a role is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
     /// Read lists, details, events and logs, but no secret, token or key.
@@ -15,7 +15,7 @@ pub enum Right {
     Deploy,
     /// Do everything, which includes managing hosts, users, keys, backups and the cluster's settings.
     Admin,
-    /// Use the networks, secrets, configs and volumes of these stacks in the services of other stacks.
+    /// Use the networks, secrets, configs and volumes of the granted stacks in the services of other stacks.
     Use,
     /// Mount paths of the host, and volumes with options of mount(8).
     Mounts,
@@ -64,7 +64,7 @@ impl Right {
         self == other || self == Self::Admin || (self == Self::Deploy && matches!(other, Self::View | Self::Use))
     }
 
-    /// Whether it concerns the whole cluster, so that it cannot be limited to some stacks.
+    /// Whether this right concerns the whole cluster, so that it cannot be limited to some stacks.
     pub fn is_global(self) -> bool {
         matches!(self, Self::Admin | Self::Images)
     }

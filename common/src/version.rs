@@ -23,8 +23,8 @@ pub struct Epoch(pub u64);
 impl Epoch {
     /// How many log entries one epoch may have. At 1,000 a second, they last 31 years.
     const ENTRIES: u64 = 1_000_000_000_000;
-    /// How many ids are skipped for each minute. The managers of the last epoch may have given out ids that this one
-    /// does not know of.
+    /// How many ids a recovery skips for each minute of its epoch's number. The lost managers may have given out ids
+    /// that the recovered state does not contain.
     const IDS: u64 = 10_000;
     /// 2026-01-01, in milliseconds since 1970.
     const ZERO: Timestamp = Timestamp(1_767_225_600_000);

@@ -1,5 +1,5 @@
-//! The record schemas of other orchestrators, in which a cluster can show its names too. Programs that were written for
-//! Kubernetes or Mesos then find their peers. A view is off until a user turns it on.
+//! Views: the cluster's DNS names in the schemas of other orchestrators. With a view, programs that were written for
+//! Kubernetes or Mesos find their peers. A view is off until a user turns it on.
 
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};

@@ -65,7 +65,7 @@ pub fn is_set(value: &Value) -> bool {
 }
 
 impl Object {
-    /// Any other value than an object counts as a missing object.
+    /// Wraps a JSON value. A value that is not an object counts as a missing object.
     pub fn new(root: &Value) -> Self {
         Self::at_path(String::new(), root)
     }
@@ -210,7 +210,7 @@ impl Object {
         self.refuse_unread_except(&Value::Null)
     }
 
-    /// As [`Self::refuse_unread`], but accepts a field that has the same value in `shown`. Clients send back what they got.
+    /// As [`Self::refuse_unread`], but accepts a field whose value equals that in `shown`, since clients echo our answers.
     pub fn refuse_unread_except(&self, shown: &Value) -> Result<(), Invalid> {
         self.visit_unread(shown, &mut |path, value| Err(unsupported(path, value)))
     }
@@ -225,7 +225,7 @@ impl Object {
         paths
     }
 
-    /// The fields that were read, with their keys as the caller spells them. So each value has the type that it asked for.
+    /// The fields that were read, with their keys as the caller spells them. Each value has the type that the caller read.
     pub fn recorded(&self) -> Value {
         let recorded = |field: &Rc<Field>| match field.read.borrow().clone()? {
             (key, Read::Whole) => Some((key, field.value.clone())),
@@ -269,7 +269,7 @@ impl Field {
     }
 }
 
-/// Gets the path and the value of a field. An error ends the walk.
+/// A callback that receives the path and the value of a field. An error ends the walk.
 type Visitor<'a, E> = dyn FnMut(&str, &Value) -> Result<(), E> + 'a;
 
 /// Visits the booleans, numbers and strings in `value` that are set and differ from `shown`.

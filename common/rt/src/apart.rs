@@ -1,5 +1,5 @@
-//! Tokio runtimes with their own threads. A runtime runs its tasks in the order in which they became ready. On a shared
-//! one, each step of an election or of a user's command would wait behind the work for thousands of hosts.
+//! Separate tokio runtimes with their own threads. A runtime runs its tasks in the order in which they became ready. On
+//! a shared runtime, an election or a user's command would wait behind the work for thousands of hosts.
 
 use std::{future::pending, io, panic::resume_unwind};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -14,9 +14,8 @@ pub struct Threads {
     pub heartbeats: Handle,
 }
 
-/// Creates a runtime with one thread, named `name`. Its tasks must leave long steps to other threads. With two threads,
-/// the tasks of one write would wake each other across threads, which costs more than their work
-/// (`docs/performance.md`).
+/// Creates a runtime with one thread, named `name`. Its tasks must move slow work to other threads. A second thread
+/// would not help: waking tasks across threads costs more than the work of one write (`docs/performance.md`).
 pub fn runtime(name: &str) -> io::Result<Runtime> {
     Builder::new_multi_thread().thread_name(name).worker_threads(1).enable_all().build()
 }

@@ -1,8 +1,8 @@
 //! A gRPC service behind a trait object.
 //!
-//! tonic's servers are generic, so their code is compiled in the crate that first calls them. A crate that boxes its own
-//! services compiles them itself, beside other crates. Otherwise the daemon's crate would compile them all, at the end of
-//! the build.
+//! tonic's servers are generic, so their code is compiled in the crate that first calls them. A crate that boxes its
+//! services compiles them itself, in parallel with other crates. Otherwise the daemon's crate would compile them all,
+//! at the end of the build.
 
 use std::{
     convert::Infallible,

@@ -17,7 +17,7 @@ pub struct Rate {
 #[derive(Debug)]
 pub struct Buckets<K> {
     rate: Rate,
-    /// When the bucket of each key is full again. A key that is not here has a full one.
+    /// When the bucket of each key is full again. A key without an entry has a full bucket.
     full: BTreeMap<K, Instant>,
 }
 
@@ -47,7 +47,7 @@ impl<K: Ord + Clone> Buckets<K> {
         self.wait(&key).is_zero() && self.take(key).is_zero()
     }
 
-    /// How long it is until there is a token. This takes none.
+    /// How long it is until a token is available. Does not take the token.
     pub fn wait(&self, key: &K) -> Duration {
         let now = Instant::now();
         let Some(full) = self.full.get(key) else { return Duration::ZERO };

@@ -91,8 +91,8 @@ async fn feed<B: AsRef<[u8]>, E>(
             let _ = queue.send(Some(chunk.to_vec())).await;
         }
     }
-    // Tonic reports a cancelled request as the end of its messages. The server drops the handler of such a request as soon
-    // as it yields, so the end is queued only if the client has sent it.
+    // Tonic reports a cancelled request as a normal end of its messages. Yield, so that the server drops the handler of
+    // a cancelled request here. The end marker is then queued only if the client has really finished.
     tokio::task::yield_now().await;
     let _ = queue.send(None).await;
     Ok(())

@@ -47,8 +47,8 @@ pub enum Error {
     },
 }
 
-/// Connects now. When the connection reaches its age limit, the channel opens another one with the certificate that is
-/// valid then, because the first one may have expired.
+/// Connects to a host at once, not lazily. When the connection reaches its age limit, the channel reconnects with the
+/// current certificate, because the first one may have expired.
 pub async fn connect(addr: SocketAddr, expect: Expect, credentials: &Credentials) -> Result<Channel, Error> {
     connect_for(Purpose::Calls, USUAL, addr, expect, credentials).await
 }
@@ -79,12 +79,12 @@ async fn connect_for(
     let credentials = credentials.clone();
     let addr =
         credentials.itself.borrow().filter(|_| expect == Expect::Node(credentials.current().node)).unwrap_or(addr);
-    // Raft has one connection to each member, and must not wait for others.
+    // Raft has only one connection to each member, so it does not queue for a turn to shake hands.
     let turns = (purpose != Purpose::Raft).then(|| credentials.turns.clone());
     channel(addr, expect, limits, turns, move || tls::client(&credentials.current(), purpose)).await
 }
 
-/// A joiner's channel to a manager whose CA has this digest.
+/// The channel from a joining host to a manager whose CA has this digest.
 pub async fn connect_joiner(addr: SocketAddr, ca: CaDigest) -> Result<Channel, Error> {
     channel(addr, Expect::AnyManager, USUAL, None, move || tls::joiner(ca)).await
 }
@@ -118,7 +118,7 @@ where
             stream.set_nodelay(true)?;
             let stream = tls.connect(name, stream).await?;
             if turn.is_some() {
-                // The server finishes its handshake after this client does. Its first data shows that it has.
+                // The server finishes its TLS handshake after this client does. Wait for its first data, which shows that it has.
                 stream.get_ref().0.readable().await?;
             }
             Ok::<_, io::Error>(TokioIo::new(stream))

@@ -1,8 +1,8 @@
 //! Limits the number of connections from other hosts, and closes them.
 //!
-//! Without a certificate, the number is limited by address. At a limit, a new handshake or connection replaces the
-//! oldest one of the address that has the most. So silent connections do not block other hosts, nor other processes at
-//! the same address (the containers of a host have its address).
+//! Peers without a certificate are limited per IP address. At a limit, a new handshake or connection replaces the
+//! oldest one of the address that has the most. So silent connections block neither other hosts nor other processes at
+//! the same address (a host's containers share its address).
 
 use shoal_common::{LogIndex, NodeId, Timestamp, user::KeyDigest};
 use std::{
@@ -30,7 +30,7 @@ pub const STRANGER_LIFE: Duration = Duration::from_secs(30);
 /// The limit of connections with the certificate of one node. A manager opens one for each call of its users.
 pub const CONNECTIONS_PER_NODE: usize = 1024;
 
-/// Clones share the data.
+/// The table of incoming handshakes and connections. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Connections(Arc<Mutex<Table>>);
 
@@ -47,7 +47,7 @@ struct Open {
     peer: Peer,
     since: Instant,
     expires: Option<Timestamp>,
-    /// The name of the CA of a host's certificate.
+    /// If the peer is a host, the name of the CA that signed its certificate.
     issuer: Option<Vec<u8>>,
     close: CancellationToken,
 }

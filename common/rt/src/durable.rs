@@ -95,8 +95,8 @@ pub fn set_aside(path: &Path) -> Result<PathBuf, Error> {
     set_aside_in(path, parent(path))
 }
 
-/// Like [`set_aside`], but into another directory of the same file system, which is created if it is missing. For
-/// directories where every entry has a meaning.
+/// Like [`set_aside`], but moves it into `dir`, which must be on the same file system and is created if missing. Use
+/// this where a stray entry in the original directory would be misread.
 pub fn set_aside_in(path: &Path, dir: &Path) -> Result<PathBuf, Error> {
     create_dir(dir)?;
     let now = OffsetDateTime::now_utc();
@@ -147,7 +147,7 @@ pub async fn failed() -> String {
 
 static FAILURE: std::sync::LazyLock<watch::Sender<Option<String>>> = std::sync::LazyLock::new(Default::default);
 
-/// Makes the first failed fsync final, whatever was synced.
+/// Records the first failed fsync, so that all later writes of this process fail too.
 fn final_if_failed(path: &Path, synced: io::Result<()>) -> Result<(), Error> {
     if let Some(first) = FAILURE.borrow().clone() {
         return Err(fail("sync", path)(io::Error::other(format!("an earlier sync failed: {first}"))));

@@ -65,7 +65,7 @@ impl Identity {
         })
     }
 
-    /// Returns this identity with the given trusted CAs, unless its own are newer.
+    /// Returns this identity with `trust` as its trusted CAs, unless the CAs that it already trusts are newer.
     #[must_use]
     pub fn trusting(&self, trust: &Trust) -> Self {
         let trust = if trust.step > self.trust.step { trust } else { &self.trust };
@@ -162,7 +162,7 @@ impl Credentials {
         }
     }
 
-    /// Sets that address for a host behind NAT. Many routers do not send a host's own packets back to it (hairpin NAT).
+    /// Sets the address at which a host behind NAT connects to itself, because many routers do not support hairpin NAT.
     pub fn reach_itself_at(&self, local: Option<SocketAddr>) {
         self.itself.send_replace(local);
     }

@@ -37,10 +37,10 @@ use crate::{
 /// A handshake that takes longer is aborted, which stops slowloris attacks. A normal one takes two round trips and some
 /// 2 ms of work.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many handshakes run at once on each core. When a thousand hosts connect at once, those that have a turn finish
-/// before they time out. If all ran side by side, all would time out and try again.
+/// How many handshakes run at once on each core. The others wait for a turn. If a thousand hosts that connect together
+/// all shook hands at once, all would time out and try again.
 const TURNS_PER_CORE: usize = 16;
-/// How long a turn lasts. A slower handshake continues without its turn, so that a slow host delays no others.
+/// How long a handshake may hold its turn. A slower one continues, but frees the turn, so that it delays no other host.
 const TURN: Duration = Duration::from_millis(250);
 /// The limit of connections that have finished their handshake and wait for the server.
 const READY: usize = 64;
@@ -314,8 +314,8 @@ impl Connection {
         Self { stream, peer, closed, _counted: counted }
     }
 
-    /// Chooses the server for this connection. Only managers may reach the one for Raft, and only members the one for
-    /// heartbeats.
+    /// Chooses the server for this connection. Only managers may reach the Raft server, and only hosts of the cluster
+    /// may reach the heartbeat server.
     fn purpose(&self) -> Purpose {
         match (Purpose::agreed(self.stream.get_ref().1.alpn_protocol()), self.peer.identity.map(|peer| peer.role)) {
             (Some(Purpose::Raft), Some(Role::Manager)) => Purpose::Raft,

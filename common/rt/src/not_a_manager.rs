@@ -1,5 +1,5 @@
-//! How a host refuses a call because it is no manager, or is in no cluster. The status code alone does not say that:
-//! refusals that are about an object have the same one.
+//! How a host refuses a call because it is not a manager, or is not in a cluster. The gRPC status code is not enough,
+//! because other refusals use the same code.
 
 use tonic::Status;
 

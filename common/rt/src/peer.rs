@@ -33,7 +33,7 @@ pub struct PeerIdentity {
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub addr: SocketAddr,
-    /// `None` if the peer has sent no valid certificate. Then it can only call `Join`, or `Renew` with an expired one.
+    /// `None` if the peer has sent no valid certificate. It can then only call `Join`, or `Renew` if its certificate expired.
     pub identity: Option<PeerIdentity>,
     pub expired: Option<PeerIdentity>,
     /// Set if the peer has connected as a user. It then has no node identity.

@@ -17,7 +17,7 @@ pub struct Removed {
 }
 
 impl Removed {
-    /// The removal in an answer, if there is one.
+    /// Reads the notice of removal from a gRPC status, if it contains one.
     pub fn in_status(status: &Status) -> Option<Self> {
         let node = status.metadata().get(NODE)?.to_str().ok()?.parse().ok().map(NodeId)?;
         (status.code() == Code::PermissionDenied).then_some(Self { node })

@@ -22,7 +22,7 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-/// Records why this process cannot continue. The first report counts. Clones share it.
+/// Records why this process cannot continue. Only the first report is kept. Clones share the record.
 #[derive(Debug, Clone, Default)]
 pub struct Fatal(watch::Sender<Option<String>>);
 
@@ -84,7 +84,7 @@ struct Running {
     started: AtomicU64,
 }
 
-/// One task in the lists of its owners.
+/// A task's entries in the lists of its owners.
 struct Listed(Vec<(Arc<Running>, u64, TaskTrackerToken)>);
 
 /// What the end of a task means.

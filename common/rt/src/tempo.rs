@@ -11,8 +11,8 @@ use crate::Backoff;
 const PERIOD: Duration = Duration::from_secs(1);
 /// The shortest and the longest period that a manager may set.
 const PERIODS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
-/// How long to wait for a connection, at first and at most. It is short at first, because hosts of one cluster are near
-/// each other, and the node timeout runs meanwhile.
+/// How long to wait for a connection, at first and at most. The first timeout is short: hosts of one cluster are near
+/// each other, and the managers mark a host as down if it takes too long.
 const TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 /// The first and the longest pause after a round in which no manager could be used.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
@@ -49,8 +49,8 @@ impl Tempo {
         self.scaled(self.patience)
     }
 
-    /// Records how long a session lasted. Returns whether a new round through the managers begins at once. A slow
-    /// attempt to connect does not count as a session.
+    /// Records how long a session with a manager lasted, not counting the time to connect. Returns whether the host
+    /// should try its managers again at once.
     pub fn served(&mut self, lasted: Duration) -> bool {
         self.patience = TIMEOUT_RANGE.0;
         let is_settled = lasted > self.scaled(SETTLED);

@@ -44,7 +44,7 @@ impl Purpose {
         }
     }
 
-    /// `None` if the peers have agreed on nothing.
+    /// The purpose for a negotiated ALPN name. `None` if the peers have agreed on none.
     pub(crate) fn agreed(protocol: Option<&[u8]>) -> Option<Self> {
         Self::ALL.into_iter().find(|purpose| protocol == Some(&purpose.protocol()))
     }
@@ -75,9 +75,9 @@ fn chain(identity: &Identity) -> Vec<CertificateDer<'static>> {
     [identity.certificate.clone()].into_iter().chain(identity.roots()).chain(lineage).collect()
 }
 
-/// The handshake accepts a client without a certificate, because a joining host has none yet, and one whose certificate
-/// has expired, because it was off for long. Their calls are limited later ([`crate::Peer::identity`] is `None`). A
-/// client with any other invalid certificate is refused.
+/// The server's TLS configuration. It accepts a client with no certificate (a joining host) or an expired one (a host
+/// that was off for long). The calls of such clients are limited later ([`crate::Peer::identity`] is `None`). A client
+/// with any other invalid certificate is refused.
 pub fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(identity.roots()).map_err(setup)?, provider())
         .allow_unauthenticated()
@@ -93,7 +93,7 @@ pub fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {
     Ok(Arc::new(config))
 }
 
-/// Accepts what the other verifier accepts now, or accepted before the certificate expired.
+/// Accepts the certificates that the wrapped verifier accepts, and also those whose only fault is that they have expired.
 #[derive(Debug)]
 struct AlsoExpired(Arc<dyn ClientCertVerifier>);
 
@@ -159,7 +159,7 @@ pub fn client(identity: &Identity, purpose: Purpose) -> Result<Arc<ClientConfig>
         .with_client_auth_cert(vec![identity.certificate.clone()], identity.key())
         .map_err(setup)?;
     config.alpn_protocols = vec![purpose.protocol()];
-    // Managers of earlier releases take heartbeats as calls.
+    // Also offer the protocol for calls, because managers of earlier releases have none for heartbeats.
     config.alpn_protocols.extend((purpose == Purpose::Heartbeats).then(|| Purpose::Calls.protocol()));
     Ok(Arc::new(config))
 }

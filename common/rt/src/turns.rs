@@ -1,5 +1,5 @@
-//! Limits the TLS handshakes that this host has under way with one other host. That host ends the oldest one if there are
-//! too many, because it does not know yet where they come from (see `connections`).
+//! Limits the concurrent TLS handshakes from this host to each other host. A host that receives too many from one
+//! address aborts the oldest, because it cannot authenticate them yet (see `connections`).
 
 use std::{
     collections::BTreeMap,
@@ -10,11 +10,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::connections::HANDSHAKES_PER_ADDRESS;
 
-/// Half of the peer's limit is left for Raft, which does not wait for a turn, and for other processes with this host's
-/// address.
+/// Concurrent handshakes with one peer: half of its limit. The other half is for Raft, which does not wait for a turn,
+/// and for other processes at this host's address.
 const AT_ONCE: usize = HANDSHAKES_PER_ADDRESS / 2;
 
-/// Clones share the data.
+/// One semaphore for each peer. A permit is a turn to run a handshake. Clones share the semaphores.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Turns(Arc<Mutex<BTreeMap<SocketAddr, Arc<Semaphore>>>>);
 

@@ -19,7 +19,7 @@ use crate::{
     token::{CaDigest, base32, from_base32},
 };
 
-/// What precedes the seed in PKCS #8 (RFC 8410 §7).
+/// The bytes that precede an Ed25519 seed in PKCS #8 (RFC 8410 §7).
 const PKCS8: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 

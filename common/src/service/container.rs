@@ -164,7 +164,7 @@ impl ContainerSpec {
         words.chain(env.values()).chain(hostname).chain(labels.values()).chain(mounts.flatten())
     }
 
-    /// The texts that may be templates, each with a flag that is set for command words and labels.
+    /// The texts that may be templates. The flag is true for a word of the command and for a label.
     pub fn texts_mut(&mut self) -> impl Iterator<Item = (&mut String, bool)> {
         let Self { entrypoint, args, env, hostname, labels, mounts, .. } = self;
         let mounts = mounts.iter_mut().flat_map(|mount| match &mut mount.source {

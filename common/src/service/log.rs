@@ -85,7 +85,7 @@ impl LogPolicy {
         ("syslog", options)
     }
 
-    /// Whether the host connects to a machine that the spec names.
+    /// Whether the log lines go to a syslog server whose address the user has given.
     pub fn names_a_server(&self) -> bool {
         matches!(self.forward.as_deref(), Some(Forward { to: Sink::Syslog(Syslog { server: Some(_), .. }), .. }))
     }

@@ -42,8 +42,8 @@ pub use update::{FailureAction, FailureRatio, UpdateOrder, UpdatePolicy, UpdateS
 /// A text that contains this is a template.
 const TEMPLATE_MARK: &str = "{{";
 
-/// A service, whether flags or a stack file describe it. `N` refers to a network: by its id in the state, and as the user
-/// has named it (`String`) until a manager resolves that.
+/// The settings of a service, from flags or from a stack file. `N` identifies a network: a name (`String`) in a user's
+/// request, and an id once a manager has resolved it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceSpec<N = NetworkId> {
@@ -106,7 +106,7 @@ impl ServiceSpec {
         *next != Self { labels: labels.clone(), mode: *mode, forced: *forced, ..self.clone() }
     }
 
-    /// This spec, but with the versions from `other` of those files that running containers receive without a restart.
+    /// A copy of this spec that takes from `other` the versions of the secrets and configs that update without a restart.
     fn with_live_files_of(&self, other: &Self) -> Cow<'_, Self> {
         let mut same = Cow::Borrowed(self);
         let is_same = |a: &FileMount, b: &FileMount| (a.kind, &a.name, &a.target) == (b.kind, &b.name, &b.target);

@@ -124,8 +124,8 @@ pub struct BindOptions {
     pub not_recursive: bool,
 }
 
-/// Whether the container sees what the host mounts or unmounts later, mount_namespaces(7). The other direction does not
-/// exist: a container's mounts never reach its host.
+/// Whether the container sees what the host mounts or unmounts later, mount_namespaces(7). A container's own mounts
+/// never reach its host.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Propagation {
     #[default]
@@ -183,8 +183,8 @@ pub struct Backing {
     pub options: String,
 }
 
-/// The volumes of a host. `None`: a directory of the host. The options of a file system are left out, because they may
-/// contain a password.
+/// The volumes of a host, each with its file system, or `None` for a plain directory. Mount options are left out,
+/// because they may contain a password.
 pub type HostVolumes = BTreeMap<VolumeName, Option<Backing>>;
 
 impl Backing {
@@ -213,8 +213,8 @@ impl Backing {
         all.into_iter().filter(|(_, value)| !value.is_empty()).map(|(k, v)| (k.to_owned(), v.clone())).collect()
     }
 
-    /// Whether the data is on one host only. A path of the host may lead to a file system that all hosts have, and a tmpfs
-    /// keeps nothing.
+    /// Whether the data is on one host only. False for a path of the host, which may be on a shared file system, and
+    /// for a tmpfs, which keeps nothing.
     pub fn is_of_one_host(&self) -> bool {
         let shared = ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "lustre", "afs", "gfs2", "ocfs2"];
         let is_path = self.kind == "none" || self.options.split(',').any(|o| matches!(o, "bind" | "rbind"));

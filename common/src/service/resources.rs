@@ -15,9 +15,9 @@ pub struct Amount {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Resources {
-    /// The kernel on the host enforces these.
+    /// The most CPU and memory that a container may use. The host's kernel enforces this.
     pub limits: Amount,
-    /// The scheduler counts these against the host's capacity.
+    /// The CPU and memory that the scheduler counts against the host's capacity.
     pub reservations: Amount,
     /// Limit of processes and threads. 0: not set, so the host's default applies. See also [`Self::PIDS_UNLIMITED`].
     pub pids_limit: u64,

@@ -12,7 +12,7 @@ pub struct RestartPolicy {
     pub delay: Duration,
     /// Restarts per slot within `window`. 0 means no limit.
     pub max_attempts: u32,
-    /// 0 means that all restarts count.
+    /// The period in which restarts count towards `max_attempts`. 0 means that all restarts count.
     pub window: Duration,
 }
 
@@ -21,7 +21,7 @@ impl RestartPolicy {
     /// every manager.
     pub const MAX_ATTEMPTS: u32 = 100;
 
-    /// Refuses a limit that could never be reached. A service that keeps failing would be restarted for ever.
+    /// Refuses a `max_attempts` that could never be reached, because a failing service would then restart for ever.
     pub fn check(&self) -> Result<(), Invalid> {
         if self.max_attempts > Self::MAX_ATTEMPTS {
             let expected = format!("1 to {}, or 0 for no limit", Self::MAX_ATTEMPTS);

@@ -28,7 +28,7 @@ pub struct Tuning {
     /// `unconfined`, or a profile that the host has loaded. `None`: Shoal's own, where the host has AppArmor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apparmor: Option<String>,
-    /// The cores that it may run on, as in cpuset(7): `0-3,8`.
+    /// The cores that the container may run on, as in cpuset(7): `0-3,8`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpuset: Option<String>,
     /// The container's CPU weight when the cores are busy. `None`: 1024.
@@ -163,7 +163,7 @@ fn is_cpuset(text: &str) -> bool {
     })
 }
 
-/// Whether the setting belongs to a namespace that the container has for itself. Others would change the host.
+/// Whether a sysctl belongs to a namespace that the container has for itself. Any other sysctl would change the host.
 fn is_own_sysctl(name: &str) -> bool {
     let of_ipc = [
         "kernel.msgmax",

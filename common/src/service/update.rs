@@ -15,8 +15,8 @@ pub struct UpdatePolicy {
     pub delay: Duration,
     #[serde(skip_serializing_if = "is_default")]
     pub order: UpdateOrder,
-    /// A new task that ends by itself, or becomes unhealthy, within this time from its start is a failure of the update.
-    /// The next batch waits for the end of this time.
+    /// A new task counts as a failure of the update if it exits or becomes unhealthy within this time after its start.
+    /// The next batch waits for this time to pass.
     #[serde(skip_serializing_if = "is_usual_monitor")]
     pub monitor: Duration,
     #[serde(skip_serializing_if = "is_default")]
@@ -33,7 +33,7 @@ impl UpdatePolicy {
     const MONITOR: Duration = Duration::from_secs(5);
     const TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-    /// Whether hosts before level 3 can read this policy.
+    /// Whether hosts below feature level 3 can read this policy.
     pub fn is_basic(&self) -> bool {
         *self == Self { parallelism: self.parallelism, delay: self.delay, ..Self::default() }
     }

@@ -12,7 +12,7 @@ use crate::{Budget, TaskFacts, Template};
 /// An error quotes at most this much of a template.
 const SHOWN_BYTES: usize = 200;
 
-/// Gives all templates their values. An error names the template.
+/// Replaces all templates in a container's settings with their values. An error names the template.
 pub fn fill_templates(container: &mut ContainerSpec, facts: &Value) -> Result<(), Invalid> {
     names(container).try_for_each(|name| value(name, facts, &mut Budget::of_name()).map(drop))?;
     fill(container, facts, |_| true)
@@ -36,8 +36,8 @@ fn fill(container: &mut ContainerSpec, facts: &Value, is_wanted: impl Fn(&str) -
     Ok(())
 }
 
-/// The host name and the volume names, which the leader expands too. A task must not run with a name that exceeds the
-/// leader's budget.
+/// The hostname and the volume names. The leader expands these templates too, so a task must not run with one that
+/// exceeds the leader's budget.
 fn names(container: &ContainerSpec) -> impl Iterator<Item = &String> {
     let volumes = container.mounts.iter().filter_map(|mount| match &mount.source {
         MountSource::Template(name) => Some(name),

@@ -17,7 +17,7 @@ pub(super) fn render(nodes: &[Node], value: &Value, budget: &mut Budget) -> Resu
 }
 
 struct Scope<'a> {
-    /// Innermost last. The first one is `$`.
+    /// The variables in scope, with the innermost last. The first one is `$`.
     variables: Vec<(String, Value)>,
     out: String,
     budget: &'a mut Budget,
@@ -232,7 +232,7 @@ fn in_json(name: &str) -> Option<&'static str> {
     }
 }
 
-/// The value of a label. Rows have their labels in one text: `a=1,b=2`.
+/// The value of one label. The rows of Docker's tables have all their labels in one text: `a=1,b=2`.
 fn label(labels: &Value, key: &str) -> String {
     match labels {
         Value::String(all) => {

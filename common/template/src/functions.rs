@@ -201,8 +201,8 @@ fn index(of: &Value, key: &Value) -> Result<Value, String> {
     }
 }
 
-/// The value of a missing key: as in Go, the zero value of what the map holds. For an empty map, such as one of labels,
-/// that is most often an empty text.
+/// The result for a missing key: as in Go, the zero value of the map's element type. An empty map has no type to go by,
+/// and gives an empty text, which suits labels.
 fn empty(like: Option<&Value>) -> Value {
     match like {
         None | Some(Value::String(_)) => Value::from(""),

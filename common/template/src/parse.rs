@@ -66,7 +66,7 @@ struct Blocks {
 enum Ender {
     Text,
     End,
-    /// It carries the tokens after `else`, such as `if .X`.
+    /// `{{else}}`, with the tokens that follow the word, such as `if .X`.
     Else(Vec<Token>),
 }
 
@@ -112,7 +112,7 @@ impl Blocks {
                     (_, Ender::Text) => return Err(missing()),
                     (_, Ender::Else(_)) => return Err(format!("{{{{{word}}}}} has two {{{{else}}}}")),
                 },
-                // One `{{end}}` closes both.
+                // `{{else if}}` or `{{else with}}`: one `{{end}}` closes both blocks.
                 Some((Token::Word(word), of)) if word == "if" || word == "with" => vec![self.control(word, of)?],
                 Some(_) => return Err("only if or with may follow else".to_owned()),
             },

@@ -1,4 +1,4 @@
-//! Recognizes a cluster by the digest of its CA, or of one that the CA has replaced.
+//! Recognizes a cluster by the digest of its current CA, or of an earlier one.
 
 use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error as TlsError, OtherError,
@@ -48,8 +48,8 @@ impl WrongPeer {
 /// chain would only cost time.
 const CHAIN: usize = 2 + 2 * Trust::ROTATIONS;
 
-/// A CA names its successor by a certificate for this name. It cannot sign the successor itself, because its path length
-/// is 0 (RFC 5280 §4.2.1.9).
+/// An old CA vouches for its successor by issuing a certificate for this name. It cannot sign the successor's CA
+/// certificate, because its path length is 0 (RFC 5280 §4.2.1.9).
 pub fn successor_name(successor: CaDigest) -> String {
     format!("{successor}.ca.shoal")
 }
