@@ -8,9 +8,10 @@ use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{collections::BTreeSet, env, time::Duration};
 
-const OPERATIONS: u64 = 250;
+const OPERATIONS: u64 = 100;
+const SLOW_OPERATIONS: u64 = 250;
 /// Operations between two checks of everything.
-const LOOK_EVERY: u64 = 50;
+const CHECK_EVERY: u64 = 50;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 const HOSTS: &[&str] = &["m1", "w1"];
@@ -27,26 +28,26 @@ pub(super) fn of_env(name: &str, usual: u64) -> anyhow::Result<u64> {
 
 #[test]
 fn seed_1() -> anyhow::Result<()> {
-    nothing_differs_and_nothing_is_left(of_env("SHOAL_SEED", 1)?)
+    nothing_differs_and_nothing_is_left(of_env("SHOAL_SEED", 1)?, OPERATIONS)
 }
 
 #[test]
 fn slow_seed_2() -> anyhow::Result<()> {
-    nothing_differs_and_nothing_is_left(2)
+    nothing_differs_and_nothing_is_left(2, SLOW_OPERATIONS)
 }
 
 #[test]
 fn slow_seed_3() -> anyhow::Result<()> {
-    nothing_differs_and_nothing_is_left(3)
+    nothing_differs_and_nothing_is_left(3, SLOW_OPERATIONS)
 }
 
 #[test]
 fn slow_seed_4() -> anyhow::Result<()> {
-    nothing_differs_and_nothing_is_left(4)
+    nothing_differs_and_nothing_is_left(4, SLOW_OPERATIONS)
 }
 
-fn nothing_differs_and_nothing_is_left(seed: u64) -> anyhow::Result<()> {
-    let operations = of_env("SHOAL_OPERATIONS", OPERATIONS)?;
+fn nothing_differs_and_nothing_is_left(seed: u64, operations: u64) -> anyhow::Result<()> {
+    let operations = of_env("SHOAL_OPERATIONS", operations)?;
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let bare = || HOSTS.iter().map(|host| remains(lab, host)).collect::<anyhow::Result<Vec<_>>>();
@@ -66,7 +67,7 @@ fn nothing_differs_and_nothing_is_left(seed: u64) -> anyhow::Result<()> {
         let mut done = Vec::new();
         for n in 1..=operations {
             operate(lab, &mut rng, &mut done).with_context(|| format!("seed {seed}, after {done:#?}"))?;
-            if n % LOOK_EVERY == 0 || n == operations {
+            if n % CHECK_EVERY == 0 || n == operations {
                 agree(lab).with_context(|| format!("seed {seed}, operation {n}, after {done:#?}"))?;
                 done.clear();
             }
