@@ -220,8 +220,8 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
         (!record.options.privileged && !tuning.unconfined).then(|| Filter::of(&bounding, &dir.filters())).transpose();
     let filter = filter.map_err(os("create the seccomp filter"))?;
     let text = serde_json::to_vec(&spec::spec(record, dir, &user, &host, &bounding))
-        .map_err(|e| Failure::Os("write the specification", e.into()))?;
-    fs::write(&config, text).map_err(os("write the specification"))?;
+        .map_err(|e| Failure::Os("write the container's OCI configuration", e.into()))?;
+    fs::write(&config, text).map_err(os("write the container's OCI configuration"))?;
 
     let log = (!tuning.log.none)
         .then(|| Log::open(dir.path(), writer::limits(&tuning.log)))
@@ -257,8 +257,8 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let pidfd = rustix::process::Pid::from_raw(pid)
         .ok_or(Errno::ESRCH.into())
         .and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).map_err(io::Error::from))
-        .map_err(os("watch the first process"))?;
-    let start_ticks = process::start_ticks(pid).map_err(os("check the first process"))?.unwrap_or_default();
+        .map_err(os("monitor the container's main process"))?;
+    let start_ticks = process::start_ticks(pid).map_err(os("check the container's main process"))?.unwrap_or_default();
     let boot_id = process::boot_id().map_err(os("read the boot ID"))?;
     socket.map(socket::Listeners::lend).transpose().map_err(os("share the container's socket with the daemon"))?;
     let started = Started { pid, start_ticks, boot_id, started_at_ms: now_ms() };

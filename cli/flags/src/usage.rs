@@ -34,7 +34,7 @@ pub fn of_a_flag(message: &str) -> String {
 
 /// The command-line name of a field of the API.
 fn flag(path: &str) -> String {
-    // Names of network options and of environment variables may contain dots.
+    // Handle network options and environment variables before splitting at dots, because their names may contain dots.
     if let Some(at) = path.find("com.docker.").or_else(|| path.find("parent@")) {
         return format!("opt {}", &path[at..]);
     }

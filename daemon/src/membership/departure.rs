@@ -19,7 +19,7 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
     let reported = async |gone| {
         let mut last = Status::unavailable("no manager is known");
-        // A node that has just been promoted or demoted refuses; another manager may accept.
+        // Try each manager in turn: one that was just promoted or demoted may not run as a manager, and refuses the call.
         for (node, addr) in agent.managers() {
             let asked = async {
                 let channel = line(credentials, BTreeMap::from([(node, addr)])).await?;

@@ -47,7 +47,12 @@ async fn answer(request: Request, daemon: &Daemon, version: cni::Version) -> Res
         }
         Request::Check { container, link, netns: _, previous } => {
             let found = daemon.check(&container, &link).await?;
-            let gone = || Failure::new(Code::UnknownContainer, format!("{container} has no link {link} of Shoal's"));
+            let gone = || {
+                Failure::new(
+                    Code::UnknownContainer,
+                    format!("container {container} has no link {link} on a Shoal network"),
+                )
+            };
             let (attached, differences) = found.ok_or_else(gone)?;
             let Previous { mac, addresses } = previous;
             if let Some(missing) = addresses.iter().find(|old| attached.addresses.iter().all(|now| now.net != **old)) {

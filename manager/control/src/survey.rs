@@ -203,7 +203,7 @@ impl Survey {
         self.dirty.extend(ended.map(|(_, service)| *service));
     }
 
-    /// Whether any node has changed.
+    /// Updates the survey for the nodes that have changed, and returns whether there were any.
     fn follow_nodes(&mut self, before: &State, state: &State) -> bool {
         let changed: Vec<NodeId> = before.nodes.diff(&state.nodes).map(|row| key(&row)).collect();
         if changed.is_empty() {

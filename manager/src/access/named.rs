@@ -97,7 +97,7 @@ impl Named {
             Call::NodeDiskImportVolume => volume(read::<pb::VolumeChunk>(bytes)?.name, false),
             _ => {
                 return Err(Status::internal(format!(
-                    "this daemon cannot tell which objects {} refers to",
+                    "cannot check the rights for {}: this daemon has no rule for that call",
                     call.path()
                 )));
             }

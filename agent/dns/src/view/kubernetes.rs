@@ -8,8 +8,8 @@
 //! | ready endpoint | task that serves |
 //! | pod | task or standalone container |
 //!
-//! Beyond the schema, as CoreDNS does: `10-0-1-11.blue.pod.Z`, if somebody on the network has the address, and
-//! `10-0-1-11.web.blue.svc.Z`. Not done: services of type `ExternalName` (§2.5), because Shoal has none.
+//! Like CoreDNS, this also answers two names that the schema lacks: `10-0-1-11.blue.pod.DOMAIN`, if that address is in use
+//! on the network, and `10-0-1-11.web.blue.svc.DOMAIN`. Shoal has no services of type `ExternalName` (§2.5).
 
 use hickory_proto::rr::{Name, RecordType};
 use shoal_common::{

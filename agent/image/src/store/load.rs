@@ -115,9 +115,10 @@ fn spool(archive: impl Read, root: &Path) -> io::Result<()> {
     let archive = BufReader::with_capacity(CHUNK_BYTES, Unpacked { inner: decompress(packed)?, bounds: &bounds });
     extract(archive, root, Owners::ThisUser, |entry| match &entry.kind {
         // Refuse sparse files: the size limits do not count holes, and hashing them could take years.
-        Kind::File(content) if content.is_sparse() => {
-            Err(io::Error::other(format!("{:?} is a sparse file", entry.path)))
-        }
+        Kind::File(content) if content.is_sparse() => Err(io::Error::other(format!(
+            "{:?} is a sparse file; pack the archive again without tar's --sparse",
+            entry.path
+        ))),
         _ => bounds.borrow_mut().file(),
     })
 }

@@ -104,7 +104,7 @@ impl Frame {
 }
 
 fn four(payload: &[u8]) -> io::Result<[u8; 4]> {
-    payload.try_into().map_err(|_| garbled("a frame has the wrong length"))
+    payload.try_into().map_err(|_| garbled("a message with a terminal size or an exit code does not have 4 bytes"))
 }
 
 fn garbled(what: &'static str) -> io::Error {

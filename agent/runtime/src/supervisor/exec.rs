@@ -206,7 +206,7 @@ fn start(dir: &Path) -> Result<Running, Failure> {
         "oomScoreAdj": tuning.oom_score_adj,
     });
     let path = dir.join("process.json");
-    fs::write(&path, process.to_string()).map_err(os("write the specification"))?;
+    fs::write(&path, process.to_string()).map_err(os("write the command's OCI configuration"))?;
 
     // libcontainer creates sockets next to the state that it reads, so it gets a copy.
     let state = dir.join(&record.id);

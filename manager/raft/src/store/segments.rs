@@ -217,7 +217,7 @@ impl Segments {
         let bytes = file.read_all()?;
         let damaged = |why: String| damaged(format!("{name}: {why}"));
         if !record::is_segment(&bytes, number, &self.incarnation) {
-            return Err(damaged("its head is not that of this segment of this store".to_owned()));
+            return Err(damaged("its header is damaged, or belongs to another log file or another store".to_owned()));
         }
         if number != self.seq + 1 {
             return Err(damaged(format!("the records {} to {} before it are missing", self.seq + 1, number - 1)));

@@ -122,8 +122,9 @@ impl State {
             && self.instance_on(data.node, &data.volume) == data.instance
     }
 
-    /// The claims that end because a user has removed this volume instance from this node. The claim may name an
-    /// earlier node of the same host. A removal on a cloned machine does not end the claims on the original.
+    /// The claims that end because a user has removed this volume instance from this node. A claim that names
+    /// another node ends only if that node no longer reports the instance. So a host that rejoined under a new id ends
+    /// its old claims, but a clone does not end those of the original.
     pub(crate) fn ended_by_removal(&self, node: NodeId, instance: VolumeInstanceId) -> impl Iterator<Item = u64> {
         let ends = move |data: &Data| data.node == node || !self.is_present(data);
         self.claims
