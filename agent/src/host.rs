@@ -66,7 +66,7 @@ pub struct HostConfig {
 pub enum Error {
     #[error("cannot open the container runtime")]
     Runtime(#[source] shoal_runtime::Error),
-    #[error("cannot open the kernel's networking")]
+    #[error("cannot access the kernel's network configuration")]
     Kernel(#[source] shoal_kernel::Error),
     #[error("cannot read the host's network")]
     Network(#[source] shoal_kernel::Error),

@@ -98,5 +98,7 @@ pub(crate) fn borrow(record: &Record) -> io::Result<UnixListener> {
         RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
         _ => None,
     });
-    listener.map(UnixListener::from).ok_or_else(|| io::Error::other("the supervisor has sent no listener"))
+    listener
+        .map(UnixListener::from)
+        .ok_or_else(|| io::Error::other("the container's supervisor process sent no listening socket"))
 }

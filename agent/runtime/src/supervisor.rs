@@ -147,10 +147,10 @@ struct Stdio {
 /// Gives this process its own session, mount namespace and standard streams. Orphaned processes of the container become
 /// its children.
 fn stand_apart() -> Result<Stdio, Failure> {
-    let keep = |fd: &dyn AsFd| fd.as_fd().try_clone_to_owned().map_err(os("keep a standard stream"));
+    let keep = |fd: &dyn AsFd| fd.as_fd().try_clone_to_owned().map_err(os("duplicate stdin, stdout or stderr"));
     let error = keep(&io::stderr())?;
     let client = match rustix::net::sockopt::socket_type(&error) {
-        Ok(_) => Some(Client::new(UnixStream::from(error)).map_err(os("keep a standard stream"))?),
+        Ok(_) => Some(Client::new(UnixStream::from(error)).map_err(os("duplicate stdin, stdout or stderr"))?),
         Err(_) => None,
     };
     let io = Stdio { lock: keep(&io::stdin())?, report: File::from(keep(&io::stdout())?), client };
@@ -160,7 +160,8 @@ fn stand_apart() -> Result<Stdio, Failure> {
         Ok(_) | Err(Errno::EPERM) => {}
         Err(e) => return Err(Failure::Os("start a session", e.into())),
     }
-    nix::sys::prctl::set_child_subreaper(true).map_err(|e| Failure::Os("become a subreaper", e.into()))?;
+    nix::sys::prctl::set_child_subreaper(true)
+        .map_err(|e| Failure::Os("become the parent of orphaned container processes", e.into()))?;
     rootfs::leave_host_mounts().map_err(os("create a mount namespace"))?;
     Ok(io)
 }
@@ -199,7 +200,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     write_files(record, dir)?;
 
     // Save our own OOM score. libcontainer overwrites it with the container's, so that the container inherits it.
-    let own_oom_score = fs::read_to_string(OOM_SCORE_ADJ).map_err(os("read our own out-of-memory score"))?;
+    let own_oom_score = fs::read_to_string(OOM_SCORE_ADJ).map_err(os("read Shoal's own out-of-memory score"))?;
     let cgroups = Cgroups::of_host();
     cgroup::create_parents(&record.cgroup, cgroups);
     let devices = devices::chosen(&tuning.devices)?;
@@ -247,9 +248,9 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
         .map_err(os("limit the container's swap"))?;
     let grace = record.stop_grace.unwrap_or(ContainerSpec::DEFAULT_STOP_GRACE);
     let stop = Stop::when_terminated(terminations, record.stop_signal, grace);
-    let listener = ends::listen(&record.attach).map_err(os("listen for clients"))?;
+    let listener = ends::listen(&record.attach).map_err(os("listen for attach connections"))?;
     let pump = Pump::new(ends, Slow::Drop).log_to(log).with_stop(Some(stop));
-    let mut pump = pump.listen(listener).map_err(os("listen for clients"))?;
+    let mut pump = pump.listen(listener).map_err(os("listen for attach connections"))?;
     if let Some(client) = client {
         pump.add(client);
     }

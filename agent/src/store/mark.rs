@@ -47,7 +47,10 @@ impl Mark {
         let Some(bytes) = durable::read(&self.path).map_err(Error::File)? else { return Ok(None) };
         let slots: Vec<Option<Slot>> = bytes.chunks(SLOT_BYTES).map(decode).collect();
         if bytes.len() != SLOTS * SLOT_BYTES || slots.iter().all(Option::is_none) {
-            return Err(Error::Damaged { path: self.path.clone(), why: "neither of its slots is valid".to_owned() });
+            return Err(Error::Damaged {
+                path: self.path.clone(),
+                why: "both copies of the value in this file are invalid".to_owned(),
+            });
         }
         self.slots.copy_from_slice(&slots);
         self.file = Some(self.open()?);

@@ -154,7 +154,7 @@ fn assignment<'a>(
         }
         match key {
             HEAD => {
-                head = Some(msgpack::from_slice::<Head>(bytes).map_err(|e| format!("its head cannot be read: {e}"))?)
+                head = Some(msgpack::from_slice::<Head>(bytes).map_err(|e| format!("its header cannot be read: {e}"))?)
             }
             _ if Specs::has(key) => msgpack::with_decoder(&mut bytes, |row| specs.load(key, row, &mut found))
                 .map_err(|e| format!("a spec cannot be read: {e}"))?,
@@ -163,7 +163,7 @@ fn assignment<'a>(
         }
     }
     let Some(head) = head else {
-        return if found.rows() == 0 { Ok(None) } else { Err("its head is missing".to_owned()) };
+        return if found.rows() == 0 { Ok(None) } else { Err("its header is missing".to_owned()) };
     };
     if head.rows != found.rows() {
         return Err(format!("it has {} of {} rows", found.rows(), head.rows));

@@ -73,7 +73,7 @@ impl Process {
         let socket = PathBuf::from(socket);
         let listener = listen(&socket).map_err(explain(format!("listen at {}", socket.display())))?;
         let tun = tun::create(&link).map_err(explain("create a TUN link".to_owned()))?;
-        let tunnel = Tunnel::new(tun, udp, port, mtu).map_err(explain("draw a key".to_owned()))?;
+        let tunnel = Tunnel::new(tun, udp, port, mtu).map_err(explain("generate a WireGuard key".to_owned()))?;
         Ok(Self { tunnel: Arc::new(tunnel), listener, socket })
     }
 

@@ -34,7 +34,7 @@ pub fn start(program: &Path, socket: &Path, link: &LinkName, port: u16, mtu: Mtu
     let mut said = String::new();
     match answer.read_to_string(&mut said) {
         Ok(_) if said == READY => Ok(()),
-        Ok(0) => Err(io::Error::other("the process ended at once")),
+        Ok(0) => Err(io::Error::other("the WireGuard process exited right after its start")),
         Ok(_) => Err(io::Error::other(said)),
         Err(error) => {
             process.start_kill()?;

@@ -203,7 +203,7 @@ impl<'a> Tree<'a> {
     /// Hides a file of the lower layers. A file of this layer with the same name stays (image-spec, layer.md).
     fn white_out(&mut self, parent: &Path, name: &[u8]) -> io::Result<()> {
         if matches!(name, b"" | b"." | b"..") {
-            return Err(invalid("the whiteout names no file"));
+            return Err(invalid("it is a deletion marker (.wh.) without a valid file name"));
         }
         let path = parent.join(OsStr::from_bytes(name));
         let place = self.root.join(&path);
@@ -238,7 +238,7 @@ fn clean(path: &Path) -> io::Result<PathBuf> {
             Component::Normal(name) => clean.push(name),
             Component::CurDir | Component::RootDir => {}
             Component::ParentDir if clean.pop() => {}
-            Component::ParentDir | Component::Prefix(_) => return Err(invalid("the name leads out of the layer")),
+            Component::ParentDir | Component::Prefix(_) => return Err(invalid("its path points outside the layer")),
         }
     }
     Ok(clean)

@@ -58,5 +58,5 @@ pub(crate) fn silence() -> Result<(), Failure> {
     let replaced = nix::unistd::dup2_stdin(&null)
         .and_then(|()| nix::unistd::dup2_stdout(&null))
         .and_then(|()| nix::unistd::dup2_stderr(&null));
-    replaced.map_err(|e| Failure::Os("replace the standard streams", e.into()))
+    replaced.map_err(|e| Failure::Os("redirect stdin, stdout and stderr", e.into()))
 }

@@ -122,7 +122,7 @@ fn readable(dir: &Dir, name: &str) -> Result<Option<Record>, Unreadable> {
     use Unreadable::{Damaged, ForNow};
     match dir.record() {
         Ok(Some(record)) if record.id == name => Ok(Some(record)),
-        Ok(Some(record)) => Err(Damaged(format!("its {RECORD} is that of container {}", record.id))),
+        Ok(Some(record)) => Err(Damaged(format!("its {RECORD} belongs to container {}", record.id))),
         Ok(None) => match dir.is_empty() {
             Ok(true) => Ok(None),
             Ok(false) => Err(Damaged(format!("its {RECORD} is missing"))),

@@ -9,7 +9,7 @@ impl Runtime {
     pub async fn set_hosts(&self, id: &str, lines: Vec<String>) -> Result<(), Error> {
         let record = self.running(id)?;
         let dir = self.dir(&record.id);
-        blocking("write a container's hosts", move || {
+        blocking("write a container's /etc/hosts", move || {
             hosts::set(&record.hosts, &dir, &lines)
                 .map_err(Error::file("update the host names in", dir.at(hosts::FILE)))
         })

@@ -69,7 +69,7 @@ impl Frame {
         };
         let (kind, length) = (header.get_u8(), header.get_u32() as usize);
         if length > PAYLOAD_MAX_BYTES {
-            return Err(garbled("a frame exceeds the size limit"));
+            return Err(garbled("a message of an exec or attach session is too large"));
         }
         if bytes.len() < HEADER_BYTES + length {
             return Ok(None);
@@ -88,7 +88,9 @@ impl Frame {
             b'2' => Frame::Output(LogStream::Stderr, payload),
             b'r' => Frame::Running,
             b'f' => {
-                let (kind, reason) = payload.split_first().ok_or_else(|| garbled("a failure frame lacks its kind"))?;
+                let (kind, reason) = payload
+                    .split_first()
+                    .ok_or_else(|| garbled("an error message of an exec or attach session is empty"))?;
                 let fault = match kind {
                     b'n' => Fault::NotFound,
                     b'x' => Fault::NotExecutable,
@@ -97,7 +99,7 @@ impl Frame {
                 Frame::Failed(fault, String::from_utf8_lossy(reason).into_owned())
             }
             b'x' => Frame::Exit(i32::from_be_bytes(four(&payload)?)),
-            _ => return Err(garbled("a frame has an unknown kind")),
+            _ => return Err(garbled("a message of an exec or attach session has an unknown type")),
         };
         Ok(Some(frame))
     }

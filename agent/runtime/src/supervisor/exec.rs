@@ -152,8 +152,8 @@ fn reap_all() {
 
 /// The client, connected to our standard input.
 fn client() -> Result<Client, Failure> {
-    let socket = io::stdin().as_fd().try_clone_to_owned().map_err(os("keep standard input"))?;
-    let client = Client::new(UnixStream::from(socket)).map_err(os("keep standard input"))?;
+    let socket = io::stdin().as_fd().try_clone_to_owned().map_err(os("duplicate standard input"))?;
+    let client = Client::new(UnixStream::from(socket)).map_err(os("duplicate standard input"))?;
     silence()?;
     match nix::unistd::setsid() {
         // EPERM means that this process already leads a group, because it was run from a shell.
@@ -179,7 +179,7 @@ fn start(dir: &Path) -> Result<Running, Failure> {
     let record = container.record()?.ok_or_else(|| Failure::NoRecord(container.path().display().to_string()))?;
     let config = request.config;
     let started = container.started()?.ok_or(Failure::Ended)?;
-    let first = process::open(&started).map_err(os("check the first process"))?.ok_or(Failure::Ended)?;
+    let first = process::open(&started).map_err(os("check the container's main process"))?.ok_or(Failure::Ended)?;
 
     // The root file system is mounted only in the container's mount namespace.
     let root = PathBuf::from(format!("/proc/{}/root", started.pid));

@@ -59,7 +59,7 @@ pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
         Ok::<_, io::Error>(flags.contains(rustix::fs::StatVfsMountFlags::RDONLY))
     };
     let program = dir.join("init");
-    if is_read_only(Path::new(OWN)).map_err(os("check our own program"))? {
+    if is_read_only(Path::new(OWN)).map_err(os("check the shoal executable"))? {
         // The mount stays alive while the program is open. Detaching it allows `dir` to be deleted.
         let _ = unmount(&program, UnmountFlags::DETACH);
         return Ok(());
@@ -72,10 +72,10 @@ pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
         mount_remount(&program, MountFlags::BIND | MountFlags::RDONLY, c"")?;
         is_read_only(&program)
     });
-    if !mounted.map_err(os("mount our own program"))? {
-        return Err(Failure::Os("protect our own program", io::ErrorKind::PermissionDenied.into()));
+    if !mounted.map_err(os("mount the shoal executable"))? {
+        return Err(Failure::Os("make the shoal executable read-only", io::ErrorKind::PermissionDenied.into()));
     }
-    Err(os("run our own program again")(Command::new(program).args(env::args_os().skip(1)).exec()))
+    Err(os("run the shoal executable again")(Command::new(program).args(env::args_os().skip(1)).exec()))
 }
 
 impl Parent {

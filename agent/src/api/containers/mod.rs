@@ -86,7 +86,9 @@ impl node_containers_server::NodeContainers for Sessions {
         self.check(&request)?;
         let mut inputs = request.into_inner();
         let first = inputs.message().await?.unwrap_or_default();
-        let start = first.start.ok_or_else(|| Status::invalid_argument("the first message must say what to start"))?;
+        let start = first
+            .start
+            .ok_or_else(|| Status::invalid_argument("the first message of the stream must be a start request"))?;
         let id = containers::id(WorkloadId(start.container));
         let config = ExecConfig {
             args: start.args,
