@@ -148,7 +148,7 @@ impl GuestService {
         self.release(of(key)).await?;
         self.journal
             .remove(key)
-            .map_err(|e| Status::unavailable(format!("cannot delete an old entry of the journal: {e}")))
+            .map_err(|e| Status::unavailable(format!("cannot delete an old record of a released container: {e}")))
     }
 
     async fn release(&self, request: pb::ReleaseGuestsRequest) -> Result<(), Status> {

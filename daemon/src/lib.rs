@@ -131,7 +131,7 @@ async fn open(config: &Config) -> anyhow::Result<(Host, Flock<File>)> {
     fs::create_dir_all(&config.run_dir)
         .with_context(|| format!("cannot create the directory {}", config.run_dir.display()))?;
     fs::set_permissions(&config.data_dir, Permissions::from_mode(0o700))
-        .with_context(|| format!("cannot protect {}", config.data_dir.display()))?;
+        .with_context(|| format!("cannot restrict the permissions of {}", config.data_dir.display()))?;
     let lock = lock(&config.data_dir)?;
     format::settle(&config.data_dir)?;
     let host = Host::open(HostConfig {
@@ -303,7 +303,7 @@ fn listen(socket: &Path) -> anyhow::Result<UnixListener> {
     let listener = UnixListener::bind(socket).with_context(|| format!("cannot listen at {}", socket.display()))?;
     // Anyone who can use this socket is root on every host of the cluster.
     fs::set_permissions(socket, Permissions::from_mode(0o600))
-        .with_context(|| format!("cannot protect {}", socket.display()))?;
+        .with_context(|| format!("cannot restrict the permissions of {}", socket.display()))?;
     Ok(listener)
 }
 

@@ -13,7 +13,7 @@ pub(crate) fn node<T>(request: &Request<T>) -> Result<PeerIdentity, Status> {
 /// The address of the peer.
 pub(crate) fn address<T>(request: &Request<T>) -> Result<SocketAddr, Status> {
     let peer = request.extensions().get::<Peer>();
-    peer.map(|p| p.addr).ok_or_else(|| Status::internal("the server does not know who is connected"))
+    peer.map(|p| p.addr).ok_or_else(|| Status::internal("the manager cannot identify the caller of this connection"))
 }
 
 pub(crate) fn manager<T>(request: &Request<T>) -> Result<PeerIdentity, Status> {

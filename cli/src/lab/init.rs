@@ -108,7 +108,7 @@ fn launch(dir: &Path, kind: Kind) -> io::Result<()> {
         return Err(io::Error::other("it is already on"));
     }
     let log = fs::OpenOptions::new().create(true).append(true).open(dir.join("init.log"))?;
-    setsid().map_err(doing("leave the terminal"))?;
+    setsid().map_err(doing("detach from the terminal"))?;
     unshare(kind.namespaces()).map_err(doing("create namespaces"))?;
     let mut init = Command::new(exe)
         .arg(VERB)

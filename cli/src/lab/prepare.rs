@@ -29,7 +29,7 @@ pub(super) fn with_cgroups(name: &OsStr) -> io::Result<()> {
     // A new sysfs shows the links of its network namespace but has no cgroups, so move the machine's cgroups into it.
     fs::create_dir(ASIDE)?;
     mount(Some("/sys/fs/cgroup"), ASIDE, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)
-        .map_err(doing("set the cgroups aside"))?;
+        .map_err(doing("move the cgroup mount to a temporary place"))?;
     mount(NONE, ASIDE, NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE).map_err(doing("keep the cgroups apart"))?;
     // Without this, the mount table would list every cgroup hierarchy twice. EINVAL means that /sys was not mounted.
     match umount2("/sys", MntFlags::MNT_DETACH) {
@@ -37,7 +37,7 @@ pub(super) fn with_cgroups(name: &OsStr) -> io::Result<()> {
         Err(e) => return Err(doing("unmount the machine's /sys")(e)),
     }
     mount(Some("sysfs"), "/sys", Some("sysfs"), HARDENED, NONE).map_err(doing("mount /sys"))?;
-    mount(Some(ASIDE), "/sys/fs/cgroup", NONE, MsFlags::MS_MOVE, NONE).map_err(doing("put the cgroups back"))?;
+    mount(Some(ASIDE), "/sys/fs/cgroup", NONE, MsFlags::MS_MOVE, NONE).map_err(doing("move the cgroup mount back"))?;
     fs::remove_dir(ASIDE)?;
     mount(Some("proc"), "/proc", Some("proc"), HARDENED, NONE).map_err(doing("mount /proc"))?;
     chdir("/").map_err(doing("change to /"))

@@ -119,7 +119,10 @@ impl Server {
                 json(StatusCode::OK, &client.diagnosis().trace(request).await?.into_inner())
             }
             ("GET", path) => file(if path.is_empty() { "index.html" } else { path }),
-            _ => refusal(StatusCode::METHOD_NOT_ALLOWED, "this page changes nothing"),
+            _ => refusal(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "this web page is read-only: make changes with the command 'shoal'",
+            ),
         })
     }
 }

@@ -78,7 +78,11 @@ pub async fn service(
                     progress(watch.summary(), &reply.warnings);
                 }
                 Ok(Ok(None) | Err(_)) if reconnects.remain() => break,
-                Ok(Ok(None)) => return Err(Status::unavailable("the manager ended the watch")),
+                Ok(Ok(None)) => {
+                    return Err(Status::unavailable(
+                        "the manager stopped sending updates while this command was waiting",
+                    ));
+                }
                 Ok(Err(status)) => return Err(status),
             }
         }

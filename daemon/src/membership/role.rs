@@ -292,7 +292,9 @@ impl RoleController {
         // Clear the log store's id first. After a crash, a later promotion then starts with a new log.
         let path = self.config.joined();
         if let Some(joined) = Joined::find(&path)?.filter(|joined| joined.incarnation.is_some()) {
-            Joined { incarnation: None, ..joined }.store(&path).context("cannot forget the log")?;
+            Joined { incarnation: None, ..joined }
+                .store(&path)
+                .context("cannot delete this host's copy of the managers' log")?;
         }
         let dir = self.config.raft_dir();
         match manager {

@@ -201,7 +201,7 @@ impl Consensus {
         match self.propose_as_leader(logged).await {
             Ok(done) => Ok(done),
             Err(LeaderError::NotLeader) => {
-                Err(ProposeError::NoLeader { reachable: "this member does not lead any more".to_owned() })
+                Err(ProposeError::NoLeader { reachable: "this manager is no longer the leader".to_owned() })
             }
             Err(LeaderError::Unsure(why)) => Err(ProposeError::Unconfirmed { why }),
         }
@@ -325,7 +325,7 @@ impl Consensus {
             Ok(Ok(_)) => Ok(last),
             Ok(Err(RaftError::Fatal(e))) => Err(stopped(&e)),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
-                Err(ProposeError::NoLeader { reachable: "this member does not lead any more".to_owned() })
+                Err(ProposeError::NoLeader { reachable: "this manager is no longer the leader".to_owned() })
             }
             Ok(Err(RaftError::APIError(e))) => Err(ProposeError::NoLeader { reachable: e.to_string() }),
             Err(_) => Err(ProposeError::late(self.0.settings.deadline)),

@@ -148,7 +148,9 @@ where
     S: Stream<Item = Result<Vec<u8>, Status>> + Send + Unpin,
 {
     let sender = hear_raft(member, from)?;
-    let Some(head) = pieces.next().await else { return Err(Status::invalid_argument("an empty stream")) };
+    let Some(head) = pieces.next().await else {
+        return Err(Status::invalid_argument("the stream ended before its first message"));
+    };
     let Announced { vote, meta, sha256, after } = decode(&head?)?;
     sender.may_claim(&vote, member.term())?;
     let (disk, snapshots) = (member.disk().clone(), member.snapshots().clone());
@@ -239,7 +241,7 @@ impl RaftService for Server {
 
 fn refusal(error: LeaderError) -> Status {
     match error {
-        LeaderError::NotLeader => Status::failed_precondition("this member does not lead"),
+        LeaderError::NotLeader => Status::failed_precondition("this manager is not the leader"),
         LeaderError::Unsure(why) => Status::unavailable(why),
     }
 }

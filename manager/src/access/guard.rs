@@ -32,7 +32,7 @@ impl Guard {
     async fn admit(&self, path: &str, peer: Option<&Peer>) -> Result<(Call, Permit), Status> {
         // Tonic would refuse an unknown path too, but only after the caller is admitted.
         let call = Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("there is no call {path:?}")))?;
-        let peer = peer.ok_or_else(|| Status::internal("the server does not know who is connected"))?;
+        let peer = peer.ok_or_else(|| Status::internal("the manager cannot identify the caller of this connection"))?;
         let permit = self.in_flight.begin(peer)?;
         if let Some(node) = pace::is_paced(peer) {
             // The permit is taken first, so no more calls can wait here than may be under way.

@@ -40,7 +40,7 @@ impl Reports {
     /// Returns when the reports are applied.
     pub(super) async fn submit(&self, rows: Rows) -> Result<(), Status> {
         let (done, outcome) = oneshot::channel();
-        let gone = || Status::unavailable("this manager is ending");
+        let gone = || Status::unavailable("this manager is shutting down");
         self.0.send((rows, done)).await.map_err(|_| gone())?;
         outcome.await.map_err(|_| gone())?
     }

@@ -37,7 +37,7 @@ pub(super) fn deployment(
                 ));
             }
             Ok(mode) => drop(request.policies.insert(name.clone(), mode.to_string())),
-            Err(why) => wrong.push(refused(&mode.at, format!("{:?} is no policy", why.value), &why.reason)),
+            Err(why) => wrong.push(refused(&mode.at, format!("{:?} is not a valid policy", why.value), &why.reason)),
         }
     }
     let mut bytes = 0;

@@ -63,6 +63,8 @@ async fn ready(mut output: Output) -> Result<Output, Error> {
         Some(pb::ProcessOutput { exit_code, unstarted, .. }) if !unstarted.is_empty() => {
             Err(Error::Unstarted { why: unstarted, exit_code })
         }
-        Some(_) | None => Err(Status::internal("the host did not confirm the session").into()),
+        Some(_) | None => {
+            Err(Status::internal("the container's host did not confirm the attach or exec session").into())
+        }
     }
 }

@@ -249,7 +249,10 @@ impl Segments {
             match head.kind {
                 Kind::Entry => {
                     if let Some(next) = self.next.filter(|next| head.index != *next) {
-                        return Err(damaged(format!("entry {} is where entry {next} should be", head.index)));
+                        return Err(damaged(format!(
+                            "the log is out of order: found entry {}, expected entry {next}",
+                            head.index
+                        )));
                     }
                     let Some(next) = head.index.checked_add(1) else {
                         return Err(damaged(format!("no entry can have the index {}", head.index)));
@@ -370,7 +373,7 @@ impl Segments {
     }
 
     fn active(&mut self) -> io::Result<&mut Segment> {
-        self.segments.last_mut().ok_or_else(|| io::Error::other("the log has no segment to write to"))
+        self.segments.last_mut().ok_or_else(|| io::Error::other("the managers' log has no open file to write to"))
     }
 
     /// Adds a record to the buffer, and returns its future offset.

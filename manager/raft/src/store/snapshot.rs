@@ -240,7 +240,8 @@ impl Snapshots {
 impl Current {
     fn open(disk: &Disk, name: String) -> io::Result<Self> {
         let file = disk.open(&name)?;
-        let head = read_head(&file).ok_or_else(|| damaged(format!("{name}: its head is unreadable")))?;
+        let head =
+            read_head(&file).ok_or_else(|| damaged(format!("the header of the snapshot file {name} is unreadable")))?;
         let data = Data { file, bytes: head.bytes, sha256: head.sha256, nonce: head.nonce, aside: None };
         let current = Self { name, meta: head.meta, data };
         current.check()?;
@@ -436,7 +437,7 @@ impl Receiving {
 fn encode_head(head: &Head) -> io::Result<Vec<u8>> {
     let body = codec::encode(head)?;
     if 20 + body.len() > HEAD_BYTES {
-        return Err(io::Error::other(format!("a snapshot's head of {} bytes is too long", body.len())));
+        return Err(io::Error::other(format!("the header of a snapshot has {} bytes, which is too long", body.len())));
     }
     let mut bytes = Vec::with_capacity(20 + body.len());
     bytes.extend_from_slice(&MAGIC);

@@ -81,7 +81,7 @@ fn joined(tree: &sled::Tree, from: u64, to: u64) -> io::Result<BTreeMap<u64, Vec
     for row in tree.range(from.to_be_bytes()..to.to_be_bytes()) {
         let (key, value) = row.map_err(unreadable)?;
         let (Some(number), Some((more, piece))) = (key.first_chunk().copied(), value.split_first()) else {
-            return Err(damaged("a row is too short"));
+            return Err(damaged("a record in the old database is too short"));
         };
         let number = u64::from_be_bytes(number);
         if begun.is_some_and(|begun| begun != number) {
