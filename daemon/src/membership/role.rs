@@ -294,7 +294,7 @@ impl RoleController {
         if let Some(joined) = Joined::find(&path)?.filter(|joined| joined.incarnation.is_some()) {
             Joined { incarnation: None, ..joined }
                 .store(&path)
-                .context("cannot delete this host's copy of the managers' log")?;
+                .context("cannot record that this host has given up its copy of the managers' log")?;
         }
         let dir = self.config.raft_dir();
         match manager {
