@@ -1,4 +1,4 @@
-//! Shows the spec of a service in the [spelling](crate::swarm::spelling) of the client that wrote it last.
+//! Shows the spec of a service in the [spelling] of the client that wrote it last.
 
 use serde_json::Value;
 use shoal_json::Object;
