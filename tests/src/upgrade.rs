@@ -117,14 +117,17 @@ impl Upgrade {
 
     /// Upgrades all hosts. Calls `meanwhile` after each one with its name.
     pub fn all(&self, mut meanwhile: impl FnMut(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        // All hosts run the same version at first, so the managers' answer names none.
-        let mut next = self.check()?.nodes.first().context("there is no host")?.hostname.clone();
-        while !next.is_empty() {
+        let mut waiting: Vec<String> = self.check()?.nodes.into_iter().map(|node| node.hostname).collect();
+        let mut named = String::new();
+        while let Some(first) = waiting.first() {
+            // The managers name no host while all have the same version and level, which two builds may share.
+            let next = if named.is_empty() { first.clone() } else { named };
+            waiting.retain(|host| *host != next);
             let begin = Instant::now();
             self.upgrade(&next)?;
             eprintln!("{next} runs the new version after {:.1} s", begin.elapsed().as_secs_f32());
             meanwhile(&next)?;
-            next = self.back()?.next;
+            named = self.back()?.next;
         }
         Ok(())
     }
