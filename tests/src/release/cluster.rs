@@ -200,6 +200,10 @@ fn differences(before: &Value, now: Option<&Value>, at: &str, by_value: bool, fo
     match (before, now) {
         // The keys of these are ids of tasks, which a reboot replaces.
         (Value::Object(_), Some(Value::Object(_))) if at == "/Containers" => {}
+        // The keys are the hosts that run a network's tasks, and the new tasks may run on others.
+        (Value::Object(before), Some(Value::Object(now))) if at == "/Hosts" => {
+            before.values().for_each(|host| differences(host, now.values().next(), "/Hosts/*", by_value, found));
+        }
         (Value::Object(before), Some(Value::Object(now))) => {
             before
                 .iter()
