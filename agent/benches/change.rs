@@ -50,6 +50,7 @@ async fn main() {
         Arc::make_mut(&mut Arc::make_mut(first.tasks.get_mut(&WorkloadId(HERE)).unwrap()).container).args =
             ["sh", "-c", "exec sleep 100000"].map(String::from).to_vec();
         let web = ServiceAssignment {
+            is_removed: false,
             name: "web".parse().unwrap(),
             aliases: vec![],
             mode: EndpointMode::Vip,

@@ -27,6 +27,8 @@ fn endpoint(task: u64) -> Endpoint {
 
 pub(crate) fn task(id: u64) -> TaskAssignment {
     TaskAssignment {
+        directories: Default::default(),
+        lease: None,
         instances: Default::default(),
         service: SERVICE,
         service_name: "web".parse().unwrap(),
@@ -101,7 +103,8 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
     let subnet = Subnet { net, gateway: "10.0.1.1".parse().unwrap(), ip_range: None, aux: [].into() };
     let entry = |id: u64, node: NodeId| (WorkloadId(id), row(id, node, true));
     Assignment {
-        pulls: Default::default(),
+        paths: Default::default(),
+        preparations: Default::default(),
         tunnels: Default::default(),
         generation: Generation(generation),
         node: Some(NodeAssignment {

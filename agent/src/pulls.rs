@@ -1,92 +1,73 @@
-//! Pulls the images that an update is about to need on this host, and reports when they are here.
+//! Gets the images of tasks and of preparations. Only a pull takes a turn, and all who need one image share it.
 
-use shoal_common::{WorkloadId, assignment::Assignment, chain, pull::PullStatus};
-use shoal_image::Error;
-use shoal_image::Images;
-use shoal_proto::convert::{PullReport, Report};
-use shoal_rt::tasks::caught;
+use shoal_image::{Error, Images};
+use shoal_rt::mutex::lock;
+use shoal_runtime::Reference;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     pin::pin,
-    sync::Arc,
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 use tokio::{
-    sync::{Semaphore, watch},
-    task::{AbortHandle, JoinSet},
-    time::{Instant, sleep, timeout},
+    sync::{OnceCell, OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout},
 };
-use tokio_util::sync::CancellationToken;
-
-use crate::session::report::Reports;
 
 /// The most pulls at once. More would only share the same disk and network.
 const AT_ONCE: usize = 4;
-/// The pauses before the retries of a pull that failed with a transient error. Each pull also retries its own requests.
-const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(8)];
 /// The shortest and the longest time between two reports of progress. Each report costs an entry of the Raft log.
 const PROGRESS_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
 
-/// Runs until `shutdown`. A pull that is no longer assigned is abandoned.
-pub(crate) async fn run(
+/// The turn of one image. It ends when nobody needs the image any more.
+type Turn = OnceCell<OwnedSemaphorePermit>;
+
+/// Clones share the turns.
+#[derive(Debug, Clone)]
+pub(crate) struct Pulls {
     images: Images,
-    mut assignment: watch::Receiver<Arc<Assignment>>,
-    reports: Reports,
-    shutdown: CancellationToken,
-) {
-    let turns = Arc::new(Semaphore::new(AT_ONCE));
-    let (mut work, mut begun) = (JoinSet::new(), BTreeMap::<WorkloadId, AbortHandle>::new());
-    loop {
-        let assigned = assignment.borrow_and_update().pulls.clone();
-        begun.extract_if(.., |id, _| !assigned.contains_key(id)).for_each(|(_, pull)| pull.abort());
-        while work.try_join_next().is_some() {}
-        for (id, pull) in assigned {
-            let (images, reports, turns) = (images.clone(), reports.clone(), turns.clone());
-            begun.entry(id).or_insert_with(|| {
-                work.spawn(async move {
-                    let _turn = turns.acquire().await;
-                    let say = |status| reports.record(Report::Pull(PullReport { pull: id, status }));
-                    say(
-                        match caught(all(&images, &pull.images, |progress| say(PullStatus::UnderWay(progress)))).await {
-                            Ok(Ok(())) => PullStatus::Done,
-                            Ok(Err(error)) => PullStatus::Failed(chain(&error)),
-                            Err(panic) => PullStatus::Failed(format!("a defect of shoal: {panic}")),
-                        },
-                    );
-                })
+    free: Arc<Semaphore>,
+    /// By the canonical name of the image.
+    turns: Arc<Mutex<BTreeMap<String, Weak<Turn>>>>,
+}
+
+impl Pulls {
+    pub(crate) fn new(images: Images) -> Self {
+        Self { images, free: Arc::new(Semaphore::new(AT_ONCE)), turns: Arc::default() }
+    }
+
+    /// Pulls the image unless it is here. Reports the progress at growing intervals.
+    pub(crate) async fn ensure(&self, image: &str, say: impl Fn(String)) -> Result<(), Error> {
+        let (turn, name) = (self.turn(image), image.split_once('@').map_or(image, |(name, _)| name));
+        let mut waiting = pin!(turn.get_or_init(|| async {
+            Arc::clone(&self.free).acquire_owned().await.expect("the semaphore is never closed")
+        }));
+        // A user may load the image in the meantime.
+        while self.images.resolve(image)?.is_none() && timeout(PROGRESS_EVERY.0, &mut waiting).await.is_err() {
+            say(format!("waiting to fetch the image {name}: {AT_ONCE} others are being fetched"));
+        }
+        let (begun, mut pull) = (Instant::now(), pin!(self.images.ensure(image)));
+        loop {
+            let pause = (begun.elapsed() / 4).clamp(PROGRESS_EVERY.0, PROGRESS_EVERY.1);
+            if let Ok(pulled) = timeout(pause, &mut pull).await {
+                return pulled.map(drop);
+            }
+            let megabytes = |bytes: u64| bytes as f64 / 1e6;
+            say(match self.images.progress(image).filter(|progress| progress.total_bytes > 0) {
+                Some(p) => {
+                    format!("pulling {name}: {:.1} of {:.1} MB", megabytes(p.done_bytes), megabytes(p.total_bytes))
+                }
+                None => format!("pulling {name}: waiting for its registry"),
             });
         }
-        if !matches!(shutdown.run_until_cancelled(assignment.changed()).await, Some(Ok(()))) {
-            return;
-        }
     }
-}
 
-async fn all(images: &Images, wanted: &BTreeSet<String>, say: impl Fn(String)) -> Result<(), Error> {
-    for image in wanted {
-        let mut pauses = PAUSES.into_iter();
-        while let Err(error) = ensure(images, image, &say).await {
-            let Some(pause) = pauses.next().filter(|_| error.is_transient()) else { return Err(error) };
-            say(format!("about to pull again: {}", chain(&error)));
-            sleep(pause).await;
-        }
-    }
-    Ok(())
-}
-
-/// Pulls the image unless it is here. Reports the progress at growing intervals.
-pub(crate) async fn ensure(images: &Images, image: &str, say: impl Fn(String)) -> Result<(), Error> {
-    let (begun, mut pull) = (Instant::now(), pin!(images.ensure(image)));
-    let name = image.split_once('@').map_or(image, |(name, _)| name);
-    loop {
-        let pause = (begun.elapsed() / 4).clamp(PROGRESS_EVERY.0, PROGRESS_EVERY.1);
-        if let Ok(pulled) = timeout(pause, &mut pull).await {
-            return pulled.map(drop);
-        }
-        let megabytes = |bytes: u64| bytes as f64 / 1e6;
-        say(match images.progress(image).filter(|progress| progress.total_bytes > 0) {
-            Some(p) => format!("pulling {name}: {:.1} of {:.1} MB", megabytes(p.done_bytes), megabytes(p.total_bytes)),
-            None => format!("pulling {name}: waiting for its registry"),
-        });
+    fn turn(&self, image: &str) -> Arc<Turn> {
+        let name = image.parse::<Reference>().map_or_else(|_| image.to_owned(), |name| name.canonical());
+        let mut turns = lock(&self.turns);
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        let turn = turns.get(&name).and_then(Weak::upgrade).unwrap_or_default();
+        turns.insert(name, Arc::downgrade(&turn));
+        turn
     }
 }

@@ -68,12 +68,24 @@ tables::assignment! {
     b'i' ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
     /// The hosts with WireGuard links, this one included. Empty if this node sends nothing encrypted.
     b'w' tunnels: OrdMap<NodeId, Arc<TunnelAssignment>>,
-    /// Images that this node has to get before an update may go on.
-    b'p' pulls: BTreeMap<WorkloadId, PullAssignment>,
+    /// The tasks that this node has to prepare for, before the tasks that they replace may end.
+    #[serde(rename = "pulls")]
+    b'p' preparations: BTreeMap<WorkloadId, PreparationAssignment>,
     /// All hosts of the routing mesh. Empty if no task of this node has a port on every host.
     #[serde(rename = "entries")]
     b'r' ingress_nodes: OrdMap<NodeId, MeshPeer>,
+    /// The paths that services mount. Every host reports what it has there.
+    #[serde(skip_serializing_if = "is_empty")]
+    b'b' paths: OrdMap<ServiceId, Arc<MountedPaths>>,
 }
+
+fn is_empty<T: Default + PartialEq>(table: &T) -> bool {
+    *table == T::default()
+}
+
+/// The paths of hosts that one service mounts ([`crate::service::Mount::checked_path`]).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MountedPaths(pub BTreeSet<String>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -198,6 +210,9 @@ pub struct ServiceAssignment {
     /// The service's policy rules. Empty unless the network enforces them.
     #[serde(default, skip_serializing_if = "Allowed::is_empty")]
     pub allowed: Allowed,
+    /// Whether the service was removed. It has no names any more, but its ending tasks keep their rights.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_removed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,13 +245,23 @@ pub struct TaskAssignment {
     /// Whether the host may restart the task after a reboot if no manager answers. True if the service would replace it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resumes: bool,
+    /// The directories that hold the slot's data, by their sources in the spec. The task does not start without them,
+    /// even if its mount would create them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub directories: BTreeSet<String>,
+    /// If set, the task may run only for this long after its host last asked the managers and was confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<Duration>,
 }
 
-/// The images that this host pulls in advance for a new task, while the old task still runs.
+/// What this host needs for a new task, while the old task still runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct PullAssignment {
+pub struct PreparationAssignment {
     pub images: BTreeSet<String>,
+    /// The new task without its addresses, if it has files, mounts, ports or devices that the host has to check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<Arc<TaskAssignment>>,
 }
 
 /// The ingress ports of a service, and the hosts to which they lead.
@@ -253,6 +278,54 @@ pub struct IngressAssignment {
     /// Whether the routing mesh has to encrypt the service's connections.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
+    /// The former versions of the service whose ports differ from `ports`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub former: BTreeMap<LogIndex, FormerIngress>,
+}
+
+/// The ports that lead to the tasks of a former version.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FormerIngress {
+    pub ports: Vec<IngressPort>,
+    /// How many of each host's serving tasks have this version.
+    pub tasks: BTreeMap<NodeId, u32>,
+}
+
+impl IngressAssignment {
+    /// The published ports of all versions, each once.
+    pub fn all_ports(&self) -> Vec<&IngressPort> {
+        let mut all: Vec<&IngressPort> = self.ports.iter().collect();
+        for port in self.former.values().flat_map(|former| &former.ports) {
+            if !all.iter().any(|other| is_same_port(other, port)) {
+                all.push(port);
+            }
+        }
+        all
+    }
+
+    /// The port of the container to which a published port leads in this version, if the version has that port.
+    pub fn target(&self, port: &IngressPort, version: LogIndex) -> Option<u16> {
+        let ports = self.former.get(&version).map_or(&self.ports, |former| &former.ports);
+        ports.iter().find(|own| is_same_port(own, port)).map(|own| own.target)
+    }
+
+    /// How many tasks of a host serve a published port.
+    pub fn serving(&self, port: &IngressPort, node: NodeId) -> u32 {
+        let has_it = |ports: &[IngressPort]| ports.iter().any(|own| is_same_port(own, port));
+        let (mut newest, mut serving) = (self.hosts.get(&node).map_or(0, |host| host.tasks), 0);
+        for former in self.former.values() {
+            let tasks = former.tasks.get(&node).copied().unwrap_or(0);
+            newest = newest.saturating_sub(tasks);
+            serving += if has_it(&former.ports) { tasks } else { 0 };
+        }
+        serving + if has_it(&self.ports) { newest } else { 0 }
+    }
+}
+
+/// Whether clients see no difference between the two ports.
+fn is_same_port(a: &IngressPort, b: &IngressPort) -> bool {
+    (a.port, a.protocol, a.host_ip()) == (b.port, b.protocol, b.host_ip())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,6 +24,65 @@ impl fmt::Display for VolumeInstanceId {
     }
 }
 
+/// Where a host keeps data of a slot. It is stored as text: only a directory begins with a slash.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum Storage {
+    Volume(VolumeName),
+    Directory(String),
+}
+
+impl Storage {
+    pub fn volume(&self) -> Option<&VolumeName> {
+        match self {
+            Self::Volume(name) => Some(name),
+            Self::Directory(_) => None,
+        }
+    }
+
+    /// The name of the volume, or the path of the directory.
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::Volume(name) => name.as_str(),
+            Self::Directory(path) => path,
+        }
+    }
+
+    /// The name for messages: `volume data`, or `directory /srv/db`.
+    pub fn described(&self) -> String {
+        match self {
+            Self::Volume(name) => format!("volume {name}"),
+            Self::Directory(path) => format!("directory {path}"),
+        }
+    }
+}
+
+impl FromStr for Storage {
+    type Err = Invalid;
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        if s.starts_with('/') { Ok(Self::Directory(s.to_owned())) } else { s.parse().map(Self::Volume) }
+    }
+}
+
+impl TryFrom<String> for Storage {
+    type Error = Invalid;
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<Storage> for String {
+    fn from(storage: Storage) -> Self {
+        storage.as_str().to_owned()
+    }
+}
+
+impl fmt::Display for Storage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
 pub type VolumeInstances = BTreeMap<VolumeName, VolumeInstanceId>;
 
 /// The volumes of a host that hold the data of services, each with the slots that use it.

@@ -145,6 +145,12 @@ pub struct NodeDescription {
     /// The floating addresses that the host has now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub floating: Vec<IpAddr>,
+    /// A random number that changes when the host boots, and stays when only its daemon restarts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_id: Option<u64>,
+    /// The subnets in `underlay` whose links have no carrier.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unplugged: Vec<IpNet>,
 }
 
 impl NodeDescription {
@@ -161,6 +167,9 @@ impl NodeDescription {
         }
         if level < Level::ROUTING_MESH {
             (self.supports_mesh, self.own, self.floating) = Default::default();
+        }
+        if level < Level::KNOWS_SILENCE {
+            (self.boot_id, self.unplugged) = Default::default();
         }
         self
     }

@@ -74,8 +74,9 @@ impl Level {
     /// hosts, pulls before an update stops a task, claims on data, owners of objects, failures of versions and slots, the
     /// ends of runs, ports on one address, tasks that resume after a reboot, assignments of any size, aliases with dots,
     /// namespaces and cores of the host, the length of histories, users, the audit, rotation of the CA, node indexes,
-    /// floating addresses, policies, and names for tasks that start.
-    pub const KNOWN: Self = Self(5 + cfg!(feature = "next-level") as u32);
+    /// floating addresses, policies, and names for tasks that start. 6: slots keep their last good version, hosts prepare
+    /// for any replacement, tasks of silent hosts are unknown, leases of writers, and directories of hosts as data.
+    pub const KNOWN: Self = Self(6 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
     pub const ENCRYPTS: Self = Self(2);
@@ -100,6 +101,10 @@ impl Level {
     pub const FLOATS_ADDRESSES: Self = Self(5);
     pub const HAS_POLICIES: Self = Self(5);
     pub const NAMES_EARLY: Self = Self(5);
+    pub const KEEPS_VERSIONS: Self = Self(6);
+    pub const PREPARES_TASKS: Self = Self(6);
+    pub const KNOWS_SILENCE: Self = Self(6);
+    pub const KNOWS_DIRECTORIES: Self = Self(6);
 }
 
 impl fmt::Display for Level {

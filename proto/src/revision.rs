@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use crate::pb;
 
 /// What this build's client sends as the `revision` of an update or a deploy.
-pub const SPEC_REVISION: u32 = 2;
+pub const SPEC_REVISION: u32 = 3;
 
 /// The highest field numbers that a revision has.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +29,7 @@ struct Known {
 const REVISIONS: [Known; SPEC_REVISION as usize] = [
     Known { service: 12, container: 29, mount: 9, placement: 9, update: 9, publish: 4 },
     Known { service: 22, container: 50, mount: 22, placement: 11, update: 14, publish: 4 },
+    Known { service: 25, container: 66, mount: 22, placement: 12, update: 14, publish: 6 },
 ];
 
 impl pb::UpdateServiceRequest {

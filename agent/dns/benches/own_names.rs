@@ -48,6 +48,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
     for s in 0..services {
         let mode = if s == 0 { EndpointMode::DnsRr } else { EndpointMode::Vip };
         let service = ServiceAssignment {
+            is_removed: false,
             name: format!("svc{s}").parse().unwrap(),
             aliases: vec![],
             mode,

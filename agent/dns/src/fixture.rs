@@ -40,6 +40,7 @@ fn network(name: &str, vni: u32, nets: &[&str], internal: bool) -> NetworkAssign
 
 fn service(name: &str, mode: EndpointMode, vips: [Option<&str>; 2]) -> ServiceAssignment {
     ServiceAssignment {
+        is_removed: false,
         name: name.parse().unwrap(),
         aliases: vec![],
         mode,

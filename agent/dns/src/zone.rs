@@ -75,6 +75,7 @@ impl Zone {
         let network = |(id, network)| {
             let endpoints = assignment.endpoints.get(id).unwrap_or(&none);
             let services = assignment.services.range((*id, ServiceId(0))..=(*id, ServiceId(u64::MAX)));
+            let services = services.filter(|(_, row)| !row.is_removed);
             let services = services.map(|((_, service), row)| (*service, Arc::new(row.clone()))).collect();
             (*id, Network::after(self.networks.get(id), network, endpoints, services))
         };

@@ -174,7 +174,7 @@ fn assigned(assignment: &Assignment) -> Vec<String> {
     let tasks = assignment.tasks.values().map(|task| &*task.container);
     let containers = assignment.containers.values().map(|container| &container.spec.container);
     let mut images: Vec<String> = tasks.chain(containers).map(|container| container.image.clone()).collect();
-    images.extend(assignment.pulls.values().flat_map(|pull| pull.images.iter().cloned()));
+    images.extend(assignment.preparations.values().flat_map(|pull| pull.images.iter().cloned()));
     images.sort();
     images.dedup();
     images

@@ -187,6 +187,9 @@ impl ContainerSpec {
 
     /// The lowest feature level at which hosts understand this spec.
     pub fn level(&self) -> Level {
+        if self.mounts.iter().any(|mount| mount.bind.data.is_some()) {
+            return Level::KNOWS_DIRECTORIES;
+        }
         let on_change = self.files.iter().filter_map(|file| match &file.on_change {
             OnChange::Signal(signal) => Some(signal),
             OnChange::Restart | OnChange::Nothing => None,

@@ -31,7 +31,7 @@ pub use mount::{
 };
 pub use names::CAPABILITIES;
 pub use order::Milestone;
-pub use placement::{Constraint, ConstraintKey, Placement, Preference};
+pub use placement::{Constraint, ConstraintKey, Placement, Preference, ReplaceAfter};
 pub use requested::HOST_NETWORK;
 pub use resources::{Amount, Resources};
 pub use restart::{RestartCondition, RestartPolicy};
@@ -130,9 +130,24 @@ impl<N> ServiceSpec<N> {
         self.containers().flat_map(|container| &container.mounts)
     }
 
-    /// Whether a replacement task must get the same volumes as the task before it.
+    /// Whether a replacement task may have to get the same volumes or directories as the task before it.
     pub fn keeps_data(&self) -> bool {
-        self.mounts().any(|mount| mount.kept_source().is_some())
+        self.mounts().any(|mount| mount.claimed_source().is_some())
+    }
+
+    /// Whether a task expects to be the only one that writes to its shared storage. Several replicas that mount the
+    /// same storage write to it together anyway, unless a template gives each slot a part of its own.
+    pub fn has_single_writers(&self) -> bool {
+        let names_slot = |text: &String| text.contains(".Task.Slot") || text.contains(".Task.Name");
+        let Mode::Replicated { replicas } = self.mode else { return false };
+        self.update.order == UpdateOrder::StopFirst
+            && (replicas <= 1 || self.containers().flat_map(ContainerSpec::texts).any(names_slot))
+    }
+
+    /// Whether a task needs anything of its host that a host with the images could still lack.
+    pub fn needs_more_than_images(&self) -> bool {
+        let needs = |it: &ContainerSpec| !(it.mounts.is_empty() && it.files.is_empty() && it.tuning.devices.is_empty());
+        self.containers().any(needs) || !self.generic.is_empty() || self.published(PublishMode::Host).next().is_some()
     }
 
     pub fn images(&self) -> impl Iterator<Item = &String> {

@@ -3,7 +3,11 @@
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use crate::{Invalid, name::Labels};
+use crate::{
+    Invalid,
+    directory::{self, DataKind},
+    name::Labels,
+};
 
 /// A directory or a file that does not come from the image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +126,9 @@ pub struct BindOptions {
     pub create_source: bool,
     /// Leaves out the file systems that the host has mounted below the path.
     pub not_recursive: bool,
+    /// What the path holds. `None`: each host finds that out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<DataKind>,
 }
 
 /// Whether the container sees what the host mounts or unmounts later, mount_namespaces(7). A container's own mounts
@@ -217,8 +224,16 @@ impl Backing {
     /// for a tmpfs, which keeps nothing.
     pub fn is_of_one_host(&self) -> bool {
         let shared = ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "lustre", "afs", "gfs2", "ocfs2"];
-        let is_path = self.kind == "none" || self.options.split(',').any(|o| matches!(o, "bind" | "rbind"));
-        !is_path && self.kind != "tmpfs" && !shared.contains(&self.kind.as_str())
+        !self.is_path() && self.kind != "tmpfs" && !shared.contains(&self.kind.as_str())
+    }
+
+    /// Whether other hosts may reach the same data.
+    pub fn may_be_shared(&self) -> bool {
+        !self.is_of_one_host() && self.kind != "tmpfs"
+    }
+
+    fn is_path(&self) -> bool {
+        self.kind == "none" || self.options.split(',').any(|o| matches!(o, "bind" | "rbind"))
     }
 }
 
@@ -284,6 +299,40 @@ impl Mount {
 
     fn is_kept(&self) -> bool {
         !self.volume.anywhere && self.volume.backing.as_ref().is_none_or(Backing::is_of_one_host)
+    }
+
+    /// The path of the host that this mount shows, which may be a template: the source of a bind mount, or the device
+    /// of a volume that stands for a path.
+    pub fn host_source(&self) -> Option<&str> {
+        match &self.source {
+            MountSource::Bind(path) => Some(path),
+            MountSource::Volume(_) | MountSource::Template(_) | MountSource::Anonymous(_) => {
+                self.volume.backing.as_ref().filter(|backing| backing.is_path()).map(|backing| backing.device.as_str())
+            }
+            MountSource::Tmpfs => None,
+        }
+    }
+
+    /// The path that hosts check for this mount. For a template, it is the directory above the first variable part.
+    pub fn checked_path(&self) -> Option<&str> {
+        let source = self.host_source()?;
+        let Some((fixed, _)) = source.split_once(super::TEMPLATE_MARK) else { return Some(source) };
+        Some(fixed.rsplit_once('/').map(|(above, _)| above).filter(|above| !above.is_empty()).unwrap_or("/"))
+    }
+
+    /// The [`Self::host_source`], if a task may keep data there. Whether it does depends on the host.
+    pub fn directory(&self) -> Option<&str> {
+        let holds_data = |path: &&str| match self.bind.data {
+            Some(kind) => kind != DataKind::None,
+            None => !directory::is_of_system(path),
+        };
+        self.host_source().filter(|_| !self.read_only).filter(holds_data)
+    }
+
+    /// The source under which a slot claims this mount's data: see [`Self::kept_source`] and [`Self::directory`].
+    pub fn claimed_source(&self) -> Option<&str> {
+        let may_be_local = self.bind.data != Some(DataKind::Shared) && !self.volume.anywhere;
+        self.kept_source().or_else(|| self.directory().filter(|_| may_be_local))
     }
 
     /// Whether older releases understand this mount.

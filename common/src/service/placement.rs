@@ -1,7 +1,7 @@
 //! Which nodes may run the tasks of a service.
 
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr};
+use std::{fmt, str::FromStr, time::Duration};
 
 use crate::{Invalid, Platform};
 
@@ -20,11 +20,55 @@ pub struct Placement {
     /// The platforms that the image exists for. Empty: unknown, so any node may try.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<Platform>,
+    /// How long a host may be silent before its tasks are replaced. `None`: as soon as it counts as down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_after: Option<ReplaceAfter>,
+}
+
+/// The value of `--replace-after`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum ReplaceAfter {
+    Silence(Duration),
+    /// The tasks wait for their host, until a user removes it.
+    Never,
+}
+
+impl ReplaceAfter {
+    /// The longest time. `never` is there for more.
+    pub const MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+}
+
+impl FromStr for ReplaceAfter {
+    type Err = Invalid;
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        if s == "never" {
+            return Ok(Self::Never);
+        }
+        let time = crate::parse::duration(s).ok().filter(|time| *time <= Self::MAX);
+        time.map(Self::Silence)
+            .ok_or_else(|| Invalid::new("replace-after", s, "never, or a time up to 168h, such as 2m"))
+    }
+}
+
+impl fmt::Display for ReplaceAfter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Silence(time) if time.subsec_millis() == 0 => write!(f, "{}s", time.as_secs()),
+            Self::Silence(time) => write!(f, "{}ms", time.as_millis()),
+            Self::Never => f.write_str("never"),
+        }
+    }
 }
 
 impl Placement {
     /// The limit for `platforms`. Even the most portable public images have only about a dozen.
     pub const MAX_PLATFORMS: usize = 64;
+
+    /// Whether a constraint names the one host on which tasks may run.
+    pub fn names_one_host(&self) -> bool {
+        self.constraints.iter().any(|c| c.equal && matches!(c.key, ConstraintKey::NodeId | ConstraintKey::Hostname))
+    }
 }
 
 /// `spread=node.labels.zone`: each value of the key gets an equal share of the tasks. Nodes without the label only get
@@ -138,6 +182,16 @@ mod tests {
         }
         for s in ["", "node.role", "node.role==", "nope==x", "node.labels.==x", "a==b!=c"] {
             assert!(s.parse::<Constraint>().is_err(), "{s}");
+        }
+    }
+
+    #[test]
+    fn a_time_to_replace_after_reads_back_what_it_prints() {
+        for s in ["never", "0s", "90s", "1500ms"] {
+            assert_eq!(s.parse::<ReplaceAfter>().map(|after| after.to_string()), Ok(s.to_owned()));
+        }
+        for s in ["", "soon", "-1s", "169h"] {
+            assert!(s.parse::<ReplaceAfter>().is_err(), "{s}");
         }
     }
 

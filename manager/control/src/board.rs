@@ -1,18 +1,19 @@
 //! The cluster as the scheduler sees it: the load of each node, and every task with its node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use shoal_common::{
-    NodeId, TaskId,
+    Level, NodeId, ServiceId, TaskId, Timestamp,
     node::Liveness,
     port::{PublishMode, PublishedPort},
+    preparation::PreparationStatus,
     service::{
-        Amount, ServiceSpec,
+        Amount, ServiceSpec, UpdateOrder,
         generic::{Given, Need},
     },
     task::{DesiredState, TaskState},
 };
-use shoal_state::{Node, State, Table, Task};
+use shoal_state::{Node, Service, State, Table, Task};
 
 /// The resources that tasks use on one node. Sums wrap, so that removing a task always undoes adding it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,6 +55,12 @@ impl Load {
 pub(crate) struct Loads(Table<NodeId, Load>);
 
 impl Loads {
+    fn of_all(state: &State) -> Self {
+        let mut loads = Self::default();
+        state.tasks.values().filter_map(|task| Load::of(task)).for_each(|(node, load)| loads.add(node, load));
+        loads
+    }
+
     pub(crate) fn of(&self, node: NodeId) -> Load {
         self.0.get(&node).copied().unwrap_or_default()
     }
@@ -80,15 +87,29 @@ pub(crate) struct TaskView<'a> {
     pub(crate) task: &'a Task,
     /// `None` while the task is pending, and after its node was removed from the cluster.
     pub(crate) node: Option<&'a Node>,
-    /// Whether the task had not ended when its node went down. The current batch orphans it.
+    /// Whether the task had not ended when its node left or was removed, or before level 6, went down. The current
+    /// batch orphans it.
     pub(crate) lost: bool,
+    /// Whether the task may still run on a node that is down.
+    pub(crate) silent: bool,
 }
 
 impl<'a> TaskView<'a> {
     pub(crate) fn of(state: &'a State, task: &'a Task) -> Self {
         let node = task.node.and_then(|id| state.nodes.get(&id));
         let gone = task.node.is_some() && node.is_none_or(|node| node.liveness == Liveness::Down);
-        Self { task, node, lost: gone && !task.status.state.is_terminal() }
+        let silent = gone && state.silent_node(task).is_some();
+        Self { task, node, lost: gone && !silent && !task.status.state.is_terminal(), silent }
+    }
+
+    /// Whether the task is known to run, and is meant to.
+    pub(crate) fn serves(&self) -> bool {
+        self.is_live() && self.is_running() && !self.silent
+    }
+
+    /// Since when the task has been running.
+    pub(crate) fn started(&self) -> Timestamp {
+        self.task.started.unwrap_or(self.task.status.since)
     }
 
     /// Whether the task occupies its slot.
@@ -110,92 +131,167 @@ impl<'a> TaskView<'a> {
     }
 }
 
+/// The task that a new one replaces.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Replaced<'a> {
+    pub(crate) task: &'a Task,
+    /// Whether it ends before the new task starts, so that the new task may have its resources.
+    pub(crate) ends_first: bool,
+}
+
+impl<'a> Replaced<'a> {
+    /// The task, if the new one may have its resources on this node.
+    pub(crate) fn freed_on(self, node: NodeId) -> Option<&'a Task> {
+        Some(self.task).filter(|it| self.ends_first && it.node == Some(node) && !it.status.state.is_terminal())
+    }
+}
+
+/// What a node keeps free for a task that is being prepared there, or that the present decision places there.
+#[derive(Debug, Clone)]
+struct Promise {
+    /// The task that the prepared one replaces. `None` for a placed task.
+    old: Option<TaskId>,
+    amount: Amount,
+    ports: Vec<PublishedPort>,
+    given: Given,
+}
+
 /// The state, and how the present decision has changed the loads of nodes so far.
 #[derive(Debug, Clone)]
 pub(crate) struct Board<'a> {
     pub(crate) state: &'a State,
-    loads: Loads,
-    /// Ports of nodes that the present decision gives to new tasks.
-    ports: BTreeMap<NodeId, Vec<PublishedPort>>,
-    /// The generic resources that the current decision gives to new tasks.
-    given: BTreeMap<NodeId, Vec<Given>>,
-    /// See [`Board::suppose_ended`].
-    ended: BTreeSet<TaskId>,
+    /// The loads in the state. They are added up when they are first needed, unless the caller has them.
+    loads: OnceCell<Loads>,
+    added: Loads,
+    promises: BTreeMap<NodeId, Vec<Promise>>,
+    /// How many tasks of each service the present decision has placed or prepared on each node.
+    placed: BTreeMap<(ServiceId, NodeId), u32>,
+    are_most_silent: OnceCell<bool>,
     /// See [`Board::take_capacity_changed`].
     capacity_changed: bool,
 }
 
 impl<'a> Board<'a> {
     pub(crate) fn new(state: &'a State, loads: Loads) -> Self {
-        Self {
-            state,
-            loads,
-            ports: BTreeMap::new(),
-            given: BTreeMap::new(),
-            ended: BTreeSet::new(),
-            capacity_changed: false,
+        Self { loads: loads.into(), ..Self::of(state) }
+    }
+
+    pub(crate) fn of(state: &'a State) -> Self {
+        let (loads, added, promises, placed, are_most_silent) = Default::default();
+        let mut board = Self { state, loads, added, promises, placed, are_most_silent, capacity_changed: false };
+        // Before level 6 a preparation cannot be cancelled, so it must keep nothing from other tasks.
+        for ((service, _), next) in state.preparations.iter().filter(|_| state.level >= Level::PREPARES_TASKS) {
+            let Some((service, task)) = state.services.get(service).zip(state.tasks.get(&next.old)) else { continue };
+            let spec = service.spec_at(next.spec_version);
+            if let Some(spec) = spec.filter(|_| !matches!(next.status, PreparationStatus::Failed(_))) {
+                let ends_first = service.policy().order == UpdateOrder::StopFirst;
+                board.promise(next.node, spec, Some(Replaced { task, ends_first }));
+            }
         }
+        Self { capacity_changed: false, ..board }
+    }
+
+    fn load(&self, node: NodeId) -> Load {
+        self.loads.get_or_init(|| Loads::of_all(self.state)).of(node).plus(self.added.of(node))
     }
 
     pub(crate) fn live(&self, node: NodeId) -> u32 {
-        self.loads.of(node).live
+        self.load(node).live
     }
 
-    /// The node's free capacity: what its tasks have not reserved.
-    pub(crate) fn left(&self, node: &Node) -> Amount {
-        let (capacity, reserved) = (node.description.capacity, self.loads.of(node.id).reserved);
-        Amount {
-            nano_cpus: capacity.nano_cpus.saturating_sub(reserved.nano_cpus),
-            memory_bytes: capacity.memory_bytes.saturating_sub(reserved.memory_bytes),
-        }
+    pub(crate) fn placed(&self, service: ServiceId, node: NodeId) -> u32 {
+        self.placed.get(&(service, node)).copied().unwrap_or(0)
     }
 
-    pub(crate) fn has_port(&self, node: NodeId, port: &PublishedPort) -> bool {
-        let tasks = self.state.tasks_of_node(node).filter(|task| !self.ended.contains(&task.id));
-        let tasks = tasks.flat_map(|task| &task.ports);
+    /// See [`State::are_most_silent`].
+    pub(crate) fn are_most_silent(&self) -> bool {
+        *self.are_most_silent.get_or_init(|| self.state.are_most_silent())
+    }
+
+    /// What the node has promised to other tasks than the replacement of `old`.
+    fn promised(&self, node: NodeId, old: Option<Replaced<'_>>) -> impl Iterator<Item = &Promise> {
+        let own = old.map(|old| old.task.id);
+        self.promises.get(&node).into_iter().flatten().filter(move |promise| own.is_none() || promise.old != own)
+    }
+
+    /// The tasks whose ports and generic resources are out of reach for the replacement of `old`.
+    fn holders(&self, node: NodeId, old: Option<Replaced<'_>>) -> impl Iterator<Item = &Task> {
+        let freed = old.and_then(|old| old.freed_on(node)).map(|task| task.id);
+        self.state.tasks_of_node(node).filter(move |task| !task.status.state.is_terminal() && Some(task.id) != freed)
+    }
+
+    /// The capacity that a new task finds on the node: what is neither reserved by a task nor promised.
+    pub(crate) fn left(&self, node: &Node, old: Option<Replaced<'_>>) -> Amount {
+        let of = |reserved| Load { live: 0, reserved };
+        let freed = old.and_then(|old| old.freed_on(node.id)).map(|task| task.spec.resources.reservations);
+        let promised = self.promised(node.id, old).map(|promise| of(promise.amount));
+        let used = promised.fold(self.load(node.id), Load::plus).less(of(freed.unwrap_or_default()));
+        excess(node.description.capacity, used.reserved)
+    }
+
+    pub(crate) fn has_port(&self, node: NodeId, port: &PublishedPort, old: Option<Replaced<'_>>) -> bool {
+        let tasks = self.holders(node, old).flat_map(|task| &task.ports);
         let containers = self.state.containers_of_node(node).flat_map(|container| &container.ports);
-        let given = self.ports.get(&node).into_iter().flatten();
-        tasks.chain(containers).chain(given).any(|other| other.clashes(port))
+        let promised = self.promised(node, old).flat_map(|promise| &promise.ports);
+        tasks.chain(containers).chain(promised).any(|other| other.clashes(port))
     }
 
-    /// The generic resources that one more task on the node would get.
-    pub(crate) fn choose<'n>(&self, node: &Node, need: &'n Need) -> Result<Given, &'n str> {
-        let given: Vec<&Given> = self.given.get(&node.id).into_iter().flatten().collect();
-        self.state.choose(node, need, &given)
-    }
-
-    /// Counts one more task of the service.
-    pub(crate) fn place(&mut self, node: NodeId, spec: &ServiceSpec) {
-        let reserved = spec.resources.reservations;
-        self.loads.add(node, Load { live: 1, reserved });
-        let ports: Vec<PublishedPort> = ports(spec).collect();
-        let of = self.state.nodes.get(&node).filter(|_| !spec.generic.is_empty());
-        if let Some(Ok(given)) = of.map(|node| self.choose(node, &spec.generic)) {
-            self.capacity_changed = true;
-            self.given.entry(node).or_default().push(given);
+    /// The generic resources that a new task on the node would get.
+    pub(crate) fn choose<'n>(&self, node: &Node, need: &'n Need, old: Option<Replaced<'_>>) -> Result<Given, &'n str> {
+        if need.is_empty() {
+            return Ok(Given::new());
         }
-        if reserved != Amount::default() || !ports.is_empty() {
+        let promised = self.promised(node.id, old).map(|promise| &promise.given);
+        let taken: Vec<&Given> = self.holders(node.id, old).map(|task| &task.given).chain(promised).collect();
+        node.description.generic.choose(need, &taken)
+    }
+
+    /// Counts one more task of the service. With `old`, the task is only prepared.
+    pub(crate) fn place(&mut self, node: NodeId, service: &Service, old: Option<Replaced<'_>>) {
+        if old.and_then(|old| old.freed_on(node)).is_none() {
+            self.added.add(node, Load { live: 1, reserved: Amount::default() });
+            *self.placed.entry((service.id, node)).or_default() += 1;
+        }
+        self.promise(node, &service.spec, old);
+    }
+
+    /// Counts a task that starts where it was prepared, instead of the promise that it had.
+    pub(crate) fn redeem(&mut self, node: NodeId, spec: &ServiceSpec, old: TaskId) {
+        self.promises.entry(node).or_default().retain(|promise| promise.old != Some(old));
+        self.added.add(node, Load { live: 1, reserved: Amount::default() });
+        self.promise(node, spec, None);
+    }
+
+    fn promise(&mut self, node: NodeId, spec: &ServiceSpec, old: Option<Replaced<'_>>) {
+        let (needs, ports) = (spec.resources.reservations, Vec::from_iter(ports(spec)));
+        let host = self.state.nodes.get(&node);
+        let given = host.and_then(|host| self.choose(host, &spec.generic, old).ok()).unwrap_or_default();
+        if needs != Amount::default() || !ports.is_empty() || !given.is_empty() {
+            let freed = old.and_then(|old| old.freed_on(node)).map(|task| task.spec.resources.reservations);
+            let (old, amount) = (old.map(|old| old.task.id), excess(needs, freed.unwrap_or_default()));
+            self.promises.entry(node).or_default().push(Promise { old, amount, ports, given });
             self.capacity_changed = true;
-            self.ports.entry(node).or_default().extend(ports);
         }
     }
 
     /// Stops counting a task for spreading, because this decision ends the task.
     pub(crate) fn leave(&mut self, view: &TaskView<'_>) {
         if let Some(node) = view.node {
-            self.loads.remove(node.id, Load { live: 1, reserved: Amount::default() });
+            self.added.remove(node.id, Load { live: 1, reserved: Amount::default() });
         }
-    }
-
-    /// Frees the reservations and ports of a task, to see where its replacement would fit.
-    pub(crate) fn suppose_ended(&mut self, task: &Task) {
-        Load::of(task).into_iter().for_each(|(node, load)| self.loads.remove(node, load));
-        self.ended.insert(task.id);
     }
 
     /// Whether any node's free capacity has shrunk since the last call.
     pub(crate) fn take_capacity_changed(&mut self) -> bool {
         std::mem::take(&mut self.capacity_changed)
+    }
+}
+
+/// By how much `amount` exceeds `other`.
+fn excess(amount: Amount, other: Amount) -> Amount {
+    Amount {
+        nano_cpus: amount.nano_cpus.saturating_sub(other.nano_cpus),
+        memory_bytes: amount.memory_bytes.saturating_sub(other.memory_bytes),
     }
 }
 

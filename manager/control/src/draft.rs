@@ -1,7 +1,8 @@
 //! A decision in progress: a bounded batch of changes.
 
-use shoal_common::Timestamp;
+use shoal_common::{TaskId, Timestamp};
 use shoal_state::{Command, TaskChange};
+use std::{collections::BTreeMap, time::Duration};
 
 /// How many changes one decision may have. Each decision examines the whole service, so 10,000 replicas should not need
 /// many decisions.
@@ -9,6 +10,14 @@ pub const BATCH_CHANGES: usize = 2_000;
 /// How many changes one log entry may have. Users' writes wait while an entry is applied, and a change takes up to 50
 /// µs on a busy host.
 pub const ENTRY_CHANGES: usize = 200;
+
+/// Why a slot is not at its goal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reason {
+    pub text: String,
+    /// Whether the slot waits for a repair or for a user. Otherwise it goes on by itself.
+    pub is_blocked: bool,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
@@ -18,9 +27,46 @@ pub(crate) struct Draft {
     /// How many changes were requested, including those that did not fit.
     pub(crate) asked: usize,
     wake_at: Option<Timestamp>,
+    /// `None` if nobody reads them.
+    reasons: Option<BTreeMap<TaskId, Reason>>,
 }
 
 impl Draft {
+    /// A draft that records reasons.
+    pub(crate) fn explaining() -> Self {
+        Self { reasons: Some(BTreeMap::new()), ..Self::default() }
+    }
+
+    /// An empty draft for changes that may still be dropped. See [`Draft::accept`].
+    pub(crate) fn tentative(&self) -> Self {
+        if self.reasons.is_some() { Self::explaining() } else { Self::default() }
+    }
+
+    pub(crate) fn accept(&mut self, tentative: Self) {
+        tentative.changes.into_iter().for_each(|change| self.push(change));
+        tentative.wake_at.into_iter().for_each(|at| self.wake(at));
+        if let Some(reasons) = &mut self.reasons {
+            reasons.extend(tentative.reasons.into_iter().flatten());
+        }
+    }
+
+    pub(crate) fn explain(&mut self, task: TaskId, is_blocked: bool, text: impl FnOnce() -> String) {
+        if let Some(reasons) = &mut self.reasons {
+            reasons.insert(task, Reason { text: text(), is_blocked });
+        }
+    }
+
+    pub(crate) fn into_reasons(self) -> BTreeMap<TaskId, Reason> {
+        self.reasons.unwrap_or_default()
+    }
+
+    /// Whether less than `time` has passed since `since`. If so, the leader decides again when it has.
+    pub(crate) fn waits(&mut self, since: Timestamp, time: Duration, now: Timestamp) -> bool {
+        let end = due(since, time, now);
+        end.into_iter().for_each(|at| self.wake(at));
+        end.is_some()
+    }
+
     /// Whether no more changes fit. Callers stop then, so that no change is proposed without one that it depends on.
     pub(crate) fn is_full(&self) -> bool {
         self.changes.len() >= BATCH_CHANGES
@@ -62,4 +108,11 @@ impl Draft {
         self.changes.extend(self.forget.into_iter().take(left));
         self.changes.chunks(ENTRY_CHANGES).map(|part| Command::Orchestrate { changes: part.to_vec() }).collect()
     }
+}
+
+/// The time at which `delay` after `since` ends, or `None` if it has ended. If `since` is later than `now + delay`, it
+/// was written by a leader whose clock was ahead, and there is no wait.
+pub(crate) fn due(since: Timestamp, delay: Duration, now: Timestamp) -> Option<Timestamp> {
+    let at = since + delay;
+    (at > now && since <= now + delay).then_some(at)
 }

@@ -1,7 +1,9 @@
 //! The history of one slot: all of its tasks that are on record.
 
-use shoal_common::task::{Slot, TaskState};
-use shoal_state::Service;
+use shoal_common::{
+    LogIndex,
+    task::{Slot, TaskState},
+};
 
 use crate::board::TaskView;
 
@@ -26,12 +28,23 @@ impl<'s, 'a> SlotHistory<'s, 'a> {
     }
 
     pub(crate) fn newest(&self) -> TaskView<'a> {
-        *self.tasks.last().expect("a place has a task")
+        *self.tasks.last().expect("a slot has a task")
     }
 
-    /// The newest consecutive tasks of the current version that failed before their first process ran.
-    pub(crate) fn unstarted(&self, service: &Service) -> impl Iterator<Item = TaskView<'a>> + use<'s, 'a> {
-        let version = service.spec_version;
+    /// The task whose end has emptied the slot. It is the newest one, unless that was a successor which did not
+    /// complete, and which ended before the task beside it.
+    pub(crate) fn last(&self) -> TaskView<'a> {
+        let newest = self.newest();
+        let outlived = |view: &&TaskView<'a>| {
+            let is_over = |view: &TaskView<'a>| view.task.status.state.is_terminal();
+            is_over(&newest) && (!is_over(view) || view.task.status.since > newest.task.status.since)
+        };
+        let older = self.tasks.iter().rev().filter(|_| newest.task.status.state != TaskState::Complete).find(outlived);
+        older.copied().unwrap_or(newest)
+    }
+
+    /// The newest consecutive tasks of this version that failed before their first process ran.
+    pub(crate) fn unstarted(&self, version: LogIndex) -> impl Iterator<Item = TaskView<'a>> + use<'s, 'a> {
         let unstarted = move |view: &&TaskView<'a>| {
             let failed = match view.task.status.state {
                 TaskState::Failed | TaskState::Rejected => true,
@@ -65,9 +78,10 @@ impl<'s, 'a> SlotHistory<'s, 'a> {
     }
 }
 
-/// Whether an ended task counts as an attempt: it ended by itself, at the present version.
-pub(crate) fn is_attempt(service: &Service, view: &TaskView<'_>) -> bool {
+/// Whether an ended task counts as an attempt: it has this version, and ended by itself. An end that its host caused,
+/// as in a reboot, says nothing about the program.
+pub(crate) fn is_attempt(version: LogIndex, view: &TaskView<'_>) -> bool {
     view.ended_by_itself()
-        && view.task.status.state != TaskState::Orphaned
-        && view.task.spec_version == service.spec_version
+        && !matches!(view.task.status.state, TaskState::Orphaned | TaskState::Shutdown)
+        && view.task.spec_version == version
 }

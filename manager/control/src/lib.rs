@@ -3,8 +3,8 @@
 //! The leader calls [`decide`] when the state has changed or [`Decision::wake_at`] has come, proposes the result, and
 //! calls it again. The result depends only on the state and the time, so a new leader continues where the old one
 //! stopped, and a command that was lost or refused is decided again. A [`Survey`] gives the same result, but only
-//! examines what has changed since its last decision. Only [`Liveness`] has a memory of its own: when this leader last
-//! heard from each node, by its own clock.
+//! examines what has changed since its last decision. Only [`Liveness`] and [`Leases`] have a memory of their own: how
+//! long each node has been silent, by this leader's clock.
 //!
 //! Start reading at [`decide`], then `survey` (which services to examine), `orchestrator` (which tasks there should be)
 //! and `scheduler` (on which node).
@@ -16,12 +16,14 @@ extern crate self as shoal_control;
 
 mod board;
 mod draft;
+pub mod drain;
 pub mod floating;
 mod history;
 pub mod keys;
 #[cfg(test)]
 #[path = "../tests/decide/lab.rs"]
 mod lab;
+mod leases;
 pub mod liveness;
 mod orchestrator;
 mod reaper;
@@ -29,13 +31,15 @@ mod scheduler;
 mod slots;
 mod survey;
 
-use shoal_common::{Timestamp, service::Placement};
-use shoal_state::{Command, Node, State};
+use shoal_common::{TaskId, Timestamp, service::Placement};
+use shoal_state::{Command, Node, Service, State};
+use std::collections::BTreeMap;
 
-pub use draft::{BATCH_CHANGES, ENTRY_CHANGES};
+pub use draft::{BATCH_CHANGES, ENTRY_CHANGES, Reason};
 pub use keys::Keys;
+pub use leases::Leases;
 pub use liveness::Liveness;
-pub use orchestrator::{job::run_is_over, order::waits_for, update::pull::pulling};
+pub use orchestrator::{job::run_is_over, order::waits_for, preparation::preparing};
 pub use reaper::HISTORY_PER_SLOT;
 pub use scheduler::{check_spare_capacity, sharing, uneven};
 pub use slots::{completed_slots, wanted_slots};
@@ -47,7 +51,7 @@ pub struct Decision {
     /// The commands to propose, in this order. Each has at most [`ENTRY_CHANGES`] changes, and together they have at
     /// most [`BATCH_CHANGES`]. If there is more to do, the next call returns it.
     pub commands: Vec<Command>,
-    /// The end of a restart delay or an update delay. Nothing else depends on time.
+    /// The end of the first delay, proof or timeout that a decision waits for.
     pub wake_at: Option<Timestamp>,
 }
 
@@ -62,4 +66,15 @@ pub fn meets_constraints(node: &Node, placement: &Placement) -> bool {
 /// first lost tasks, then the services by age, then the tasks of removed services, then the tasks to forget.
 pub fn decide(state: &State, now: Timestamp) -> Decision {
     Survey::default().decide(state, now)
+}
+
+/// Says why the slots of a service are not at their goals. Each reason belongs to the task that stays, or that was the
+/// last of its slot. A pending task has none, because its status says why it waits.
+///
+/// The reasons are those of the present decision, so they need no entry in the log and are never out of date.
+pub fn explain(service: &Service, state: &State, now: Timestamp) -> BTreeMap<TaskId, Reason> {
+    let mut tasks: Vec<_> = state.tasks_of_service(service.id).map(|task| board::TaskView::of(state, task)).collect();
+    let mut draft = draft::Draft::explaining();
+    orchestrator::decide(service, &mut tasks, &mut board::Board::of(state), now, &mut draft);
+    draft.into_reasons()
 }

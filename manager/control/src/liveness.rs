@@ -158,6 +158,11 @@ impl Liveness {
         let ready = || state.nodes.values().filter(|node| is_ready(node)).count();
         if is_deaf || (silent.len() > FEW && silent.len() * SHARE > ready()) {
             silent.into_iter().for_each(|id| self.set(id, Contact { at: now, heard: false, doubted: true }));
+        } else if silent.len() * 2 > ready() {
+            // Most hosts go down in one entry. Otherwise the tasks of the first would be replaced.
+            let contacts: Vec<_> = silent.iter().filter_map(|id| Some((*id, *self.contacts.get(id)?))).collect();
+            let at = contacts.iter().map(|(_, contact)| contact.at).max().unwrap_or(now);
+            contacts.into_iter().for_each(|(id, contact)| self.set(id, Contact { at, ..contact }));
         }
     }
 

@@ -1,7 +1,8 @@
 //! Forgets ended tasks, except for a short history for users and for the restart policy.
 
-use shoal_common::service::RestartPolicy;
+use shoal_common::{TaskId, service::RestartPolicy};
 use shoal_state::{Service, TaskChange};
+use std::collections::BTreeSet;
 
 use crate::{
     board::TaskView,
@@ -14,10 +15,12 @@ pub const HISTORY_PER_SLOT: usize = 5;
 /// How many are kept for each slot of a job, whose users look at earlier runs.
 const RUNS_PER_SLOT: usize = 10;
 
-/// Forgets ended tasks. Slots in `kept` keep a short history, and slots in `surplus` keep none.
+/// Forgets ended tasks. Slots in `kept` keep a short history, and slots in `surplus` keep none. The tasks in
+/// `needed` stay, whatever their age.
 pub(crate) fn clear<'s, 'a: 's>(
     service: &Service,
     limit: Option<u32>,
+    needed: &BTreeSet<TaskId>,
     kept: impl Iterator<Item = &'s SlotHistory<'s, 'a>>,
     surplus: impl Iterator<Item = &'s SlotHistory<'s, 'a>>,
     draft: &mut Draft,
@@ -33,10 +36,11 @@ pub(crate) fn clear<'s, 'a: 's>(
     // Keep at least the last task, because it decides whether its slot starts another one.
     let limit_per_slot = limit.map_or(usual, |limit| limit.max(1) as usize);
     for history in kept.filter(|history| history.tasks().len() > limit_per_slot) {
-        let (mut ended, mut counted) = (0, 0);
+        let (mut ended, mut counted, last) = (0, 0, history.last().task);
         for view in history.tasks().iter().rev().filter(|view| view.task.status.state.is_terminal()) {
-            let an_attempt = is_attempt(service, view);
-            if ended >= limit_per_slot && !(an_attempt && counted < attempts) {
+            let an_attempt = is_attempt(last.spec_version, view);
+            let is_needed = view.task.id == last.id || needed.contains(&view.task.id);
+            if ended >= limit_per_slot && !is_needed && !(an_attempt && counted < attempts) {
                 draft.forget(TaskChange::Forget { task: view.task.id });
             }
             ended += 1;

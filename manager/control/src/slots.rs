@@ -31,6 +31,9 @@ pub fn wanted_slots(state: &State, service: &Service) -> u32 {
 
 /// How many slots of a job are complete.
 pub fn completed_slots(state: &State, service: &Service) -> u32 {
+    if service.has_completed_before() {
+        return wanted_slots(state, service);
+    }
     let is_complete =
         |task: &&Task| task.status.state == TaskState::Complete && task.spec_version == service.spec_version;
     let tasks = service.spec.job.as_ref().map(|_| state.tasks_of_service(service.id).filter(is_complete));

@@ -24,7 +24,8 @@ use crate::{
     Decision,
     board::{Board, Load, Loads, TaskView},
     draft::{BATCH_CHANGES, Draft},
-    orchestrator, reaper,
+    orchestrator::{self, Interest},
+    reaper,
 };
 
 /// The services to examine, and the loads of the nodes.
@@ -42,7 +43,7 @@ pub struct Survey {
     now: Timestamp,
     known_by_all: Level,
     loads: Loads,
-    /// Tasks that had not ended when their nodes went down.
+    /// Tasks that had not ended when their nodes were lost.
     lost: BTreeSet<TaskId>,
     dirty: BTreeSet<ServiceId>,
     /// Services with slots that wait for a node.
@@ -114,12 +115,13 @@ impl Survey {
         let state = board.state;
         let mut tasks: Vec<TaskView<'_>> = state.tasks_of_service(id).map(|task| TaskView::of(state, task)).collect();
         let asked = draft.asked;
-        let waits = match board.state.services.get(&id) {
+        let Interest { waits, follows_starts } = match board.state.services.get(&id) {
             Some(service) => orchestrator::decide(service, &mut tasks, board, self.now, draft),
             None => {
                 orchestrator::claim::claim(&tasks, state, draft);
+                orchestrator::silence::follow(&tasks, state, draft);
                 reaper::clear_removed_service(&tasks, draft);
-                false
+                Interest { waits: false, follows_starts: true }
             }
         };
         self.delays.set(id, draft.take_wake());
@@ -127,9 +129,7 @@ impl Survey {
         // Examine the service again if it needed changes: the state may refuse them, or they may not have fitted in the batch.
         let is_done = draft.asked == asked && !(waits && draft.is_full()) && !tasks.iter().any(|view| view.lost);
         put(&mut self.dirty, id, !is_done);
-        let is_steady =
-            state.services.get(&id).is_some_and(|service| !orchestrator::follows_starts(service, &tasks, state));
-        put(&mut self.steady, id, is_steady && !waits);
+        put(&mut self.steady, id, !follows_starts && !waits);
     }
 
     /// Finds what has changed since the last decision.
@@ -159,6 +159,8 @@ impl Survey {
                 load.map(|(node, load)| (node, load.reserved)).filter(|(_, reserved)| *reserved != Amount::default())
             };
             capacity_changed |= reserved(was) != reserved(is) || things(old) != things(new);
+            // A service that was created again waits for the tasks of the removed one.
+            capacity_changed |= old.is_some_and(|task| !state.services.contains_key(&task.service));
         }
         for row in before.containers.diff(&state.containers) {
             let [old, new] = sides(&row);
@@ -176,7 +178,11 @@ impl Survey {
                 self.delays.set(removed.id, None);
             }
         }
-        self.dirty.extend(before.pulls.diff(&state.pulls).map(|row| key(&row).0));
+        for row in before.preparations.diff(&state.preparations) {
+            self.dirty.insert(key(&row).0);
+            capacity_changed = true;
+        }
+        self.dirty.extend(before.proven.diff(&state.proven).map(|row| key(&row).0));
         let history_limit = |state: &State| state.cluster.as_ref().and_then(|cluster| cluster.history_limit);
         if before.level != state.level || history_limit(&before) != history_limit(state) {
             self.dirty.extend(state.services.keys());
@@ -186,7 +192,13 @@ impl Survey {
         };
         self.dirty.extend(self.awaiting.iter().filter(awaits_moved));
         // Tasks wait for the hosts that have their data.
-        capacity_changed |= before.volumes.diff(&state.volumes).next().is_some();
+        let volumes = before.volumes.diff(&state.volumes).map(|row| key(&row));
+        for node in volumes.chain(before.paths.diff(&state.paths).map(|row| key(&row))) {
+            let with_mounts = state.tasks_of_node(node).filter(|task| task.spec.mounts().next().is_some());
+            self.dirty.extend(with_mounts.map(|task| task.service));
+            capacity_changed = true;
+        }
+        capacity_changed |= before.outage != state.outage;
         capacity_changed |= before.instances.diff(&state.instances).next().is_some();
         for row in before.claims.diff(&state.claims) {
             let names = sides(&row).into_iter().flatten().map(|claim| claim.of.service.as_str());
@@ -196,7 +208,7 @@ impl Survey {
         let networks: BTreeSet<NetworkId> = before.networks.diff(&state.networks).map(|row| key(&row)).collect();
         let is_on_one = |id: &ServiceId| {
             let service = state.services.get(id);
-            service.is_some_and(|service| service.spec.networks.iter().any(|a| networks.contains(&a.network)))
+            !networks.is_empty() && service.is_some_and(|service| !service.networks().is_disjoint(&networks))
         };
         self.dirty.extend(self.waiting.iter().copied().filter(|id| capacity_changed || is_on_one(id)));
         let ended = self.delays.by_end.iter().take_while(|(end, _)| *end <= now);
@@ -214,8 +226,6 @@ impl Survey {
             self.dirty.insert(task.service);
             put(&mut self.lost, task.id, TaskView::of(state, task).lost);
         }
-        // The node that pulls for a slot may take no tasks any more.
-        self.dirty.extend(state.pulls.keys().map(|(service, _)| *service));
         let global = state.services.values().filter(|service| service.spec.mode == Mode::Global);
         self.dirty.extend(global.map(|service| service.id));
         true

@@ -4,12 +4,18 @@ use futures::{StreamExt, stream, stream::BoxStream};
 use shoal_common::ServiceId;
 use shoal_proto::pb;
 use shoal_state::State;
-use std::sync::Arc;
-use tokio::sync::watch;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 use tonic::Status;
 
-use super::{caller::Caller, find, view};
+use super::{caller::Caller, find, reasons, view};
 use crate::{Manager, refusal::Refusal};
+
+/// How often a watch of an unchanged service asks why its tasks stay. That also depends on hosts, other services and the time.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type Changes = BoxStream<'static, Result<pb::WatchServiceReply, Status>>;
 
@@ -31,12 +37,14 @@ struct Watch {
     states: watch::Receiver<Arc<State>>,
     /// The last state that was sent.
     last_sent: Option<Arc<State>>,
+    /// The blocked tasks of the last message, each with its reason.
+    blocked: BTreeMap<u64, String>,
     /// Whether the final message was sent.
     ended: bool,
 }
 
 fn changes(id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
-    let watch = Watch { states, last_sent: None, ended: false };
+    let watch = Watch { states, last_sent: None, blocked: BTreeMap::new(), ended: false };
     stream::unfold(watch, move |mut watch| async move {
         if watch.ended {
             return None;
@@ -51,6 +59,8 @@ fn changes(id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
         watch.ended = !state.services.contains_key(&id);
         let reply = reply(&state, id);
         watch.last_sent = Some(state);
+        let blocked = reply.tasks.iter().filter(|task| task.is_blocked);
+        watch.blocked = blocked.map(|task| (task.id, task.reason.clone())).collect();
         Some((Ok(reply), watch))
     })
     .boxed()
@@ -59,26 +69,41 @@ fn changes(id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
 impl Watch {
     /// Waits for the next state in which this service differs.
     async fn next(&mut self, id: ServiceId) -> Result<Arc<State>, Status> {
+        let mut explain_at = Instant::now() + EXPLAIN_INTERVAL;
         loop {
             let state = self.states.borrow_and_update().clone();
             if self.last_sent.as_ref().is_none_or(|last_sent| differs(last_sent, &state, id)) {
                 return Ok(state);
             }
-            self.states.changed().await.map_err(|_| Status::unavailable("this host is not a manager any more"))?;
+            if Instant::now() >= explain_at {
+                let blocked = reasons::of(&state, id, shoal_rt::clock::now()).into_iter().filter(|it| it.1.is_blocked);
+                if self.blocked != blocked.map(|(task, reason)| (task.0, reason.text)).collect::<BTreeMap<_, _>>() {
+                    return Ok(state);
+                }
+                explain_at = Instant::now() + EXPLAIN_INTERVAL;
+            }
+            if let Ok(Err(_)) = timeout_at(explain_at, self.states.changed()).await {
+                return Err(Status::unavailable("this host is not a manager any more"));
+            }
         }
     }
 }
 
 fn differs(last_sent: &State, now: &State, id: ServiceId) -> bool {
     last_sent.services.get(&id) != now.services.get(&id)
-        || !last_sent.pulls_of_service(id).eq(now.pulls_of_service(id))
+        || !last_sent.preparations_of_service(id).eq(now.preparations_of_service(id))
         || !last_sent.tasks_of_service(id).eq(now.tasks_of_service(id))
 }
 
 /// The message for one state. After the service is removed, it still has the remaining tasks.
 fn reply(state: &State, id: ServiceId) -> pb::WatchServiceReply {
+    // A client waits until the wanted tasks are there and the update is over. A job that does not run again has neither.
+    let awaited = |service: pb::Service| match service.has_completed_before {
+        true => pb::Service { wanted: 0, update: None, ..service },
+        false => service,
+    };
     pb::WatchServiceReply {
-        service: state.services.get(&id).map(|s| view::service(state, s)),
+        service: state.services.get(&id).map(|s| awaited(view::service(state, s))),
         tasks: view::tasks(state, state.tasks_of_service(id)),
         index: state.applied.0,
         warnings: shoal_diagnosis::findings::path_warnings(state, id),

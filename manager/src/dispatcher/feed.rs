@@ -155,7 +155,9 @@ fn some(rows: impl Iterator<Item = Rows>) -> Vec<Bytes> {
 fn loses_hosts(before: &Assignment, now: &Assignment) -> bool {
     before.ingress.iter().any(|(service, old)| {
         let new = now.ingress.get(service);
-        let tasks = |node| new.and_then(|new| new.hosts.get(node)).map_or(0, |host| host.tasks);
-        new.is_none_or(|new| !Arc::ptr_eq(old, new)) && old.hosts.iter().any(|(node, host)| tasks(node) < host.tasks)
+        let loses = |port| {
+            old.hosts.keys().any(|node| new.map_or(0, |new| new.serving(port, *node)) < old.serving(port, *node))
+        };
+        new.is_none_or(|new| !Arc::ptr_eq(old, new)) && old.all_ports().into_iter().any(loses)
     })
 }

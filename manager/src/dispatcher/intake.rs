@@ -1,13 +1,13 @@
 //! Limits the status reports of a node. It may report only on its own workloads, with a limited number of rows, and one
 //! message at a time.
 
-use shoal_common::{NodeId, data::Inventory, task::TaskStatus};
+use shoal_common::{Level, NodeId, data::Inventory, directory::HostPaths, task::TaskStatus};
 use shoal_proto::{
     convert::{self, RunReport},
     pb,
 };
 use shoal_rt::{Buckets, Rate};
-use shoal_state::{ContainerReport, PullReport, State, TaskReport, VolumesReport};
+use shoal_state::{ContainerReport, PathsReport, PreparationReport, State, TaskReport, VolumesReport};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -15,7 +15,7 @@ use std::{
 };
 use tonic::Status;
 
-/// How many rows one message may have for tasks, containers and pulls together. An agent sends at most 256, or before
+/// How many rows one message may have for tasks, containers and preparations together. An agent sends at most 256, or before
 /// feature level 4 that many of each kind.
 const ROWS: usize = 512;
 /// A node may send a burst of messages, as when it starts, and then ten a second. A row contains only the latest status
@@ -56,12 +56,13 @@ pub(super) struct Rows {
     pub(super) tasks: Vec<TaskReport>,
     pub(super) containers: Vec<ContainerReport>,
     pub(super) volumes: Vec<VolumesReport>,
-    pub(super) pulls: Vec<PullReport>,
+    pub(super) preparations: Vec<PreparationReport>,
+    pub(super) paths: Vec<PathsReport>,
 }
 
 impl Rows {
     pub(super) fn is_empty(&self) -> bool {
-        self.tasks.is_empty() && self.containers.is_empty() && self.volumes.is_empty() && self.pulls.is_empty()
+        *self == Self::default()
     }
 }
 
@@ -100,6 +101,11 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
     match asked.volumes.map(Inventory::try_from) {
         Some(Ok(inventory)) => rows.volumes.extend(state.volumes_report(node, inventory)),
         Some(Err(invalid)) => left_out("volumes", 0, &invalid),
+        None => {}
+    }
+    match asked.paths.map(convert::host_paths) {
+        Some(Ok(paths)) => rows.paths.extend(new_paths(state, node, paths)),
+        Some(Err(invalid)) => left_out("paths", 0, &invalid),
         None => {}
     }
     for (n, on_wire) in asked.containers.into_iter().enumerate() {
@@ -151,15 +157,28 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
         }
     }
     for (n, on_wire) in asked.pulls.into_iter().enumerate() {
-        match convert::PullReport::try_from(on_wire) {
-            Ok(convert::PullReport { pull, status }) => {
-                let is_news = state.pull_of_node(node, pull).is_some_and(|known| known.status != status);
-                rows.pulls.extend(is_news.then_some(PullReport { node, pull, status }));
+        match convert::PreparationReport::try_from(on_wire) {
+            Ok(convert::PreparationReport { pull, status }) => {
+                let is_news = state.preparation_of_node(node, pull).is_some_and(|known| known.status != status);
+                rows.preparations.extend(is_news.then_some(PreparationReport { node, pull, status }));
             }
-            Err(invalid) => left_out("pulls", n, &invalid),
+            Err(invalid) => left_out("preparations", n, &invalid),
         }
     }
     Ok(rows)
+}
+
+/// The report to log, if the node has something else than the state knows at a path that some service mounts.
+fn new_paths(state: &State, node: NodeId, mut paths: HostPaths) -> Option<PathsReport> {
+    let known = state.paths.get(&node).map(Arc::as_ref);
+    let is_known = |paths: &HostPaths| known.map_or(paths.is_empty(), |known| known == paths);
+    if state.level < Level::KNOWS_DIRECTORIES || is_known(&paths) {
+        return None;
+    }
+    let mounts = state.services.values().flat_map(|service| service.specs()).flat_map(|spec| spec.mounts());
+    let mounted: BTreeSet<&str> = mounts.filter_map(|mount| mount.checked_path()).collect();
+    paths.retain(|path, _| mounted.contains(path.as_str()));
+    (!is_known(&paths)).then_some(PathsReport { node, paths })
 }
 
 /// Whether a report only repeats the known status. A host repeats whatever its assignment does not show yet, and

@@ -1,6 +1,7 @@
 //! Combines the status reports of many agents into few log entries.
 
-use shoal_common::pull::PullStatus;
+use shoal_common::preparation::PreparationStatus;
+use shoal_proto::convert::path_bytes;
 use shoal_rt::Tasks;
 use shoal_state::Command;
 use std::time::Duration;
@@ -55,7 +56,8 @@ async fn fold(handle: ManagerHandle, mut queue: mpsc::Receiver<(Rows, Done)>) {
         {
             rows.tasks.extend(more.tasks);
             rows.containers.extend(more.containers);
-            rows.pulls.extend(more.pulls);
+            rows.preparations.extend(more.preparations);
+            rows.paths.extend(more.paths);
             rows.volumes.extend(more.volumes);
             waiting.push(done);
         }
@@ -72,24 +74,28 @@ fn bytes(rows: &Rows) -> usize {
     let tasks = rows.tasks.iter().map(|r| r.message.len() + ROW_BYTES);
     let containers = rows.containers.iter().map(|r| r.message.len() + ROW_BYTES);
     let volumes = rows.volumes.iter().flat_map(|r| r.volumes.keys()).map(|name| name.as_str().len() + VOLUME_BYTES);
-    let pulls = rows.pulls.iter().map(|r| match &r.status {
-        PullStatus::UnderWay(message) | PullStatus::Failed(message) => message.len() + ROW_BYTES,
-        PullStatus::Done => ROW_BYTES,
+    let paths = rows.paths.iter().flat_map(|r| r.paths.keys()).map(|path| path_bytes(path));
+    let preparations = rows.preparations.iter().map(|r| match &r.status {
+        PreparationStatus::UnderWay(message) | PreparationStatus::Failed(message) => message.len() + ROW_BYTES,
+        PreparationStatus::Done => ROW_BYTES,
     });
-    tasks.chain(containers).chain(volumes).chain(pulls).sum()
+    tasks.chain(containers).chain(volumes).chain(paths).chain(preparations).sum()
 }
 
 async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
     let manager = handle.manager()?;
-    // Volumes are logged before the tasks that created them, so that the replacement of a task finds its data.
+    // Paths and volumes are logged before the tasks that created them, so that the replacement of a task finds its data.
+    if !rows.paths.is_empty() {
+        propose(&manager, Command::ReportPaths { reports: rows.paths }).await?;
+    }
     if !(rows.containers.is_empty() && rows.volumes.is_empty()) {
         propose(&manager, Command::ReportContainers { reports: rows.containers, volumes: rows.volumes }).await?;
     }
     if !rows.tasks.is_empty() {
         propose(&manager, Command::ReportStatus { reports: rows.tasks }).await?;
     }
-    if !rows.pulls.is_empty() {
-        propose(&manager, Command::ReportPulls { reports: rows.pulls }).await?;
+    if !rows.preparations.is_empty() {
+        propose(&manager, Command::ReportPreparations { reports: rows.preparations }).await?;
     }
     Ok(())
 }

@@ -3,8 +3,8 @@
 use shoal_common::{
     Level, Mtu, Name, NetworkId, NodeId, ServiceId, WorkloadId,
     assignment::{
-        ContainerAssignment, EndpointAssignment, GuestAssignment, IngressAssignment, IngressHost, LinkAssignment,
-        NetworkAssignment, NetworkKind, ServiceAssignment, TaskAssignment, TunnelAssignment,
+        ContainerAssignment, EndpointAssignment, FormerIngress, GuestAssignment, IngressAssignment, IngressHost,
+        LinkAssignment, NetworkAssignment, NetworkKind, ServiceAssignment, TaskAssignment, TunnelAssignment,
     },
     container::{ContainerLink, ExposedPort, Kind, Networking, Phase, RestartMode, RunSpec, RunStatus, Wanted},
     mesh::{MeshBackend, MeshPeer},
@@ -197,8 +197,8 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
             .and_then(|name| alias(name))
             .into_iter()
             .collect(),
-        serving: task.is_serving(),
-        early: task.spec.resolve_early && task.is_live() && !task.is_serving(),
+        serving: task.gets_traffic(),
+        early: task.spec.resolve_early && task.is_live() && !task.gets_traffic(),
         may_filter: state.level >= Level::PROBES_PATHS
             && (task.spec.container.may_filter() || task.spec.sidecars.iter().any(|s| s.container.may_filter())),
     })
@@ -235,13 +235,15 @@ pub(crate) fn services(
     state: &State,
     network: NetworkId,
 ) -> impl Iterator<Item = ((NetworkId, ServiceId), ServiceAssignment)> {
-    state.services_of_network(network).map(move |service| ((network, service.id), on_network(state, service, network)))
+    let removed = state.removed.values().map(Arc::as_ref).filter(move |service| service.attachment(network).is_some());
+    let all = state.services_of_network(network).chain(removed);
+    all.map(move |service| ((network, service.id), on_network(state, service, network)))
 }
 
 /// One service, as every node on the network sees it.
 pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -> ServiceAssignment {
     let vip = service.vips.get(&network).copied();
-    let attachment = service.spec.networks.iter().find(|a| a.network == network);
+    let attachment = service.attachment(network);
     ServiceAssignment {
         name: service.spec.name.clone(),
         aliases: attachment.map(|a| a.aliases.clone()).unwrap_or_default(),
@@ -250,14 +252,18 @@ pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -
         vip6: vip.and_then(|vip| vip.v6),
         ports: service.spec.container.ports.clone(),
         allowed: match state.policy_of(network) {
-            PolicyMode::Enforce => service.spec.allowed.clone(),
+            PolicyMode::Enforce => service.allowed(),
             PolicyMode::Open | PolicyMode::Learn => Allowed::default(),
         },
+        is_removed: state.removed.contains_key(&service.id),
     }
 }
 
 pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
     let mut row = IngressAssignment { ports: service.ingress.clone(), ..IngressAssignment::default() };
+    let others = service.former.iter().filter(|(_, former)| former.ingress != service.ingress);
+    row.former =
+        others.map(|(at, it)| (*at, FormerIngress { ports: it.ingress.clone(), tasks: BTreeMap::new() })).collect();
     row.encrypted = encrypts_mesh(state, service.spec.networks.iter().map(|attachment| attachment.network));
     for task in state.tasks_of_service(service.id) {
         let Some((node, serves)) = task.ingress_backend() else { continue };
@@ -267,6 +273,9 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
             ingress_host(node)
         });
         host.tasks += u32::from(serves);
+        if let Some(former) = row.former.get_mut(&task.spec_version).filter(|_| serves) {
+            *former.tasks.entry(node.id).or_default() += 1;
+        }
         // Check the task's own networks too: it may belong to an earlier version of the service, which had other networks.
         row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
         if let Some(backend) = host.mesh.as_mut().filter(|_| serves) {
@@ -345,5 +354,7 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         service_labels: task.spec.labels.clone(),
         instances: task.instances.clone(),
         resumes: task.resumes,
+        directories: task.directories.clone(),
+        lease: task.lease,
     }
 }

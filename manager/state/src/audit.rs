@@ -139,7 +139,10 @@ impl State {
             | Command::Checkpoint { .. }
             | Command::ReportContainers { .. }
             | Command::ReportStatus { .. }
-            | Command::ReportPulls { .. } => return None,
+            | Command::ReportPaths { .. }
+            | Command::AnnounceRestart { .. }
+            | Command::ConfirmSilence { .. }
+            | Command::ReportPreparations { .. } => return None,
             #[cfg(feature = "next-level")]
             Command::NextLevel { .. } => return None,
         };

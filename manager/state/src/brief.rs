@@ -1,9 +1,12 @@
 //! Decides which commands are quick to apply. A manager applies those on Raft's own thread, and all others on another
 //! thread.
 
-use shoal_common::file::FileMount;
+use shoal_common::{file::FileMount, service::ServiceSpec};
 
-use crate::{command::Command, state::State};
+use crate::{
+    command::Command,
+    state::{State, lease_of},
+};
 
 /// How many tasks a brief command may change.
 const CHANGED: usize = 64;
@@ -18,13 +21,15 @@ impl State {
         let changes_little = match command {
             Command::Orchestrate { changes } => changes.len() <= CHANGED,
             Command::ReportStatus { reports } => reports.len() <= CHANGED,
-            Command::ReportPulls { reports } => reports.len() <= CHANGED,
+            Command::ReportPreparations { reports } => reports.len() <= CHANGED,
+            Command::ReportPaths { reports } => reports.len() <= CHANGED,
             Command::ReportContainers { reports, .. } => reports.len() <= CHANGED,
             // An update is not brief if it may change all running tasks: through new content for a file, or a new
-            // restart condition.
+            // restart condition or lease.
             Command::UpdateService { service, spec, .. } => {
-                let before = self.services.get(service).map(|before| before.spec.restart.condition);
-                !spec.files().any(FileMount::is_live) && before == Some(spec.restart.condition)
+                let of_tasks = |spec: &ServiceSpec| (spec.restart.condition, lease_of(spec));
+                let before = self.services.get(service).map(|before| of_tasks(&before.spec));
+                !spec.files().any(FileMount::is_live) && before == Some(of_tasks(spec))
             }
             Command::CreateService { .. }
             | Command::Note { .. }

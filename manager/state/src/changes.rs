@@ -107,11 +107,15 @@ impl State {
                 stale.endpoints.insert((guest.assigned.endpoint.network, guest.id));
             }
         }
-        for row in before.pulls_by_node.diff(&self.pulls_by_node) {
+        for row in before.preparations_by_node.diff(&self.preparations_by_node) {
             touched.nodes.insert(key(&row).0);
         }
         for row in before.services.diff(&self.services) {
             self.service(before, sides(&row), &mut touched, &mut stale);
+            touched.all |= visible.update_paths(self, key(&row));
+        }
+        for row in before.removed.diff(&self.removed) {
+            touched.networks.extend(both(sides(&row)).flat_map(|service| service.networks()));
         }
         touched.nodes.extend(self.with_other_claims(before));
         for row in before.networks.diff(&self.networks) {
@@ -144,6 +148,9 @@ impl State {
         if before.level != self.level {
             stale.endpoints.extend(self.tasks_by_network.iter().copied());
             stale.ingress.extend(&self.publishing);
+            for service in self.services.keys() {
+                touched.all |= visible.update_paths(self, *service);
+            }
         }
         for (network, id) in stale.endpoints {
             if visible.update_endpoint(self, network, id) {
@@ -212,12 +219,10 @@ impl State {
             nodes.extend(both(sides(&row)).filter_map(node));
         }
         for row in before.services.diff(&self.services) {
-            let [old, new] = sides(&row);
-            if !old.zip(new).is_some_and(|(old, new)| old.spec.mounts().eq(new.spec.mounts())) {
-                nodes.extend(
-                    old.or(new).into_iter().flat_map(|s| self.claims_of_service(&s.spec.name)).filter_map(node),
-                );
-            }
+            nodes.extend(both(sides(&row)).take(1).flat_map(|s| self.claims_of_service(&s.spec.name)).filter_map(node));
+        }
+        if before.level != self.level {
+            nodes.extend(self.claims.values().filter_map(node));
         }
         nodes.extend(before.volumes.diff(&self.volumes).map(|row| key(&row)));
         nodes.extend(before.instances.diff(&self.instances).map(|row| key(&row)));
@@ -289,10 +294,9 @@ impl State {
 
     fn service(&self, before: &State, sides: [Option<&Service>; 2], touched: &mut Touched, stale: &mut Stale) {
         let [old, new] = sides;
-        let networks = |service: &Service| Vec::from_iter(service.spec.networks.iter().map(|a| a.network));
-        for network in both(sides).flat_map(networks).collect::<BTreeSet<_>>() {
+        for network in both(sides).flat_map(Service::networks).collect::<BTreeSet<_>>() {
             let shown = |state, service: Option<&Service>| {
-                let on_it = service.filter(|service| service.spec.networks.iter().any(|a| a.network == network));
+                let on_it = service.filter(|service| service.attachment(network).is_some());
                 on_it.map(|service| on_network(state, service, network))
             };
             if shown(before, old) != shown(self, new) {
@@ -300,7 +304,9 @@ impl State {
             }
         }
         let published = |service: Option<&Service>| {
-            service.filter(|it| !it.ingress.is_empty()).map(|it| (it.ingress.clone(), networks(it)))
+            let service = service.filter(|service| service.all_ingress().next().is_some())?;
+            let former = Vec::from_iter(service.former.iter().map(|(version, it)| (*version, it.ingress.clone())));
+            Some((service.ingress.clone(), former, service.spec.networks.clone()))
         };
         if published(old) != published(new) {
             stale.ingress.extend(both(sides).map(|service| service.id));

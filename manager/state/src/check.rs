@@ -1,6 +1,6 @@
 //! The state's invariants as a function: redundant data agrees, and nothing has two holders.
 
-use shoal_common::{Name, NetworkId, NodeId, ServiceId, WorkloadId, network::Driver, task::Slot};
+use shoal_common::{Level, Name, NetworkId, NodeId, ServiceId, WorkloadId, network::Driver, task::Slot};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
@@ -45,7 +45,8 @@ fn files(state: &State, found: &mut Vec<String>) {
         found.push(format!("{kind} {name} has no version"));
     }
     for service in state.services.values() {
-        for mount in service.spec.files() {
+        let former = state.wanted_versions(service).into_iter().filter_map(|version| service.spec_at(version));
+        for mount in former.chain([&service.spec]).flat_map(|spec| spec.files()) {
             let file = state.files.get(&(mount.kind, mount.name.clone()));
             if file.is_none_or(|file| !file.versions.contains_key(&mount.version)) {
                 let (name, version) = (&service.spec.name, mount.version);
@@ -178,8 +179,7 @@ fn addresses(state: &State, found: &mut Vec<String>) {
     }
     for service in state.services.values() {
         let has: BTreeSet<NetworkId> = service.vips.keys().copied().collect();
-        let networks = service.spec.networks.iter().map(|a| a.network);
-        let wants = networks.filter(|network| state.wants_vip(&service.spec, *network)).collect();
+        let wants = service.networks().into_iter().filter(|network| state.wants_vip(service, *network)).collect();
         if has != wants {
             found.push(format!("{} has VIPs on {has:?} and wants them on {wants:?}", service.id));
         }
@@ -263,12 +263,23 @@ fn indexes(state: &State, found: &mut Vec<String>) {
     agree("tasks by node", &by_node, state.tasks_by_node.iter(), found);
     let by_service: BTreeSet<(ServiceId, WorkloadId)> = tasks().map(|t| (t.service, t.id)).collect();
     agree("tasks by service", &by_service, state.tasks_by_service.iter(), found);
-    let pulls = state.pulls.iter().filter(|(_, pull)| pull.status.is_under_way());
-    let indexed: Vec<_> = state.pulls_by_node.iter().map(|(pull, slot)| (*pull, *slot)).collect();
-    agree("pulls by node", &pulls.map(|(slot, pull)| ((pull.node, pull.id), *slot)).collect(), indexed.iter(), found);
-    let orphans = state.pulls.keys().filter(|(service, _)| !state.services.contains_key(service));
-    found
-        .extend(orphans.map(|(service, slot)| format!("slot {slot} of {service} has a pull, and its service is gone")));
+    let pulls = state.preparations.iter().filter(|(_, pull)| pull.status.is_under_way());
+    let indexed: Vec<_> = state.preparations_by_node.iter().map(|(pull, slot)| (*pull, *slot)).collect();
+    agree(
+        "preparations by node",
+        &pulls.map(|(slot, pull)| ((pull.node, pull.id), *slot)).collect(),
+        indexed.iter(),
+        found,
+    );
+    let orphans = state.preparations.keys().filter(|(service, _)| !state.services.contains_key(service));
+    found.extend(
+        orphans.map(|(service, slot)| format!("slot {slot} of {service} has a preparation, and its service is gone")),
+    );
+    let stopping = tasks().filter(|task| state.level >= Level::KNOWS_SILENCE && task.is_stopping());
+    agree("stopping tasks", &stopping.map(|task| (task.slot_name(), task.id)).collect(), state.stopping.iter(), found);
+    for id in state.removed.keys().filter(|id| !state.tasks_of_service(**id).any(Task::is_stopping)) {
+        found.push(format!("{id} is kept after its removal, and none of its tasks is stopping"));
+    }
     let containers = || state.containers.values();
     let standalone: BTreeSet<(NodeId, WorkloadId)> = containers().map(|c| (c.node, c.id)).collect();
     agree("containers by node", &standalone, state.containers_by_node.iter(), found);
@@ -278,11 +289,12 @@ fn indexes(state: &State, found: &mut Vec<String>) {
     let by_network = by_network.chain(containers().flat_map(|c| c.endpoints.iter().map(|e| (e.network, c.id))));
     let by_network = by_network.chain(guests().map(|g| (g.assigned.endpoint.network, g.id))).collect();
     agree("tasks by network", &by_network, state.tasks_by_network.iter(), found);
-    let services = state.services.values().flat_map(|s| s.spec.networks.iter().map(|a| (a.network, s.id))).collect();
+    let services =
+        state.services.values().flat_map(|s| s.networks().into_iter().map(|network| (network, s.id))).collect();
     agree("services by network", &services, state.services_by_network.iter(), found);
     let live = |t: &&std::sync::Arc<Task>| t.is_live();
     let publishing: BTreeSet<ServiceId> =
-        state.services.values().filter(|s| !s.ingress.is_empty()).map(|s| s.id).collect();
+        state.services.values().filter(|s| s.all_ingress().next().is_some()).map(|s| s.id).collect();
     agree("services that publish", &publishing, state.publishing.iter(), found);
     let slots: BTreeSet<((ServiceId, Slot), WorkloadId)> =
         tasks().filter(live).map(|t| ((t.service, t.slot), t.id)).collect();

@@ -34,7 +34,7 @@ use shoal_common::{
 pub use authority::{CaSecrets, CaStep};
 pub use change::TaskChange;
 pub use data::DataChange;
-pub use report::{ContainerReport, PullReport, TaskReport, VolumesReport};
+pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
 pub use user::UserChange;
 
 /// The entry that is being applied.
@@ -329,9 +329,24 @@ pub enum Command {
     ReportStatus {
         reports: Vec<TaskReport>,
     },
-    /// Reports on pulls, from many agents at a time. Those on pulls that have ended are skipped.
-    ReportPulls {
-        reports: Vec<PullReport>,
+    /// Reports on preparations, from many agents at a time. Those on preparations that have ended are skipped.
+    #[serde(rename = "ReportPulls")]
+    ReportPreparations {
+        reports: Vec<PreparationReport>,
+    },
+    /// Reports on the paths that services mount, from many agents at a time.
+    ReportPaths {
+        reports: Vec<PathsReport>,
+    },
+    /// The node's daemon is about to restart, and its containers run on.
+    AnnounceRestart {
+        node: NodeId,
+    },
+    /// The leader has seen the node down for this long. Skipped unless it has been down ever `since`.
+    ConfirmSilence {
+        node: NodeId,
+        since: Timestamp,
+        lasted: Duration,
     },
 }
 

@@ -83,6 +83,9 @@ impl From<FirstState> for State {
             let FirstTask { container, resources, publish, .. } = old;
             let spec = || Arc::new(TaskSpec { container, resources, publish, ..TaskSpec::default() });
             let task = Task {
+                contact: Default::default(),
+                lease: None,
+                directories: Default::default(),
                 id: old.id,
                 service: old.service,
                 service_name: old.service_name,
@@ -145,7 +148,7 @@ impl State {
         for mut service in self.services.values().cloned().collect::<Vec<_>>() {
             // No host has ever translated a VIP on a macvlan network. The name leads to the tasks instead.
             for (network, vip) in service.vips.clone() {
-                if !self.wants_vip(&service.spec, network) {
+                if !self.wants_vip(&service, network) {
                     service.vips.remove(&network);
                     self.release_vip(network, &service.spec.name, vip);
                 }

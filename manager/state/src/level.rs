@@ -33,8 +33,15 @@ impl Command {
         match self {
             // These commands do not depend on the level. `apply` checks that every manager knows the level that they set.
             Command::InitCluster { .. } | Command::RaiseLevel { .. } => Level(0),
-            Command::SetRegistry { .. } | Command::RemoveRegistry { .. } | Command::ReportPulls { .. } => {
+            Command::SetRegistry { .. } | Command::RemoveRegistry { .. } | Command::ReportPreparations { .. } => {
                 Level::PULLS_FIRST
+            }
+            Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
+            Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
+            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
+                if description.boot_id.is_some() || !description.unplugged.is_empty() =>
+            {
+                Level::KNOWS_SILENCE
             }
             Command::SetPolicy { .. } | Command::LearnFlows { .. } => Level::HAS_POLICIES,
             Command::CreateAddress { .. } | Command::PlaceAddress { .. } | Command::RemoveAddress { .. } => {
@@ -90,7 +97,7 @@ impl Command {
             Command::ReportContainers { volumes, .. } => {
                 volumes.iter().map(VolumesReport::level).max().unwrap_or_default()
             }
-            Command::ChangeData { .. } => Level::KEEPS_DATA,
+            Command::ChangeData { change } => change.level(),
             Command::RotateCa { .. } => Level::ROTATES_CA,
             Command::ChangeUser { .. } | Command::Note { .. } => Level::HAS_USERS,
             Command::LimitHistory { .. } => Level::LIMITS_HISTORY,
@@ -172,7 +179,10 @@ impl Command {
             Command::SetRegistry { .. } => "SetRegistry",
             Command::RemoveRegistry { .. } => "RemoveRegistry",
             Command::ChangeData { .. } => "ChangeData",
-            Command::ReportPulls { .. } => "ReportPulls",
+            Command::ReportPreparations { .. } => "ReportPulls",
+            Command::ReportPaths { .. } => "ReportPaths",
+            Command::AnnounceRestart { .. } => "AnnounceRestart",
+            Command::ConfirmSilence { .. } => "ConfirmSilence",
             Command::DeployStack { .. } => "DeployStack",
             Command::RollBackStack { .. } => "RollBackStack",
             Command::RemoveStack { .. } => "RemoveStack",
@@ -196,6 +206,7 @@ fn of_service(spec: &ServiceSpec) -> Level {
         && spec.job.is_none()
         && spec.generic.is_empty();
     let own = match is_basic {
+        _ if spec.placement.replace_after.is_some() => Level::KNOWS_SILENCE,
         _ if !spec.allowed.is_empty() => Level::HAS_POLICIES,
         _ if spec.resolve_early => Level::NAMES_EARLY,
         _ if !spec.placement.platforms.is_empty() => Level::PULLS_FIRST,
@@ -253,6 +264,10 @@ impl State {
         if from < Level::RESUMES_TASKS {
             let services: Vec<ServiceId> = self.services.keys().copied().collect();
             services.into_iter().for_each(|service| self.settle_resumes(service));
+        }
+        if from < Level::KEEPS_VERSIONS && to >= Level::KEEPS_VERSIONS {
+            self.adopt_versions();
+            self.adopt_tasks();
         }
         Ok(Reply::Done)
     }

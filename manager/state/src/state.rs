@@ -4,17 +4,20 @@ mod claim;
 mod container;
 mod deploy;
 pub(crate) mod derived;
+mod directory;
 mod file;
 mod history;
 mod network;
 mod node;
-mod pull;
+mod preparation;
 mod reach;
 mod record;
 mod service;
+mod silence;
 mod specs;
 mod task;
 mod user;
+mod version;
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -28,7 +31,8 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
     Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, UserId, Vni, WorkloadId,
     assignment::GuestAssignment,
-    data::VolumeInstances,
+    data::{SlotName, VolumeInstances},
+    directory::HostPaths,
     file::{FileKind, FileName},
     node::Role,
     registry::{RegistryName, RegistrySettings},
@@ -59,12 +63,14 @@ use history::History;
 pub use history::{Event, Happened, Subject, Workload};
 pub use network::{Network, NetworkKey};
 pub use node::{Node, NodeKey};
-pub use pull::Pull;
+pub use preparation::Preparation;
 pub use reach::{Floating, Policy};
 pub use record::Record;
 pub use service::{Earlier, Run, Service, ServiceKey, UpdateStatus, Vip};
-pub use task::{Task, TaskSpec};
+pub(crate) use silence::lease_of;
+pub use task::{Contact, Task, TaskSpec};
 pub use user::{Key, User};
+pub use version::Former;
 
 /// Everything that the managers agree on. Cloning it is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -137,12 +143,31 @@ pub struct State {
     /// The hosts that have confirmed the current step of [`Cluster::trust`].
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) confirmed: Index<NodeId>,
-    /// The slots whose next task has a node already, because an update is about to replace their present task.
+    /// The slots whose next task has a node already, because their present task is about to be replaced.
+    #[serde(rename = "pulls", default, skip_serializing_if = "Table::is_empty")]
+    pub preparations: Table<(ServiceId, Slot), Arc<Preparation>>,
+    /// The preparations that are under way.
+    #[serde(rename = "pulls_by_node", default, skip_serializing_if = "Table::is_empty")]
+    pub(crate) preparations_by_node: Table<(NodeId, WorkloadId), (ServiceId, Slot)>,
+    /// The slots in which an unfinished update has proven a version. See [`State::good_version`].
     #[serde(default, skip_serializing_if = "Table::is_empty")]
-    pub pulls: Table<(ServiceId, Slot), Arc<Pull>>,
-    /// The pulls that are under way.
+    pub proven: Table<(ServiceId, Slot), LogIndex>,
+    /// The tasks that were told to end and may still run. The key has the service's name, so that a service that is
+    /// created again finds them. Empty before level 6.
+    #[serde(default, skip_serializing_if = "Index::is_empty")]
+    pub(crate) stopping: Index<(SlotName, TaskId)>,
+    /// The removed services that have such tasks.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
-    pub(crate) pulls_by_node: Table<(NodeId, WorkloadId), (ServiceId, Slot)>,
+    pub(crate) removed: Table<ServiceId, Arc<Service>>,
+    /// Removed secrets and configs that a rollback would need. They return with that rollback.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub removed_files: Table<(FileKind, FileName), Arc<File>>,
+    /// What each node has at the paths that services mount, as its host reports it.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub paths: Table<NodeId, Arc<HostPaths>>,
+    /// The last time at which most hosts were silent or had just booted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Timestamp>,
     /// Networks of former stacks, which are removed when nothing uses them any more.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) leaving: Index<NetworkId>,
@@ -274,6 +299,11 @@ pub struct Stack {
     /// The pruned objects, which are removed once the rest of the stack runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving: Option<Arc<Stack>>,
+}
+
+/// The keys of all slots of one service.
+pub(crate) fn slots_of(service: ServiceId) -> std::ops::RangeInclusive<(ServiceId, Slot)> {
+    (service, Slot::Replica(0))..=(service, Slot::Node(NodeId(u64::MAX)))
 }
 
 /// Finds what a user typed: by name first, then by id.

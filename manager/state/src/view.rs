@@ -191,7 +191,8 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
         } else {
             IngressNodes::default()
         },
-        pulls: state.pulls_of_node(node).map(|pull| (pull.id, pull.assigned.clone())).collect(),
+        preparations: state.preparations_of_node(node).map(|it| (it.id, it.assigned.clone())).collect(),
+        paths: visible.paths.clone(),
     };
     Some(View { generation: state.applied.into(), rest: rest.into(), endpoints, sources: sources.into() })
 }

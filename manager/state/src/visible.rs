@@ -4,7 +4,7 @@
 //! contain these rows: a state that was read from one computes them when they are first needed.
 
 use shoal_common::{
-    Mtu, NetworkId, NodeId, ServiceId, WorkloadId,
+    Level, Mtu, NetworkId, NodeId, ServiceId, WorkloadId,
     assignment::{Endpoints, IngressAssignment, IngressNodes, Tunnels},
     mesh::MeshConfig,
     tunnel::Turn,
@@ -36,6 +36,9 @@ impl Visible {
         }
         for service in &state.publishing {
             visible.update_ingress(state, *service);
+        }
+        for service in state.services.keys() {
+            visible.update_paths(state, *service);
         }
         for node in state.nodes.values() {
             visible.update_tunnel(state, node.id);
@@ -124,6 +127,20 @@ impl Visible {
         match now {
             Some(row) => drop(self.ingress.insert(service, Arc::new(row))),
             None => drop(self.ingress.remove(&service)),
+        }
+        true
+    }
+
+    /// Updates the paths that hosts check for this service. Returns whether hosts see a difference.
+    pub(crate) fn update_paths(&mut self, state: &State, id: ServiceId) -> bool {
+        let service = state.services.get(&id).filter(|_| state.level >= Level::KNOWS_DIRECTORIES);
+        let now = service.map(|service| service.mounted_paths()).filter(|paths| !paths.0.is_empty());
+        if self.paths.get(&id).map(Arc::as_ref) == now.as_ref() {
+            return false;
+        }
+        match now {
+            Some(row) => drop(self.paths.insert(id, Arc::new(row))),
+            None => drop(self.paths.remove(&id)),
         }
         true
     }

@@ -4,10 +4,10 @@
 use crate::pb;
 use prost::Message as _;
 use shoal_common::{
-    Generation, Invalid, Mtu, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
+    Generation, Invalid, LogIndex, Mtu, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
     assignment::{
-        Assignment, AssignmentDelta, ContainerAssignment, IngressAssignment, IngressHost, LinkAssignment, MapDelta,
-        NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment,
+        Assignment, AssignmentDelta, ContainerAssignment, FormerIngress, IngressAssignment, IngressHost,
+        LinkAssignment, MapDelta, NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment,
     },
     floating::Duty,
     mesh::MeshBackend,
@@ -31,7 +31,7 @@ use super::{
     },
     guest::{guest, guest_entry},
     network::{bridge_options, mtu},
-    pull::{pull, pull_entry},
+    preparation::{paths, paths_entry, preparation, preparation_entry},
     reach::{addresses, allowed, duties, mesh_config, mesh_peer, mesh_peer_entry, texts, with_duty},
     run::{exposed, published, recorded},
     tasks::{task_entries, tasks},
@@ -183,6 +183,7 @@ fn service(s: pb::ServiceAssignment) -> Result<((NetworkId, ServiceId), ServiceA
         vip6: read_unless_empty("vip6", &s.vip6, AN_IPV6_ADDRESS)?,
         ports: ports("ports", s.ports)?,
         allowed: allowed(&s.allow_from, &s.allow_to)?,
+        is_removed: s.is_removed,
     };
     Ok(((id("network", s.network, NetworkId)?, id("service", s.service, ServiceId)?), value))
 }
@@ -199,6 +200,7 @@ fn service_entry(((network, service), s): ((NetworkId, ServiceId), ServiceAssign
         ports: s.ports.into_iter().map(Into::into).collect(),
         allow_from: texts(s.allowed.from),
         allow_to: texts(s.allowed.to),
+        is_removed: s.is_removed,
     }
 }
 
@@ -220,6 +222,11 @@ fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment
             Ok((id("node", h.node, NodeId)?, host))
         })?,
         own: addresses("own", &a.own)?,
+        former: map("former", a.former, |former| {
+            let ports = former.ports.into_iter().map(TryInto::try_into).collect::<Result<_, Invalid>>()?;
+            let tasks = former.tasks.into_iter().map(|(node, tasks)| (NodeId(node), tasks)).collect();
+            Ok((LogIndex(former.spec_version), FormerIngress { ports, tasks }))
+        })?,
         encrypted: a.encrypted,
     };
     Ok((id("service", a.service, ServiceId)?, Arc::new(value)))
@@ -236,8 +243,14 @@ fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAs
         has_v4: h.mesh.is_some_and(|backend| backend.has_v4),
         has_v6: h.mesh.is_some_and(|backend| backend.has_v6),
     };
+    let former = |(version, former): (LogIndex, FormerIngress)| pb::FormerIngress {
+        spec_version: version.0,
+        ports: former.ports.into_iter().map(Into::into).collect(),
+        tasks: former.tasks.into_iter().map(|(node, tasks)| (node.0, tasks)).collect(),
+    };
     pb::IngressAssignment {
         service: key.0,
+        former: a.former.into_iter().map(former).collect(),
         ports: a.ports.into_iter().map(Into::into).collect(),
         hosts: a.hosts.into_iter().map(host).collect(),
         own: texts(a.own),
@@ -340,7 +353,8 @@ impl TryFrom<pb::Assignment> for Assignment {
             tasks: tasks(a.tasks)?,
             containers: map("containers", a.containers, container)?,
             guests: map("guests", a.guests, guest)?,
-            pulls: map("pulls", a.pulls, pull)?,
+            preparations: map("pulls", a.pulls, preparation)?,
+            paths: map("paths", a.paths, paths)?.into_iter().collect(),
             ingress: map("ingress", a.ingress, ingress)?,
             tunnels: map("tunnels", a.tunnels, tunnel)?.into_iter().collect(),
             ingress_nodes: map("entries", a.entries, mesh_peer)?.into_iter().collect(),
@@ -366,7 +380,8 @@ impl From<Assignment> for pb::Assignment {
             tasks: task_entries(&a.tasks),
             containers: a.containers.into_iter().map(container_entry).collect(),
             guests: a.guests.into_iter().map(guest_entry).collect(),
-            pulls: a.pulls.into_iter().map(pull_entry).collect(),
+            pulls: a.preparations.into_iter().map(preparation_entry).collect(),
+            paths: a.paths.into_iter().map(paths_entry).collect(),
             ingress: a.ingress.into_iter().map(ingress_entry).collect(),
             tunnels: a.tunnels.into_iter().map(tunnel_entry).collect(),
             entries: a.ingress_nodes.into_iter().map(mesh_peer_entry).collect(),
@@ -399,8 +414,12 @@ impl TryFrom<pb::AssignmentDelta> for AssignmentDelta {
                 upsert: map("containers", d.containers, container)?,
                 remove: gone("containers_gone", d.containers_gone, |t| id("id", t, WorkloadId))?,
             },
-            pulls: MapDelta {
-                upsert: map("pulls", d.pulls, pull)?,
+            paths: MapDelta {
+                upsert: map("paths", d.paths, paths)?,
+                remove: gone("paths_gone", d.paths_gone, |s| id("id", s, ServiceId))?,
+            },
+            preparations: MapDelta {
+                upsert: map("pulls", d.pulls, preparation)?,
                 remove: gone("pulls_gone", d.pulls_gone, |p| id("id", p, WorkloadId))?,
             },
             guests: MapDelta {
@@ -445,8 +464,10 @@ impl From<AssignmentDelta> for pb::AssignmentDelta {
             containers_gone: d.containers.remove.into_iter().map(|t| t.0).collect(),
             guests: d.guests.upsert.into_iter().map(guest_entry).collect(),
             guests_gone: d.guests.remove.into_iter().map(|g| g.0).collect(),
-            pulls: d.pulls.upsert.into_iter().map(pull_entry).collect(),
-            pulls_gone: d.pulls.remove.into_iter().map(|p| p.0).collect(),
+            paths: d.paths.upsert.into_iter().map(paths_entry).collect(),
+            paths_gone: d.paths.remove.into_iter().map(|s| s.0).collect(),
+            pulls: d.preparations.upsert.into_iter().map(preparation_entry).collect(),
+            pulls_gone: d.preparations.remove.into_iter().map(|p| p.0).collect(),
             ingress: d.ingress.upsert.into_iter().map(ingress_entry).collect(),
             ingress_gone: d.ingress.remove.into_iter().map(|s| s.0).collect(),
             tunnels: d.tunnels.upsert.into_iter().map(tunnel_entry).collect(),

@@ -52,6 +52,7 @@ impl TryFrom<pb::Mount> for Mount {
                 propagation: m.propagation.parse()?,
                 create_source: m.create_source,
                 not_recursive: m.not_recursive,
+                data: (!m.bind_data.is_empty()).then(|| m.bind_data.parse()).transpose()?,
             },
             volume: VolumeOptions {
                 backing: Backing::of_options(&m.volume_options)?,
@@ -90,6 +91,7 @@ impl From<Mount> for pb::Mount {
             propagation: if propagation == Default::default() { String::new() } else { propagation.to_string() },
             create_source: m.bind.create_source,
             not_recursive: m.bind.not_recursive,
+            bind_data: super::field::text(m.bind.data),
             volume_options: m.volume.backing.map(|backing| backing.options()).unwrap_or_default(),
             volume_labels: m.volume.labels,
             no_copy: m.volume.no_copy,

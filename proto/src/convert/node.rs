@@ -40,6 +40,7 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             ("addresses", d.addresses.len(), ADDRESSES),
             ("conditions", d.conditions.len(), Condition::MAX),
             ("own", d.own.len(), Self::MAX_LOCAL),
+            ("unplugged", d.unplugged.len(), d.underlay.len()),
             ("floating", d.floating.len(), shoal_common::floating::MAX),
         ] {
             if count > most {
@@ -78,6 +79,8 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             supports_mesh: d.relays,
             own: addresses("own", &d.own)?,
             floating: addresses("floating", &d.floating)?,
+            boot_id: d.boot_id,
+            unplugged: d.unplugged.iter().map(|net| read("unplugged", net, "a subnet")).collect::<Result<_, _>>()?,
         })
     }
 }
@@ -139,6 +142,8 @@ impl From<NodeDescription> for pb::NodeDescription {
             relays: d.supports_mesh,
             own: texts(d.own),
             floating: texts(d.floating),
+            boot_id: d.boot_id,
+            unplugged: texts(d.unplugged),
         }
     }
 }

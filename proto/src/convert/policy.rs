@@ -7,7 +7,7 @@ use shoal_common::{
 };
 use std::time::Duration;
 
-use super::field::{each, millis, parsed, parsed_unless_empty};
+use super::field::{each, millis, parsed, parsed_unless_empty, text};
 
 impl TryFrom<pb::RestartPolicy> for RestartPolicy {
     type Error = Invalid;
@@ -51,6 +51,7 @@ impl TryFrom<pb::Placement> for Placement {
                 .map(|(i, c)| parsed(format!("constraints[{i}]"), c))
                 .collect::<Result<_, _>>()?,
             max_replicas_per_node: p.max_replicas_per_node,
+            replace_after: (!p.replace_after.is_empty()).then(|| p.replace_after.parse()).transpose()?,
             preferences: p
                 .preferences
                 .iter()
@@ -70,6 +71,7 @@ impl From<Placement> for pb::Placement {
             max_replicas_per_node: p.max_replicas_per_node,
             preferences: p.preferences.iter().map(ToString::to_string).collect(),
             rebalances: p.rebalances,
+            replace_after: text(p.replace_after),
             platforms: p.platforms.iter().map(ToString::to_string).collect(),
         }
     }

@@ -6,7 +6,7 @@ use shoal_common::{Invalid, TaskId, WorkloadId, container::Phase, health::Health
 
 use super::{
     field::{enumerated, id, parsed, report_message, text},
-    pull::PullReport,
+    preparation::PreparationReport,
     run::health,
 };
 
@@ -15,7 +15,7 @@ use super::{
 pub enum Report {
     Task(TaskReport),
     Container(RunReport),
-    Pull(PullReport),
+    Preparation(PreparationReport),
 }
 
 impl Report {
@@ -23,7 +23,7 @@ impl Report {
         match self {
             Self::Task(report) => report.task,
             Self::Container(report) => report.container,
-            Self::Pull(report) => report.pull,
+            Self::Preparation(report) => report.pull,
         }
     }
 }
@@ -35,7 +35,7 @@ impl FromIterator<Report> for pb::ReportStatusRequest {
             match report {
                 Report::Task(report) => request.reports.push(report.into()),
                 Report::Container(report) => request.containers.push(report.into()),
-                Report::Pull(report) => request.pulls.push(report.into()),
+                Report::Preparation(report) => request.pulls.push(report.into()),
             }
         }
         request

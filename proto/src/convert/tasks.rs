@@ -1,10 +1,10 @@
 //! The tasks of an assignment. A message contains the container's spec once for all tasks that have it.
 
 use shoal_common::{Invalid, LogIndex, ServiceId, WorkloadId, assignment::TaskAssignment, service::ContainerSpec};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
-    field::{Inside, enumerated, id, map, message, not_empty, parsed},
+    field::{Inside, enumerated, id, map, message, millis, not_empty, parsed},
     run::published,
     volume::instances,
 };
@@ -48,6 +48,8 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         ports: published("ports", t.ports)?,
         instances: instances(&t.copies)?,
         resumes: t.resumes,
+        directories: t.directories.into_iter().collect(),
+        lease: (t.lease_ms != 0).then(|| Duration::from_millis(t.lease_ms)),
     };
     Ok((id("id", t.id, WorkloadId)?, Arc::new(value)))
 }
@@ -80,5 +82,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         ports: t.ports.iter().copied().map(Into::into).collect(),
         copies: t.instances.iter().map(|(volume, id)| (volume.to_string(), id.0)).collect(),
         resumes: t.resumes,
+        directories: t.directories.iter().cloned().collect(),
+        lease_ms: t.lease.map_or(0, millis),
     }
 }

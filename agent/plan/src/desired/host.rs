@@ -54,7 +54,7 @@ pub(super) fn namespace(
     // there.
     let elsewhere = cx.assignment.ingress.values().filter(|ingress| ingress.hosts.keys().any(|on| *on != cx.node.id));
     let forwarded =
-        elsewhere.flat_map(|ingress| &ingress.ports).filter(|p| !p.host_ip().is_some_and(|ip| ip.is_loopback()));
+        elsewhere.flat_map(|ingress| ingress.all_ports()).filter(|p| !p.host_ip().is_some_and(|ip| ip.is_loopback()));
     host.namespace.mesh_ports = forwarded.map(|port| (port.protocol, port.port)).collect();
     if !host.namespace.mesh_ports.is_empty() {
         let others = cx.assignment.ingress.values().flat_map(|row| &row.hosts).filter(|(on, _)| **on != cx.node.id);

@@ -57,7 +57,7 @@ pub(super) fn of(cx: &Context<'_>) -> Ports {
         }
     }
     for (service, ingress) in &cx.assignment.ingress {
-        for port in &ingress.ports {
+        for port in ingress.all_ports() {
             ports.balance(cx, *service, ingress, port);
         }
     }

@@ -1,6 +1,6 @@
 //! Services with one task on every node that fits.
 //!
-//! On a node that is down, the slot stays empty. A node that is paused or has not sent a heartbeat yet keeps its task.
+//! A node that is down, is paused or has not sent a heartbeat yet keeps its task, and gets no new one.
 //! A node that is drained, does not meet a constraint or cannot run the image has none. A node without enough resources
 //! still has a slot: its task is pending and says why.
 
@@ -53,8 +53,8 @@ pub(super) fn slots<'s, 'a>(
                 slots.vacated.push((history, format!("{} is drained", node.description.hostname)));
             }
             (Some(history), None) if usable => slots.filled.push(history),
-            // The node's task is lost, and a pending task must not keep waiting for the node.
-            (Some(history), None) if node.liveness == Liveness::Down && history.current().is_some() => {
+            // A pending task must not keep waiting for the node.
+            (Some(history), None) if node.liveness == Liveness::Down && history.current().is_some() && !is_placed => {
                 slots.vacated.push((history, format!("{} is down", node.description.hostname)));
             }
             (Some(history), None) => slots.pinned.push(history),

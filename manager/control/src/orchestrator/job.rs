@@ -1,37 +1,16 @@
 //! Jobs: their tasks run until they are complete, a limited number at a time.
 
-use shoal_common::{
-    Level, Timestamp,
-    service::{Job, Mode},
-    task::Slot,
-};
+use shoal_common::{Level, Timestamp, service::Mode, task::Slot};
 use shoal_state::{Service, State, TaskChange};
 
-use super::{
-    Batch, Want,
-    restart::{Replace, when_to_replace},
-};
+use super::restart::{Replace, when_to_replace};
 use crate::{board::TaskView, draft::Draft, history::SlotHistory, scheduler::filter};
 
-/// After a change, all tasks of the former run end. Then all slots run again, also those that were complete.
-pub(super) fn all_old(service: &Service, histories: &[SlotHistory<'_, '_>]) -> Batch {
-    let live =
-        histories.iter().flat_map(SlotHistory::live).filter(|view| view.task.spec_version != service.spec_version);
-    Batch { end: live.map(|view| view.task.id).collect(), ..Batch::default() }
-}
-
-/// Drops the new tasks that would exceed the job's concurrency limit.
-pub(super) fn limit(job: &Job, tasks: &[TaskView<'_>], wants: &mut Vec<Want<'_>>) {
-    if job.max_concurrent == 0 {
-        return;
-    }
+/// How many more tasks the service may have now. Only a job has a limit.
+pub(super) fn free_concurrency(service: &Service, tasks: &[TaskView<'_>]) -> usize {
+    let Some(job) = service.spec.job.as_ref().filter(|job| job.max_concurrent > 0) else { return usize::MAX };
     let present = tasks.iter().filter(|view| !view.lost && !view.task.status.state.is_terminal()).count();
-    let mut left = (job.max_concurrent as usize).saturating_sub(present);
-    wants.retain(|want| {
-        let fits = want.pending.is_some() || left > 0;
-        left = left.saturating_sub(usize::from(want.pending.is_none()));
-        fits
-    });
+    (job.max_concurrent as usize).saturating_sub(present)
 }
 
 /// Records that a scheduled job has finished its run.
@@ -57,7 +36,8 @@ pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {
     }
     tasks.sort_by_key(|view| (view.task.slot, view.task.id));
     let mut histories = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(SlotHistory::new);
-    let is_over = |history: &SlotHistory<'_, '_>| when_to_replace(service, history, now) == Replace::Never;
+    let is_over =
+        |history: &SlotHistory<'_, '_>| when_to_replace(service, service.spec_version, history, now) == Replace::Never;
     match service.spec.mode {
         Mode::Replicated { replicas } => histories.filter(is_over).count() >= replicas as usize,
         Mode::Global => histories.all(|history| {

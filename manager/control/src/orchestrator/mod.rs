@@ -1,22 +1,27 @@
 //! Which tasks there should be: compares the slots of each service with the tasks in them.
 //!
-//! [`replicated`] and [`global`] say which slots there should be, [`restart`] when an empty one is filled again,
-//! [`update`] which tasks are replaced because of a newer spec, and [`evict`] which ones must leave their node.
+//! [`replicated`] and [`global`] say which slots there should be, and [`goal`] what each should have. [`replace`] takes
+//! a slot there, within the service's [`budget`]. [`update`] judges the new version by the results.
 
+mod budget;
 pub(crate) mod claim;
-mod evict;
 mod global;
+mod goal;
 mod hostname;
+mod hosts;
 pub(crate) mod job;
-mod moves;
 pub(crate) mod order;
+pub(crate) mod preparation;
+mod rebalance;
+mod replace;
 mod replicated;
-pub(crate) mod restart;
-pub(crate) mod update;
+mod restart;
+pub(crate) mod silence;
+mod update;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_common::{NodeId, TaskId, Timestamp, service::Mode, task::Slot};
+use shoal_common::{LogIndex, TaskId, Timestamp, service::Mode, task::Slot};
 use shoal_state::{Service, State, TaskChange};
 
 use crate::{
@@ -24,30 +29,22 @@ use crate::{
     draft::Draft,
     history::SlotHistory,
     reaper,
-    scheduler::{Data, Spread, data::has_data},
 };
+use budget::Budget;
+use goal::{Goal, at_version};
+use hosts::Hosts;
 use order::Turn;
-use restart::Replace;
-use update::Batch;
+use rebalance::Next;
+use replace::{Replacer, Standing};
+use update::{Progress, Trial, Update};
 
-/// A slot that should be filled now.
-#[derive(Debug, Clone, Copy)]
-struct Want<'a> {
-    slot: Slot,
-    /// The pending task in it, if there is one.
-    pending: Option<TaskView<'a>>,
-    /// The live task that the new task will replace later.
-    beside: Option<TaskId>,
-    /// The node, if it is chosen already.
-    on: Option<NodeId>,
-    /// The node that has pulled the images for the new task.
-    pulled: Option<NodeId>,
-}
-
-impl Want<'_> {
-    fn empty(slot: Slot) -> Self {
-        Self { slot, pending: None, beside: None, on: None, pulled: None }
-    }
+/// What the next decision on a service depends on, besides its spec, the ends of its tasks and their nodes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Interest {
+    /// Whether a slot is not at its goal, so that all nodes and their free capacity matter.
+    pub(crate) waits: bool,
+    /// Whether it matters how far its tasks have started.
+    pub(crate) follows_starts: bool,
 }
 
 /// The slots of a service, as its mode wants them.
@@ -67,217 +64,184 @@ struct Slots<'s, 'a> {
     are_too_few: bool,
 }
 
-/// Decides on one service. Returns whether it has slots that wait for a node, which depends on the free capacity of all
-/// nodes.
+/// Decides on one service.
 pub(crate) fn decide<'a>(
     service: &Service,
     tasks: &mut [TaskView<'a>],
     board: &mut Board<'a>,
     now: Timestamp,
     draft: &mut Draft,
-) -> bool {
-    if claim::claim(tasks, board.state, draft) {
-        return false;
+) -> Interest {
+    let state = board.state;
+    silence::follow(tasks, state, draft);
+    if claim::claim(tasks, state, draft) {
+        return Interest::default();
     }
-    claim::end_move_leases(service, board.state, now, draft);
-    hostname::name(tasks, board.state, draft);
-    match order::turn(service, tasks, board.state, draft) {
+    claim::end_move_leases(service, state, now, draft);
+    hostname::name(tasks, state, draft);
+    retire(service, tasks, state, draft);
+    let waits = match order::turn(service, tasks, state, draft) {
         Turn::Now => adapt(service, None, tasks, board, now, draft),
         Turn::Next | Turn::Idle => false,
-        Turn::Later(why) => adapt(service, Some(why), tasks, board, now, draft),
+        Turn::Later(why) => adapt(service, Some(&why), tasks, board, now, draft),
         Turn::AsBefore(former) => adapt(&former, None, tasks, board, now, draft),
+        Turn::Done => {
+            tasks
+                .iter()
+                .filter(|view| view.is_live())
+                .for_each(|view| end(view, "its job was rolled back", board, draft));
+            false
+        }
+    };
+    let is_judged = |view: &TaskView<'_>| {
+        view.silent
+            || view.is_live()
+                && (view.task.spec_version != service.spec_version || claim::is_unclaimed(view.task, state))
+    };
+    let follows_starts =
+        service.rebalances_after.is_some() || service.unfinished_update().is_some() || tasks.iter().any(is_judged);
+    Interest { waits, follows_starts }
+}
+
+/// Forgets the former versions that no task has and no slot may return to.
+fn retire(service: &Service, tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) {
+    let wanted = state.wanted_versions(service);
+    for version in service.former.keys().filter(|version| !wanted.contains(version)) {
+        if tasks.iter().all(|view| view.task.spec_version != *version || view.task.status.state.is_terminal()) {
+            draft.push(TaskChange::Retire { service: service.id, spec_version: *version });
+        }
     }
 }
 
-/// Whether a decision on the service depends on how far its tasks have started. Updates and moves continue when new
-/// tasks run, and running tasks claim their volumes.
-pub(crate) fn follows_starts(service: &Service, tasks: &[TaskView<'_>], state: &State) -> bool {
-    let leaves =
-        |view: &TaskView<'_>| view.task.spec_version != service.spec_version || moves::reason(service, view).is_some();
-    service.rebalances_after.is_some()
-        || service.update.as_ref().is_some_and(|update| update.state.is_under_way())
-        || tasks.iter().any(|view| view.is_live() && (leaves(view) || claim::is_unclaimed(view.task, state)))
+fn end(view: &TaskView<'_>, why: &str, board: &mut Board<'_>, draft: &mut Draft) {
+    draft.push(TaskChange::Shutdown { task: view.task.id, why: why.to_owned() });
+    board.leave(view);
 }
 
-/// Adapts the tasks to the slots. `waits` is the reason why no task of the service may start yet, if there is one.
+/// Adapts the tasks to the slots. `awaits` is the reason why no task of the newest version may start yet, if there is
+/// one. Returns whether any slot is not at its goal.
 fn adapt<'a>(
     service: &Service,
-    waits: Option<String>,
+    awaits: Option<&str>,
     tasks: &mut [TaskView<'a>],
     board: &mut Board<'a>,
     now: Timestamp,
     draft: &mut Draft,
 ) -> bool {
+    let state = board.state;
     tasks.sort_by_key(|view| (view.task.slot, view.task.id));
     let histories = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(SlotHistory::new);
     let slots = match service.spec.mode {
-        Mode::Replicated { replicas } => replicated::slots(service, histories, replicas, board.state, now),
-        Mode::Global => global::slots(service, histories, board.state),
+        Mode::Replicated { replicas } => replicated::slots(service, histories, replicas, state, now),
+        Mode::Global => global::slots(service, histories, state),
     };
-
-    let mut ending: Vec<(TaskView<'a>, String)> = Vec::new();
-    let mut wants: Vec<Want<'a>> = Vec::new();
     for (history, why) in slots.surplus.iter().chain(&slots.vacated) {
-        ending.extend(history.live().map(|view| (view, why.clone())));
+        history.live().for_each(|view| end(&view, why, board, draft));
     }
-    for history in &slots.pinned {
-        // A pending task is examined anyway, to keep its message up to date.
-        let waiting = history.live().filter(TaskView::is_pending);
-        wants.extend(waiting.map(|view| Want { pending: Some(view), ..Want::empty(history.slot()) }));
-    }
-    // A new slot may replace a slot above the replica count, so the update waits until the new slot runs.
-    let settled = slots.fresh.is_empty() || service.spec.update.parallelism == 0;
-    let update = if service.spec.job.is_some() {
-        job::all_old(service, &slots.filled)
-    } else if settled {
-        update::next_batch(service, &slots.filled, board, now, draft)
-    } else {
-        Batch::default()
+    let update = Update::of(service, now);
+    let trial = |history| update.map(|update| update.trial(history, state, draft)).unwrap_or_default();
+    let trials: Vec<Trial> = slots.filled.iter().map(trial).collect();
+    let former: BTreeMap<LogIndex, Service> =
+        service.former.iter().map(|(version, it)| (*version, at_version(service, *version, &it.spec))).collect();
+    let staying: Vec<SlotHistory<'_, 'a>> = slots.filled.iter().chain(&slots.pinned).copied().collect();
+    let mut replacer = Replacer {
+        service,
+        state,
+        now,
+        awaits,
+        hosts: Hosts::new(board, service, &former, &staying),
+        budget: Budget::new(service, slots.fresh.len()),
+        concurrency: job::free_concurrency(service, tasks),
+        draft: draft.tentative(),
     };
-    let moves = moves::next(service, &slots.filled, board, now, draft);
-    let state = board.state;
-    let pulled =
-        |history: &SlotHistory<'_, '_>| update::pull::of(service, history.newest().task, state).map(|pull| pull.node);
-    for history in &slots.filled {
-        match history.current() {
-            Some(view) => {
-                let stale = view.task.spec_version != service.spec_version;
-                let moved = moves.end.get(&view.task.id).cloned();
-                if let Some(why) = moved.or_else(|| evict::reason(service, &view, state)) {
-                    ending.push((view, why));
-                    // A task of an older version stops before its replacement starts, as in an update.
-                    if !stale && history.successor().is_none() {
-                        wants.push(Want::empty(history.slot()));
-                    }
-                } else if view.is_pending() && stale {
-                    ending.push((view, UPDATED.to_owned()));
-                    if history.successor().is_none() {
-                        wants.push(Want::empty(history.slot()));
-                    }
-                } else if view.is_pending() {
-                    wants.push(Want { pending: Some(view), ..Want::empty(history.slot()) });
-                } else if let Some(on) = moves.succeed.get(&view.task.id) {
-                    wants.push(Want { beside: Some(view.task.id), on: *on, ..Want::empty(history.slot()) });
-                } else if update.end.contains(&view.task.id) {
-                    ending.push((view, UPDATED.to_owned()));
-                } else if update.succeed.contains(&view.task.id) {
-                    wants.push(Want { beside: Some(view.task.id), ..Want::empty(history.slot()) });
-                }
-                match history.successor() {
-                    Some(_) if moves.end.contains_key(&view.task.id) || moves.followed.contains(&view.task.id) => {}
-                    Some(next) if !stale || next.task.spec_version != service.spec_version => {
-                        ending.push((next, UPDATED.to_owned()));
-                    }
-                    Some(next) => match evict::reason(service, &next, state) {
-                        Some(why) => ending.push((next, why)),
-                        None if next.is_pending() => {
-                            let beside = Some(view.task.id);
-                            wants.push(Want { pending: Some(next), beside, ..Want::empty(history.slot()) });
-                        }
-                        None => {}
-                    },
-                    None => {}
-                }
-            }
-            None => match restart::when_to_replace(service, history, now) {
-                Replace::Now => wants.push(Want { pulled: pulled(history), ..Want::empty(history.slot()) }),
-                Replace::At(at) => draft.wake(at),
-                Replace::AfterItsEnd | Replace::Never => {}
-            },
+    let (standings, others_wait) = advance(&mut replacer, &slots, &trials);
+    let waits = others_wait || slots.are_too_few || standings.iter().any(|it| *it != Standing::Settled);
+
+    let Replacer { draft: mut tentative, budget, .. } = replacer;
+    let judged: Vec<(&Trial, Standing)> = trials.iter().zip(standings).collect();
+    let update = update.filter(Update::is_under_way);
+    match update.and_then(|update| update.stop_for_failures(&judged)) {
+        // The goals change with this step, so no slot may go on towards its present one.
+        Some(stop) => draft.push(stop),
+        None => {
+            let may_end = slots.fresh.is_empty() && !tentative.is_full();
+            let end =
+                update.filter(|_| may_end).and_then(|it| it.end(&judged, budget.frees_at.is_some(), &mut tentative));
+            draft.accept(tentative);
+            end.into_iter().for_each(|end| draft.push(end));
         }
     }
-    // A task whose number is above the replica count is replaced in a new slot.
-    let mut renumbered = slots.surplus.iter().filter_map(|(history, _)| pulled(history));
-    wants.extend(slots.fresh.iter().map(|slot| Want { pulled: renumbered.next(), ..Want::empty(*slot) }));
-    wants.retain(|want| want.pending.is_some() || want.beside.is_some() || is_open(service, want.slot, state));
-    wants.sort_by_key(|want| want.slot);
-    if let Some(job) = &service.spec.job {
-        job::limit(job, tasks, &mut wants);
-    }
 
-    for (view, why) in &ending {
-        draft.push(TaskChange::Shutdown { task: view.task.id, why: why.clone() });
-        board.leave(view);
-    }
-    if !wants.is_empty() && !draft.is_full() {
-        let gone: BTreeSet<TaskId> = ending.iter().map(|(view, _)| view.task.id).collect();
-        let staying = tasks.iter().filter(|view| view.is_live() && !gone.contains(&view.task.id)).copied();
-        let has_successor = slots.filled.iter().filter_map(|history| history.successor().and(history.current()));
-        let replaced =
-            wants.iter().filter_map(|want| want.beside).chain(has_successor.map(|view| view.task.id)).collect();
-        let refused = tasks
-            .chunk_by(|a, b| a.task.slot == b.task.slot)
-            .flat_map(|slot| SlotHistory::new(slot).unstarted(service))
-            .filter_map(|view| Some(view.node?.id));
-        // A slot whose number is reused continues the history of that number.
-        let again =
-            slots.surplus.iter().map(|(history, _)| history).filter(|history| slots.fresh.contains(&history.slot()));
-        let data = Data::of(service, slots.filled.iter().chain(&slots.pinned).chain(again), board.state);
-        let spread = Spread::new(board, service, staying, &replaced, refused, data);
-        fill(service, waits, &wants, spread, draft);
-    }
-
-    let kept = slots.filled.iter().chain(&slots.pinned).chain(slots.vacated.iter().map(|(history, _)| history));
-    let limit = board.state.cluster.as_ref().and_then(|cluster| cluster.history_limit);
-    reaper::clear(service, limit, kept, slots.surplus.iter().map(|(history, _)| history), draft);
-    if wants.is_empty() {
-        job::end_run(service, state, now, draft);
-    }
-    !wants.is_empty() || slots.are_too_few
+    let failed = trials.iter().flat_map(|trial| &trial.failures).map(|(task, _)| *task);
+    let needed: BTreeSet<TaskId> =
+        failed.chain(state.preparations_of_service(service.id).map(|(_, it)| it.old)).collect();
+    let kept = staying.iter().chain(slots.vacated.iter().map(|(history, _)| history));
+    let limit = state.cluster.as_ref().and_then(|cluster| cluster.history_limit);
+    reaper::clear(service, limit, &needed, kept, slots.surplus.iter().map(|(history, _)| history), draft);
+    job::end_run(service, state, now, draft);
+    waits
 }
 
-/// Whether the state accepts a new task in the slot.
-fn is_open(service: &Service, slot: Slot, state: &State) -> bool {
-    match service.spec.mode {
-        Mode::Replicated { replicas } => replicated::is_within(slot, replicas) || has_data(service, slot, state),
-        Mode::Global => matches!(slot, Slot::Node(_)),
-    }
-}
+/// Gives each slot its goal, and takes its next step. Returns how the slots in `filled` stand, and whether any other
+/// slot waits.
+fn advance<'r, 'a: 'r>(
+    replacer: &mut Replacer<'r, 'a>,
+    slots: &Slots<'r, 'a>,
+    trials: &[Trial],
+) -> (Vec<Standing>, bool) {
+    let (service, state, now) = (replacer.service, replacer.state, replacer.now);
+    let goal = |slot, trial: &Trial| Goal::of(service, slot, trial.progress == Progress::Left, state);
+    let mut goals: Vec<_> = slots.filled.iter().zip(trials).map(|(it, trial)| (it, goal(it.slot(), trial))).collect();
+    goals.iter().for_each(|(history, goal)| replacer.budget.count(service, history, goal, now));
+    let next = rebalance::next(service, &goals, &replacer.budget, replacer.hosts.board, &mut replacer.draft);
+    let mut is_rebalanced = next == Some(Next::Done);
 
-/// The message of a task that an update has ended.
-const UPDATED: &str = "replaced by a newer version of its service";
-
-/// Gives each slot a node, or the reason why no node fits.
-fn fill<'a>(
-    service: &Service,
-    waits: Option<String>,
-    wants: &[Want<'a>],
-    mut spread: Spread<'_, 'a>,
-    draft: &mut Draft,
-) {
-    let may_start =
-        || spread.state().check_free_addresses(&service.spec.networks).map_err(|rejection| rejection.to_string());
-    let may_start = waits.map_or_else(may_start, Err);
-    for want in wants {
-        if draft.is_full() {
-            return;
+    // Slots that do not serve go first, and then those that have begun.
+    let prepared: BTreeMap<Slot, TaskId> =
+        state.preparations_of_service(service.id).map(|(slot, it)| (slot, it.old)).collect();
+    let mut order: Vec<usize> = (0..goals.len()).collect();
+    order.sort_by_cached_key(|at| {
+        (goals[*at].0.live().any(|view| view.serves()), !prepared.contains_key(&goals[*at].0.slot()))
+    });
+    let (mut standings, mut unneeded) = (vec![Standing::Moving; goals.len()], prepared);
+    for at in order {
+        if replacer.draft.is_full() {
+            return (standings, true);
         }
-        let placed = may_start.clone().and_then(|()| match (want.on, want.pulled) {
-            (Some(node), _) => {
-                spread.put_on(node);
-                Ok(node)
-            }
-            (None, Some(node)) => spread.place_preferring(want.slot, node),
-            (None, None) => spread.place(want.slot),
-        });
-        match (want.pending, placed) {
-            (None, placed) => {
-                let (node, why_pending) = match placed {
-                    Ok(node) => (Some(node), String::new()),
-                    Err(why) => (None, why),
-                };
-                let (spec_version, slot) = (service.spec_version, want.slot);
-                draft.push(match want.beside {
-                    Some(old) => TaskChange::CreateSuccessor { old, spec_version, node, why_pending },
-                    None => TaskChange::Create { service: service.id, spec_version, slot, node, why_pending },
-                });
-            }
-            (Some(view), Ok(node)) => draft.push(TaskChange::Assign { task: view.task.id, node }),
-            (Some(view), Err(why)) => {
-                if view.task.status.message != why {
-                    draft.push(TaskChange::Pend { task: view.task.id, why });
-                }
-            }
+        let (history, goal) = &mut goals[at];
+        let (slot, moves) =
+            (history.slot(), next.filter(|next| matches!(next, Next::Move(slot, _) if *slot == history.slot())));
+        if let Some(Next::Move(_, node)) = moves {
+            goal.node = Some(node);
+        }
+        let standing = replacer.advance(slot, Some(history), goal);
+        let (is_settled, is_moving) = (standing == Standing::Settled, standing == Standing::Moving);
+        is_rebalanced |= moves.is_some() && !is_moving && !is_settled;
+        if matches!(standing, Standing::Blocked(_)) && !history.live().any(|view| view.serves()) {
+            replacer.budget.blocker.get_or_insert(slot);
+        }
+        if !is_settled && !matches!(standing, Standing::Blocked(_)) {
+            unneeded.remove(&slot);
+        }
+        standings[at] = standing;
+    }
+    unneeded.into_keys().for_each(|slot| replacer.cancel_preparation(slot));
+    let mut others_wait = !slots.fresh.is_empty();
+    for slot in &slots.fresh {
+        if !replacer.draft.is_full() {
+            replacer.advance(*slot, None, &goal(*slot, &Trial::default()));
         }
     }
+    for view in slots.pinned.iter().flat_map(SlotHistory::live) {
+        if view.is_pending() {
+            others_wait = true;
+            replacer.assign(view, &goal(view.task.slot, &Trial::default()));
+        } else if let Some(node) = view.node.filter(|_| view.silent) {
+            replacer.draft.explain(view.task.id, true, || format!("{} is silent", node.description.hostname));
+        }
+    }
+    if is_rebalanced {
+        replacer.draft.push(TaskChange::Rebalanced { service: service.id, version: service.version });
+    }
+    (standings, others_wait)
 }

@@ -5,12 +5,14 @@
 //! services no longer affect it. Until then, the service keeps running its former version.
 
 use shoal_common::{
-    service::{Milestone, Mode, ServiceSpec},
+    Level,
+    service::{Milestone, Mode},
     task::{Slot, TaskState},
 };
 use shoal_state::{Service, State, Task, TaskChange};
 use std::collections::BTreeMap;
 
+use super::goal::at_version;
 use crate::{board::TaskView, draft::Draft};
 
 /// What the orchestrator does with a service for now.
@@ -19,15 +21,20 @@ pub(crate) enum Turn {
     Now,
     /// The service has finished waiting. The next decision creates its tasks.
     Next,
-    /// The service waits and has no former version, so its tasks are pending, for this reason.
+    /// The service waits for this reason. Its slots keep their last good version, or have pending tasks.
     Later(String),
     /// The service needs no task until it is due.
     Idle,
+    /// The service is a job that has completed with this version before.
+    Done,
     /// The service waits, and keeps running this former version.
     AsBefore(Box<Service>),
 }
 
 pub(crate) fn turn(service: &Service, tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) -> Turn {
+    if service.has_completed_before() {
+        return Turn::Done;
+    }
     if service.rests() {
         return Turn::Idle;
     }
@@ -41,7 +48,8 @@ pub(crate) fn turn(service: &Service, tasks: &[TaskView<'_>], state: &State, dra
         draft.push(TaskChange::Begin { service: service.id, version: service.version });
         return Turn::Next;
     };
-    match former(service, tasks) {
+    let knows_good_version = state.level >= Level::KEEPS_VERSIONS && service.spec.job.is_none();
+    match former(service, tasks).filter(|_| !knows_good_version) {
         Some(former) => Turn::AsBefore(Box::new(former)),
         None => Turn::Later(why),
     }
@@ -66,6 +74,9 @@ fn has_come(service: &Service, until: Milestone, state: &State) -> bool {
     if !service.awaits.is_empty() {
         return false;
     }
+    if service.has_completed_before() {
+        return true;
+    }
     let wanted = match service.spec.mode {
         Mode::Replicated { replicas } => replicas as usize,
         Mode::Global => 1,
@@ -86,12 +97,9 @@ fn has_come(service: &Service, until: Milestone, state: &State) -> bool {
     }
 }
 
-/// The service with the task spec of its existing tasks. Everything that needs no new tasks, such as the scale, comes
-/// from the new version.
+/// The service at the version of its existing tasks.
 fn former(service: &Service, tasks: &[TaskView<'_>]) -> Option<Service> {
     let newest = tasks.iter().filter(|view| view.task.node.is_some()).max_by_key(|view| view.task.id)?;
     let earlier = service.earlier.iter().find(|earlier| earlier.spec_version == newest.task.spec_version)?;
-    let ServiceSpec { container, sidecars, networks, resources, publish, .. } = earlier.spec.clone();
-    let spec = ServiceSpec { container, sidecars, networks, resources, publish, ..service.spec.clone() };
-    Some(Service { spec, spec_version: earlier.spec_version, update: None, ..service.clone() })
+    Some(Service { update: None, ..at_version(service, earlier.spec_version, &earlier.spec) })
 }

@@ -1,7 +1,7 @@
 //! Services of N replicas: which slots they have.
 //!
 //! A slot belongs to the service while it has a live task, after its task ended by itself (it may be restarted, or is
-//! complete), and while an update is between its old and its new task. If there are too few slots, the lowest free
+//! complete), and while it is between a replaced task and the next. If there are too few slots, the lowest free
 //! numbers are added, so a new service has 1 to N. If there are too many, the order of preference is:
 //!
 //! 1. running tasks, then tasks that do not run yet, then empty slots;
@@ -9,11 +9,10 @@
 //! 3. the same for each node: the most crowded nodes lose tasks first;
 //! 4. the lower slot number.
 //!
-//! So after scaling down, some numbers may be above the replica count. They stay as long as their tasks do. The state
-//! accepts no new task there, so the replacement of such a task gets the lowest free number, which is always within the
-//! count.
+//! So after scaling down, some numbers may be above the replica count. Before level 6, the state accepts no new
+//! task there, so the replacement of such a task gets the lowest free number, which is always within the count.
 //!
-//! A slot's number is part of what identifies its data. So a service with volumes loses its highest slots, and a slot
+//! A slot's number is part of what identifies its data. So a service with data loses its highest slots, and a slot
 //! with data keeps its number.
 
 use std::{
@@ -22,7 +21,7 @@ use std::{
 };
 
 use shoal_common::{
-    NodeId, Timestamp,
+    Level, NodeId, Timestamp,
     limits::tasks_max,
     task::{DesiredState, Slot},
 };
@@ -33,10 +32,11 @@ use super::{
     restart::{self, Replace},
 };
 use crate::{
+    board::TaskView,
     history::SlotHistory,
     scheduler::{
         branch::{self, Path},
-        data::has_data,
+        data::{has_data, is_tied},
     },
 };
 
@@ -61,15 +61,17 @@ pub(super) fn slots<'s, 'a>(
     let has_gap = LazyCell::new(|| (1..=replicas).any(|n| !has_data(service, Slot::Replica(n), state)));
     for history in histories {
         let slot = history.slot();
-        let keeps_number = is_within(slot, replicas) || (has_data(service, slot, state) && *has_gap);
-        match (slot, rank(service, &history, keeps_number, now)) {
+        let keeps_number = state.level >= Level::KEEPS_VERSIONS
+            || is_within(slot, replicas)
+            || (has_data(service, slot, state) && *has_gap);
+        match (slot, rank(service, &history, keeps_number, state, now)) {
             (Slot::Replica(_), Some(rank)) => ours.push((rank, history)),
             (Slot::Replica(_), None) => slots.surplus.push((history, String::new())),
             (Slot::Node(_), _) => slots.surplus.push((history, "the service is not global any more".to_owned())),
         }
     }
     if ours.len() > wanted {
-        for history in surplus(service, &mut ours, wanted) {
+        for history in surplus(service, &mut ours, wanted, state) {
             slots.surplus.push((history, format!("the service was scaled down to {replicas}")));
         }
     }
@@ -85,23 +87,34 @@ pub(super) fn slots<'s, 'a>(
         .take(missing.min(free_capacity))
         .collect();
     slots.filled = ours.into_iter().map(|(_, history)| history).collect();
+    // A number that is used again continues its history.
+    let again = slots.surplus.extract_if(.., |(history, _)| slots.fresh.binary_search(&history.slot()).is_ok());
+    let again: BTreeMap<Slot, SlotHistory<'s, 'a>> = again.map(|(history, _)| (history.slot(), history)).collect();
+    slots.fresh.retain(|slot| !again.contains_key(slot));
+    slots.filled.extend(again.into_values());
     slots.filled.sort_by_key(SlotHistory::slot);
     slots
 }
 
 /// Ranks a slot for a scale-down. `None` if the slot does not belong to the service (any more).
-fn rank(service: &Service, history: &SlotHistory<'_, '_>, keeps_number: bool, now: Timestamp) -> Option<Rank> {
-    if let Some(current) = history.current() {
-        return Some(if current.is_running() { Rank::Running } else { Rank::OnItsWay });
+fn rank(
+    service: &Service,
+    history: &SlotHistory<'_, '_>,
+    keeps_number: bool,
+    state: &State,
+    now: Timestamp,
+) -> Option<Rank> {
+    if history.current().is_some() {
+        return Some(if history.live().any(|view| view.serves()) { Rank::Running } else { Rank::OnItsWay });
     }
-    let newest = history.newest().task;
-    let awaits = newest.desired == DesiredState::Running || newest.spec_version != service.spec_version;
-    let moves = !keeps_number && restart::when_to_replace(service, history, now) == Replace::Now;
+    let is_replaced = state.preparations.contains_key(&(service.id, history.slot()));
+    let awaits = history.last().task.desired == DesiredState::Running || is_replaced;
+    let moves = !keeps_number && restart::when_to_replace(service, service.spec_version, history, now) == Replace::Now;
     (awaits && !moves).then_some(Rank::Empty)
 }
 
 /// Whether a new task may get this number.
-pub(super) fn is_within(slot: Slot, replicas: u32) -> bool {
+fn is_within(slot: Slot, replicas: u32) -> bool {
     match slot {
         Slot::Replica(n) => n <= replicas,
         Slot::Node(_) => false,
@@ -113,8 +126,13 @@ fn surplus<'s, 'a>(
     service: &Service,
     ours: &mut Vec<(Rank, SlotHistory<'s, 'a>)>,
     wanted: usize,
+    state: &State,
 ) -> Vec<SlotHistory<'s, 'a>> {
-    if service.spec.keeps_data() {
+    let writes_shared = |view: TaskView<'_>| {
+        view.task.node.is_some_and(|node| view.task.spec.mounts().any(|mount| state.writes_shared(node, mount)))
+    };
+    let has_own_part = service.spec.has_single_writers() && ours.iter().any(|(_, it)| writes_shared(it.newest()));
+    if is_tied(service, state) || has_own_part {
         ours.sort_by_key(|(_, history)| history.slot());
         return ours.split_off(wanted).into_iter().map(|(_, history)| history).collect();
     }

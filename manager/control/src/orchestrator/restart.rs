@@ -3,20 +3,24 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use shoal_common::{
-    TaskId, Timestamp,
+    LogIndex, TaskId, Timestamp,
     service::{RestartCondition, RestartPolicy},
-    task::{DesiredState, TaskState},
+    task::TaskState,
 };
 use shoal_state::Service;
 
-use crate::history::{SlotHistory, is_attempt};
+use crate::{
+    board::TaskView,
+    draft::due,
+    history::{SlotHistory, is_attempt},
+};
 
 /// The longest backoff for a task whose image cannot be fetched, unless the service's own delay is longer. It is short
 /// because a registry may be back at any time.
 const MAX_BACKOFF_WITHOUT_IMAGE: Duration = Duration::from_secs(60);
 /// The longest backoff for a task whose container cannot be started, for example because its host lacks a path that it
 /// mounts. Somebody has to fix that.
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
+pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// The longest backoff for a program that fails soon after its start. What it needs, such as its database, may come up
 /// at any time.
 const MAX_BACKOFF_AFTER_CRASH: Duration = Duration::from_secs(60);
@@ -30,43 +34,67 @@ pub(super) enum Replace {
     Now,
     /// Replace it at the end of the restart delay.
     At(Timestamp),
-    /// Replace it once the task of an older version has stopped.
-    AfterItsEnd,
     /// The policy says that the task is complete, or was restarted often enough.
     Never,
 }
 
-/// Decides for a slot without a live task. A task that the managers ended, that was lost with its node or that had an
-/// older version is replaced at once. For a task that ended by itself, the service's policy decides.
-pub(super) fn when_to_replace(service: &Service, history: &SlotHistory<'_, '_>, now: Timestamp) -> Replace {
-    let newest = history.newest();
-    let ours = newest.task.desired == DesiredState::Shutdown;
-    if newest.lost {
+/// Decides for a slot without a live task, whose next task has this version.
+pub(super) fn when_to_replace(
+    service: &Service,
+    version: LogIndex,
+    history: &SlotHistory<'_, '_>,
+    now: Timestamp,
+) -> Replace {
+    after(history.last(), service, version, history, now)
+}
+
+/// Whether the slot's program has finished its work, so that the slot needs no task.
+pub(super) fn has_completed(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
+    history.current().is_none() && is_complete(service, &history.last())
+}
+
+/// Whether the task has ended with exit code 0, and the policy counts that as complete.
+pub(super) fn is_complete(service: &Service, view: &TaskView<'_>) -> bool {
+    let condition = service.spec.restart.condition;
+    view.ended_by_itself() && view.task.status.state == TaskState::Complete && condition != RestartCondition::Any
+}
+
+/// Decides what follows the end of one task. A task that the managers ended, that was lost with its node or that had
+/// another version is replaced at once. So is one that failed before the present update began. For any other, the
+/// service's policy decides.
+pub(super) fn after(
+    ended: TaskView<'_>,
+    service: &Service,
+    version: LogIndex,
+    history: &SlotHistory<'_, '_>,
+    now: Timestamp,
+) -> Replace {
+    let (task, policy) = (ended.task, &service.spec.restart);
+    if !ended.ended_by_itself() || task.spec_version != version {
         return Replace::Now;
     }
-    if newest.task.spec_version != service.spec_version {
-        return if newest.task.status.state.is_terminal() { Replace::Now } else { Replace::AfterItsEnd };
-    }
-    let policy = &service.spec.restart;
-    let retry = match newest.task.status.state {
-        TaskState::Orphaned => return Replace::Now,
-        TaskState::Pending
+    let is_earlier = service.update.as_ref().is_some_and(|it| it.state.is_under_way() && task.id <= it.after);
+    let retry = match task.status.state {
+        TaskState::Complete => policy.condition == RestartCondition::Any,
+        TaskState::Failed | TaskState::Rejected if !is_earlier => policy.condition != RestartCondition::None,
+        // Its host ended it, so the program needs no pause and has used no attempt.
+        TaskState::Shutdown if policy.condition == RestartCondition::None => false,
+        TaskState::Shutdown
+        | TaskState::Failed
+        | TaskState::Rejected
+        | TaskState::Orphaned
+        | TaskState::Pending
         | TaskState::Assigned
         | TaskState::Preparing
         | TaskState::Starting
         | TaskState::Running
         | TaskState::Unhealthy => return Replace::Now,
-        TaskState::Complete | TaskState::Shutdown | TaskState::Failed | TaskState::Rejected if ours => {
-            return Replace::Now;
-        }
-        TaskState::Complete => policy.condition == RestartCondition::Any,
-        TaskState::Shutdown | TaskState::Failed | TaskState::Rejected => policy.condition != RestartCondition::None,
     };
-    if !retry || exhausted(service, policy, history) {
+    if !retry || exhausted(ended, policy, history) {
         return Replace::Never;
     }
-    let unstarted = history.unstarted(service).count();
-    let pause = match (newest.task.status.state, newest.task.failures) {
+    let unstarted = history.unstarted(version).count();
+    let pause = match (task.status.state, task.failures) {
         (TaskState::Rejected, _) => pause(policy.delay, unstarted, MAX_BACKOFF_WITHOUT_IMAGE),
         // Back off only if attempts are unlimited. With a limit, long pauses could spread the attempts so far that the
         // limit is never reached within its window.
@@ -75,7 +103,7 @@ pub(super) fn when_to_replace(service: &Service, history: &SlotHistory<'_, '_>, 
         }
         _ => pause(policy.delay, unstarted, MAX_BACKOFF),
     };
-    match due(newest.task.status.since, pause, now) {
+    match due(task.status.since, pause, now) {
         Some(at) => Replace::At(at),
         None => Replace::Now,
     }
@@ -94,17 +122,17 @@ fn pause(delay: Duration, failures: usize, longest: Duration) -> Duration {
 /// Whether the task was restarted too often within the policy's window. Each earlier end on record counts as a restart.
 /// The window ends at the task's last end and not at `now`, so a slot that was given up stays given up until the
 /// service is updated.
-fn exhausted(service: &Service, policy: &RestartPolicy, history: &SlotHistory<'_, '_>) -> bool {
+fn exhausted(ended: TaskView<'_>, policy: &RestartPolicy, history: &SlotHistory<'_, '_>) -> bool {
     if policy.max_attempts == 0 || policy.max_attempts > RestartPolicy::MAX_ATTEMPTS {
         return false;
     }
-    let last = history.newest().task;
+    let last = ended.task;
     // Tasks that never started always count, because their backoff grows longer than any window.
-    let unstarted: BTreeSet<TaskId> = history.unstarted(service).map(|view| view.task.id).collect();
+    let unstarted: BTreeSet<TaskId> = history.unstarted(last.spec_version).map(|view| view.task.id).collect();
     let restarts = history
         .tasks()
         .iter()
-        .filter(|view| view.task.id != last.id && is_attempt(service, view))
+        .filter(|view| view.task.id != last.id && is_attempt(last.spec_version, view))
         .filter(|view| {
             policy.window.is_zero()
                 || unstarted.contains(&view.task.id)
@@ -112,13 +140,6 @@ fn exhausted(service: &Service, policy: &RestartPolicy, history: &SlotHistory<'_
         })
         .count();
     restarts >= policy.max_attempts as usize
-}
-
-/// The time at which `delay` after `since` ends, or `None` if it has ended. If `since` is later than `now + delay`, it
-/// was written by a leader whose clock was ahead, and there is no wait.
-pub(super) fn due(since: Timestamp, delay: Duration, now: Timestamp) -> Option<Timestamp> {
-    let at = since + delay;
-    (at > now && since <= now + delay).then_some(at)
 }
 
 #[cfg(test)]

@@ -35,8 +35,8 @@ pub(super) struct Branch {
 
 impl Branch {
     /// Adds a node, whose `load` is added to each branch above it.
-    pub(super) fn push(&mut self, path: &[Option<String>], load: u32, choice: Choice) {
-        self.load += load;
+    pub(super) fn push(&mut self, path: &[Option<String>], load: i32, choice: Choice) {
+        self.load = self.load.saturating_add_signed(load);
         match path {
             [] => self.nodes.push(Reverse(choice)),
             [value, rest @ ..] => self.below.entry(value.clone()).or_default().push(rest, load, choice),

@@ -13,7 +13,12 @@ pub(super) struct Choice {
     /// different services go to different nodes.
     pub(super) turn: u64,
     pub(super) node: NodeId,
-    /// How many tasks of this service are here, including those that will soon be replaced. `max_replicas_per_node`
-    /// counts them.
-    pub(super) present: u32,
+}
+
+impl Choice {
+    /// The rank of the same node with more or fewer tasks of the service.
+    pub(super) fn with_more(self, tasks: i32) -> Self {
+        let [of_service, of_all] = [self.of_service, self.of_all].map(|count| count.saturating_add_signed(tasks));
+        Self { of_service, of_all, ..self }
+    }
 }

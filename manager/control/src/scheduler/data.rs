@@ -1,17 +1,19 @@
-//! Where the data of a service is. A volume is on one host, so a task that needs its data has to run there.
+//! Where the data of a service is. A volume or a local directory is on one host, so a task that needs its data has to
+//! run there.
 //!
-//! A slot that has run has claims ([`shoal_state::Claim`]), and runs only where the claimed volume instances are. A
-//! slot without claims looks for volumes of the right name, which a user may have imported or an earlier release
-//! created. It looks first on the host of its last task, and then on hosts where no other slot of the service has its
-//! data. If there are none, the slot begins with empty volumes.
+//! A slot that has run has claims ([`shoal_state::Claim`]), and runs only where the claimed data is. A slot without
+//! claims looks for volumes of the right name, which a user may have imported or an earlier release created, and for
+//! directories that its mounts would otherwise create. It looks first on the host of its last task, and then on hosts
+//! where no other slot of the service has its data. If there are none, the slot begins without data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
     Level, NodeId, ServiceId,
-    data::SlotName,
+    data::{SlotName, Storage},
+    directory::{DataKind, HostPath},
     name::Labels,
-    service::{Backing, Mount, VolumeName},
+    service::{Backing, Mode, Mount, VolumeName},
     task::Slot,
 };
 use shoal_state::{Node, Service, State, Task};
@@ -20,6 +22,7 @@ use shoal_template::{Budget, Template};
 use super::{
     filter::Refusal,
     sentence::{Tally, clause},
+    sharing,
 };
 use crate::{board::Board, history::SlotHistory};
 
@@ -35,6 +38,8 @@ pub(crate) struct Data<'v> {
     free: BTreeMap<NodeId, usize>,
     /// The host of each slot that has data but currently no task there.
     resting: BTreeMap<Slot, NodeId>,
+    /// The volumes that slots on one host would write to together, if there are enough hosts to avoid that.
+    apart: Vec<VolumeName>,
 }
 
 impl<'v> Data<'v> {
@@ -46,16 +51,32 @@ impl<'v> Data<'v> {
     ) -> Self {
         let volumes = volumes(service, Slot::Replica(1));
         let is_per_slot = volumes != self::volumes(service, Slot::Replica(2));
-        let (homes, free, resting) = Default::default();
-        let mut data = Self { service, state, is_per_slot, homes, free, resting };
-        if is_per_slot || volumes.is_empty() {
+        let (homes, free, resting, apart) = Default::default();
+        let mut data = Self { service, state, is_per_slot, homes, free, resting, apart };
+        if !service.spec.keeps_data() {
             return data;
+        }
+        let histories: Vec<&SlotHistory<'s, 'a>> = histories.collect();
+        // A task that has run before its host checked its directories may have data there.
+        let unsure = histories.iter().flat_map(|history| history.tasks()).filter(|view| is_unsure(view.task, state));
+        data.homes.extend(unsure.filter_map(|view| Some((view.task.slot, view.node?.id))));
+        if is_per_slot {
+            return data;
+        }
+        if let Mode::Replicated { replicas: replicas @ 2.. } = service.spec.mode
+            && sharing::hosts(state, &service.spec) >= replicas as usize
+        {
+            let written = service.spec.mounts().filter(|mount| !mount.read_only);
+            data.apart = written.filter_map(|mount| mount.kept_source()?.parse().ok()).collect();
         }
         let claims = state.claims_of_service(&service.spec.name);
         let claims = claims.filter(|claim| !claim.of.is_global() && claim.counts_for(&service.spec));
         data.resting = claims.filter_map(|claim| Some((claim.of.slot, claim.data.as_ref()?.node))).collect();
         let claimed = data.resting.clone();
         data.free = with_any(&volumes, state);
+        for node in with_directories(service, state) {
+            *data.free.entry(node).or_default() += 1;
+        }
         for history in histories {
             let mut nodes = history.tasks().iter().rev().filter_map(|view| view.task.node);
             if claimed.contains_key(&history.slot()) {
@@ -95,7 +116,7 @@ impl<'v> Data<'v> {
             most.map(|most| free().filter(|(_, n)| **n == most).map(|(node, _)| *node).collect());
         match &hosts {
             // Several hosts have a volume of this name. The user may have restored one, and the others may be outdated.
-            Some(hosts) if has_abandoned && hosts.len() > 1 => {
+            Some(hosts) if has_abandoned && hosts.len() > 1 && !volumes(self.service, slot).is_empty() => {
                 let nodes = hosts.iter().filter_map(|node| self.state.nodes.get(node));
                 let names: Vec<&str> = nodes.map(|node| node.description.hostname.as_str()).collect();
                 Err(format!(
@@ -122,37 +143,45 @@ impl<'v> Data<'v> {
         let name = self.name(slot);
         let mut first: Option<&shoal_state::Data> = None;
         for data in self.state.data_of(name.clone(), &self.service.spec) {
-            let shoal_state::Data { volume, host, node, lease, .. } = data;
+            let shoal_state::Data { storage, host, node, lease, .. } = data;
+            let (what, reported) = (storage.described(), self.state.volumes.get(node));
+            let is_checked = |path: &String| self.state.paths.get(node).is_some_and(|paths| paths.contains_key(path));
             let why = match first {
-                _ if lease.is_some() => return Err(format!("waits for volume {volume}, which is being moved")),
+                _ if lease.is_some() => return Err(format!("waits for {what}, which is being moved")),
                 _ if self.state.nodes.get(node).is_none_or(|node| node.left) => {
                     format!("its host {host} is not in the cluster, and has to join again")
                 }
-                _ if !self.state.is_present(data) => match self.state.volumes.get(node).and_then(|v| v.get(volume)) {
-                    Some(_) => format!("host {host} has another volume of this name now"),
-                    None => format!("host {host} no longer has it"),
+                _ if !self.state.is_present(data) => match storage {
+                    Storage::Directory(path) if !is_checked(path) => format!("host {host} has not checked it yet"),
+                    Storage::Volume(name) if reported.is_some_and(|volumes| volumes.contains_key(name)) => {
+                        format!("host {host} has another volume of this name now")
+                    }
+                    Storage::Volume(_) | Storage::Directory(_) => format!("host {host} no longer has it"),
                 },
                 Some(other) if other.node != *node => {
-                    format!("it is on host {host}, and volume {} is on host {}", other.volume, other.host)
+                    format!("it is on host {host}, and {} is on host {}", other.storage.described(), other.host)
                 }
                 Some(_) | None => {
                     first = Some(data);
                     continue;
                 }
             };
-            let instead = self.namesake(data).map_or_else(String::new, |host| {
-                format!(", and starts with the volume of this name on {host}, to which it may have moved")
+            let abandon = format!("'shoal volume abandon {name} {storage}' gives the data up");
+            return Err(match self.namesake(data) {
+                Some(host) => format!(
+                    "waits for {what}: {why}; {abandon}, and starts with the volume of this name on {host}, to which it \
+                     may have moved"
+                ),
+                None => format!("waits for {what}: {why}; {abandon}{}", copy_first(storage.volume().is_some())),
             });
-            return Err(format!(
-                "waits for volume {volume}: {why}; 'shoal volume abandon {name} {volume}' gives the data up{instead}"
-            ));
         }
         Ok(first.map(|data| data.node))
     }
 
     /// If the claimed volume is missing: the one host that has an unused volume of the same name.
     fn namesake(&self, data: &shoal_state::Data) -> Option<&str> {
-        let own = self.is_per_slot.then(|| with_any(&[data.volume.clone()].into(), self.state));
+        let volume = data.storage.volume()?;
+        let own = self.is_per_slot.then(|| with_any(&[volume.clone()].into(), self.state));
         let mut nodes = own.as_ref().unwrap_or(&self.free).keys().filter(|node| **node != data.node);
         let only = nodes.next().filter(|_| nodes.next().is_none() && !self.state.is_present(data))?;
         Some(&self.state.nodes.get(only)?.description.hostname)
@@ -161,6 +190,12 @@ impl<'v> Data<'v> {
     /// The hosts on which a new slot would share the data of another slot that has no task at the moment.
     pub(crate) fn resting(&self) -> impl Iterator<Item = NodeId> {
         self.resting.values().copied()
+    }
+
+    /// Whether a new slot must not go to this node if another slot is there, because they would write to one volume.
+    pub(crate) fn is_exclusive(&self, node: NodeId) -> bool {
+        let backing = |volume| self.state.volumes.get(&node).and_then(|volumes| volumes.get(volume)?.as_ref());
+        self.apart.iter().any(|volume| backing(volume).is_none_or(Backing::is_of_one_host))
     }
 
     /// Records that the slot's data is on this host from now on.
@@ -173,9 +208,16 @@ impl<'v> Data<'v> {
     pub(crate) fn sentence(&self, slot: Slot, refused: &[(&Node, Refusal)], board: &Board<'_>) -> String {
         let volumes = volumes(self.service, slot);
         let names: Vec<&str> = volumes.iter().map(|volume| volume.as_str()).collect();
-        let volumes = format!("volume{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "));
+        let mounts = self.service.spec.mounts().filter(|mount| mount.kept_source().is_none());
+        let directories: Vec<&str> = mounts.filter_map(Mount::claimed_source).collect();
+        let listed = |one, several, names: &[&str]| {
+            (!names.is_empty())
+                .then(|| format!("{} {}", if names.len() == 1 { one } else { several }, names.join(", ")))
+        };
+        let volumes = listed("volume", "volumes", &names).or_else(|| listed("directory", "directories", &directories));
+        let volumes = volumes.unwrap_or_default();
         let why = |(node, refusal): &(&Node, Refusal)| {
-            clause(*refusal, Tally { nodes: 1, most_left: board.left(node) }, self.service)
+            clause(*refusal, Tally { nodes: 1, most_left: board.left(node, None) }, self.service)
         };
         let waits = match refused {
             [one] => format!("waits for host {}, which has {volumes} and {}", one.0.description.hostname, why(one)),
@@ -186,7 +228,10 @@ impl<'v> Data<'v> {
         };
         let abandon = format!("'shoal volume abandon {}' gives", self.name(slot));
         match refused.first().map(|(_, refusal)| refusal).filter(|_| self.state.level >= Level::KEEPS_DATA) {
-            Some(Refusal::Down) => format!("{waits}; {abandon} the data up"),
+            Some(Refusal::Down) => format!("{waits}; {abandon} the data up{}", copy_first(!names.is_empty())),
+            Some(Refusal::Drained | Refusal::Constraint(_)) if names.is_empty() => format!(
+                "{waits}; {abandon} it up, and the mount option bind-data=shared or none says that it ties no task"
+            ),
             Some(Refusal::Drained | Refusal::Constraint(_)) => {
                 format!("{waits}; 'shoal volume move' moves the data, {abandon} it up")
             }
@@ -209,10 +254,39 @@ impl<'v> Data<'v> {
     }
 }
 
+/// How a user brings a copy of lost data, before abandoning the original.
+fn copy_first(is_volume: bool) -> &'static str {
+    match is_volume {
+        true => ", so bring a copy with 'shoal volume import' first",
+        false => ", so put a copy on another host first",
+    }
+}
+
 /// Whether the slot has claimed data that the service mounts.
 pub(crate) fn has_data(service: &Service, slot: Slot, state: &State) -> bool {
     let name = || SlotName { service: service.spec.name.clone(), slot };
     service.spec.keeps_data() && state.data_of(name(), &service.spec).next().is_some()
+}
+
+/// Whether slots of the service have data on their hosts, or will have once they have run.
+pub(crate) fn is_tied(service: &Service, state: &State) -> bool {
+    service.spec.mounts().any(|mount| mount.kept_source().is_some())
+        || state.claims_of_service(&service.spec.name).any(|claim| claim.counts_for(&service.spec))
+}
+
+/// Whether the task has run, and cannot claim its directories yet because its host has not checked them.
+pub(crate) fn is_unsure(task: &Task, state: &State) -> bool {
+    let node = task.node.filter(|node| !task.has_claimed && task.has_run() && state.nodes.contains_key(node));
+    node.is_some_and(|node| state.local_directories(node, task.spec.mounts()).is_none())
+}
+
+/// The hosts that already have a local directory which the service would create elsewhere, once for each directory.
+fn with_directories<'v>(service: &'v Service, state: &'v State) -> impl Iterator<Item = NodeId> {
+    let created = service.spec.mounts().filter(|mount| mount.bind.create_source);
+    let created = created.filter(|mount| mount.claimed_source().is_some_and(|it| Some(it) == mount.checked_path()));
+    let local = Some(HostPath { exists: true, kind: DataKind::Local });
+    created
+        .flat_map(move |mount| state.paths.keys().copied().filter(move |node| state.host_path(*node, mount) == local))
 }
 
 /// The volumes that a replacement of this task must find again, by their sources.
@@ -250,7 +324,7 @@ fn named<'m>(
 
 /// How many of these volumes each host has, if it has any.
 fn with_any(volumes: &BTreeSet<VolumeName>, state: &State) -> BTreeMap<NodeId, usize> {
-    let counts = state.volumes.iter().map(|(node, has)| {
+    let counts = state.volumes.iter().filter(|_| !volumes.is_empty()).map(|(node, has)| {
         let is_there = |volume: &&VolumeName| {
             has.get(*volume).is_some_and(|backing| backing.as_ref().is_none_or(Backing::is_of_one_host))
         };

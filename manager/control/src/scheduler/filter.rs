@@ -3,16 +3,16 @@
 use std::borrow::Cow;
 
 use shoal_common::{
-    NetworkId,
+    Level, NetworkId,
     limits::TASKS_PER_HOST_MAX,
     network::Driver,
     node::{Availability, Liveness},
     port::Protocol,
-    service::{Constraint, ConstraintKey, Placement, ServiceSpec},
+    service::{Constraint, ConstraintKey, Mount, Placement, ServiceSpec},
 };
 use shoal_state::{Node, State};
 
-use crate::board::{Board, ports};
+use crate::board::{Board, Replaced, ports};
 
 /// Why a node does not fit. Rules and messages use this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +29,10 @@ pub(crate) enum Refusal {
     Platform,
     /// A network that the node has no parent link for.
     Network(NetworkId),
+    /// The index of the first mount whose path the host lacks.
+    Path(usize),
+    /// The host has not said yet whether it has the paths of the mounts.
+    Unchecked,
     Memory,
     Cpu,
     /// The first of the needed host ports that is in use.
@@ -39,6 +43,8 @@ pub(crate) enum Refusal {
     Full,
     /// The node has as many tasks as any host may have.
     Crowded,
+    /// Another slot has its volume there, and the service has enough hosts to give each slot its own.
+    Shares,
 }
 
 /// Checks the rules whose result does not change while tasks are placed.
@@ -63,9 +69,15 @@ pub(crate) fn standing(state: &State, node: &Node, placement: &Placement) -> Res
     }
 }
 
-/// Checks the rules that depend on what tasks use up, such as ports and resources.
-pub(crate) fn check_capacity(board: &Board<'_>, node: &Node, spec: &ServiceSpec) -> Result<(), Refusal> {
-    let (left, needs) = (board.left(node), spec.resources.reservations);
+/// Checks the rules that depend on what tasks use up, such as ports and resources, and on what hosts have.
+pub(crate) fn check_capacity(
+    board: &Board<'_>,
+    node: &Node,
+    spec: &ServiceSpec,
+    old: Option<Replaced<'_>>,
+) -> Result<(), Refusal> {
+    check_paths(board.state, node, spec)?;
+    let (left, needs) = (board.left(node, old), spec.resources.reservations);
     // Of the networks that services can use, only a macvlan may be missing on a node.
     let is_beyond = |id: &NetworkId| {
         let driver = board.state.networks.get(id).map(|network| &network.spec.driver);
@@ -74,13 +86,13 @@ pub(crate) fn check_capacity(board: &Board<'_>, node: &Node, spec: &ServiceSpec)
     if let Some(attachment) = spec.networks.iter().find(|a| is_beyond(&a.network)) {
         return Err(Refusal::Network(attachment.network));
     }
-    if let Some(port) = ports(spec).find(|port| board.has_port(node.id, port)) {
+    if let Some(port) = ports(spec).find(|port| board.has_port(node.id, port, old)) {
         return Err(Refusal::Port(port.host_port, port.protocol));
     }
-    if let Err(kind) = board.choose(node, &spec.generic) {
+    if let Err(kind) = board.choose(node, &spec.generic, old) {
         return Err(Refusal::Generic(spec.generic.0.keys().take_while(|other| *other != kind).count()));
     }
-    if board.live(node.id) >= TASKS_PER_HOST_MAX {
+    if board.live(node.id) >= TASKS_PER_HOST_MAX && old.and_then(|old| old.freed_on(node.id)).is_none() {
         Err(Refusal::Crowded)
     } else if needs.memory_bytes > left.memory_bytes {
         Err(Refusal::Memory)
@@ -89,6 +101,20 @@ pub(crate) fn check_capacity(board: &Board<'_>, node: &Node, spec: &ServiceSpec)
     } else {
         Ok(())
     }
+}
+
+/// Checks that the host has the paths that the spec mounts, unless the mount creates its path.
+pub(crate) fn check_paths(state: &State, node: &Node, spec: &ServiceSpec) -> Result<(), Refusal> {
+    let is_checked = |(_, mount): &(usize, &Mount)| mount.checked_path().is_some();
+    for (index, mount) in spec.mounts().enumerate().filter(is_checked) {
+        match state.host_path(node.id, mount) {
+            _ if state.level < Level::KNOWS_DIRECTORIES => {}
+            None => return Err(Refusal::Unchecked),
+            Some(path) if !path.exists && !mount.bind.create_source => return Err(Refusal::Path(index)),
+            Some(_) => {}
+        }
+    }
+    Ok(())
 }
 
 /// The first constraint that the node does not meet.

@@ -13,4 +13,4 @@ pub mod uneven;
 pub(crate) use data::Data;
 pub use sharing::sharing;
 pub use spare::check_spare_capacity;
-pub(crate) use spread::Spread;
+pub(crate) use spread::{Occupancy, Spread, Wish};

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use shoal_common::{limits::TASKS_PER_HOST_MAX, service::Amount};
+use shoal_common::{
+    limits::TASKS_PER_HOST_MAX,
+    service::{Amount, Mount},
+};
 use shoal_state::Service;
 
 use super::filter::Refusal;
@@ -71,6 +74,15 @@ pub(super) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> Strin
         Refusal::Network(network) => {
             format!("{have} no parent for the macvlan network {network} (--opt parent@HOST=LINK)")
         }
+        Refusal::Path(index) => {
+            let path = service.spec.mounts().nth(index).and_then(Mount::checked_path).unwrap_or_default();
+            format!(
+                "{} {path} (the mount option bind-create-src creates a directory)",
+                if one { "lacks" } else { "lack" }
+            )
+        }
+        Refusal::Unchecked => format!("{have} not checked the paths of its mounts yet"),
+        Refusal::Shares => format!("{have} the volume of another replica"),
         Refusal::Memory => format!(
             "{have} too little memory (needs {}, {has_left} {} left)",
             bytes(needs.memory_bytes),

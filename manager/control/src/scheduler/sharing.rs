@@ -1,10 +1,12 @@
 //! Warns of specs whose tasks will write into one directory, or leave their data behind.
 
 use shoal_common::{
+    data::Storage,
+    directory::DataKind,
     node::Availability,
-    service::{ContainerSpec, Mode, ServiceSpec, UpdateOrder},
+    service::{ContainerSpec, Mode, Mount, ServiceSpec, UpdateOrder},
 };
-use shoal_state::State;
+use shoal_state::{Claim, Node, State};
 use std::collections::BTreeSet;
 
 use super::filter;
@@ -12,29 +14,31 @@ use super::filter;
 /// The warnings for a spec. `others` are the other services that exist, or are deployed with this one.
 pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item = &'a ServiceSpec>) -> Vec<String> {
     let (name, mut warnings) = (&spec.name, left_behind(state, spec));
+    for mount in spec.mounts().filter(|mount| !mount.read_only) {
+        let Some(storage) = storage(state, mount) else { continue };
+        for (change, option, policy) in
+            [("an update", "update", spec.update), ("a rollback", "rollback", spec.rollback)]
+        {
+            if policy.order == UpdateOrder::StartFirst {
+                warnings.push(format!(
+                    "during {change} of {name}, the old task and the new one both write to {storage}; {option}-order \
+                     stop-first prevents that"
+                ));
+            }
+        }
+    }
     if !spec.keeps_data() {
         return warnings;
     }
     let others: Vec<&ServiceSpec> = others.filter(|other| other.keeps_data()).collect();
-    let hosts = || {
-        state.nodes.values().filter(|node| {
-            !node.left && node.availability == Availability::Active && filter::unmet(node, &spec.placement).is_none()
-        })
-    };
     for source in spec.mounts().filter(|mount| !mount.read_only).filter_map(|mount| mount.kept_source()) {
-        if spec.update.order == UpdateOrder::StartFirst {
-            warnings.push(format!(
-                "during an update of {name}, the old task and the new one both write to volume {source}; update-order \
-                 stop-first prevents that"
-            ));
-        }
         if ContainerSpec::is_template(source) {
             continue;
         }
         if let Mode::Replicated { replicas } = spec.mode
             && replicas > 1
             && spec.placement.max_replicas_per_node != 1
-            && hosts().count() < replicas as usize
+            && hosts(state, spec) < replicas as usize
         {
             warnings.push(format!(
                 "{name} has more replicas than hosts, and those on one host all write to its volume {source}; the name \
@@ -54,15 +58,34 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
     warnings
 }
 
-/// Warns of volumes that the spec no longer mounts. A mistyped mount would otherwise be noticed only after the next
+/// How many hosts the service may use. One that is down counts, because it may return.
+pub(super) fn hosts(state: &State, spec: &ServiceSpec) -> usize {
+    let counts = |node: &&Node| {
+        !node.left && node.availability == Availability::Active && filter::unmet(node, &spec.placement).is_none()
+    };
+    state.nodes.values().filter(counts).count()
+}
+
+/// The volume or directory of a mount, unless hosts have found that it holds no data.
+fn storage(state: &State, mount: &Mount) -> Option<String> {
+    let mut kinds = state.paths.keys().filter_map(|node| state.host_path(*node, mount)).peekable();
+    let may_hold_data = kinds.peek().is_none() || kinds.any(|path| path.kind != DataKind::None);
+    let directory = mount.directory().filter(|_| may_hold_data).map(|path| format!("directory {path}"));
+    mount.kept_source().map(|source| format!("volume {source}")).or(directory)
+}
+
+/// Warns of data that the spec no longer mounts. A mistyped mount would otherwise be noticed only after the next
 /// prune.
 fn left_behind(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let is_mounted = |source: &str| spec.mounts().any(|mount| mount.kept_source() == Some(source));
-    let used = state.claims_of_service(&spec.name).filter(|claim| claim.data.is_some() && state.is_used(claim));
-    let dropped: BTreeSet<&str> =
-        used.map(|claim| claim.source.as_str()).filter(|source| !is_mounted(source)).collect();
-    let warning = |source| {
-        format!("{} no longer keeps its data in volume {source}; 'volume prune --all' would delete it", spec.name)
+    let present = state.find_service(spec.name.as_str());
+    let is_dropped = |claim: &&Claim| !claim.counts_for(spec) && present.is_some_and(|it| claim.counts_for(&it.spec));
+    let dropped = state.claims_of_service(&spec.name).filter(is_dropped);
+    let warning = |claim: &Claim| match claim.data.as_ref()?.storage {
+        Storage::Volume(_) => Some(format!(
+            "{} no longer keeps its data in volume {}; after its next update, 'volume prune --all' would delete it",
+            spec.name, claim.source
+        )),
+        Storage::Directory(_) => Some(format!("{} no longer keeps its data in directory {}", spec.name, claim.source)),
     };
-    dropped.into_iter().map(warning).collect()
+    dropped.filter_map(warning).collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_common::{NodeId, TaskId, task::Slot};
-use shoal_state::{Service, State};
+use shoal_common::{NodeId, task::Slot};
+use shoal_state::{Node, Service};
 
 use super::{
     branch::{self, Branch},
@@ -17,172 +17,178 @@ use super::{
     filter::{self, Refusal},
     sentence::Refusals,
 };
-use crate::board::{Board, TaskView};
+use crate::board::{Board, Replaced};
 
-/// Places the tasks of one service in one call.
+/// Where the tasks of a service are. Each node comes once for each task.
+#[derive(Debug, Default)]
+pub(crate) struct Occupancy {
+    /// The tasks that `max_replicas_per_node` counts: the live ones, and those that are being prepared.
+    pub(crate) present: Vec<NodeId>,
+    /// The tasks that the slots will have once their replacements are over.
+    pub(crate) lasting: Vec<NodeId>,
+    /// The tasks that recently could not start.
+    pub(crate) unstarted: Vec<NodeId>,
+}
+
+/// What one new task asks of its node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wish<'w> {
+    pub(crate) slot: Slot,
+    /// The live task that it replaces.
+    pub(crate) old: Option<Replaced<'w>>,
+    /// The only node that it may have, wherever the slot's data is now.
+    pub(crate) only: Option<NodeId>,
+    pub(crate) avoids: &'w BTreeSet<NodeId>,
+}
+
+impl Wish<'_> {
+    pub(crate) fn of(slot: Slot) -> Self {
+        static NONE: BTreeSet<NodeId> = BTreeSet::new();
+        Self { slot, old: None, only: None, avoids: &NONE }
+    }
+}
+
+/// Places the tasks of one version of a service in one decision.
 #[derive(Debug)]
-pub(crate) struct Spread<'b, 'a> {
-    board: &'b mut Board<'a>,
-    service: &'b Service,
+pub(crate) struct Spread<'s> {
+    service: &'s Service,
     choices: Branch,
     /// The nodes with a condition to avoid.
     last_resort: Branch,
-    data: Data<'b>,
+    present: BTreeMap<NodeId, u32>,
+    data: Data<'s>,
     refusals: Refusals,
-    /// The message, once no node is left.
-    nowhere: Option<String>,
 }
 
-impl<'b, 'a> Spread<'b, 'a> {
-    /// `staying` are the service's live tasks that this decision does not end. `replaced` are those of them that end as
-    /// soon as their successors run. `unstarted` are the nodes of tasks that recently could not start.
-    pub(crate) fn new(
-        board: &'b mut Board<'a>,
-        service: &'b Service,
-        staying: impl Iterator<Item = TaskView<'a>> + Clone,
-        replaced: &BTreeSet<TaskId>,
-        unstarted: impl Iterator<Item = NodeId>,
-        data: Data<'b>,
-    ) -> Self {
-        let present = count(staying.clone().filter_map(|view| Some(view.node?.id)));
-        let lasting = staying.filter(|view| !replaced.contains(&view.task.id));
-        let of_service = count(lasting.filter_map(|view| Some(view.node?.id)).chain(data.resting()));
-        let unstarted = count(unstarted);
-        let mut refusals = Refusals::default();
-        let (mut choices, mut last_resort) = (Branch::default(), Branch::default());
+impl<'s> Spread<'s> {
+    pub(crate) fn new(board: &Board<'_>, service: &'s Service, occupancy: &Occupancy, data: Data<'s>) -> Self {
+        let of_service = count(occupancy.lasting.iter().copied().chain(data.resting()));
+        let (present, unstarted) =
+            (count(occupancy.present.iter().copied()), count(occupancy.unstarted.iter().copied()));
+        let (choices, last_resort, refusals) = Default::default();
+        let mut spread = Self { service, choices, last_resort, present, data, refusals };
         let nodes = board.state.nodes.len().max(1) as u64;
         for (i, node) in board.state.nodes.values().enumerate() {
             match filter::standing(board.state, node, &service.spec.placement) {
                 Ok(()) => {
                     let choice = Choice {
                         unstarted: unstarted.get(&node.id).copied().unwrap_or(0),
-                        of_service: of_service.get(&node.id).copied().unwrap_or(0),
+                        of_service: of_service.get(&node.id).copied().unwrap_or(0) + board.placed(service.id, node.id),
                         of_all: board.live(node.id),
                         turn: (i as u64 + nodes - service.id.0 % nodes) % nodes,
                         node: node.id,
-                        present: present.get(&node.id).copied().unwrap_or(0),
                     };
-                    let path = branch::path(node, &service.spec.placement);
-                    let tree = if node.description.is_avoided() { &mut last_resort } else { &mut choices };
-                    tree.push(&path, choice.of_service + choice.unstarted, choice);
+                    spread.push(node, (choice.of_service + choice.unstarted).cast_signed(), choice);
                 }
-                Err(refusal) => refusals.note(refusal, board.left(node)),
+                Err(refusal) => spread.refusals.note(refusal, board.left(node, None)),
             }
         }
-        Self { board, service, choices, last_resort, data, refusals, nowhere: None }
-    }
-
-    pub(crate) fn state(&self) -> &'a State {
-        self.board.state
-    }
-
-    /// Counts one more task on a node that the caller has chosen.
-    pub(crate) fn put_on(&mut self, node: NodeId) {
-        self.board.place(node, &self.service.spec);
+        spread
     }
 
     /// Chooses the node for one more task and counts the task there, or says why no node fits.
-    pub(crate) fn place(&mut self, slot: Slot) -> Result<NodeId, String> {
-        match slot {
-            Slot::Replica(_) => match self.data.hosts(slot)? {
-                None => self.best(),
-                Some(hosts) => {
-                    let node = self.among(slot, &hosts)?;
-                    self.data.take(slot, node);
-                    Ok(node)
-                }
-            },
-            Slot::Node(node) => self.data.check_is_on(slot, node).and_then(|()| self.only(node)),
+    pub(crate) fn place(&mut self, board: &mut Board<'_>, wish: Wish<'_>) -> Result<NodeId, String> {
+        let takes_tasks = |node: &&Node| filter::standing(board.state, node, &self.service.spec.placement).is_ok();
+        let own = wish.old.and_then(|old| board.state.nodes.get(&old.task.node?)).filter(takes_tasks);
+        own.into_iter().for_each(|own| self.recount(own, -1));
+        let found = match (wish.only, wish.slot) {
+            (Some(node), _) => self.only(board, node, wish),
+            (None, Slot::Node(node)) => {
+                self.data.check_is_on(wish.slot, node).and_then(|()| self.only(board, node, wish))
+            }
+            (None, Slot::Replica(_)) => self.data.hosts(wish.slot).and_then(|hosts| match hosts {
+                Some(hosts) => self.among(board, &hosts, wish),
+                // The own node may have refused an earlier task, which could not have the resources of `old`.
+                None => self.best(board, wish).or_else(|why| self.only(board, own.ok_or(&why)?.id, wish).or(Err(why))),
+            }),
+        };
+        match &found {
+            Ok(node) => board.place(*node, self.service, wish.old),
+            Err(_) => own.into_iter().for_each(|own| self.recount(own, 1)),
         }
+        found
     }
 
-    /// Like [`Self::place`], but takes the `preferred` node if the task fits there.
-    pub(crate) fn place_preferring(&mut self, slot: Slot, preferred: NodeId) -> Result<NodeId, String> {
-        let is_free = matches!(slot, Slot::Replica(_)) && self.data.hosts(slot)?.is_none_or(|h| h.contains(&preferred));
-        if is_free && self.among(slot, &[preferred].into()).is_ok() {
-            self.data.take(slot, preferred);
-            return Ok(preferred);
+    fn check(&self, board: &Board<'_>, node: &Node, wish: Wish<'_>) -> Result<(), Refusal> {
+        let present = self.present.get(&node.id).copied().unwrap_or(0) + board.placed(self.service.id, node.id);
+        let freed = u32::from(wish.old.and_then(|old| old.freed_on(node.id)).is_some());
+        match self.service.spec.placement.max_replicas_per_node {
+            most @ 1.. if present >= most + freed => Err(Refusal::Full),
+            _ => filter::check_capacity(board, node, &self.service.spec, wish.old),
         }
-        self.place(slot)
     }
 
     /// The best of the nodes that have the task's data, or the reason why it waits for them.
-    fn among(&mut self, slot: Slot, hosts: &BTreeSet<NodeId>) -> Result<NodeId, String> {
-        let state = self.state();
-        let mut refused = Vec::new();
-        let mut best: Option<Choice> = None;
-        for node in hosts.iter().filter_map(|id| state.nodes.get(id)) {
-            let choice = self.choices.get(node.id).or_else(|| self.last_resort.get(node.id));
-            let fits = filter::standing(state, node, &self.service.spec.placement).and_then(|()| match choice {
-                Some(choice) if self.is_full(&choice) => Err(Refusal::Full),
-                Some(_) | None => filter::check_capacity(self.board, node, &self.service.spec),
-            });
-            match (fits, choice) {
-                (Ok(()), Some(choice)) => best = Some(best.map_or(choice, |best| best.min(choice))),
-                // The node refused an earlier task of this decision, because it had become full.
-                (Ok(()), None) => refused.push((node, Refusal::Full)),
-                (Err(refusal), _) => refused.push((node, refusal)),
+    fn among(&mut self, board: &Board<'_>, hosts: &BTreeSet<NodeId>, wish: Wish<'_>) -> Result<NodeId, String> {
+        let (mut refused, mut fitting) = (Vec::new(), Vec::new());
+        for node in hosts.difference(wish.avoids).filter_map(|id| board.state.nodes.get(id)) {
+            let standing = filter::standing(board.state, node, &self.service.spec.placement);
+            match standing.and_then(|()| self.check(board, node, wish)) {
+                Ok(()) => fitting.push(node),
+                Err(refusal) => refused.push((node, refusal)),
             }
         }
-        let Some(choice) = best else { return Err(self.data.sentence(slot, &refused, self.board)) };
-        self.choices.remove(choice.node);
-        self.last_resort.remove(choice.node);
-        self.put(choice);
-        Ok(choice.node)
+        let rank = |node: &&Node| (node.description.is_avoided(), self.choice(node.id));
+        let best =
+            fitting.into_iter().min_by_key(rank).ok_or_else(|| self.data.sentence(wish.slot, &refused, board))?;
+        self.recount(best, 1);
+        self.data.take(wish.slot, best.id);
+        Ok(best.id)
     }
 
-    fn is_full(&self, choice: &Choice) -> bool {
-        let most = self.service.spec.placement.max_replicas_per_node;
-        most != 0 && choice.present >= most
-    }
-
-    /// Counts one more task on the chosen node.
-    fn put(&mut self, choice: Choice) {
-        let Some(node) = self.state().nodes.get(&choice.node) else { return };
-        self.board.place(choice.node, &self.service.spec);
-        let fuller = Choice {
-            of_service: choice.of_service + 1,
-            of_all: choice.of_all + 1,
-            present: choice.present + 1,
-            ..choice
-        };
-        let tree = if node.description.is_avoided() { &mut self.last_resort } else { &mut self.choices };
-        tree.push(&branch::path(node, &self.service.spec.placement), 1, fuller);
-    }
-
-    fn best(&mut self) -> Result<NodeId, String> {
-        while let Some(choice) = self.choices.pop().or_else(|| self.last_resort.pop()) {
-            let Some(node) = self.state().nodes.get(&choice.node) else { continue };
-            let is_full = self.is_full(&choice);
-            match if is_full {
-                Err(Refusal::Full)
-            } else {
-                filter::check_capacity(self.board, node, &self.service.spec)
-            } {
+    fn best(&mut self, board: &Board<'_>, wish: Wish<'_>) -> Result<NodeId, String> {
+        let (mut avoided, mut found) = (Vec::new(), None);
+        while found.is_none()
+            && let Some(choice) = self.choices.pop().or_else(|| self.last_resort.pop())
+        {
+            let Some(node) = board.state.nodes.get(&choice.node) else { continue };
+            let shares = choice.of_service > 0 && self.data.is_exclusive(node.id);
+            match if shares { Err(Refusal::Shares) } else { self.check(board, node, wish) } {
+                Ok(()) if wish.avoids.contains(&node.id) => avoided.push((node, choice)),
                 Ok(()) => {
-                    self.put(choice);
-                    return Ok(node.id);
+                    self.push(node, 1, choice.with_more(1));
+                    found = Some(node.id);
                 }
-                Err(refusal) => self.refusals.note(refusal, self.board.left(node)),
+                Err(refusal) => self.refusals.note(refusal, board.left(node, wish.old)),
             }
         }
-        Err(self.nowhere.get_or_insert_with(|| self.refusals.sentence(self.service)).clone())
+        avoided.into_iter().for_each(|(node, choice)| self.push(node, 0, choice));
+        found.ok_or_else(|| self.refusals.sentence(self.service))
     }
 
-    fn only(&mut self, id: NodeId) -> Result<NodeId, String> {
+    fn only(&mut self, board: &Board<'_>, id: NodeId, wish: Wish<'_>) -> Result<NodeId, String> {
         let mut refusals = Refusals::default();
-        if let Some(node) = self.state().nodes.get(&id) {
-            match filter::standing(self.state(), node, &self.service.spec.placement)
-                .and_then(|()| filter::check_capacity(self.board, node, &self.service.spec))
-            {
+        if let Some(node) = board.state.nodes.get(&id).filter(|_| !wish.avoids.contains(&id)) {
+            let standing = filter::standing(board.state, node, &self.service.spec.placement);
+            match standing.and_then(|()| self.check(board, node, wish)) {
+                Ok(()) if matches!(wish.slot, Slot::Node(_)) => return Ok(id),
                 Ok(()) => {
-                    self.board.place(id, &self.service.spec);
+                    self.recount(node, 1);
                     return Ok(id);
                 }
-                Err(refusal) => refusals.note(refusal, self.board.left(node)),
+                Err(refusal) => refusals.note(refusal, board.left(node, wish.old)),
             }
         }
         Err(refusals.sentence(self.service))
+    }
+
+    /// The rank of a node, unless it has refused a task.
+    fn choice(&self, node: NodeId) -> Option<Choice> {
+        self.choices.get(node).or_else(|| self.last_resort.get(node))
+    }
+
+    /// Counts more or fewer tasks of the service on a node.
+    fn recount(&mut self, node: &Node, more: i32) {
+        if let Some(choice) = self.choice(node.id) {
+            self.choices.remove(node.id);
+            self.last_resort.remove(node.id);
+            self.push(node, more, choice.with_more(more));
+        }
+    }
+
+    fn push(&mut self, node: &Node, load: i32, choice: Choice) {
+        let tree = if node.description.is_avoided() { &mut self.last_resort } else { &mut self.choices };
+        tree.push(&branch::path(node, &self.service.spec.placement), load, choice);
     }
 }
 

@@ -11,9 +11,10 @@ use shoal_state::{Service, State};
 
 use super::{
     branch::{self, Path},
+    data::is_tied,
     filter,
 };
-use crate::board::{Board, Load, Loads, TaskView};
+use crate::board::{Board, TaskView};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
@@ -42,11 +43,7 @@ pub(crate) fn next<'a>(
 
 /// All steps of a rebalance, assuming that nothing else changes.
 pub fn steps(service: &Service, state: &State) -> Vec<Step> {
-    let mut loads = Loads::default();
-    for (node, load) in state.tasks.values().filter_map(|task| Load::of(task)) {
-        loads.add(node, load);
-    }
-    let board = Board::new(state, loads);
+    let board = Board::of(state);
     let tasks = state.tasks_of_service(service.id).map(|task| TaskView::of(state, task)).filter(TaskView::is_live);
     let mut spots = spots(service, tasks, &board);
     let mut all = Vec::new();
@@ -66,7 +63,7 @@ pub fn steps(service: &Service, state: &State) -> Vec<Step> {
 
 /// The nodes that may have tasks of the service.
 fn spots<'a>(service: &Service, tasks: impl Iterator<Item = TaskView<'a>>, board: &Board<'_>) -> Vec<Spot> {
-    if service.spec.mode == Mode::Global || service.spec.keeps_data() {
+    if service.spec.mode == Mode::Global || is_tied(service, board.state) {
         return Vec::new();
     }
     let mut on: BTreeMap<NodeId, Vec<TaskId>> = BTreeMap::new();
@@ -78,7 +75,7 @@ fn spots<'a>(service: &Service, tasks: impl Iterator<Item = TaskView<'a>>, board
     let spot = |node: &shoal_state::Node| {
         let tasks = on.remove(&node.id).unwrap_or_default();
         let free_capacity = match spec.placement.max_replicas_per_node {
-            _ if node.description.is_avoided() || filter::check_capacity(board, node, spec).is_err() => 0,
+            _ if node.description.is_avoided() || filter::check_capacity(board, node, spec, None).is_err() => 0,
             0 => usize::MAX,
             most => (most as usize).saturating_sub(tasks.len()),
         };

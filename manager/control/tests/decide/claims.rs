@@ -21,13 +21,13 @@ use shoal_state::{Command, DataChange, Founder, State, Task, TaskReport, assignm
 use crate::{
     data::mount,
     lab::{Lab, description},
+    seeded::{self, Random},
 };
 
 const HOSTS: usize = 4;
 const STEPS: usize = 60;
 /// Seeds that have shown a fault. They always run.
 const FOUND_FAULTS: [u64; 1] = [479];
-const REPORTS_MAX: usize = 10;
 const SERVICES: [&str; 4] = ["db", "dump", "shard", "agent"];
 
 /// The volume instance that each slot has used last.
@@ -56,7 +56,7 @@ struct History {
     used: Used,
     backup: Option<(State, Used)>,
     planted: Option<Planted>,
-    random: u64,
+    random: Random,
     /// How often a slot that had data has started.
     returns: usize,
     /// What has happened, for the report of a failure.
@@ -68,7 +68,16 @@ impl History {
         let hosts =
             (1..=HOSTS as u64).map(|n| SimulatedHost { node: Some(NodeId(n)), ..SimulatedHost::default() }).collect();
         let lab = Lab::new(HOSTS as u64);
-        Self { lab, hosts, used: Used::new(), backup: None, planted, random: seed, returns: 0, steps: Vec::new() }
+        Self {
+            lab,
+            hosts,
+            used: Used::new(),
+            backup: None,
+            planted,
+            random: Random(seed),
+            returns: 0,
+            steps: Vec::new(),
+        }
     }
 
     /// Returns how often a slot returned to its data, or how the property was broken.
@@ -95,16 +104,12 @@ impl History {
         Ok(self.returns)
     }
 
-    /// SplitMix64.
     fn random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.random.next()
     }
 
     fn below(&mut self, limit: usize) -> usize {
-        (self.random() % limit as u64) as usize
+        self.random.below(limit)
     }
 
     fn happen(&mut self) {
@@ -188,11 +193,7 @@ impl History {
         self.hosts[host].node = Some(node);
     }
 
-    /// With `node rm`, the user abandons the data that the managers know to be on that host.
     fn remove_lost_host(&mut self, host: usize, node: NodeId) {
-        for (claim, data) in self.lab.state.claims_on(node) {
-            self.used.remove(&(claim.of.clone(), data.volume.clone()));
-        }
         self.lab.propose(Command::RemoveNode { node, force: true }).unwrap();
         self.hosts[host].node = None;
     }
@@ -230,7 +231,7 @@ impl History {
         let target = self.hosts[other].node.filter(|_| !self.hosts[other].disk.contains_key(&volume));
         let (Some(to), Some(&old)) = (target, self.hosts[host].disk.get(&volume)) else { return };
         self.report(host);
-        let lease = DataChange::Lease { token, node: from, volumes: [volume.clone()].into(), renews: false };
+        let lease = DataChange::Lease { token, node: from, volumes: [volume.clone()].into(), renews: false, to: None };
         if self.lab.propose(Command::ChangeData { change: lease }).is_err() {
             return;
         }
@@ -331,22 +332,9 @@ fn volume_of(task: &Task) -> VolumeName {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "it chooses only how many seeds run")]
 fn a_slot_that_had_data_starts_on_no_other() {
-    let number = |name, default: u64| std::env::var(name).map_or(default, |number| number.parse().unwrap());
-    let (first, histories) = (number("SHOAL_TEST_FIRST_SEED", 0), number("SHOAL_TEST_HISTORIES", 200));
-    let (mut returns, mut broken) = (0, Vec::new());
-    for seed in FOUND_FAULTS.into_iter().chain(first..first + histories) {
-        match History::run(seed, None) {
-            Ok(more) => returns += more,
-            Err(how) => broken.push(format!("seed {seed}: {how}")),
-        }
-        if broken.len() == REPORTS_MAX {
-            break;
-        }
-    }
-    assert!(broken.is_empty(), "{}", broken.join("\n\n"));
-    assert!(returns as u64 > 3 * histories, "slots returned to their data only {returns} times");
+    let (histories, returns) = seeded::run_all(&FOUND_FAULTS, 200, |seed| History::run(seed, None));
+    assert!(returns > 3 * histories, "slots returned to their data only {returns} times");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use shoal_common::{
     Level, NodeId, ServiceId,
     data::VolumeInstanceId,
+    directory::DataKind,
     node::{Availability, Liveness},
     service::{Backing, HostVolumes, Mount, MountSource, ServiceSpec},
     task::TaskState,
@@ -14,6 +15,12 @@ use crate::lab::{Lab, mib};
 
 pub(crate) fn mount(volume: &str) -> Mount {
     Mount::new(MountSource::Volume(volume.parse().unwrap()), format!("/{volume}"))
+}
+
+pub(crate) fn bind(path: &str, data: Option<DataKind>) -> Mount {
+    let mut mount = Mount::new(MountSource::Bind(path.to_owned()), "/data");
+    mount.bind.data = data;
+    mount
 }
 
 fn with_data(spec: &mut ServiceSpec) {
@@ -61,15 +68,13 @@ fn a_task_returns_to_its_data_after_every_kind_of_end() {
     assert_eq!(node(&lab, db), home, "after a drain");
     lab.liveness(home, Liveness::Down);
     lab.settle_in_time();
-    assert_eq!(
-        waits(&lab, db),
-        format!(
-            "waits for host host-{home}, which has volume data and is down; 'shoal volume abandon db.1' gives the data up"
-        )
-    );
+    let (task, reasons) = (lab.in_slot(db, 1).id, lab.reasons(db).join("\n"));
+    let why =
+        format!("waits for host host-{home}, which has volume data and is down; 'shoal volume abandon db.1' gives");
+    assert!(reasons.starts_with(&why) && reasons.ends_with("'shoal volume import' first"), "{reasons}");
     lab.liveness(home, Liveness::Ready);
     lab.settle_in_time();
-    assert_eq!(node(&lab, db), home, "after its host was down");
+    assert_eq!(lab.running(db)[0].id, task, "it has run on while its host was silent");
     lab.propose(Command::RemoveService { service: db }).unwrap();
     lab.settle_in_time();
     let db = lab.create("db", 1, with_data);
@@ -78,7 +83,7 @@ fn a_task_returns_to_its_data_after_every_kind_of_end() {
 }
 
 #[test]
-fn nothing_waits_for_a_host_that_was_removed() {
+fn a_slot_waits_for_the_data_of_a_removed_host_until_a_user_gives_it_up() {
     let mut lab = Lab::new(3);
     let db = lab.create("db", 1, |spec| {
         with_data(spec);
@@ -88,8 +93,10 @@ fn nothing_waits_for_a_host_that_was_removed() {
     let home = node(&lab, db);
     lab.liveness(home, Liveness::Down);
     lab.settle_in_time();
-    assert!(waits(&lab, db).contains("is down"));
     lab.propose(Command::RemoveNode { node: NodeId(home), force: false }).unwrap();
+    lab.settle_in_time();
+    assert!(waits(&lab, db).contains("is not in the cluster"));
+    change(&mut lab, DataChange::Abandon { slot: "db.1".parse().unwrap(), volume: None }).unwrap();
     lab.settle_in_time();
     assert!(![0, home].contains(&node(&lab, db)));
 }
@@ -122,9 +129,18 @@ fn only_data_that_one_host_has_alone_ties_a_task() {
         ((|_: &mut Mount| {}) as fn(&mut Mount), true),
         (|mount| mount.volume.anywhere = true, false),
         (|mount| mount.source = MountSource::Anonymous("data".parse().unwrap()), false),
-        (|mount| mount.source = MountSource::Bind("/data".into()), false),
+        (|mount| *mount = bind("/local", None), true),
+        (|mount| *mount = Mount { read_only: true, ..bind("/local", None) }, false),
+        (|mount| *mount = bind("/local", Some(DataKind::None)), false),
+        (|mount| *mount = bind("/local", Some(DataKind::Shared)), false),
+        (|mount| *mount = bind("/nfs", None), false),
+        (|mount| *mount = bind("/nfs", Some(DataKind::Local)), true),
+        (|mount| *mount = bind("/var/log", None), false),
     ] {
         let mut lab = Lab::new(3);
+        for (path, kind) in [("/local", DataKind::Local), ("/var/log", DataKind::Local), ("/nfs", DataKind::Shared)] {
+            (1..=3).for_each(|node| lab.has_path(node, path, Some(kind)));
+        }
         let mut mount = mount("data");
         change(&mut mount);
         let db = lab.create("db", 1, |spec| spec.container.mounts = vec![mount.clone()]);
@@ -201,7 +217,8 @@ fn a_slot_whose_data_is_lost_waits_until_a_user_gives_it_up() {
     lab.has_volumes(home, HostVolumes::new());
     lab.report(lab.in_slot(db, 1).id, TaskState::Failed);
     lab.settle_in_time();
-    let way_out = "'shoal volume abandon db.1 data' gives the data up";
+    let way_out =
+        "'shoal volume abandon db.1 data' gives the data up, so bring a copy with 'shoal volume import' first";
     assert_eq!(waits(&lab, db), format!("waits for volume data: host host-{home} no longer has it; {way_out}"));
     lab.has_volumes(home, [("data".parse().unwrap(), None)].into());
     lab.settle_in_time();
@@ -223,7 +240,7 @@ fn a_move_holds_the_task_and_one_that_is_not_renewed_leaves_it_where_it_was() {
     lab.settle();
     let from = NodeId(node(&lab, db));
     let (to, data) = (NodeId(3 - from.0), || "data".parse().unwrap());
-    let lease = |token, renews| DataChange::Lease { token, node: from, volumes: [data()].into(), renews };
+    let lease = |token, renews| DataChange::Lease { token, node: from, volumes: [data()].into(), renews, to: None };
     let finish = |token, instance| DataChange::Move { token, from, to, instances: [(data(), instance)].into() };
     change(&mut lab, lease(1, false)).unwrap();
     lab.settle();
@@ -313,4 +330,58 @@ fn a_volume_that_was_removed_while_its_host_was_away_is_not_waited_for() {
     lab.has(again, shoal_common::data::Inventory { removed, ..Default::default() });
     lab.settle();
     assert_eq!(node(&lab, db), 1);
+}
+
+#[test]
+fn a_task_goes_only_to_a_host_that_has_its_bind_sources() {
+    let mut lab = Lab::new(3);
+    let web =
+        lab.create("web", 2, |spec| spec.container.mounts = vec![Mount { read_only: true, ..bind("/conf", None) }]);
+    lab.has_path(1, "/conf", None);
+    lab.has_path(2, "/conf", Some(DataKind::Local));
+    lab.settle();
+    assert_eq!(waits(&lab, web), "waits for hosts to check the paths of its mounts");
+    lab.settle_in_time();
+    assert_eq!(lab.where_live(web), [("1".to_owned(), 2), ("2".to_owned(), 2)]);
+
+    lab.update(web, |spec| spec.container.mounts.push(bind("/nowhere", None)));
+    (1..=3).for_each(|node| lab.has_path(node, "/nowhere", None));
+    lab.settle();
+    assert_eq!(lab.running(web).len(), 2);
+    assert!(lab.reasons(web)[0].contains("lack /nowhere"), "{:?}", lab.reasons(web));
+}
+
+#[test]
+fn a_new_replica_waits_for_a_silent_host_rather_than_share_a_volume() {
+    let mut lab = Lab::new(2);
+    let db = lab.create("db", 1, with_data);
+    lab.settle();
+    let other = 3 - node(&lab, db);
+    lab.liveness(other, Liveness::Down);
+    lab.scale(db, 2);
+    lab.settle();
+    assert_eq!(lab.in_slot(db, 2).status.message, "no node fits: 1 node is down, 1 has the volume of another replica");
+}
+
+#[test]
+fn the_tasks_of_one_move_end_together_and_only_after_the_other_host_has_prepared() {
+    let mut lab = Lab::new(1);
+    let db = lab.create("db", 2, with_data);
+    lab.settle_in_time();
+    let to = lab.add_node(2);
+    lab.ready();
+    lab.pulls_at_once = false;
+    let lease = DataChange::Lease {
+        token: 1,
+        node: NodeId(1),
+        volumes: ["data".parse().unwrap()].into(),
+        renews: false,
+        to: Some(to),
+    };
+    change(&mut lab, lease).unwrap();
+    lab.settle();
+    assert_eq!((lab.running(db).len(), lab.state.preparations.len()), (2, 2));
+    lab.pulls(|_| shoal_common::preparation::PreparationStatus::Done);
+    lab.settle();
+    assert_eq!(lab.running(db).len(), 0);
 }

@@ -43,7 +43,7 @@ fn drained_nodes_lose_their_task_and_paused_nodes_keep_it() {
     lab.availability(3, Availability::Pause);
     lab.liveness(4, Liveness::Down);
     lab.settle();
-    assert_eq!(nodes(&lab, agent), [1, 3]);
+    assert_eq!(nodes(&lab, agent), [1, 3, 4], "the task of a silent node may still run");
     lab.update(agent, |spec| spec.container.image = "busybox:2".to_owned());
     lab.settle();
     let version = lab.service(agent).spec_version;

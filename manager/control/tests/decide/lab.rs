@@ -7,10 +7,11 @@ use std::{cell::RefCell, time::Duration};
 use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp,
     data::{Inventory, VolumeInstanceId},
+    directory::{DataKind, HostPath},
     name::Labels,
     network::{Driver, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
-    pull::PullStatus,
+    preparation::PreparationStatus,
     service::{
         Amount, ContainerSpec, EndpointMode, HostVolumes, Mode, MountSource, NetworkAttachment, Placement, Resources,
         RestartPolicy, ServiceSpec, UpdatePolicy, UpdateState, VolumeName,
@@ -18,8 +19,11 @@ use shoal_common::{
     subnet::SubnetSpec,
     task::{DesiredState, Slot, TaskState},
 };
-use shoal_control::{Decision, Survey, decide};
-use shoal_state::{ClusterSettings, Command, Outcome, Proposal, PullReport, Reply, Service, State, Task, TaskReport};
+use shoal_control::{Decision, Survey, decide, drain, explain};
+use shoal_state::{
+    ClusterSettings, Command, Outcome, PathsReport, PreparationReport, Proposal, Reply, Service, State, Task,
+    TaskReport,
+};
 
 pub struct Lab {
     pub state: State,
@@ -75,7 +79,21 @@ impl Lab {
     }
 
     pub fn availability(&mut self, node: u64, availability: Availability) {
-        self.update_node(node, Some(availability), Labels::new(), vec![]);
+        match availability {
+            Availability::Drain => self.drain(node, false),
+            Availability::Active | Availability::Pause => {
+                self.update_node(node, Some(availability), Labels::new(), vec![])
+            }
+        }
+    }
+
+    /// As `node update --availability drain` does.
+    pub fn drain(&mut self, node: u64, force: bool) {
+        self.update_node(node, Some(Availability::Drain), Labels::new(), vec![]);
+        let node = &self.state.nodes[&NodeId(node)];
+        for command in drain::commands(node, &drain::stopped(&self.state, node, force)) {
+            self.propose(command).unwrap();
+        }
     }
 
     pub fn label(&mut self, node: u64, key: &str, value: &str) {
@@ -149,6 +167,11 @@ impl Lab {
         self.propose(Command::UpdateService { service, version: old.version, spec, rollback: true }).unwrap();
     }
 
+    /// Why the slots of the service are not at their goals.
+    pub fn reasons(&self, service: ServiceId) -> Vec<String> {
+        explain(self.service(service), &self.state, self.now).into_values().map(|reason| reason.text).collect()
+    }
+
     /// The state and the message of the last update.
     pub fn update_status(&self, service: ServiceId) -> (UpdateState, &str) {
         let update = self.service(service).update.as_ref().expect("the service was updated");
@@ -178,17 +201,18 @@ impl Lab {
             self.propose(command).unwrap();
         }
         if self.pulls_at_once {
-            self.pulls(|_| PullStatus::Done);
+            self.pulls(|_| PreparationStatus::Done);
         }
         any
     }
 
     /// Hosts report on all pulls that are under way. Returns whether there was any.
-    pub fn pulls(&mut self, outcome: impl Fn(NodeId) -> PullStatus) -> bool {
-        let under_way = self.state.pulls.values().filter(|pull| pull.status.is_under_way());
-        let reports: Vec<PullReport> =
-            under_way.map(|pull| PullReport { node: pull.node, pull: pull.id, status: outcome(pull.node) }).collect();
-        !reports.is_empty() && self.propose(Command::ReportPulls { reports }).is_ok()
+    pub fn pulls(&mut self, outcome: impl Fn(NodeId) -> PreparationStatus) -> bool {
+        let under_way = self.state.preparations.values().filter(|pull| pull.status.is_under_way());
+        let reports: Vec<PreparationReport> = under_way
+            .map(|pull| PreparationReport { node: pull.node, pull: pull.id, status: outcome(pull.node) })
+            .collect();
+        !reports.is_empty() && self.propose(Command::ReportPreparations { reports }).is_ok()
     }
 
     pub fn describe(&mut self, node: u64, change: impl FnOnce(&mut NodeDescription)) {
@@ -260,6 +284,14 @@ impl Lab {
         };
         let instances = volumes.keys().zip(0..).map(instance).collect();
         self.has(NodeId(node), Inventory { volumes, instances, ..Inventory::default() });
+    }
+
+    /// The node reports what it has at this path. `None`: nothing.
+    pub fn has_path(&mut self, node: u64, path: &str, kind: Option<DataKind>) {
+        let (node, found) = (NodeId(node), HostPath { exists: kind.is_some(), kind: kind.unwrap_or(DataKind::Local) });
+        let mut paths = self.state.paths.get(&node).map(|paths| (**paths).clone()).unwrap_or_default();
+        paths.insert(path.to_owned(), found);
+        self.propose(Command::ReportPaths { reports: vec![PathsReport { node, paths }] }).unwrap();
     }
 
     pub fn has(&mut self, node: NodeId, inventory: Inventory) {
@@ -374,6 +406,8 @@ pub fn mib(n: u64) -> Amount {
 pub fn description(n: u64) -> NodeDescription {
     let [.., a, b] = n.to_be_bytes();
     NodeDescription {
+        boot_id: None,
+        unplugged: Vec::new(),
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

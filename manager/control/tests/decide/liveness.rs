@@ -153,6 +153,8 @@ fn many_nodes_that_fall_silent_at_once_get_a_second_timeout() {
 struct Plain {
     contacts: BTreeMap<NodeId, (Timestamp, bool)>,
     attentive_at: Timestamp,
+    /// The contacts whose timeouts have ended.
+    expired: BTreeMap<NodeId, (Timestamp, bool)>,
 }
 
 impl Plain {
@@ -166,8 +168,20 @@ impl Plain {
     fn verdicts(&mut self, state: &State, now: Timestamp) -> Vec<(NodeId, node::Liveness)> {
         self.attend(now);
         self.contacts.retain(|id, _| state.nodes.contains_key(id));
+        state.nodes.keys().for_each(|id| _ = self.contacts.entry(*id).or_insert((now, false)));
+        let running = || self.contacts.iter().filter(|(id, contact)| self.expired.get(id) != Some(contact));
+        let is_ready = |id: &NodeId| state.nodes[id].liveness == Ready;
+        let silent = running().filter(|(id, (at, _))| is_ready(id) && now.since(*at) >= TIMEOUT / 2);
+        let silent: Vec<(NodeId, Timestamp)> = silent.map(|(id, (at, _))| (*id, *at)).collect();
+        if running().any(|(_, (at, _))| now.since(*at) >= TIMEOUT)
+            && silent.len() * 2 > state.nodes.keys().filter(|id| is_ready(id)).count()
+        {
+            let last = silent.iter().map(|(_, at)| *at).max().unwrap();
+            silent.iter().for_each(|(id, _)| self.contacts.get_mut(id).unwrap().0 = last);
+        }
+        self.expired = self.contacts.clone().into_iter().filter(|(_, (at, _))| now.since(*at) >= TIMEOUT).collect();
         let mut verdict = |node: &Node| {
-            let (at, heard) = *self.contacts.entry(node.id).or_insert((now, false));
+            let (at, heard) = self.contacts[&node.id];
             let silent = now.since(at) >= TIMEOUT;
             let verdict = if silent {
                 Down

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod availability;
 mod claims;
 mod data;
 mod global;
@@ -12,9 +13,11 @@ mod liveness;
 mod nodes;
 mod order;
 mod preference;
+mod preparation;
 mod properties;
-mod pull;
 mod replicated;
 mod restart;
 mod scheduler;
+mod seeded;
+mod silence;
 mod update;

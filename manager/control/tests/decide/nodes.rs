@@ -1,6 +1,6 @@
 use shoal_common::{
     Level, NodeId, ServiceId,
-    node::{Availability, Liveness},
+    node::Availability,
     port::Protocol,
     service::{Publish, PublishMode, RestartCondition, ServiceSpec, UpdateOrder, UpdatePolicy},
     task::TaskState,
@@ -16,7 +16,12 @@ fn extremes(lab: &mut Lab, service: ServiceId) -> (usize, usize) {
     loop {
         let led = lab.lead();
         seen.push((lab.running(service).len(), lab.live(service).len()));
-        if !lab.agents() && !led {
+        if lab.agents() || led {
+            continue;
+        }
+        if let Some(at) = lab.decide().wake_at {
+            lab.now = at;
+        } else {
             let (running, live): (Vec<_>, Vec<_>) = seen.into_iter().unzip();
             return (running.into_iter().min().unwrap(), live.into_iter().max().unwrap());
         }
@@ -103,12 +108,16 @@ fn leave_node_2_in_turn(cause: impl Fn(&mut Lab, ServiceId)) {
 }
 
 #[test]
-fn a_drained_node_gets_empty_even_if_there_is_no_other() {
+fn a_drain_waits_while_no_other_node_fits_unless_it_is_forced() {
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
         let mut lab = Lab::new(1);
         let web = lab.create("web", 2, |spec| spec.update.order = order);
         lab.settle();
         lab.availability(1, Availability::Drain);
+        lab.settle_in_time();
+        assert_eq!(lab.running(web).len(), 2);
+        assert_eq!(lab.reasons(web), ["stays although host-1 is drained: no node fits: 1 node is drained"; 2]);
+        lab.drain(1, true);
         lab.settle();
         assert_eq!(lab.running(web), Vec::<&Task>::new());
         assert_eq!(lab.in_slot(web, 1).status.message, "no node fits: 1 node is drained");
@@ -128,7 +137,7 @@ fn spread(lab: &mut Lab, service: ServiceId) {
 #[test]
 fn a_new_node_gets_its_share_when_the_user_asks_and_every_task_stays_in_service() {
     let mut lab = Lab::new(3);
-    let web = lab.create("web", 12, |_| {});
+    let web = lab.create("web", 12, |spec| spec.update.order = UpdateOrder::StartFirst);
     lab.settle();
     lab.add_node(4);
     lab.ready();
@@ -148,7 +157,7 @@ fn a_service_may_spread_itself_whenever_a_node_becomes_available() {
     lab.settle();
     lab.add_node(4);
     lab.ready();
-    assert_eq!(extremes(&mut lab, web), (12, 13));
+    assert_eq!(extremes(&mut lab, web), (11, 12));
     assert_eq!((counts(&lab, web), lab.service(web).rebalances_after), (vec![3, 3, 3, 3], None));
 }
 
@@ -158,7 +167,7 @@ fn tasks_are_spread_over_branches_first_and_stop_moving_if_the_new_one_fails() {
     (1..4).for_each(|node| lab.label(node, "zone", "a"));
     let zones = |spec: &mut ServiceSpec| {
         spec.placement.preferences = vec!["spread=node.labels.zone".parse().unwrap()];
-        spec.restart.condition = RestartCondition::None;
+        (spec.restart.condition, spec.update.order) = (RestartCondition::None, UpdateOrder::StartFirst);
     };
     let web = lab.create("web", 6, zones);
     lab.settle();
@@ -166,12 +175,12 @@ fn tasks_are_spread_over_branches_first_and_stop_moving_if_the_new_one_fails() {
     lab.label(4, "zone", "b");
     lab.settle();
     spread(&mut lab, web);
-    lab.lead();
+    lab.lead_on();
     lab.agents_with(|task| if task.node == Some(NodeId(4)) { TaskState::Failed } else { TaskState::Running });
     lab.settle();
     assert_eq!((counts(&lab, web), lab.service(web).rebalances_after), (vec![2, 2, 2, 0], None));
     spread(&mut lab, web);
-    lab.settle();
+    lab.settle_in_time();
     assert_eq!(counts(&lab, web), [1, 1, 1, 3]);
 }
 
@@ -197,22 +206,6 @@ fn a_paused_node_keeps_what_it_has_and_gets_nothing_new() {
     lab.scale(web, 6);
     lab.settle();
     assert_eq!(lab.where_live(web).iter().filter(|(_, node)| *node == 2).count(), 1);
-}
-
-#[test]
-fn a_down_nodes_tasks_are_orphaned_and_replaced_at_once_whatever_the_restart_policy() {
-    let mut lab = Lab::new(3);
-    let web = lab.create("web", 6, |spec| spec.restart.condition = shoal_common::service::RestartCondition::None);
-    lab.settle();
-    lab.liveness(3, Liveness::Down);
-    assert_eq!(lab.lead_on(), 1);
-    assert_eq!(lab.tasks(web).iter().filter(|t| t.status.state == TaskState::Orphaned).count(), 2);
-    let live = lab.where_live(web);
-    assert_eq!(live.len(), 6);
-    assert!(live.iter().all(|(_, node)| *node != 3));
-    lab.liveness(3, Liveness::Ready);
-    lab.settle();
-    assert_eq!(lab.where_live(web), live, "nothing moves back by itself");
 }
 
 #[test]
@@ -244,7 +237,7 @@ fn a_task_whose_node_no_longer_meets_a_constraint_moves() {
     nodes.sort_unstable();
     assert_eq!(nodes, [2, 3]);
     lab.update(web, |spec| spec.placement.constraints = vec!["node.hostname==host-1".parse().unwrap()]);
-    lab.settle();
+    lab.settle_in_time();
     assert!(lab.where_live(web).iter().all(|(_, n)| *n == 1));
     assert_eq!(lab.running(web).len(), 2);
 }

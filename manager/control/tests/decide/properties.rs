@@ -239,16 +239,22 @@ fn check_decision(lab: &Lab) {
     for command in lab.decide().commands {
         let Command::Orchestrate { changes } = command else { panic!("{command:?}") };
         for change in changes {
-            let (node, service) = match change {
-                TaskChange::Create { node: Some(node), service, .. } => (node, service),
-                TaskChange::Assign { task, node } | TaskChange::CreateSuccessor { old: task, node: Some(node), .. } => {
-                    let task = lab.state.tasks.get(&task).unwrap();
-                    (node, task.service)
+            let (node, service, version) = match change {
+                TaskChange::Create { node: Some(node), service, spec_version, .. } => (node, service, spec_version),
+                TaskChange::CreateSuccessor { old, node: Some(node), spec_version, .. } => {
+                    (node, lab.state.tasks[&old].service, spec_version)
+                }
+                TaskChange::Assign { task, node } => {
+                    (node, lab.state.tasks[&task].service, lab.state.tasks[&task].spec_version)
                 }
                 TaskChange::Create { node: None, .. }
                 | TaskChange::CreateSuccessor { node: None, .. }
                 | TaskChange::StepUpdate { .. }
-                | TaskChange::Pull { .. }
+                | TaskChange::Prepare { .. }
+                | TaskChange::CancelPreparation { .. }
+                | TaskChange::Prove { .. }
+                | TaskChange::Retire { .. }
+                | TaskChange::SetContact { .. }
                 | TaskChange::NameTask { .. }
                 | TaskChange::Claim { .. }
                 | TaskChange::EndMoveLease { .. }
@@ -263,20 +269,12 @@ fn check_decision(lab: &Lab) {
             let node = lab.state.nodes.get(&node).unwrap();
             assert!(node.is_schedulable(), "{service} to {node:?}");
             let ssd = node.labels.contains_key("disk");
-            assert!(ssd || lab.service(service).spec.placement.constraints.is_empty());
+            assert!(ssd || lab.service(service).spec_at(version).unwrap().placement.constraints.is_empty());
         }
     }
 }
 
 fn check_slots(lab: &Lab) {
-    let mut slots: BTreeMap<_, usize> = BTreeMap::new();
-    for task in lab.state.tasks.values().filter(|task| task.is_live()) {
-        let live = slots.entry((task.service, task.slot)).or_default();
-        *live += 1;
-        let service = lab.service(task.service);
-        let start_first = service.spec.update.order == UpdateOrder::StartFirst || service.rebalances_after.is_some();
-        assert!(*live <= 1 + usize::from(start_first), "{live} live tasks in {}", task.name());
-    }
     for node in lab.state.nodes.values() {
         let reserved: u64 = lab
             .state
@@ -320,14 +318,13 @@ proptest! {
             let replicated = matches!(service.spec.mode, Mode::Replicated { .. });
             if replicated && service.awaits.is_empty() && live.iter().any(|t| t.spec_version != service.spec_version) {
                 let (state, why) = lab.update_status(service.id);
-                // With start-first, a new task may wait for free capacity beside the old ones, and says so.
-                let waits = live.iter().any(|task| task.node.is_none());
+                let waits = !lab.reasons(service.id).is_empty() || live.iter().any(|task| task.node.is_none());
                 let has_ended = !state.is_under_way() && !why.is_empty();
                 prop_assert!(waits || has_ended, "an update has stopped without a reason: {state}");
             }
             for task in live {
                 match task.node {
-                    Some(_) => prop_assert_eq!(task.status.state, TaskState::Running),
+                    Some(_) => prop_assert!(task.status.state == TaskState::Running || !task.contact.is_known()),
                     None => {
                         let why = &task.status.message;
                         prop_assert!(why.starts_with("no node fits: ") || why.starts_with("waits for ") || why.starts_with("network blue has no free"), "{why}");

@@ -71,36 +71,31 @@ fn parallelism_0_updates_all_at_once() {
 }
 
 #[test]
-fn a_failing_update_stands_still_and_the_rest_goes_on_serving() {
-    let (mut lab, web) = lab(4, 1, Duration::ZERO);
-    new_image(&mut lab, web);
-    let bad = lab.service(web).spec_version;
-    let crash = |lab: &mut Lab| {
-        for _ in 0..20 {
-            for _ in 0..10 {
-                lab.lead_on();
-                lab.agents_with(|task| if task.spec_version == bad { TaskState::Failed } else { TaskState::Running });
-            }
-            lab.pass(Duration::from_secs(5));
-        }
-    };
-    crash(&mut lab);
-    assert_eq!(lab.running(web).len(), 3);
-    // A task that runs for a moment before it fails again does not continue the update either.
-    for _ in 0..20 {
-        lab.lead_on();
-        lab.agents();
-        lab.lead_on();
-        let flapping: Vec<_> = lab.running(web).iter().filter(|t| t.spec_version == bad).map(|t| t.id).collect();
-        for task in flapping {
-            lab.report(task, TaskState::Failed);
-        }
-        lab.pass(Duration::from_secs(5));
+fn a_slot_returns_to_its_last_good_version_and_keeps_it_while_the_update_is_paused() {
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+        let (mut lab, web) = with(|spec| spec.update.order = order);
+        new_image(&mut lab, web);
+        fail_after(&mut lab, web, 1);
+        lab.availability(2, Availability::Drain);
+        lab.liveness(3, shoal_common::node::Liveness::Down);
+        lab.scale(web, 5);
+        lab.settle_in_time();
+        assert_eq!((lab.running(web).len(), updated(&lab, web), lab.update_status(web).0), (5, 0, U::Paused));
     }
-    assert!(lab.running(web).len() >= 3);
-    lab.update(web, |spec| spec.container.image = "busybox".to_owned());
-    lab.settle_in_time();
-    assert_eq!(updated(&lab, web), 4, "a good spec gets it moving");
+}
+
+#[test]
+fn a_slot_keeps_a_version_that_it_has_proven_although_another_slot_fails() {
+    let (mut lab, web) = with(|_| {});
+    new_image(&mut lab, web);
+    lab.settle();
+    lab.pass(Duration::from_secs(5));
+    lab.settle();
+    for slot in [2, 1] {
+        lab.report(lab.in_slot(web, slot).id, TaskState::Failed);
+        lab.settle_in_time();
+    }
+    assert_eq!([1, 2].map(|slot| lab.in_slot(web, slot).spec.container.image.as_str()), ["busyboxx", "busybox"]);
 }
 
 #[test]
@@ -115,11 +110,11 @@ fn a_paused_update_says_why_and_waits_for_the_user() {
     let first = lab.live(web).into_iter().find(|t| t.spec_version == version).unwrap().id;
     lab.report(first, TaskState::Failed);
     lab.settle_in_time();
-    assert_eq!(lab.running(web).len(), 3, "the restart policy works on");
-    assert_eq!((updated(&lab, web), lab.update_status(web)), (1, (U::Paused, "web.1 did not start: exit code 1")));
+    assert_eq!(lab.running(web).len(), 3);
+    assert_eq!((updated(&lab, web), lab.update_status(web)), (0, (U::Paused, "web.1 did not start: exit code 1")));
     lab.scale(web, 4);
     lab.settle_in_time();
-    assert_eq!((updated(&lab, web), lab.update_status(web).0), (2, U::Paused), "only the new one");
+    assert_eq!((updated(&lab, web), lab.update_status(web).0), (0, U::Paused));
     lab.update(web, |_| {});
     lab.settle_in_time();
     assert_eq!((updated(&lab, web), lab.update_status(web)), (4, (U::Completed, "")));
@@ -137,48 +132,49 @@ fn scaling_does_not_touch_tasks_that_run() {
 }
 
 #[test]
-fn pending_tasks_are_updated_outside_of_the_batches() {
-    let mut lab = Lab::new(1);
-    let web = lab.create("web", 3, |spec| spec.placement.max_replicas_per_node = 2);
-    lab.settle();
-    new_image(&mut lab, web);
-    lab.settle_in_time();
-    assert_eq!(updated(&lab, web), 2);
-    let version = lab.service(web).spec_version;
-    assert!(lab.live(web).iter().all(|t| t.spec_version == version));
+fn a_slot_that_fits_nowhere_uses_the_budget_up() {
+    for (parallelism, state, new) in [(1, U::Paused, 0), (2, U::Completed, 2)] {
+        let mut lab = Lab::new(1);
+        let web = lab.create("web", 3, |spec| {
+            (spec.placement.max_replicas_per_node, spec.update.parallelism) = (2, parallelism);
+        });
+        lab.settle();
+        new_image(&mut lab, web);
+        lab.settle();
+        assert_eq!(lab.reasons(web).iter().any(|why| why.contains("web.3 does not serve")), parallelism == 1);
+        lab.settle_in_time();
+        assert_eq!((lab.update_status(web).0, updated(&lab, web), lab.running(web).len()), (state, new, 2));
+    }
 }
 
 #[test]
-fn an_update_that_fits_nowhere_stands_still_after_its_first_batch() {
+fn an_update_that_fits_nowhere_stops_no_task() {
     let (mut lab, web) = lab(4, 1, Duration::ZERO);
     lab.update(web, |spec| spec.resources.reservations = mib(100_000));
+    lab.settle();
+    lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+    lab.settle();
+    assert_eq!(lab.running(web).len(), 4, "a slot that needs a task gets the last good version");
     lab.settle_in_time();
-    assert_eq!(lab.running(web).len(), 3, "the rest goes on serving");
-    assert_eq!(
-        lab.in_slot(web, 1).status.message,
-        "no node fits: 3 nodes have too little memory (needs 97.6 GiB, at most 1 GiB left)"
-    );
     let (state, why) = lab.update_status(web);
-    assert_eq!(state, U::Paused);
-    assert!(why.starts_with("web.1 does not run after 600s: it is pending: no node fits: 3 nodes have"), "{why}");
+    assert_eq!((state, lab.running(web).len()), (U::Paused, 4));
+    assert!(
+        why.starts_with("no progress for 600s: web.1: ") && why.contains("too little memory (needs 97.6 GiB"),
+        "{why}"
+    );
     lab.update(web, |spec| spec.resources.reservations = mib(1));
     lab.settle_in_time();
     assert_eq!(updated(&lab, web), 4);
 }
 
 #[test]
-fn an_old_task_that_must_leave_its_node_stops_before_its_new_one_starts() {
+fn an_update_and_a_drain_share_one_budget() {
     let (mut lab, web) = lab(3, 1, Duration::ZERO);
     new_image(&mut lab, web);
     lab.availability(3, Availability::Drain);
-    lab.lead();
-    let version = lab.service(web).spec_version;
-    let new = |lab: &Lab| lab.tasks(web).iter().filter(|t| t.spec_version == version).count();
-    assert_eq!(new(&lab), 0);
-    lab.agents();
-    lab.lead();
-    assert!(new(&lab) > 0);
-    lab.settle();
+    while lab.lead_on() > 0 || lab.agents() {
+        assert!(lab.running(web).len() >= 2);
+    }
     assert_eq!(updated(&lab, web), 3);
 }
 
@@ -211,7 +207,7 @@ fn with(change: impl FnOnce(&mut ServiceSpec)) -> (Lab, ServiceId) {
 
 #[test]
 fn tasks_that_fail_within_the_monitor_time_take_no_more_than_one_batch_down() {
-    for (seconds, parallelism, state) in [(0, 1, U::Paused), (2, 1, U::Paused), (4, 2, U::Paused), (7, 1, U::Completed)]
+    for (seconds, parallelism, state) in [(0, 1, U::Paused), (2, 1, U::Paused), (4, 2, U::Paused), (7, 0, U::Completed)]
     {
         let (mut lab, web) = with(|spec| spec.update.parallelism = parallelism);
         new_image(&mut lab, web);
@@ -281,7 +277,7 @@ fn a_rollback_is_never_rolled_back() {
     assert_eq!(lab.update_status(web).0, U::RollbackStarted);
     fail_after(&mut lab, web, 1);
     assert_eq!(lab.update_status(web).0, U::RollbackPaused);
-    assert_eq!(lab.running(web).len(), 3, "the others go on");
+    assert_eq!((lab.running(web).len(), updated(&lab, web)), (4, 0));
 }
 
 #[test]
@@ -338,7 +334,7 @@ fn a_tolerated_failure_does_not_stop_an_update() {
             lab.report(first, TaskState::Rejected);
             lab.settle_in_time();
             assert_eq!(lab.update_status(web), (state, "web.1 did not start: rejected"), "{ratio} {action} {order}");
-            let all = if state == U::Completed { 4 } else { usize::from(order == UpdateOrder::StopFirst) };
+            let all = if state == U::Completed { 4 } else { 0 };
             assert_eq!((lab.running(web).len(), updated(&lab, web)), (4, all), "{ratio} {action} {order}");
         }
     }

@@ -1,8 +1,8 @@
 //! How claims begin, move and end.
 
 use shoal_common::{
-    Name, NodeId, TaskId, Timestamp,
-    data::{SlotName, VolumeInstanceId},
+    Level, Name, NodeId, TaskId, Timestamp,
+    data::{SlotName, Storage, VolumeInstanceId},
     service::{Backing, VolumeName},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,26 +11,38 @@ use super::{Entry, not_found};
 use crate::{
     command::DataChange,
     reply::{Outcome, Rejection, Reply},
-    state::{Claim, ClaimKey, Data, MoveLease, State},
+    state::{Claim, ClaimKey, Data, MoveLease, State, Task},
 };
 
 /// How many claims of removed services one volume instance keeps; the newest stay. Without a limit they would pile up,
 /// because pipelines create services with new names on one cache volume.
 const UNUSED_CLAIMS_MAX: usize = 100;
+/// How many claims of removed services on directories the cluster keeps; the newest stay.
+const UNUSED_DIRECTORIES_MAX: usize = 1_000;
 
 impl State {
-    /// Claims the volumes of a task for its slot. Returns whether the task had not claimed them before.
+    /// Claims the volumes and directories of a task for its slot. Returns whether the task had not claimed them before.
     pub(super) fn claim(&mut self, task: TaskId, volumes: &BTreeMap<String, VolumeName>) -> bool {
-        let unclaimed = self.tasks.get(&task).filter(|task| !task.has_claimed);
-        let Some((of, node)) = unclaimed.and_then(|task| Some((task.slot_name(), task.node?))) else { return false };
-        for (source, volume) in volumes {
-            let backing = self.volumes.get(&node).and_then(|volumes| volumes.get(volume));
-            let is_local = backing.is_some_and(|backing| backing.as_ref().is_none_or(Backing::is_of_one_host));
-            let has_one =
-                self.claim_for(&of, source).and_then(|c| c.data.as_ref()).is_some_and(|d| d.volume == *volume);
-            if is_local && !has_one {
-                let (instance, host) = (self.instance_on(node, volume), self.hostname(node));
-                self.set_claim(&of, source, Some(Data { volume: volume.clone(), instance, node, host, lease: None }));
+        let Some(unclaimed) = self.tasks.get(&task).filter(|task| !task.has_claimed).cloned() else { return false };
+        let (of, Some(node)) = (unclaimed.slot_name(), unclaimed.node) else { return false };
+        let is_local = |(_, volume): &(&String, &VolumeName)| {
+            let backing = self.volumes.get(&node).and_then(|volumes| volumes.get(*volume));
+            backing.is_some_and(|backing| backing.as_ref().is_none_or(Backing::is_of_one_host))
+        };
+        let volumes =
+            volumes.iter().filter(is_local).map(|(source, name)| (source.as_str(), Storage::Volume(name.clone())));
+        // A slot of a global service never leaves its host, so it needs no claim on a directory.
+        let directories = self.local_directories(node, unclaimed.spec.mounts()).filter(|_| !of.is_global());
+        let directories =
+            directories.into_iter().flatten().map(|(source, path)| (source, Storage::Directory(path.to_owned())));
+        for (source, storage) in volumes.chain(directories).collect::<Vec<_>>() {
+            if self.claim_for(&of, source).and_then(|c| c.data.as_ref()).is_none_or(|d| d.storage != storage) {
+                let instance = storage.volume().and_then(|volume| self.instance_on(node, volume));
+                self.set_claim(
+                    &of,
+                    source,
+                    Some(Data { storage, instance, node, host: self.hostname(node), lease: None }),
+                );
             }
         }
         self.change_task(task, |task| task.has_claimed = true)
@@ -47,9 +59,9 @@ impl State {
 
     pub(super) fn change_data(&mut self, entry: Entry, change: &DataChange) -> Outcome {
         match change {
-            DataChange::Abandon { slot, volume } => self.abandon(slot, volume.as_ref())?,
-            DataChange::Lease { token, node, volumes, renews } => {
-                let lease = Some(MoveLease { token: *token, until: entry.at + MoveLease::LIFE });
+            DataChange::Abandon { slot, volume } => self.abandon(entry, slot, volume.as_ref())?,
+            DataChange::Lease { token, node, volumes, renews, to } => {
+                let lease = Some(MoveLease { token: *token, until: entry.at + MoveLease::LIFE, to: *to });
                 let is_free =
                     |leased: Option<MoveLease>| !renews && leased.is_none_or(|leased| leased.until <= entry.at);
                 for id in self.claims_of_move(*token, *node, volumes, is_free)? {
@@ -67,7 +79,8 @@ impl State {
                 self.nodes.get(to).filter(|node| !node.left).ok_or_else(|| not_found("node", to))?;
                 for id in self.claims_of_move(*token, *from, &instances.keys().cloned().collect(), |_| false)? {
                     self.change_claim(id, |state, data| {
-                        (data.instance, data.lease) = (instances.get(&data.volume).copied(), None);
+                        data.instance = data.storage.volume().and_then(|volume| instances.get(volume)).copied();
+                        data.lease = None;
                         (data.node, data.host) = (*to, state.hostname(*to));
                     });
                 }
@@ -84,30 +97,42 @@ impl State {
         volumes: &BTreeSet<VolumeName>,
         is_free: impl Fn(Option<MoveLease>) -> bool,
     ) -> Result<Vec<u64>, Rejection> {
-        let moved = self.claims_on(node).filter(|(_, data)| volumes.contains(&data.volume) && self.is_present(data));
+        let is_named = |data: &Data| data.storage.volume().is_some_and(|volume| volumes.contains(volume));
+        let moved = self.claims_on(node).filter(|(_, data)| is_named(data) && self.is_present(data));
         let checked = moved.map(|(claim, data)| match data.lease {
             Some(lease) if lease.token == token => Ok(claim.id),
             lease if is_free(lease) => Ok(claim.id),
-            Some(_) => Err(Rejection::VolumeMoves { volume: data.volume.to_string() }),
-            None => Err(Rejection::MoveOvertaken { volume: data.volume.to_string(), slot: claim.of.to_string() }),
+            Some(_) => Err(Rejection::VolumeMoves { volume: data.storage.to_string() }),
+            None => Err(Rejection::MoveOvertaken { volume: data.storage.to_string(), slot: claim.of.to_string() }),
         });
         checked.collect()
     }
 
-    fn abandon(&mut self, of: &SlotName, volume: Option<&VolumeName>) -> Result<(), Rejection> {
+    fn abandon(&mut self, entry: Entry, of: &SlotName, volume: Option<&Storage>) -> Result<(), Rejection> {
+        let knows_directories = self.level >= Level::KNOWS_DIRECTORIES;
         let service = self.services.named(of.service.as_str());
         let live = service.and_then(|service| self.tasks.get(self.slots.get(&(service.id, of.slot))?));
-        if let Some(node) = live.and_then(|task| task.node) {
-            return Err(Rejection::DataInUse { slot: of.to_string(), host: self.node_name(node) });
-        }
         let is_meant = |source: &str, data: Option<&Data>| {
-            volume.is_none_or(|volume| source == volume.as_str() || data.is_some_and(|data| data.volume == *volume))
+            volume.is_none_or(|volume| source == volume.as_str() || data.is_some_and(|data| data.storage == *volume))
         };
         let claimed = self.claims_of_slot(of.clone()).filter(|claim| is_meant(&claim.source, claim.data.as_ref()));
         let mut sources: BTreeSet<String> = claimed.map(|claim| claim.source.clone()).collect();
         // Include the service's mounts: a slot without a claim may be waiting for a volume instance that nobody has claimed.
         let mounts = service.filter(|_| live.is_some()).into_iter().flat_map(|service| service.spec.mounts());
-        sources.extend(mounts.filter_map(|m| m.kept_source()).filter(|s| is_meant(s, None)).map(str::to_owned));
+        let mounted = mounts.filter_map(|m| if knows_directories { m.claimed_source() } else { m.kept_source() });
+        sources.extend(mounted.filter(|s| is_meant(s, None)).map(str::to_owned));
+        let uses_it = |task: &Task| task.spec.mounts().any(|m| m.claimed_source().is_some_and(|s| sources.contains(s)));
+        let user = live.filter(|task| !knows_directories || (uses_it(task) && self.silent_node(task).is_none()));
+        if let Some(node) = user.and_then(|task| task.node) {
+            return Err(Rejection::DataInUse { slot: of.to_string(), host: self.node_name(node) });
+        }
+        // The slot's tasks so far must not bring the data back, by a late claim or by the return of their host.
+        let tasks = service.filter(|_| knows_directories).into_iter().flat_map(|it| self.tasks_of_service(it.id));
+        let tasks = tasks.filter(|task| task.slot == of.slot && task.node.is_some() && uses_it(task));
+        for task in tasks.map(|task| task.id).collect::<Vec<_>>() {
+            self.change_task(task, |task| task.has_claimed = true);
+            self.give_up_task(entry, task);
+        }
         if sources.is_empty() {
             return Err(not_found("data of", volume.map_or_else(|| of.to_string(), |v| format!("{of} in volume {v}"))));
         }
@@ -133,6 +158,12 @@ impl State {
                 .map(|c| c.id)
                 .collect();
             ended.extend(unused.into_iter().rev().skip(UNUSED_CLAIMS_MAX));
+        }
+        let is_directory = |claim: &&Claim| claim.data.as_ref().is_some_and(|data| data.storage.volume().is_none());
+        if claims().any(|claim| is_directory(&claim)) {
+            let unused = self.claims.values().filter(is_directory).filter(|claim| !self.is_used(claim));
+            let others = unused.filter(|claim| claim.of.service != *service).map(|claim| claim.id);
+            ended.extend(others.rev().skip(UNUSED_DIRECTORIES_MAX));
         }
         for id in ended {
             self.claims.remove(&id);

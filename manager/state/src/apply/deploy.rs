@@ -12,7 +12,12 @@ use crate::{
 impl State {
     pub(super) fn roll_back_stack(&mut self, entry: Entry, name: &Name) -> Outcome {
         let before = Arc::clone(self.deploy_before(name)?);
-        self.deploy(entry, name, &before.spec, Some(&before.left))
+        let reply = self.deploy(entry, name, &before.spec, Some(&before.left))?;
+        let services = before.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
+        for id in services.filter(|it| it.spec_version == entry.index).map(|it| it.id).collect::<Vec<_>>() {
+            self.keep_completion(id);
+        }
+        Ok(reply)
     }
 
     /// The deploy that a rollback of the stack brings back.

@@ -54,6 +54,7 @@ impl State {
                 if !node.left {
                     // The host has not found this manager yet, so its liveness is unknown.
                     (node.liveness, node.liveness_since) = (Liveness::Unknown, at);
+                    node.silent_for = Default::default();
                 }
             });
         }

@@ -1,7 +1,7 @@
 //! Secrets and configs. Each new content is a version, which is kept for as long as a service may need it.
 
 use shoal_common::{
-    Invalid, Name, ServiceId, TaskId,
+    Invalid, Level, Name, ServiceId, TaskId,
     file::{Content, FileKind, FileMount, FileName},
     name::Labels,
     service::ServiceSpec,
@@ -34,6 +34,7 @@ impl State {
         }
         let first = version(entry, key.0, content, template)?;
         let file = File { labels: labels.clone(), versions: [(1, first)].into(), created: entry.at, updated: entry.at };
+        self.removed_files.remove(&key);
         self.files.insert(key, Arc::new(file));
         Ok(Reply::File { version: 1, services: Vec::new() })
     }
@@ -85,7 +86,7 @@ impl State {
             for mount in spec.files_mut().filter(|mount| (mount.kind, &mount.name) == (key.0, &key.1)) {
                 mount.version = newest;
             }
-            if spec != service.spec {
+            if *self.with_versions(&spec)? != service.spec {
                 self.update_service(entry, id, version, &spec, false)?;
                 services.push(name);
             }
@@ -119,14 +120,35 @@ impl State {
     pub(super) fn remove_files(&mut self, kind: FileKind, names: &[FileName]) -> Outcome {
         for name in names {
             let key = (kind, name.clone());
-            let users: Vec<String> = self.users_of_file(&key).into_iter().map(|(_, name)| name.to_string()).collect();
+            let is_needed = |service: &&Service| {
+                let former = self.wanted_versions(service).into_iter().filter_map(|version| service.spec_at(version));
+                former.chain([&service.spec]).any(|spec| mounts(spec, &key))
+            };
+            let users: Vec<&str> = self.services.values().filter(is_needed).map(|it| it.spec.name.as_str()).collect();
             if !users.is_empty() {
                 return Err(Rejection::FileInUse { kind, name: name.clone(), users: users.join(", ") });
             }
-            self.files.remove(&key).ok_or_else(|| unknown(&key))?;
+            let file = self.files.remove(&key).ok_or_else(|| unknown(&key))?;
+            if self.level >= Level::KEEPS_VERSIONS && self.rollbacks_with(&key).next().is_some() {
+                self.removed_files.insert(key.clone(), file);
+            }
             self.disown_file(&key);
         }
         Ok(Reply::Done)
+    }
+
+    /// The services that would have the file after a rollback.
+    pub fn rollbacks_with<'s>(&'s self, key: &'s Key) -> impl Iterator<Item = &'s Service> {
+        self.services.values().filter(|service| service.rollback_spec().is_some_and(|spec| mounts(spec, key)))
+    }
+
+    /// Brings back the removed files that were kept for a rollback to this spec.
+    pub(super) fn restore_files(&mut self, spec: &ServiceSpec) {
+        for key in spec.files().map(|mount| (mount.kind, mount.name.clone())) {
+            if let Some(file) = self.removed_files.remove(&key) {
+                self.files.insert(key, file);
+            }
+        }
     }
 
     /// The services whose tasks have the file.
@@ -135,12 +157,14 @@ impl State {
         users.map(|service| (service.id, service.spec.name.clone())).collect()
     }
 
-    /// Returns the spec with a version for each of its files: the newest, if the user has named none.
+    /// Returns the spec with a version for each of its files: the newest, if the user has named none. If the service's
+    /// tasks have the same content under another number, that number is used, so that they need no restart.
     pub(super) fn with_versions<'s>(&self, spec: &'s ServiceSpec) -> Result<Cow<'s, ServiceSpec>, Rejection> {
         let mut spec = Cow::Borrowed(spec);
         if spec.files().next().is_none() {
             return Ok(spec);
         }
+        let service = self.services.named(spec.name.as_str()).filter(|_| self.level >= Level::KEEPS_VERSIONS);
         for mount in spec.to_mut().files_mut() {
             let key = (mount.kind, mount.name.clone());
             let file = self.files.get(&key).ok_or_else(|| unknown(&key))?;
@@ -150,17 +174,27 @@ impl State {
                 let expected = format!("a version of {} {} that the managers still have", key.0, key.1);
                 return Err(Invalid::new("version", mount.version, expected).into());
             }
+            let content = |number| file.versions.get(&number).map(|version| (&version.content, version.template));
+            let mut had = service.into_iter().flat_map(Service::specs).flat_map(ServiceSpec::files);
+            let is_same = |old: &&FileMount| {
+                (old.kind, &old.name) == (key.0, &key.1) && content(old.version) == content(mount.version)
+            };
+            mount.version = had.find(is_same).map_or(mount.version, |old| old.version);
         }
         Ok(spec)
     }
 
     /// Forgets versions that no service has, and that none would have after a rollback.
     pub(super) fn collect_files(&mut self) {
+        let unneeded = self.removed_files.keys().filter(|key| self.rollbacks_with(key).next().is_none());
+        for key in unneeded.cloned().collect::<Vec<_>>() {
+            self.removed_files.remove(&key);
+        }
         if self.files.values().all(|file| file.versions.len() == 1) {
             return;
         }
         let earlier = |service: &Service| -> Vec<(Key, u64)> {
-            let specs = service.earlier.iter().map(|earlier| &earlier.spec).chain([&service.spec]);
+            let specs = service.earlier.iter().map(|earlier| &earlier.spec).chain(service.specs());
             specs.flat_map(ServiceSpec::files).map(|f| ((f.kind, f.name.clone()), f.version)).collect()
         };
         let needed: BTreeSet<(Key, u64)> = self.services.values().flat_map(earlier).collect();
@@ -183,6 +217,10 @@ fn version(entry: Entry, kind: FileKind, content: &Content, template: bool) -> R
         return Err(Invalid::new("content", format!("{size} bytes"), format!("1 to {most} bytes")));
     }
     Ok(Arc::new(FileVersion { content: content.clone(), template, created: entry.at }))
+}
+
+fn mounts(spec: &ServiceSpec, (kind, name): &Key) -> bool {
+    spec.files().any(|mount| (mount.kind, &mount.name) == (*kind, name))
 }
 
 fn unknown((kind, name): &Key) -> Rejection {

@@ -13,17 +13,19 @@ pub(crate) mod member;
 mod network;
 mod node;
 mod ports;
-mod pull;
+mod preparation;
 mod reach;
 mod registry;
 mod report;
 mod restart;
 mod service;
 mod shared;
+mod silence;
 mod stack;
 mod task;
 mod update;
 mod user;
+mod version;
 mod volume;
 
 use shoal_common::LogIndex;
@@ -144,7 +146,10 @@ impl State {
             Command::SetRegistry { name, settings } => self.set_registry(name, settings),
             Command::RemoveRegistry { name } => self.remove_registry(name),
             Command::ChangeData { change } => self.change_data(entry, change),
-            Command::ReportPulls { reports } => self.report_pulls(reports),
+            Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
+            Command::ReportPaths { reports } => self.note_paths(reports),
+            Command::AnnounceRestart { node } => self.announce_restart(entry, *node),
+            Command::ConfirmSilence { node, since, lasted } => self.confirm_silence(*node, *since, *lasted),
             Command::DeployStack { name, spec, prune } => self.deploy_stack(entry, name, spec, *prune),
             Command::RollBackStack { name } => self.roll_back_stack(entry, name),
             Command::RemoveStack { name } => self.remove_stack(entry, name),

@@ -1,12 +1,13 @@
 //! How nodes join, change and leave.
 
 use shoal_common::{
-    Invalid, NodeId, WorkloadId,
+    Invalid, Level, NodeId, WorkloadId,
     mesh::NodeIndex,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
     task::TaskState,
 };
+use std::time::Duration;
 
 use super::{Entry, not_found};
 use crate::{
@@ -58,6 +59,9 @@ impl State {
             left: false,
             joined: entry.at,
             index: self.index_for(id, description),
+            silent_for: Duration::ZERO,
+            restarts: None,
+            booted: None,
         };
         self.nodes.insert(id, node);
         self.settle_default_bridge(entry, id);
@@ -83,10 +87,12 @@ impl State {
 
     pub(super) fn describe_node(&mut self, entry: Entry, id: NodeId, description: &NodeDescription) -> Outcome {
         let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
-        self.nodes.insert(
-            id,
-            Node { description: description.clone(), index: self.index_for(id, description), ..node.clone() },
-        );
+        let has_booted = node.description.boot_id.zip(description.boot_id).is_some_and(|(before, now)| before != now);
+        let (index, booted) = (self.index_for(id, description), if has_booted { Some(entry.at) } else { node.booted });
+        self.nodes.insert(id, Node { description: description.clone(), index, restarts: None, booted, ..node.clone() });
+        if has_booted {
+            self.note_outage(entry);
+        }
         self.settle_default_bridge(entry, id);
         Ok(Reply::Done)
     }
@@ -122,11 +128,13 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Removes a node for a user. This also abandons its data, unless the host left cleanly and may join again.
+    /// Removes a node for a user. Its slots wait for their data. Before level 6 they abandon it, unless the host left
+    /// cleanly and may join again.
     pub(super) fn give_up_node(&mut self, entry: Entry, id: NodeId, force: bool) -> Outcome {
         let has_left = self.nodes.get(&id).is_some_and(|node| node.left);
         self.remove_node(entry, id, force)?;
-        let given_up = self.claims_on(id).filter(|_| !has_left).map(|(claim, _)| claim.id);
+        let given_up = self.claims_on(id).filter(|_| !has_left && self.level < Level::KNOWS_DIRECTORIES);
+        let given_up = given_up.map(|(claim, _)| claim.id);
         for claim in given_up.collect::<Vec<_>>() {
             self.claims.remove(&claim);
         }
@@ -178,15 +186,18 @@ impl State {
     /// Ignores nodes that have left or were removed.
     pub(super) fn set_liveness(&mut self, entry: Entry, nodes: &[(NodeId, Liveness)]) -> Outcome {
         let mut made = 0;
+        // An outage lasts until the entry that ends it.
+        self.note_outage(entry);
         for (id, liveness) in nodes {
             if self.nodes.get(id).is_some_and(|n| n.liveness != *liveness && !n.left)
                 && let Some(node) = self.nodes.get_mut(id)
             {
                 node.liveness = *liveness;
-                node.liveness_since = entry.at;
+                (node.liveness_since, node.silent_for) = (entry.at, Duration::ZERO);
                 made += 1;
             }
         }
+        self.note_outage(entry);
         if made > 0 && nodes.iter().any(|(_, liveness)| *liveness == Liveness::Ready) {
             self.spread_again();
         }

@@ -10,6 +10,7 @@ use shoal_common::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
 };
 
 use crate::{
@@ -129,6 +130,43 @@ impl State {
         Ok(ports)
     }
 
+    /// Gives the ports of the service's new spec priority over those of former versions. Its own former versions keep
+    /// a port that it still publishes, at the address that it has now.
+    pub(super) fn take_former_ports(&mut self, service: &mut Service) {
+        let host_mode = service.spec.published(PublishMode::Host);
+        let host_mode = host_mode.filter_map(|publish| Some(publish_at(publish, publish.host_ip, publish.published?)));
+        let taken: Vec<PublishedPort> = service.ingress.iter().flat_map(|it| it.on_a_host()).chain(host_mode).collect();
+        let clashes = |port: &IngressPort| port.on_a_host().any(|port| taken.iter().any(|other| other.clashes(&port)));
+        let kept = |old: &IngressPort, own: &[IngressPort]| {
+            let same = || own.iter().filter(|new| (new.port, new.protocol) == (old.port, old.protocol));
+            let new = same().find(|new| new.host_ip() == old.host_ip()).or_else(|| same().next());
+            new.map(|new| IngressPort { target: old.target, ..*new }).or(Some(*old).filter(|old| !clashes(old)))
+        };
+        let settle = |service: &mut Service, own: &[IngressPort]| {
+            for former in service.former.values_mut() {
+                let ingress: Vec<IngressPort> = former.ingress.iter().filter_map(|old| kept(old, own)).collect();
+                if ingress != former.ingress {
+                    Arc::make_mut(former).ingress = ingress;
+                }
+            }
+        };
+        settle(service, &service.ingress.clone());
+        let has_former_port = |other: &&Service| other.former.values().any(|former| former.ingress.iter().any(clashes));
+        let others = self.publishing().filter(|other| other.id != service.id).filter(has_former_port);
+        for mut other in others.cloned().collect::<Vec<_>>() {
+            settle(&mut other, &[]);
+            self.note_publishing(&other);
+            self.services.insert(other.id, other);
+        }
+    }
+
+    pub(super) fn note_publishing(&mut self, service: &Service) {
+        match service.all_ingress().next() {
+            None => drop(self.publishing.remove(&service.id)),
+            Some(_) => drop(self.publishing.insert(service.id)),
+        }
+    }
+
     /// Published ports need a network that is not internal. (A task without networks is on its host's default bridge.)
     pub(super) fn check_publish(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
         let has_way_out = |network| self.network(network).is_ok_and(|network| !network.spec.internal);
@@ -145,7 +183,8 @@ impl State {
         let tasks = self.tasks_of_node(node).flat_map(|t| t.ports.iter().map(|p| (*p, format!("task {}", t.name()))));
         let own = self.own_ports(self.nodes.get(&node).into_iter());
         let guests = self.guests_of_node(node).flat_map(ports_of_guest);
-        containers.chain(tasks).chain(guests).chain(self.publishing().flat_map(ports_of_service)).chain(own).collect()
+        let services = self.publishing().flat_map(|service| ports_of_service(service, service.all_ingress()));
+        containers.chain(tasks).chain(guests).chain(services).chain(own).collect()
     }
 
     /// The ports on which Shoal itself listens on these hosts: for other hosts, for VXLAN, and for tunnels if there are
@@ -167,7 +206,8 @@ impl State {
 
     /// The ports, on any host, that an ingress port of this service must not clash with.
     fn taken_anywhere(&self, service: &Service) -> Taken {
-        let others = self.publishing().filter(|other| other.id != service.id).flat_map(ports_of_service);
+        let others = self.publishing().filter(|other| other.id != service.id);
+        let others = others.flat_map(|other| ports_of_service(other, other.ingress.iter()));
         let containers = self.containers.values().flat_map(|c| ports_of_container(c));
         let services = self.services.values().filter(|other| other.id != service.id).map(|other| &other.spec);
         let on_hosts = services.chain([&service.spec]).flat_map(|spec| {
@@ -185,9 +225,9 @@ fn publish_at(publish: &Publish, host_ip: Option<IpAddr>, host_port: u16) -> Pub
     PublishedPort { host_ip, host_port, container_port: publish.target, protocol: publish.protocol }
 }
 
-/// The service's current ingress ports with the same target.
+/// The ingress ports of the service's versions with the same target.
 fn before(service: &Service, publish: &Publish) -> impl Iterator<Item = IngressPort> {
-    service.ingress.iter().copied().filter(|port| (port.target, port.protocol) == (publish.target, publish.protocol))
+    service.all_ingress().copied().filter(|port| (port.target, port.protocol) == (publish.target, publish.protocol))
 }
 
 fn ports_of_container(container: &Container) -> impl Iterator<Item = (PublishedPort, String)> {
@@ -198,12 +238,11 @@ fn ports_of_guest(guest: &Guest) -> impl Iterator<Item = (PublishedPort, String)
     guest.assigned.ports.iter().map(|port| (*port, guest_holder(&guest.assigned.spec)))
 }
 
-fn ports_of_service(service: &Service) -> impl Iterator<Item = (PublishedPort, String)> {
-    service
-        .ingress
-        .iter()
-        .flat_map(|port| port.on_a_host())
-        .map(|port| (port, format!("service {}", service.spec.name)))
+fn ports_of_service<'s>(
+    service: &'s Service,
+    ports: impl Iterator<Item = &'s IngressPort>,
+) -> impl Iterator<Item = (PublishedPort, String)> {
+    ports.flat_map(|port| port.on_a_host()).map(|port| (port, format!("service {}", service.spec.name)))
 }
 
 /// The rejection for a port that `who` wants and `holder` has.

@@ -1,13 +1,13 @@
 //! What the state records for restarts: how often the tasks of a slot fail, and which tasks their hosts may resume.
 
 use shoal_common::{
-    Level, NodeId, ServiceId, TaskId,
+    Level, ServiceId, TaskId,
     service::{RestartCondition, ServiceSpec},
-    task::{DesiredState, Slot, TaskState},
+    task::{DesiredState, TaskState},
 };
 use std::time::Duration;
 
-use crate::state::State;
+use crate::state::{State, slots_of};
 
 /// If a task fails after it has run for this long, the count of failures in its slot starts again.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
@@ -30,8 +30,7 @@ impl State {
     }
 
     pub(super) fn forget_failures(&mut self, service: ServiceId) {
-        let all = (service, Slot::Replica(0))..=(service, Slot::Node(NodeId(u64::MAX)));
-        for slot in self.failures.range(all).map(|(slot, _)| *slot).collect::<Vec<_>>() {
+        for slot in self.failures.range(slots_of(service)).map(|(slot, _)| *slot).collect::<Vec<_>>() {
             self.failures.remove(&slot);
         }
     }

@@ -1,15 +1,18 @@
 //! Services: what users want to run.
 
 use shoal_common::{
-    Invalid, Level, LogIndex, ServiceId, TaskId, Timestamp,
+    Invalid, Level, LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
     service::{Mode, ServiceSpec},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use super::{Entry, not_found};
+use super::{Entry, not_found, version::keep_former};
 use crate::{
     reply::{Outcome, Rejection, Reply},
-    state::{Earlier, Run, Service, State},
+    state::{Earlier, Run, Service, State, Task, lease_of},
 };
 
 impl State {
@@ -40,8 +43,10 @@ impl State {
             awaits: BTreeMap::new(),
             rebalances_after: None,
             last_run: None,
+            former: BTreeMap::new(),
+            completed: None,
         };
-        self.settle_service(&mut service)?;
+        self.settle_service(&mut service, &BTreeSet::new())?;
         self.services.insert(id, service);
         Ok(Reply::Service(id, entry.index))
     }
@@ -73,6 +78,9 @@ impl State {
             let given = if spec.job.is_some() { "a job" } else { "no job" };
             return Err(Invalid::new("mode", given, "the mode that the service was created with").into());
         }
+        if rollback {
+            self.restore_files(spec);
+        }
         let spec = self.with_versions(spec)?;
         let spec = &*spec;
         self.check_service(spec)?;
@@ -84,9 +92,9 @@ impl State {
             if live.is_some() || old.forced != spec.forced {
                 service.awaits.clear();
             }
-        }
-        for attachment in &old.networks {
-            self.services_by_network.remove(&(attachment.network, id));
+            if self.level >= Level::KEEPS_VERSIONS {
+                keep_former(&before, &mut service);
+            }
         }
         if self.level < Level::HAS_GUESTS {
             service.previous = Some(Box::new(old));
@@ -95,8 +103,8 @@ impl State {
             service.previous = None;
             if old.is_other_version(spec) {
                 let (version, spec_version) = (before.version, before.spec_version);
-                let earlier =
-                    Earlier { spec: old, version, until: entry.at, spec_version, has_failed: self.has_failed(&before) };
+                let (has_failed, has_completed) = (self.has_failed(&before), self.has_completed(&before, spec_version));
+                let earlier = Earlier { spec: old, version, until: entry.at, spec_version, has_failed, has_completed };
                 service.earlier.insert(0, Arc::new(earlier));
                 service.earlier.truncate(Earlier::KEPT);
             }
@@ -109,10 +117,17 @@ impl State {
         service.spec = spec.clone();
         service.update = self.begun_update(entry, &before, &service, rollback);
         if service.update != before.update {
-            self.forget_pulls(id);
+            self.forget_preparations(id);
         }
-        self.settle_service(&mut service)?;
+        self.settle_service(&mut service, &before.networks())?;
+        let has_new_version = service.spec_version != before.spec_version;
         self.services.insert(id, service);
+        if rollback && has_new_version && before.spec.forced == spec.forced {
+            self.keep_completion(id);
+        }
+        if lease_of(&before.spec) != lease_of(spec) {
+            self.settle_leases(id);
+        }
         if before.spec.restart.condition != spec.restart.condition {
             self.settle_resumes(id);
         }
@@ -126,16 +141,23 @@ impl State {
         for (network, vip) in &service.vips {
             self.release_vip(*network, &service.spec.name, *vip);
         }
-        for attachment in &service.spec.networks {
-            self.services_by_network.remove(&(attachment.network, id));
+        for network in service.networks() {
+            self.services_by_network.remove(&(network, id));
         }
         self.publishing.remove(&id);
         self.trim_claims(&service.spec.name);
         self.forget_failures(id);
-        self.forget_pulls(id);
+        self.forget_preparations(id);
+        self.forget_proofs(id);
         let tasks: Vec<TaskId> = self.tasks_of_service(id).map(|t| t.id).collect();
         for task in tasks {
             self.shut_down(entry, task, "its service was removed");
+        }
+        if self.level >= Level::KEEPS_VERSIONS && self.tasks_of_service(id).any(Task::is_stopping) {
+            self.removed.insert(
+                id,
+                Arc::new(Service { vips: BTreeMap::new(), earlier: Vec::new(), ..Arc::unwrap_or_clone(service) }),
+            );
         }
         self.collect_files();
         Ok(Reply::Done)
@@ -170,30 +192,36 @@ impl State {
         }
     }
 
-    /// Updates VIPs, ports and indexes to match a service's spec. Addresses are kept where possible.
-    fn settle_service(&mut self, service: &mut Service) -> Result<(), Rejection> {
+    /// Updates VIPs, ports and indexes to match a service's versions. Addresses are kept where possible. `before` are
+    /// the networks that the service was on.
+    fn settle_service(&mut self, service: &mut Service, before: &BTreeSet<NetworkId>) -> Result<(), Rejection> {
         service.ingress = self.ingress_ports(service)?;
-        match service.ingress.is_empty() {
-            true => drop(self.publishing.remove(&service.id)),
-            false => drop(self.publishing.insert(service.id)),
-        }
-        let name = service.spec.name.clone();
-        let old = std::mem::take(&mut service.vips);
-        for (network, vip) in old {
-            if self.wants_vip(&service.spec, network) {
+        self.take_former_ports(service);
+        self.release_unused(service, before);
+        let networks: Vec<NetworkId> = service.specs().flat_map(|spec| &spec.networks).map(|it| it.network).collect();
+        for network in networks {
+            self.services_by_network.insert((network, service.id));
+            if self.wants_vip(service, network) && !service.vips.contains_key(&network) {
+                let vip = self.take_vip(network, &service.spec.name)?;
                 service.vips.insert(network, vip);
-            } else {
-                self.release_vip(network, &name, vip);
-            }
-        }
-        for attachment in &service.spec.networks {
-            self.services_by_network.insert((attachment.network, service.id));
-            if self.wants_vip(&service.spec, attachment.network) && !service.vips.contains_key(&attachment.network) {
-                let vip = self.take_vip(attachment.network, &name)?;
-                service.vips.insert(attachment.network, vip);
             }
         }
         Ok(())
+    }
+
+    /// Gives up the ports, and those of the networks `before`, that no version of the service has any more.
+    pub(super) fn release_unused(&mut self, service: &mut Service, before: &BTreeSet<NetworkId>) {
+        self.note_publishing(service);
+        for network in before.difference(&service.networks()) {
+            self.services_by_network.remove(&(*network, service.id));
+        }
+        for (network, vip) in std::mem::take(&mut service.vips) {
+            if self.wants_vip(service, network) {
+                service.vips.insert(network, vip);
+            } else {
+                self.release_vip(network, &service.spec.name, vip);
+            }
+        }
     }
 
     fn check_service(&self, spec: &ServiceSpec) -> Result<(), Rejection> {

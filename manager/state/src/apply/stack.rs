@@ -70,7 +70,7 @@ impl State {
             self.named(&left).into_iter().for_each(|(kind, name)| note(&kind, name, Did::Left));
             if !pruned.is_empty() {
                 // A trial run, so that the deploy is refused now if something else needs the pruned objects.
-                self.clone().remove_members(entry, &pruned)?;
+                self.converged(&stack).remove_members(entry, &pruned)?;
                 self.pruned.insert(name.clone());
                 stack.leaving = Some(Arc::new(pruned));
             }
@@ -80,6 +80,17 @@ impl State {
         self.record_deploy(name, Deploy { spec: spec.clone(), left, since: entry.at }, has_failed);
         self.stacks.insert(name.clone(), Arc::new(stack));
         Ok(Reply::Stack(changes))
+    }
+
+    /// A copy of the state in which the services of the stack have no former versions any more.
+    fn converged(&self, stack: &Stack) -> Self {
+        let mut state = self.clone();
+        for id in &stack.services {
+            if let Some(service) = state.services.get_mut(id) {
+                service.former.clear();
+            }
+        }
+        state
     }
 
     /// Refuses to take over objects by name: a stack changes and removes only what it has created.

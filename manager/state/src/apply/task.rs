@@ -1,10 +1,10 @@
 //! Tasks: the orchestrator's decisions. A decision is skipped if the state that it was based on has changed.
 
 use shoal_common::{
-    LogIndex, NodeId, ServiceId, TaskId,
+    Level, LogIndex, NodeId, ServiceId, TaskId,
     data::{SlotName, VolumeInstances},
     node::Liveness,
-    service::{Mode, NetworkAttachment, ServiceSpec},
+    service::{Mode, NetworkAttachment, ServiceSpec, UpdateOrder},
     task::{Actor, DesiredState, Slot, TaskState, TaskStatus},
 };
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::{Entry, not_found};
 use crate::{
     command::TaskChange,
     reply::{Outcome, Rejection, Reply},
-    state::{State, Task},
+    state::{Contact, Service, State, Task},
 };
 
 impl State {
@@ -34,8 +34,15 @@ impl State {
             TaskChange::CreateSuccessor { old, spec_version, node, why_pending } => {
                 self.create_successor(entry, *old, *spec_version, *node, why_pending)
             }
-            TaskChange::Pull { old, spec_version, node, has_images } => {
-                self.begin_pull(entry, *old, *spec_version, *node, *has_images)
+            TaskChange::Prepare { old, spec_version, node, is_ready, refused } => {
+                self.prepare(entry, (*old, *spec_version), *node, *is_ready, refused)
+            }
+            TaskChange::CancelPreparation { service, slot } => self.forget_preparation((*service, *slot)),
+            TaskChange::Prove { task } => self.prove(*task),
+            TaskChange::Retire { service, spec_version } => self.retire(*service, *spec_version),
+            TaskChange::SetContact { task, contact } => {
+                self.tasks.get(task).is_some_and(|t| !t.status.state.is_terminal() && t.contact != *contact)
+                    && self.change_task(*task, |t| t.contact = *contact)
             }
             TaskChange::NameTask { task, hostname } => {
                 self.tasks.get(task).is_some_and(|t| t.is_live() && t.hostname.is_none())
@@ -83,19 +90,23 @@ impl State {
         let Some(of) = self.services.get(&service) else { return false };
         let fits = match (of.spec.mode, slot) {
             (Mode::Replicated { replicas }, Slot::Replica(n)) => {
-                // A slot above the replica count is allowed only if it has data.
+                // Before level 6, a slot above the replica count is allowed only if it has data.
                 (1..=replicas).contains(&n)
+                    || (self.level >= Level::KEEPS_VERSIONS && n > 0 && replicas > 0)
                     || self.data_of(SlotName { service: of.spec.name.clone(), slot }, &of.spec).next().is_some()
             }
             (Mode::Global, Slot::Node(n)) => self.nodes.contains_key(&n),
             (Mode::Replicated { .. }, Slot::Node(_)) | (Mode::Global, Slot::Replica(_)) => false,
         };
-        if !fits || self.slots.contains_key(&(service, slot)) {
+        if !fits
+            || self.slots.contains_key(&(service, slot))
+            || (node.is_some() && self.predecessor(of, slot).is_some())
+        {
             return false;
         }
         let Some(task) = self.add_task(entry, service, spec_version, slot, node, why_pending) else { return false };
         self.slots.insert((service, slot), task);
-        self.forget_pull((service, slot));
+        self.forget_preparation((service, slot));
         true
     }
 
@@ -110,12 +121,25 @@ impl State {
         let Some((service, slot)) = self.tasks.get(&old).map(|task| (task.service, task.slot)) else { return false };
         let is_alone =
             self.slots.get(&(service, slot)) == Some(&old) && !self.successors.contains_key(&(service, slot));
-        if !is_alone {
+        if !is_alone || !self.may_overlap(old) {
             return false;
         }
         let Some(task) = self.add_task(entry, service, spec_version, slot, node, why_pending) else { return false };
         self.successors.insert((service, slot), task);
+        if self.level >= Level::PREPARES_TASKS {
+            self.forget_preparation((service, slot));
+        }
         true
+    }
+
+    /// Whether a successor may start beside this task. With stop-first, that needs a task whose end cannot be known,
+    /// and which has no shared storage to itself.
+    fn may_overlap(&self, id: TaskId) -> bool {
+        let Some(task) = self.tasks.get(&id).filter(|_| self.level >= Level::KNOWS_SILENCE) else { return true };
+        let order = self.services.get(&task.service).map(|service| service.policy().order);
+        // A frozen task would run again if its host returned, so it has to be given up first.
+        let is_harmless = task.lease.is_none() && !self.may_still_write(task);
+        order == Some(UpdateOrder::StartFirst) || (self.silent_node(task).is_some() && is_harmless)
     }
 
     /// Returns `None` if the service no longer has this version, or if the node takes no new task.
@@ -128,39 +152,14 @@ impl State {
         node: Option<NodeId>,
         why_pending: &str,
     ) -> Option<TaskId> {
-        let spec = self.services.get(&service)?.spec_at(spec_version)?;
+        let of = self.services.get(&service)?;
+        let spec = of.spec_at(spec_version)?;
         let instances = match node {
             Some(node) => self.may_place(spec, slot, node)?,
             None => VolumeInstances::new(),
         };
-        let mut task = Task {
-            id: TaskId(0),
-            service,
-            service_name: spec.name.clone(),
-            slot,
-            node: None,
-            spec: self.task_spec(service, spec_version, spec),
-            sidecars: Vec::new(),
-            networks: spec.networks.clone(),
-            spec_version,
-            desired: DesiredState::Running,
-            status: TaskStatus {
-                state: TaskState::Pending,
-                since: entry.at,
-                message: why_pending.to_owned(),
-                exit_code: None,
-            },
-            endpoints: Vec::new(),
-            ports: Vec::new(),
-            given: Default::default(),
-            hostname: None,
-            instances: VolumeInstances::new(),
-            has_claimed: false,
-            resumes: self.resumes(spec),
-            failures: None,
-            created: entry.at,
-            started: None,
-        };
+        let mut task = self.pending_task(entry, of, (spec_version, spec), slot);
+        why_pending.clone_into(&mut task.status.message);
         task.id = TaskId(self.next_id());
         task.sidecars = task.spec.sidecars.iter().map(|_| TaskId(self.next_id())).collect();
         if let Some(node) = node {
@@ -172,10 +171,47 @@ impl State {
         Some(id)
     }
 
+    /// A task of this version that has no id and no node yet.
+    pub(super) fn pending_task(
+        &self,
+        entry: Entry,
+        service: &Service,
+        (spec_version, spec): (LogIndex, &ServiceSpec),
+        slot: Slot,
+    ) -> Task {
+        Task {
+            id: TaskId(0),
+            service: service.id,
+            service_name: spec.name.clone(),
+            slot,
+            node: None,
+            spec: self.task_spec(service.id, spec_version, spec),
+            sidecars: Vec::new(),
+            networks: spec.networks.clone(),
+            spec_version,
+            desired: DesiredState::Running,
+            status: TaskStatus { state: TaskState::Pending, since: entry.at, message: String::new(), exit_code: None },
+            endpoints: Vec::new(),
+            ports: Vec::new(),
+            given: Default::default(),
+            hostname: None,
+            instances: VolumeInstances::new(),
+            has_claimed: false,
+            resumes: self.resumes(if self.level >= Level::KEEPS_VERSIONS { &service.spec } else { spec }),
+            failures: None,
+            created: entry.at,
+            started: None,
+            contact: Contact::Known,
+            lease: None,
+            directories: Default::default(),
+        }
+    }
+
     fn assign_task(&mut self, entry: Entry, id: TaskId, node: NodeId) -> bool {
         let Some(old) = self.tasks.get(&id).cloned() else { return false };
         let may = old.status.state.may_become(TaskState::Assigned, Actor::Manager);
         let service = self.services.get(&old.service).filter(|_| may && old.is_live());
+        let service = service.filter(|service| self.predecessor(service, old.slot).is_none());
         let spec = service.map(|service| service.spec_at(old.spec_version).unwrap_or(&service.spec));
         let Some(instances) = spec.and_then(|spec| self.may_place(spec, old.slot, node)) else { return false };
         let mut task = Task::clone(&old);
@@ -219,6 +255,7 @@ impl State {
         match taken {
             Ok((ports, given)) => {
                 (task.ports, task.given, task.instances) = (ports, given, instances);
+                (task.lease, task.directories) = (self.lease_for(task, node), self.claimed_directories(task));
                 task.node = Some(node);
                 task.status.state = TaskState::Assigned;
                 task.status.since = entry.at;
@@ -250,6 +287,11 @@ impl State {
     }
 
     fn orphan_task(&mut self, entry: Entry, id: TaskId) -> bool {
+        self.tasks.get(&id).is_some_and(|task| !self.may_still_write(task)) && self.give_up_task(entry, id)
+    }
+
+    /// Returns false if the task has ended, or its node is ready.
+    pub(super) fn give_up_task(&mut self, entry: Entry, id: TaskId) -> bool {
         let Some(task) = self.tasks.get(&id) else { return false };
         let ready = task.node.and_then(|n| self.nodes.get(&n)).filter(|n| n.liveness == Liveness::Ready);
         if ready.is_some() || !task.status.state.may_become(TaskState::Orphaned, Actor::Manager) {
@@ -291,7 +333,9 @@ impl State {
         }
         if task.status.state.is_terminal() {
             self.release_endpoints(&mut task);
+            task.contact = Contact::Known;
         }
+        self.note_stopping(&task);
         self.tasks.insert(id, Arc::new(task));
         true
     }

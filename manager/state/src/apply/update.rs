@@ -7,7 +7,7 @@ use shoal_common::{
 };
 use std::sync::Arc;
 
-use super::Entry;
+use super::{Entry, version::has_same_tasks};
 use crate::{
     reply::Rejection,
     state::{Service, State, Task, UpdateStatus},
@@ -17,11 +17,13 @@ impl State {
     /// The version of running tasks that were created from an equal spec, so that a rollback keeps them. `None` if
     /// there are none, or if the user forces new tasks.
     pub(super) fn version_of_live_tasks(&self, before: &Service, next: &ServiceSpec) -> Option<LogIndex> {
+        if self.level >= Level::KEEPS_VERSIONS {
+            return self.equal_version(before, next);
+        }
         if self.level < Level::HAS_GUESTS || before.spec.forced != next.forced || next.job.is_some() {
             return None;
         }
-        let is_same = |spec: &ServiceSpec| !spec.needs_new_tasks(&ServiceSpec { forced: spec.forced, ..next.clone() });
-        let earlier = before.versions().into_iter().find(|earlier| is_same(&earlier.spec))?;
+        let earlier = before.versions().into_iter().find(|earlier| has_same_tasks(&earlier.spec, next))?;
         let lives = self.tasks_of_service(before.id).any(|t| t.is_live() && t.spec_version == earlier.spec_version);
         lives.then_some(earlier.spec_version)
     }
@@ -59,19 +61,20 @@ impl State {
         let is_old = |id: ServiceId| {
             self.tasks_of_service(id).any(|task| task.is_live() && task.spec_version != now.spec_version)
         };
-        let begins = before.spec_version != now.spec_version || (!only_scales && is_old(now.id));
+        // A slot that has returned to its last good version may have no live task at the moment.
+        let is_paused =
+            self.level >= Level::KEEPS_VERSIONS && before.update.as_ref().is_some_and(|it| it.state.is_paused());
+        let begins = before.spec_version != now.spec_version || (!only_scales && (is_paused || is_old(now.id)));
         if !begins {
             return before.update.clone();
         }
-        let unfinished =
-            before.update.as_ref().filter(|update| update.state.is_under_way() || update.state.is_paused());
         let back_to = match (rollback, is_version) {
             (true, _) => None,
             (false, true) if now.earlier.first().is_some_and(|replaced| replaced.has_failed) => {
                 now.earlier.iter().find(|earlier| !earlier.has_failed).map(|earlier| earlier.version)
             }
             (false, true) => Some(before.version),
-            (false, false) => unfinished.and_then(|update| update.back_to),
+            (false, false) => before.unfinished_update().and_then(|update| update.back_to),
         };
         let state = if rollback { UpdateState::RollbackStarted } else { UpdateState::Updating };
         Some(UpdateStatus {
@@ -81,6 +84,7 @@ impl State {
             message: String::new(),
             after: TaskId(self.last_id),
             back_to,
+            good: self.last_good(before),
         })
     }
 
@@ -150,7 +154,10 @@ impl State {
         // The reason for a rollback stays when it is complete.
         let message = if message.is_empty() { std::mem::take(&mut update.message) } else { message };
         *update = UpdateStatus { state, since, message, ..update.clone() };
-        self.forget_pulls(id);
+        self.forget_preparations(id);
+        if !state.is_under_way() && !state.is_paused() {
+            self.forget_proofs(id);
+        }
         true
     }
 }

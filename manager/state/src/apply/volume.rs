@@ -1,10 +1,16 @@
-//! The volumes of hosts. They belong to their hosts; the state only knows where they are.
+//! The volumes and directories of hosts. They belong to their hosts; the state only knows where they are.
 
-use shoal_common::{NodeId, data::VolumeInstances, node::Liveness, task::Slot};
+use shoal_common::{
+    NodeId,
+    data::{Storage, VolumeInstances},
+    node::Liveness,
+    task::Slot,
+};
 use std::sync::Arc;
 
 use crate::{
-    command::VolumesReport,
+    command::{PathsReport, VolumesReport},
+    reply::{Outcome, Reply},
     state::{Claim, ClaimKey, Data, State},
 };
 
@@ -36,13 +42,14 @@ impl State {
     fn follow_instances(&mut self, node: NodeId, before: &VolumeInstances, now: &VolumeInstances) {
         let without_id = self.claims_on(node).filter(|(_, data)| data.instance.is_none());
         let mut found: Vec<_> =
-            without_id.filter_map(|(claim, data)| Some((claim.id, *now.get(&data.volume)?))).collect();
+            without_id.filter_map(|(claim, data)| Some((claim.id, *now.get(data.storage.volume()?)?))).collect();
         let is_down = |id: NodeId| self.nodes.get(&id).is_none_or(|node| node.liveness == Liveness::Down);
         let host = self.nodes.get(&node).map(|node| &node.description.hostname);
         for (volume, instance) in now.iter().filter(|(volume, instance)| before.get(*volume) != Some(*instance)) {
             // A cloned machine reports the same ids. The original keeps the claim for as long as it reports the volume.
             let follows = |data: &Data| {
-                data.volume == *volume && (!self.is_present(data) || is_down(data.node) || Some(&data.host) == host)
+                data.storage.volume() == Some(volume)
+                    && (!self.is_present(data) || is_down(data.node) || Some(&data.host) == host)
             };
             let claims = self
                 .claims
@@ -57,14 +64,43 @@ impl State {
         }
     }
 
+    /// A directory has no id. So if its node is gone, its claim passes to the host of the same name that has it.
+    pub(super) fn note_paths(&mut self, reports: &[PathsReport]) -> Outcome {
+        let is_gone = |state: &Self, node: NodeId| state.nodes.get(&node).is_none_or(|node| node.left);
+        let homeless = self.claims.values().filter_map(|claim| match claim.data.as_ref()? {
+            Data { storage: Storage::Directory(path), node, host, .. } if is_gone(self, *node) => {
+                Some((claim.id, host.clone(), path.clone()))
+            }
+            Data { .. } => None,
+        });
+        let homeless: Vec<_> = homeless.collect();
+        for PathsReport { node, paths } in reports {
+            if is_gone(self, *node) {
+                continue;
+            }
+            match paths.is_empty() {
+                true => drop(self.paths.remove(node)),
+                false => drop(self.paths.insert(*node, Arc::new(paths.clone()))),
+            }
+            for (claim, host, path) in &homeless {
+                if *host == self.hostname(*node) && self.has_directory(*node, path) {
+                    self.change_claim(*claim, |_, data| data.node = *node);
+                }
+            }
+        }
+        Ok(Reply::Done)
+    }
+
     /// Forgets the volumes of a node that has left or is being removed. The claims of its own slots in global services
     /// end. All other slots keep waiting for their data.
     pub(super) fn forget_volumes_of(&mut self, node: NodeId) {
         self.volumes.remove(&node);
         self.instances.remove(&node);
+        self.paths.remove(&node);
         for Claim { id, of, data, .. } in self.claims_on(node).map(|(claim, _)| claim.clone()).collect::<Vec<_>>() {
             let has_it = |instances: &VolumeInstances| {
-                data.as_ref().is_some_and(|d| d.instance.is_some() && instances.get(&d.volume) == d.instance.as_ref())
+                let claimed = data.as_ref().and_then(|data| data.storage.volume().zip(data.instance.as_ref()));
+                claimed.is_some_and(|(volume, instance)| instances.get(volume) == Some(instance))
             };
             if of.slot == Slot::Node(node) {
                 self.claims.remove(&id);

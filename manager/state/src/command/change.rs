@@ -6,7 +6,9 @@ use shoal_common::{
     service::{UpdateState, VolumeName},
     task::Slot,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::state::Contact;
 
 /// One decision about one task. It names the state that it is based on, so that it can be skipped when that has
 /// changed.
@@ -14,19 +16,37 @@ use std::collections::BTreeMap;
 #[serde(deny_unknown_fields)]
 pub enum TaskChange {
     /// Creates a task in `slot`. With a node it is assigned at once, and gets its addresses. Without a node, or if a
-    /// network has no free address, it is `Pending` and says why. Skipped unless the service's spec is still at
-    /// `spec_version` and no other live (wanted-running, not ended) task holds the slot.
+    /// network has no free address, it is `Pending` and says why. Skipped unless the service still has
+    /// `spec_version`, no live task holds the slot, and the slot has no [`crate::State::predecessor`].
     Create { service: ServiceId, spec_version: LogIndex, slot: Slot, node: Option<NodeId>, why_pending: String },
-    /// Like `Create`, but beside the live task `old`, in the same slot. Skipped if the service's spec is no longer at
-    /// `spec_version`, or if the slot already has a second live task.
+    /// Like `Create`, but beside the live task `old`, in the same slot. Skipped if the service no longer has
+    /// `spec_version`, or the slot has a second live task. With stop-first, `old` must be on a silent host.
     CreateSuccessor { old: TaskId, spec_version: LogIndex, node: Option<NodeId>, why_pending: String },
-    /// The task that replaces `old` will run on `node`, which pulls the images now unless it `has_images`. Skipped
-    /// unless the service's spec is still at `spec_version` and `old` is live.
-    Pull { old: TaskId, spec_version: LogIndex, node: NodeId, has_images: bool },
+    /// The task that replaces `old` will run on `node`, which prepares for it now unless it `is_ready`. Skipped unless
+    /// the service still has `spec_version` and `old` is live.
+    #[serde(rename = "Pull")]
+    Prepare {
+        old: TaskId,
+        spec_version: LogIndex,
+        node: NodeId,
+        #[serde(rename = "has_images")]
+        is_ready: bool,
+        /// See [`crate::Preparation::refused`].
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        refused: BTreeSet<NodeId>,
+    },
+    /// The slot's task no longer has to be replaced.
+    CancelPreparation { service: ServiceId, slot: Slot },
+    /// The task has run for long enough, so its version is the last good one of its slot.
+    Prove { task: TaskId },
+    /// Forgets a former version. Skipped while a task that has not ended has it.
+    Retire { service: ServiceId, spec_version: LogIndex },
+    /// Records whether the task's host is silent, and whether the task gets traffic meanwhile.
+    SetContact { task: TaskId, contact: Contact },
     /// Records the value of the template in the task's hostname, so that other tasks can resolve it.
     NameTask { task: TaskId, hostname: String },
     /// The task has run with these volumes, keyed by their sources in its spec. Its slot claims those that are local to
-    /// the host.
+    /// the host, and its local directories.
     Claim { task: TaskId, volumes: BTreeMap<String, VolumeName> },
     /// The move lease of this claim has expired. Skipped if it was renewed beyond `until` in the meantime.
     #[serde(rename = "EndHold")]
@@ -47,7 +67,8 @@ pub enum TaskChange {
     Pend { task: TaskId, why: String },
     /// Ends the task: it was replaced, scaled away or drained. A task without a node ends at once.
     Shutdown { task: TaskId, why: String },
-    /// The task's node is down, so nobody knows what became of the task. Frees its addresses.
+    /// Gives up a task whose node is down, and frees its addresses. Skipped while it
+    /// [may still write](crate::State::may_still_write).
     Orphan { task: TaskId },
     /// Forgets an ended task.
     Forget { task: TaskId },
@@ -59,7 +80,11 @@ impl TaskChange {
             Self::CreateSuccessor { .. } | Self::StepUpdate { .. } | Self::Begin { .. } | Self::Rebalanced { .. } => {
                 Level::HAS_GUESTS
             }
-            Self::Pull { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
+            Self::Prepare { refused, .. } if !refused.is_empty() => Level::PREPARES_TASKS,
+            Self::CancelPreparation { .. } => Level::PREPARES_TASKS,
+            Self::Prove { .. } | Self::Retire { .. } => Level::KEEPS_VERSIONS,
+            Self::SetContact { .. } => Level::KNOWS_SILENCE,
+            Self::Prepare { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
             Self::Claim { .. } | Self::EndMoveLease { .. } => Level::KEEPS_DATA,
             Self::EndRun { .. } => Level::ENDS_RUNS,
             Self::Create { .. }

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    NodeId,
-    data::{SlotName, VolumeInstances},
+    Level, NodeId,
+    data::{SlotName, Storage, VolumeInstances},
     service::VolumeName,
 };
 use std::collections::BTreeSet;
@@ -11,12 +11,19 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum DataChange {
-    /// Lets the slot start without the data of this volume, or of all its volumes if `volume` is `None`.
-    Abandon { slot: SlotName, volume: Option<VolumeName> },
-    /// Stops the slots that use these volumes of the node, for a move. With `renews`, all of them must be leased to
-    /// `token` already.
+    /// Lets the slot start without the data of this volume or directory, or without any of its data if `volume` is `None`.
+    Abandon { slot: SlotName, volume: Option<Storage> },
+    /// Stops the slots that use these volumes of the node, for a move. With `to`, each stops only when that node is
+    /// prepared for it. With `renews`, all of them must be leased to `token` already.
     #[serde(rename = "Hold")]
-    Lease { token: u64, node: NodeId, volumes: BTreeSet<VolumeName>, renews: bool },
+    Lease {
+        token: u64,
+        node: NodeId,
+        volumes: BTreeSet<VolumeName>,
+        renews: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        to: Option<NodeId>,
+    },
     /// Ends the lease, so that the slots start again where they were.
     Release { token: u64, node: NodeId },
     /// Finishes a move: the slots start with these volume instances from now on. Refused if one of them may have run
@@ -28,4 +35,14 @@ pub enum DataChange {
         #[serde(rename = "copies")]
         instances: VolumeInstances,
     },
+}
+
+impl DataChange {
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::Abandon { volume: Some(Storage::Directory(_)), .. } => Level::KNOWS_DIRECTORIES,
+            Self::Lease { to: Some(_), .. } => Level::PREPARES_TASKS,
+            Self::Abandon { .. } | Self::Lease { .. } | Self::Release { .. } | Self::Move { .. } => Level::KEEPS_DATA,
+        }
+    }
 }

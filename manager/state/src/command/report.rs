@@ -5,8 +5,9 @@ use shoal_common::{
     Level, NodeId, TaskId, WorkloadId,
     container::Phase,
     data::{VolumeInstanceId, VolumeInstances},
+    directory::HostPaths,
     health::Health,
-    pull::PullStatus,
+    preparation::PreparationStatus,
     service::HostVolumes,
     task::TaskState,
 };
@@ -24,13 +25,21 @@ pub struct TaskReport {
     pub exit_code: Option<i32>,
 }
 
-/// An agent's report on one of its pulls.
+/// An agent's report on one of its preparations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct PullReport {
+pub struct PreparationReport {
     pub node: NodeId,
     pub pull: WorkloadId,
-    pub status: PullStatus,
+    pub status: PreparationStatus,
+}
+
+/// What a host has at all paths that services mount.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PathsReport {
+    pub node: NodeId,
+    pub paths: HostPaths,
 }
 
 /// All volumes that a host has now.

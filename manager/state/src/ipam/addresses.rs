@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use crate::{
     pool::Pool,
     reply::Rejection,
-    state::{Network, State, Task, Vip},
+    state::{Network, Service, State, Task, Vip},
 };
 
 /// How many holders a message names; the others are counted.
@@ -251,13 +251,13 @@ impl State {
 impl State {
     /// Whether a service with this spec has a VIP on the network. Only the sandbox of an overlay translates VIPs. On
     /// other networks, the name of a service resolves to the addresses of its tasks.
-    pub(crate) fn wants_vip(&self, spec: &ServiceSpec, network: NetworkId) -> bool {
+    pub(crate) fn wants_vip(&self, service: &Service, network: NetworkId) -> bool {
         let is_overlay = || match self.networks.get(&network).map(|n| &n.spec.driver) {
             Some(Driver::Overlay) => true,
             Some(Driver::Bridge(_) | Driver::Macvlan(_)) | None => self.has_first_rules(),
         };
-        match spec.endpoint_mode {
-            EndpointMode::Vip => is_overlay() && spec.networks.iter().any(|a| a.network == network),
+        match service.spec.endpoint_mode {
+            EndpointMode::Vip => is_overlay() && service.attachment(network).is_some(),
             EndpointMode::DnsRr => false,
         }
     }

@@ -110,7 +110,10 @@ impl Rights<'_> {
             | Command::Checkpoint { .. }
             | Command::ReportContainers { .. }
             | Command::ReportStatus { .. }
-            | Command::ReportPulls { .. } => admin(),
+            | Command::ReportPaths { .. }
+            | Command::AnnounceRestart { .. }
+            | Command::ConfirmSilence { .. }
+            | Command::ReportPreparations { .. } => admin(),
             #[cfg(feature = "next-level")]
             Command::NextLevel { .. } => admin(),
         }

@@ -1,16 +1,20 @@
-//! Claims: which volume instance a slot has used. They outlive tasks, services, nodes and epochs, so that a slot that
-//! had data never starts on other data, or on none. Only a user ends a claim, by removing the volume or its lost host,
+//! Claims: which volume instance or directory a slot has used. They outlive tasks, services, nodes and epochs, so that a slot that
+//! had data never starts on other data, or on none. Only a user ends a claim, by removing the volume
 //! or by abandoning the data.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     Level, Name, NodeId, Timestamp,
-    data::{Claimed, Inventory, SlotName, VolumeInstanceId, VolumeInstances},
-    service::{ServiceSpec, VolumeName},
+    data::{Claimed, Inventory, SlotName, Storage, VolumeInstanceId, VolumeInstances},
+    directory::DataKind,
+    service::{Mount, ServiceSpec, VolumeName},
 };
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use super::State;
+use super::{State, Task};
 use crate::{command::VolumesReport, rows::Row};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +22,7 @@ use crate::{command::VolumesReport, rows::Row};
 pub struct Claim {
     pub id: u64,
     pub of: SlotName,
-    /// The volume as the spec names it, which may be a template. The claim applies while the spec has this mount.
+    /// The volume or the directory as the spec names it, which may be a template. The claim applies while the spec has this mount.
     pub source: String,
     /// `None` if the data was abandoned. In that case the slot waits for no volume of this name until it has run again.
     pub data: Option<Data>,
@@ -27,8 +31,10 @@ pub struct Claim {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Data {
-    pub volume: VolumeName,
-    /// `None`: any instance on `node`, because that node has not reported instance ids since the level was raised.
+    #[serde(rename = "volume")]
+    pub storage: Storage,
+    /// `None` for a directory. For a volume it means any instance on `node`, because that node has not reported instance
+    /// ids since the level was raised.
     #[serde(rename = "copy")]
     pub instance: Option<VolumeInstanceId>,
     /// The node that reported the volume last. It may be gone.
@@ -44,6 +50,9 @@ pub struct Data {
 pub struct MoveLease {
     pub token: u64,
     pub until: Timestamp,
+    /// The node that the data moves to. The slot's task runs on until that node is prepared. `None`: it ends at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<NodeId>,
 }
 
 impl MoveLease {
@@ -74,7 +83,7 @@ impl Row for Claim {
 impl Claim {
     /// Whether the claim applies to the tasks of this spec.
     pub fn counts_for(&self, spec: &ServiceSpec) -> bool {
-        spec.mounts().any(|mount| mount.kept_source() == Some(&self.source))
+        spec.mounts().any(|mount| mount.claimed_source() == Some(&self.source))
     }
 }
 
@@ -111,15 +120,59 @@ impl State {
         self.claims_of_slot(slot).filter(|claim| claim.counts_for(spec)).filter_map(|claim| claim.data.as_ref())
     }
 
-    /// Whether the claim's service exists, and mounts the volume.
+    /// The claims of the task's slot on data that the task mounts.
+    pub(crate) fn claims_of_task<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = (&'a Claim, &'a Data)> {
+        let is_mounted = |claim: &&Claim| task.spec.mounts().any(|it| it.claimed_source() == Some(&claim.source));
+        let claims = task.spec.mounts().next().map(|_| self.claims_of_slot(task.slot_name())).into_iter().flatten();
+        claims.filter(is_mounted).filter_map(|claim| Some((claim, claim.data.as_ref()?)))
+    }
+
+    /// The sources of the directories that the task must find on its host.
+    pub(crate) fn claimed_directories(&self, task: &Task) -> BTreeSet<String> {
+        let directories = self.claims_of_task(task).filter(|(_, data)| matches!(data.storage, Storage::Directory(_)));
+        directories.map(|(claim, _)| claim.source.clone()).collect()
+    }
+
+    /// Whether the claim's service exists, and mounts the data in a version that it has or would roll back to.
     pub fn is_used(&self, claim: &Claim) -> bool {
-        self.services.named(claim.of.service.as_str()).is_some_and(|service| claim.counts_for(&service.spec))
+        self.services.named(claim.of.service.as_str()).is_some_and(|service| {
+            let way_back = service.rollback_spec().filter(|_| self.level >= Level::KEEPS_VERSIONS);
+            service.specs().chain(way_back).any(|spec| claim.counts_for(spec))
+        })
     }
 
     /// Whether the data's node still reports it.
     pub fn is_present(&self, data: &Data) -> bool {
-        self.volumes.get(&data.node).is_some_and(|volumes| volumes.contains_key(&data.volume))
-            && self.instance_on(data.node, &data.volume) == data.instance
+        match &data.storage {
+            Storage::Volume(name) => {
+                self.volumes.get(&data.node).is_some_and(|volumes| volumes.contains_key(name))
+                    && self.instance_on(data.node, name) == data.instance
+            }
+            Storage::Directory(path) => self.has_directory(data.node, path),
+        }
+    }
+
+    /// Whether the node reports a directory at this path.
+    pub fn has_directory(&self, node: NodeId, path: &str) -> bool {
+        self.paths.get(&node).and_then(|paths| paths.get(path)).is_some_and(|found| found.exists)
+    }
+
+    /// The directories of the node's own disk in which a task with these mounts keeps data, by their sources. `None`
+    /// if the host has not checked all of them yet.
+    pub fn local_directories<'m>(
+        &self,
+        node: NodeId,
+        mounts: impl Iterator<Item = &'m Mount>,
+    ) -> Option<BTreeMap<&'m str, &'m str>> {
+        let mut local = BTreeMap::new();
+        for mount in mounts.filter(|_| self.level >= Level::KNOWS_DIRECTORIES) {
+            let source = mount.claimed_source().filter(|_| mount.kept_source().is_none());
+            let Some((source, path)) = source.zip(mount.checked_path()) else { continue };
+            if self.host_path(node, mount)?.kind == DataKind::Local {
+                local.insert(source, path);
+            }
+        }
+        Some(local)
     }
 
     /// The claims that end because a user has removed this volume instance from this node. A claim that names
@@ -145,7 +198,7 @@ impl State {
                 if data.node != node || data.lease.is_some() || !self.is_present(data) {
                     return None;
                 }
-                instances.extend(data.instance.map(|instance| (data.volume.clone(), instance)));
+                instances.extend(data.storage.volume().cloned().zip(data.instance));
             }
         }
         Some(instances)
@@ -154,7 +207,9 @@ impl State {
     pub(crate) fn claimed_on(&self, node: NodeId) -> Claimed {
         let mut claimed = Claimed::new();
         for (claim, data) in self.claims_on(node).filter(|(claim, data)| self.is_used(claim) && self.is_present(data)) {
-            claimed.entry(data.volume.clone()).or_default().insert(claim.of.clone());
+            if let Some(volume) = data.storage.volume() {
+                claimed.entry(volume.clone()).or_default().insert(claim.of.clone());
+            }
         }
         claimed
     }

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     LogIndex, Mtu, NetworkId, NodeId, ServiceId,
-    assignment::{Endpoints, IngressAssignment, IngressNodes, Tunnels},
+    assignment::{Endpoints, IngressAssignment, IngressNodes, MountedPaths, Tunnels},
 };
 use std::{
     collections::BTreeMap,
@@ -67,6 +67,8 @@ pub(crate) struct NetworkHost {
 pub(crate) struct Visible {
     pub(crate) networks: Table<NetworkId, OnNetwork>,
     pub(crate) ingress: Table<ServiceId, Arc<IngressAssignment>>,
+    /// The paths that each service mounts, if it mounts any. Empty before level 6.
+    pub(crate) paths: Table<ServiceId, Arc<MountedPaths>>,
     /// Where each manager listens.
     pub(crate) managers: Arc<BTreeMap<NodeId, SocketAddr>>,
     /// The hosts that have keys.

@@ -8,7 +8,7 @@ use shoal_common::{
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
 };
-use std::{cmp::Reverse, net::IpAddr, sync::Arc};
+use std::{cmp::Reverse, net::IpAddr, sync::Arc, time::Duration};
 
 use crate::rows::Row;
 
@@ -30,6 +30,15 @@ pub struct Node {
     /// The node's index in the routing mesh. `None`: it is not in the mesh.
     #[serde(rename = "seat", default, skip_serializing_if = "Option::is_none")]
     pub index: Option<NodeIndex>,
+    /// How long the node has at least been down, by a leader's steady clock. It is only logged when a lease runs out.
+    #[serde(default, skip_serializing_if = "Duration::is_zero")]
+    pub silent_for: Duration,
+    /// When the node's daemon said that it restarts, if it has not connected since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<Timestamp>,
+    /// When the host last connected after a boot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub booted: Option<Timestamp>,
 }
 
 impl Node {

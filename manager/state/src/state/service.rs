@@ -13,6 +13,7 @@ use shoal_common::{
     service::{IngressPort, Milestone, ServiceSpec, UpdateState},
 };
 
+use super::Former;
 use crate::rows::{Row, Rows};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +50,12 @@ pub struct Service {
     /// The last run, if the service is a job with a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<Run>,
+    /// The replaced versions that are still needed, by their `spec_version`. Empty before level 6.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub former: BTreeMap<LogIndex, Arc<Former>>,
+    /// The `spec_version` that a rollback has given to a job that had completed with that spec. It does not run again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completed: Option<LogIndex>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +113,9 @@ pub struct UpdateStatus {
     pub after: TaskId,
     /// The version to which an automatic rollback leads.
     pub back_to: Option<LogIndex>,
+    /// The `spec_version` of the slots in which no later version is proven. `None`: no version has worked yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub good: Option<LogIndex>,
 }
 
 /// A version of a service that a later one has replaced.
@@ -122,6 +132,9 @@ pub struct Earlier {
     /// level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_failed: bool,
+    /// Whether a job had completed with this version. This is not recorded before level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_completed: bool,
 }
 
 impl Earlier {
@@ -141,18 +154,13 @@ impl Service {
         self.is_scheduled() && self.last_run.is_some_and(|run| run.is_over)
     }
 
-    pub fn is_scheduled(&self) -> bool {
-        self.spec.job.as_ref().is_some_and(|job| job.schedule.is_some())
+    /// Whether the service is a job that was rolled back to a version with which it had completed.
+    pub fn has_completed_before(&self) -> bool {
+        self.completed == Some(self.spec_version)
     }
 
-    /// The spec for a new task of this version. While a new version waits for other services, earlier versions are
-    /// found too, so that a task that fails meanwhile is replaced by one of its own version.
-    pub(crate) fn spec_at(&self, version: LogIndex) -> Option<&ServiceSpec> {
-        if version == self.spec_version {
-            return Some(&self.spec);
-        }
-        let earlier = self.earlier.iter().filter(|_| !self.awaits.is_empty() || self.waits_for_its_time());
-        earlier.map(|earlier| &**earlier).find(|earlier| earlier.spec_version == version).map(|earlier| &earlier.spec)
+    pub fn is_scheduled(&self) -> bool {
+        self.spec.job.as_ref().is_some_and(|job| job.schedule.is_some())
     }
 
     /// Earlier versions, newest first. Before level 3, only the spec of the last one was recorded, and not its number.
@@ -165,6 +173,7 @@ impl Service {
                 until: self.updated,
                 spec_version: LogIndex(0),
                 has_failed: false,
+                has_completed: false,
             })
         });
         self.earlier.iter().cloned().chain(previous).collect()

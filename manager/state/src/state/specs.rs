@@ -2,18 +2,19 @@
 //! it once: a service may have 50,000 tasks that differ in little more than their addresses.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use shoal_common::{LogIndex, ServiceId, TaskId, service::ServiceSpec};
+use shoal_common::{Level, LogIndex, ServiceId, TaskId, service::ServiceSpec};
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{State, Task, TaskSpec};
 use crate::table::Table;
 
 impl State {
-    /// The spec for a new task of this service. If the newest task has the same version, they share it.
+    /// The spec for a new task of this service. Tasks of the same version share it. Before level 6, only the newest
+    /// task is compared.
     pub(crate) fn task_spec(&self, service: ServiceId, version: LogIndex, spec: &ServiceSpec) -> Arc<TaskSpec> {
-        let mut tasks = self.tasks_by_service.range((service, TaskId(0))..=(service, TaskId(u64::MAX)));
-        let newest = tasks.next_back().and_then(|(_, task)| self.tasks.get(task));
-        let same = newest.filter(|task| task.spec_version == version);
+        let tasks = self.tasks_by_service.range((service, TaskId(0))..=(service, TaskId(u64::MAX)));
+        let newest = tasks.rev().take(if self.level >= Level::KEEPS_VERSIONS { usize::MAX } else { 1 });
+        let same = newest.filter_map(|(_, task)| self.tasks.get(task)).find(|task| task.spec_version == version);
         same.map_or_else(|| Arc::new(TaskSpec::of(spec, !self.has_first_rules())), |task| Arc::clone(&task.spec))
     }
 }

@@ -12,7 +12,7 @@ use shoal_common::{
     },
     task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -61,6 +61,31 @@ pub struct Task {
     pub created: Timestamp,
     /// When the task was first reported running.
     pub started: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Contact::is_known")]
+    pub contact: Contact,
+    /// See [`shoal_common::assignment::TaskAssignment::lease`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<Duration>,
+    /// The sources of the directories that the slot had claimed when the task got its node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub directories: BTreeSet<String>,
+}
+
+/// Whether the status of a task is up to date.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Contact {
+    #[default]
+    Known,
+    /// Its host is silent. The task may still run, but gets no traffic.
+    Unknown,
+    /// Its host is silent, but it keeps its traffic, because no other task of its service serves.
+    LastResort,
+}
+
+impl Contact {
+    pub fn is_known(&self) -> bool {
+        *self == Self::Known
+    }
 }
 
 impl Task {
@@ -88,16 +113,28 @@ impl Task {
         self.desired == DesiredState::Running && !self.status.state.is_terminal()
     }
 
-    /// Whether DNS names and VIPs lead to the task.
+    /// Whether the task is known to run, and is meant to.
     pub fn is_serving(&self) -> bool {
-        self.desired == DesiredState::Running && self.status.state == TaskState::Running
+        self.gets_traffic() && self.contact.is_known()
+    }
+
+    /// Whether DNS names, VIPs and published ports lead to the task.
+    pub fn gets_traffic(&self) -> bool {
+        self.desired == DesiredState::Running
+            && self.status.state == TaskState::Running
+            && self.contact != Contact::Unknown
+    }
+
+    /// Whether the task was told to end, and may still run.
+    pub fn is_stopping(&self) -> bool {
+        self.desired == DesiredState::Shutdown && !self.status.state.is_terminal()
     }
 
     /// The host that gets connections to the task's published ports, and whether it gets new ones. A task that is
-    /// shutting down only finishes its open connections. `None` if the task has not started or has ended.
+    /// shutting down only finishes its open connections. `None` if the task has not started, has ended or is unknown.
     pub(crate) fn ingress_backend(&self) -> Option<(NodeId, bool)> {
         let is_up = self.status.state >= TaskState::Running && !self.status.state.is_terminal();
-        self.node.filter(|_| is_up).map(|node| (node, self.is_serving()))
+        self.node.filter(|_| is_up && self.contact != Contact::Unknown).map(|node| (node, self.gets_traffic()))
     }
 }
 

@@ -5,22 +5,32 @@ use shoal_common::{
     Level, LogIndex, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
     assignment::{AssignmentDelta, MapDelta},
     container::{Attachment, ContainerLink, Kind, Networking, Phase, PortSpec},
+    directory::{DataKind, HostPath},
+    file::{Content, FileKind},
     guest::GuestSpec,
     network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
     policy::{ObservedFlow, PolicyMode, Rule},
-    pull::PullStatus,
-    service::{EndpointMode, Mode, Publish, PublishMode, UpdateState},
+    preparation::PreparationStatus,
+    service::{EndpointMode, Mode, Mount, MountSource, Publish, PublishMode, ReplaceAfter, UpdateOrder, UpdateState},
     task::{Slot, TaskState},
     tunnel::{PublicKey, Turn},
 };
 use shoal_state::{
-    Command, ContainerReport, LeaseSpec, Node, Proposal, Pull, PullReport, RequestId, State, TaskChange, TaskReport,
-    View, digest, violations,
+    Command, Contact, ContainerReport, DataChange, LeaseSpec, Node, PathsReport, Preparation, PreparationReport,
+    Proposal, RequestId, State, Task, TaskChange, TaskReport, View, digest, violations,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::world::{description, guest, init, network, register, run, service};
+use crate::world::{description, guest, init, network, register, run, secret, service};
+
+const KINDS: u8 = 73;
+/// The kinds of commands that take services through their versions. Those that are named more often come more often.
+const KINDS_OF_SERVICES: &[u8] = &[
+    0, 0, 2, 3, 5, 6, 6, 8, 8, 8, 8, 8, 9, 10, 10, 10, 15, 16, 18, 46, 46, 49, 51, 52, 54, 59, 59, 59, 60, 60, 61, 62,
+    63, 64, 64, 65, 66, 67, 68, 69, 70, 71, 72,
+];
+const PATHS: [&str; 2] = ["/srv/a", "/srv/b"];
 
 /// Small numbers, so that commands often concern the same ids.
 type Dice = (u8, u64, u64, u32, bool);
@@ -61,6 +71,25 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
     let task = |n| WorkloadId(pick(state.tasks.keys().map(|k| k.0).collect(), n));
     let container = |n| WorkloadId(pick(state.containers.keys().map(|k| k.0).collect(), n));
     let floating = [198, 51, 100, 50 + u8::from(flag)].into();
+    // The present version of a service, or a former one.
+    let version = |id: ServiceId| {
+        let Some(service) = state.services.get(&id) else { return LogIndex(1) };
+        service.former.keys().copied().nth(n as usize % (service.former.len() + 1)).unwrap_or(service.spec_version)
+    };
+    let report_all = |test: fn(&Task) -> bool, state_now: TaskState| {
+        let report = |task: &Arc<Task>| {
+            Some(TaskReport {
+                node: task.node?,
+                task: task.id,
+                state: state_now,
+                message: "seen".into(),
+                exit_code: None,
+            })
+        };
+        Command::ReportStatus { reports: state.tasks.values().filter(|task| test(task)).filter_map(report).collect() }
+    };
+    let data_kind = |n: u64| [DataKind::Local, DataKind::Shared, DataKind::None][n as usize % 3];
+    let has_secret = state.files.contains_key(&(FileKind::Secret, secret("key").name));
     let shape = |name: String| {
         let mut spec = service(&name, n, &[]);
         let mut networks = vec![net(a)];
@@ -75,9 +104,20 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             spec.mode = Mode::Global;
         }
         spec.publish = publish(n);
-        if state.level == Level::KNOWN {
+        if state.level >= Level::HAS_POLICIES {
             spec.allowed.from.insert(format!("s{a}").parse().unwrap());
             spec.resolve_early = flag;
+            spec.mode = if n == 6 { Mode::Global } else { Mode::Replicated { replicas: (a % 3) as u32 } };
+            spec.publish.iter_mut().for_each(|publish| publish.target += (a % 2) as u16);
+            spec.update.order = if a % 4 == 0 { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
+            spec.container.files.extend((has_secret && a < 6).then(|| secret("key")));
+            let path = MountSource::Bind(PATHS[a as usize % 2].to_owned());
+            spec.container.mounts.extend((a > 3).then(|| Mount::new(path, "/data")));
+        }
+        if state.level >= Level::KNOWS_DIRECTORIES && a > 6 {
+            spec.container.mounts[0].bind.data = Some(data_kind(b));
+            let after = [ReplaceAfter::Never, ReplaceAfter::Silence(Duration::from_secs(30))];
+            spec.placement.replace_after = after.get(n as usize % 3).copied();
         }
         spec
     };
@@ -113,7 +153,9 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             let old = state.services.get(&id);
             let name = old.map_or("gone".to_owned(), |s| s.spec.name.to_string());
             let version = old.map_or(LogIndex(1), |s| s.version);
-            Command::UpdateService { service: id, version, spec: Box::new(shape(name)), rollback: flag }
+            let earlier = old.and_then(|s| s.rollback_spec()).filter(|_| flag && a % 2 == 0).cloned();
+            let spec = Box::new(earlier.unwrap_or_else(|| shape(name)));
+            Command::UpdateService { service: id, version, spec, rollback: flag }
         }
         9 => Command::RemoveService { service: svc(b) },
         10..=14 => {
@@ -163,15 +205,71 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             ],
         },
         49 | 50 => {
-            let of = state.tasks.get(&task(b)).and_then(|task| state.services.get(&task.service));
-            let spec_version = of.map_or(LogIndex(1), |service| service.spec_version);
-            let pull = TaskChange::Pull { old: task(b), spec_version, node: node(a), has_images: n == 0 };
-            Command::Orchestrate { changes: vec![pull, TaskChange::NameTask { task: task(a), hostname: "mq".into() }] }
+            let refused = (n > 5 && state.level >= Level::PREPARES_TASKS).then(|| node(b)).into_iter().collect();
+            let spec_version = state.tasks.get(&task(b)).map_or(LogIndex(1), |task| version(task.service));
+            let prepare = TaskChange::Prepare { old: task(b), spec_version, node: node(a), is_ready: n == 0, refused };
+            let name = TaskChange::NameTask { task: task(a), hostname: "mq".into() };
+            Command::Orchestrate { changes: vec![prepare, name] }
         }
         51 => {
-            let status = if flag { PullStatus::Done } else { PullStatus::UnderWay(n.to_string()) };
-            let report = |pull: &Arc<Pull>| PullReport { node: node(a), pull: pull.id, status: status.clone() };
-            Command::ReportPulls { reports: state.pulls.values().map(report).collect() }
+            let status = if flag { PreparationStatus::Done } else { PreparationStatus::UnderWay(n.to_string()) };
+            let report =
+                |it: &Arc<Preparation>| PreparationReport { node: node(a), pull: it.id, status: status.clone() };
+            Command::ReportPreparations { reports: state.preparations.values().map(report).collect() }
+        }
+        59 => report_all(Task::is_live, TaskState::Running),
+        60 => report_all(Task::is_stopping, TaskState::Shutdown),
+        61 => {
+            let paths = PATHS.map(|path| (path.to_owned(), HostPath { exists: n > 0, kind: data_kind(b) })).into();
+            Command::ReportPaths { reports: vec![PathsReport { node: node(a), paths }] }
+        }
+        62 => Command::AnnounceRestart { node: node(a) },
+        63 => {
+            let since = state.nodes.get(&node(a)).map_or(Timestamp(0), |node| node.liveness_since);
+            Command::ConfirmSilence { node: node(a), since, lasted: Duration::from_secs(10 * u64::from(n)) }
+        }
+        64 => {
+            let retire = TaskChange::Retire { service: svc(b), spec_version: version(svc(b)) };
+            Command::Orchestrate { changes: vec![TaskChange::Prove { task: task(a) }, retire] }
+        }
+        65 => {
+            let contact = [Contact::Known, Contact::Unknown, Contact::LastResort][n as usize % 3];
+            let cancel = TaskChange::CancelPreparation { service: svc(b), slot: Slot::Replica(1) };
+            Command::Orchestrate { changes: vec![TaskChange::SetContact { task: task(a), contact }, cancel] }
+        }
+        66 => {
+            let claim = |task: &Arc<Task>| TaskChange::Claim { task: task.id, volumes: BTreeMap::new() };
+            Command::Orchestrate { changes: state.tasks.values().filter(|task| task.has_run()).map(claim).collect() }
+        }
+        67 if state.tasks.contains_key(&task(a)) => {
+            let volume = flag.then(|| PATHS[0].parse().unwrap());
+            Command::ChangeData { change: DataChange::Abandon { slot: state.tasks[&task(a)].slot_name(), volume } }
+        }
+        68 => {
+            let version = state.services.get(&svc(b)).map_or(LogIndex(1), |service| service.version);
+            let to = if flag { UpdateState::Paused } else { UpdateState::RollbackCompleted };
+            let step = TaskChange::StepUpdate { service: svc(b), version, to, why: "it failed".into() };
+            Command::Orchestrate { changes: vec![step] }
+        }
+        69 => {
+            let (service, slot, why_pending) = (svc(b), Slot::Replica(1 + u32::from(flag)), "no node".into());
+            let create =
+                TaskChange::Create { service, spec_version: version(service), slot, node: Some(node(a)), why_pending };
+            Command::Orchestrate { changes: vec![create] }
+        }
+        70 => {
+            let (kind, name, content) = (FileKind::Secret, secret("key").name, Content(vec![n as u8 % 3]));
+            let (labels, labels_remove) = Default::default();
+            if has_secret {
+                Command::UpdateFile { kind, name, labels_add: labels, labels_remove, content: Some(content) }
+            } else {
+                Command::CreateFile { kind, name, labels, content, template: false }
+            }
+        }
+        71 => Command::RemoveFiles { kind: FileKind::Secret, names: vec![secret("key").name] },
+        72 => {
+            let known = state.nodes.get(&node(a)).map_or_else(|| description("booted"), |it| it.description.clone());
+            Command::DescribeNode { node: node(a), description: NodeDescription { boot_id: Some(b % 2), ..known } }
         }
         17 => {
             let keys = [(Turn(b + 1), PublicKey([n as u8; 32]))].into_iter().take(n as usize % 3);
@@ -334,87 +432,114 @@ fn id_in(state: &State, message: &str) -> Option<String> {
     ids.find(|id| words.contains(&id.as_str()))
 }
 
+/// Three ready hosts and two networks at level 5. The managers know the newest level, so one command raises it.
+fn cluster() -> Vec<Command> {
+    let known = NodeDescription { level: Level::KNOWN, ..description("m1") };
+    let mut commands = vec![init(), register("h2", Role::Worker), register("w3", Role::Worker)];
+    commands.push(Command::DescribeNode { node: NodeId(1), description: known });
+    commands.push(Command::RaiseLevel { level: Level(5) });
+    commands.push(Command::SetLiveness { nodes: [1, 2, 3].map(|node| (NodeId(node), Liveness::Ready)).into() });
+    commands.extend(["blue", "red"].map(|name| Command::CreateNetwork { spec: network(name, &[]) }));
+    commands
+}
+
+fn dice(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = Vec<Dice>> {
+    proptest::collection::vec((kind, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_sequence_of_commands_breaks_an_invariant(
-        dice in proptest::collection::vec((0u8..59, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
-    ) {
-        let mut state = State::default();
-        let mut log: Vec<Proposal> = Vec::new();
-        let mut snapshot = None;
-        let mut sent: BTreeMap<NodeId, View> = BTreeMap::new();
-        let middle = dice.len() / 2;
-        for (n, roll) in dice.into_iter().enumerate() {
-            let command = if n == 0 { init() } else { command(&state, roll) };
-            // Some are retried under the same id, and must not happen twice. Only commands of users have an id.
-            let of_user = !matches!(command, Command::Orchestrate { .. } | Command::ReportStatus { .. });
-            let request = (roll.3 == 1 && of_user).then_some(RequestId(u128::from(roll.1)));
-            let index = LogIndex(n as u64 + 1);
-            let proposal = Proposal { by: None, at: Timestamp(index.0), request, command };
-            let known = request.is_some_and(|r| log.iter().any(|p| p.request == Some(r)));
-            let before = state.clone();
-            let outcome = state.apply(index, &proposal);
-            prop_assert_eq!(violations(&state), Vec::<String>::new(), "after {:?}", proposal);
-            if let (Err(rejection), false) = (&outcome, known) {
-prop_assert_eq!(id_in(&before, &rejection.to_string()), None, "{}", rejection);
+    fn no_sequence_of_commands_breaks_an_invariant(dice in dice(0..KINDS)) {
+        holds(vec![init()], dice)?;
+    }
+
+    /// Among all commands, a service seldom gets as far as running tasks of several versions.
+    #[test]
+    fn no_history_of_services_breaks_an_invariant(dice in dice(proptest::sample::select(KINDS_OF_SERVICES))) {
+        holds(cluster(), dice)?;
+    }
 }
-if known || (request.is_none() && outcome.is_err()) {
-                let mut unmoved = before.clone();
-                unmoved.applied = index;
-                prop_assert_eq!(digest(&unmoved), digest(&state), "{:?} changed something", proposal);
+
+/// Applies the `first` commands and then those of the dice, and checks the properties after each.
+fn holds(first: Vec<Command>, dice: Vec<Dice>) -> Result<(), TestCaseError> {
+    let mut state = State::default();
+    let mut log: Vec<Proposal> = Vec::new();
+    let mut snapshot = None;
+    let mut sent: BTreeMap<NodeId, View> = BTreeMap::new();
+    let middle = dice.len() / 2;
+    let rolls = std::iter::repeat_n(Dice::default(), first.len()).chain(dice);
+    let mut first = first.into_iter();
+    for (n, roll) in rolls.enumerate() {
+        let command = first.next().unwrap_or_else(|| command(&state, roll));
+        // Some are retried under the same id, and must not happen twice. Only commands of users have an id.
+        let of_user = !matches!(command, Command::Orchestrate { .. } | Command::ReportStatus { .. });
+        let request = (roll.3 == 1 && of_user).then_some(RequestId(u128::from(roll.1)));
+        let index = LogIndex(n as u64 + 1);
+        let proposal = Proposal { by: None, at: Timestamp(index.0), request, command };
+        let known = request.is_some_and(|r| log.iter().any(|p| p.request == Some(r)));
+        let before = state.clone();
+        let outcome = state.apply(index, &proposal);
+        prop_assert_eq!(violations(&state), Vec::<String>::new(), "after {:?}", proposal);
+        if let (Err(rejection), false) = (&outcome, known) {
+            prop_assert_eq!(id_in(&before, &rejection.to_string()), None, "{}", rejection);
+        }
+        if known || (request.is_none() && outcome.is_err()) {
+            let mut unmoved = before.clone();
+            unmoved.applied = index;
+            prop_assert_eq!(digest(&unmoved), digest(&state), "{:?} changed something", proposal);
+        }
+        let touched = state.touched_since(&before);
+        let is_touched = |node| touched.as_ref().is_none_or(|touched| touched.contains(node));
+        for gone in before.nodes.keys().filter(|node| !state.nodes.contains_key(*node)) {
+            prop_assert!(is_touched(gone), "{:?} removes {}, and nobody wakes its stream", proposal, gone);
+        }
+        for node in state.nodes.keys() {
+            let cut = shoal_state::assignment(&state, *node).unwrap();
+            // Like a stream, this skips states.
+            let last = sent.entry(*node).or_insert_with(|| shoal_state::view(&state, *node).unwrap());
+            let now = shoal_state::view_after(&state, *node, last).unwrap();
+            prop_assert_eq!(&now.whole(), &cut, "{:?}", proposal);
+            if roll.4 {
+                *last = now;
             }
-            let touched = state.touched_since(&before);
-            let is_touched = |node| touched.as_ref().is_none_or(|touched| touched.contains(node));
-            for gone in before.nodes.keys().filter(|node| !state.nodes.contains_key(*node)) {
-                prop_assert!(is_touched(gone), "{:?} removes {}, and nobody wakes its stream", proposal, gone);
+            if let Some(old) = shoal_state::assignment(&before, *node) {
+                let delta = AssignmentDelta::between(&old, &cut);
+                let same = delta.changes_nothing(&old);
+                let changed_at = state.changed_at(*node, old.networks.keys().copied());
+                prop_assert!(same || changed_at == index, "{:?} changes {}, and nobody noted it", proposal, node);
+                prop_assert!(same || is_touched(node), "{:?} changes {}, and nobody wakes its stream", proposal, node);
+                let is_thrifty = !same || !is_touched(node) || before.nodes.get(node) != state.nodes.get(node);
+                prop_assert!(is_thrifty, "{:?} wakes the stream of {} for nothing", proposal, node);
+                // A node whose assignment did not change is not touched.
+                prop_assert!(!same || changed_at != index, "{:?} troubles {} for nothing", proposal, node);
+                let views = [&before, &state].map(|state| shoal_state::view(state, *node).unwrap());
+                let networks = views[1].networks_changed(&views[0]).into_iter();
+                let endpoints = networks.map(|(network, old, new)| (network, MapDelta::between_shared(&old, &new)));
+                let endpoints: BTreeMap<_, _> = endpoints.filter(|(_, rows)| !rows.is_empty()).collect();
+                prop_assert_eq!(endpoints, delta.endpoints, "{:?}", proposal);
             }
-            for node in state.nodes.keys() {
-                let cut = shoal_state::assignment(&state, *node).unwrap();
-                // Like a stream, this skips states.
-                let last = sent.entry(*node).or_insert_with(|| shoal_state::view(&state, *node).unwrap());
-                let now = shoal_state::view_after(&state, *node, last).unwrap();
-                prop_assert_eq!(&now.whole(), &cut, "{:?}", proposal);
-                if roll.4 {
-                    *last = now;
-                }
-                if let Some(old) = shoal_state::assignment(&before, *node) {
-                    let delta = AssignmentDelta::between(&old, &cut);
-                    let same = delta.changes_nothing(&old);
-                    let changed_at = state.changed_at(*node, old.networks.keys().copied());
-                    prop_assert!(same || changed_at == index, "{:?} changes {}, and nobody noted it", proposal, node);
-                    prop_assert!(same || is_touched(node), "{:?} changes {}, and nobody wakes its stream", proposal, node);
-                    let is_thrifty = !same || !is_touched(node) || before.nodes.get(node) != state.nodes.get(node);
-                    prop_assert!(is_thrifty, "{:?} wakes the stream of {} for nothing", proposal, node);
-                    // A node whose assignment did not change is not touched.
-                    prop_assert!(!same || changed_at != index, "{:?} troubles {} for nothing", proposal, node);
-                    let views = [&before, &state].map(|state| shoal_state::view(state, *node).unwrap());
-                    let networks = views[1].networks_changed(&views[0]).into_iter();
-                    let endpoints = networks.map(|(network, old, new)| (network, MapDelta::between_shared(&old, &new)));
-                    let endpoints: BTreeMap<_, _> = endpoints.filter(|(_, rows)| !rows.is_empty()).collect();
-                    prop_assert_eq!(endpoints, delta.endpoints, "{:?}", proposal);
-                }
-                let standalone = cut.containers.values().flat_map(|c| c.endpoints.iter());
-                let guests = cut.guests.values().map(|guest| &guest.endpoint);
-                for e in cut.tasks.values().flat_map(|t| &t.endpoints).chain(standalone).chain(guests) {
-                    prop_assert!(cut.networks.contains_key(&e.network));
-                }
-            }
-            log.push(proposal);
-            if n == middle {
-                snapshot = Some(rmp_serde::to_vec_named(&state).unwrap());
+            let standalone = cut.containers.values().flat_map(|c| c.endpoints.iter());
+            let guests = cut.guests.values().map(|guest| &guest.endpoint);
+            for e in cut.tasks.values().flat_map(|t| &t.endpoints).chain(standalone).chain(guests) {
+                prop_assert!(cut.networks.contains_key(&e.network));
             }
         }
-        let replay = |mut from: State, entries: &[Proposal]| {
-            for proposal in entries {
-                let _answer = from.apply(LogIndex(from.applied.0 + 1), proposal);
-            }
-            digest(&from)
-        };
-        prop_assert_eq!(replay(State::default(), &log), digest(&state));
-        let restored: State = rmp_serde::from_slice(&snapshot.unwrap()).unwrap();
-        prop_assert_eq!(replay(reworded(&restored), &log[middle + 1..]), digest(&state), "wording must not matter");
-        prop_assert_eq!(replay(restored, &log[middle + 1..]), digest(&state));
+        log.push(proposal);
+        if n == middle {
+            snapshot = Some(rmp_serde::to_vec_named(&state).unwrap());
+        }
     }
+    let replay = |mut from: State, entries: &[Proposal]| {
+        for proposal in entries {
+            let _answer = from.apply(LogIndex(from.applied.0 + 1), proposal);
+        }
+        digest(&from)
+    };
+    prop_assert_eq!(replay(State::default(), &log), digest(&state));
+    let restored: State = rmp_serde::from_slice(&snapshot.unwrap()).unwrap();
+    prop_assert_eq!(replay(reworded(&restored), &log[middle + 1..]), digest(&state), "wording must not matter");
+    prop_assert_eq!(replay(restored, &log[middle + 1..]), digest(&state));
+    Ok(())
 }

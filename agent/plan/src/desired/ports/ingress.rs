@@ -23,7 +23,7 @@ impl Ports {
         ingress: &IngressAssignment,
         port: &IngressPort,
     ) {
-        let here = Ip::BOTH.map(|ip| self.here(cx, service, port, ip));
+        let here = Ip::BOTH.map(|ip| self.here(cx, service, ingress, port, ip));
         let there = Ip::BOTH.map(|ip| self.there(cx, ingress, port, ip));
         // Use other hosts only if no task here serves in either family. Otherwise two hosts whose tasks lack the same
         // family would send its connections to each other for ever.
@@ -61,11 +61,19 @@ impl Ports {
         }
     }
 
-    /// The tasks of this host that serve the port.
-    fn here(&mut self, cx: &Context<'_>, service: ServiceId, port: &IngressPort, ip: Ip) -> Vec<LocalTarget> {
+    /// The tasks of this host that serve the port. Each is reached at the target that its own version names.
+    fn here(
+        &mut self,
+        cx: &Context<'_>,
+        service: ServiceId,
+        ingress: &IngressAssignment,
+        port: &IngressPort,
+        ip: Ip,
+    ) -> Vec<LocalTarget> {
         let own = cx.assignment.tasks.iter().filter(|(_, task)| task.service == service);
         own.filter_map(|(id, task)| {
-            self.inwards(cx, *id, port.target, ip == Ip::V4, port.protocol).filter(|_| serves(task))
+            let target = ingress.target(port, task.spec_version)?;
+            self.inwards(cx, *id, target, ip == Ip::V4, port.protocol).filter(|_| serves(task))
         })
         .collect()
     }
@@ -73,7 +81,7 @@ impl Ports {
     /// The other hosts, once for each task that serves there.
     fn there(&mut self, cx: &Context<'_>, ingress: &IngressAssignment, port: &IngressPort, ip: Ip) -> Vec<SocketAddr> {
         let mut all = Vec::new();
-        for (_, host) in ingress.hosts.iter().filter(|(node, _)| **node != cx.node.id) {
+        for (node, host) in ingress.hosts.iter().filter(|(node, _)| **node != cx.node.id) {
             let published = published_at(host, port, ip);
             // Let connections to the host's published port finish. They began without the routing mesh.
             self.alive.extend(published.map(backend));
@@ -87,7 +95,7 @@ impl Ports {
                 }
                 None => published,
             };
-            all.extend(to.into_iter().flat_map(|to| std::iter::repeat_n(to, host.tasks as usize)));
+            all.extend(to.into_iter().flat_map(|to| std::iter::repeat_n(to, ingress.serving(port, *node) as usize)));
         }
         all
     }

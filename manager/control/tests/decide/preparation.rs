@@ -3,11 +3,11 @@ use std::time::Duration;
 use shoal_common::{
     Level, NodeId, ServiceId,
     node::Liveness,
-    pull::PullStatus,
+    preparation::PreparationStatus,
     service::{FailureAction, Mode, Protocol, Publish, PublishMode, ServiceSpec, UpdateState as U},
     task::TaskState,
 };
-use shoal_control::pulling;
+use shoal_control::preparing;
 use shoal_state::{assignment, violations};
 
 use crate::lab::{Lab, mib};
@@ -31,7 +31,7 @@ fn deploy(lab: &mut Lab, web: ServiceId) {
 
 /// The nodes whose assignments have a pull.
 fn asked(lab: &Lab) -> Vec<u64> {
-    let has_pull = |node: &&NodeId| !assignment(&lab.state, **node).unwrap().pulls.is_empty();
+    let has_pull = |node: &&NodeId| !assignment(&lab.state, **node).unwrap().preparations.is_empty();
     lab.state.nodes.keys().filter(has_pull).map(|node| node.0).collect()
 }
 
@@ -39,8 +39,8 @@ fn old(lab: &Lab, web: ServiceId) -> usize {
     lab.running(web).iter().filter(|task| task.spec.container.image == "busybox").count()
 }
 
-fn denied(_: NodeId) -> PullStatus {
-    PullStatus::Failed("the registry answers 503".to_owned())
+fn denied(_: NodeId) -> PreparationStatus {
+    PreparationStatus::Failed("the registry answers 503".to_owned())
 }
 
 #[test]
@@ -50,14 +50,14 @@ fn a_task_stops_only_after_the_node_of_its_replacement_has_the_image() {
     lab.ready();
     deploy(&mut lab, web);
     assert_eq!((old(&lab, web), asked(&lab)), (4, vec![empty.0]), "an update still spreads the tasks");
-    lab.pulls(|_| PullStatus::UnderWay("pulling web:2: 1 of 9 MB".to_owned()));
+    lab.pulls(|_| PreparationStatus::UnderWay("pulling web:2: 1 of 9 MB".to_owned()));
     lab.settle();
-    assert_eq!(pulling(lab.service(web), &lab.state).unwrap(), "host-3 is pulling web:2: 1 of 9 MB");
+    assert_eq!(preparing(lab.service(web), &lab.state).unwrap(), "host-3 is pulling web:2: 1 of 9 MB");
     let mut have = Vec::new();
     while !asked(&lab).is_empty() {
         assert_eq!(lab.running(web).len(), 4);
         have.extend(asked(&lab));
-        lab.pulls(|_| PullStatus::Done);
+        lab.pulls(|_| PreparationStatus::Done);
         lab.settle();
         let mut new = lab.running(web).into_iter().filter(|task| task.spec.container.image == "web:2");
         assert!(new.all(|task| have.contains(&task.node.unwrap().0)));
@@ -65,7 +65,7 @@ fn a_task_stops_only_after_the_node_of_its_replacement_has_the_image() {
     }
     have.sort_unstable();
     assert_eq!(have, [1, 2, empty.0], "a node that runs the new image is not asked again");
-    assert_eq!((old(&lab, web), lab.update_status(web).0, lab.state.pulls.len()), (0, U::Completed, 0));
+    assert_eq!((old(&lab, web), lab.update_status(web).0, lab.state.preparations.len()), (0, U::Completed, 0));
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn a_task_stays_on_its_node_if_only_that_one_has_the_image() {
     lab.add_node(2);
     lab.ready();
     deploy(&mut lab, web);
-    while lab.pulls(|node| if node.0 == 1 { PullStatus::Done } else { denied(node) }) {
+    while lab.pulls(|node| if node.0 == 1 { PreparationStatus::Done } else { denied(node) }) {
         lab.settle();
     }
     assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
@@ -158,16 +158,15 @@ fn each_node_of_a_global_service_pulls_for_itself() {
     let (mut lab, web) = lab(3, 0, |spec| (spec.mode, spec.update.parallelism) = (Mode::Global, 0));
     deploy(&mut lab, web);
     assert_eq!(asked(&lab), [1, 2, 3]);
-    lab.pulls(|node| if node.0 == 3 { PullStatus::UnderWay(String::new()) } else { PullStatus::Done });
+    lab.pulls(|node| if node.0 == 3 { PreparationStatus::UnderWay(String::new()) } else { PreparationStatus::Done });
     lab.settle();
-    assert_eq!((asked(&lab), old(&lab, web)), (vec![3], 3), "a batch stops together");
+    assert_eq!((asked(&lab), old(&lab, web)), (vec![3], 1));
 }
 
 #[test]
-fn a_task_that_does_not_run_is_replaced_without_waiting() {
+fn tasks_that_do_not_serve_go_first_and_need_no_budget() {
     let mut lab = Lab::new(1);
-    lab.pulls_at_once = false;
-    let web = lab.create("web", 1, |_| {});
+    let web = lab.create("web", 3, |_| {});
     lab.lead_on();
     lab.agents_with(|_| TaskState::Preparing);
     lab.update(web, |spec| spec.container.image = "web:2".to_owned());
@@ -182,4 +181,33 @@ fn a_cluster_with_an_older_host_updates_as_that_host_expects() {
     lab.state.level = Level::STARTS_QUIETLY;
     deploy(&mut lab, web);
     assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
+}
+
+#[test]
+fn a_drain_tries_each_other_node_and_leaves_the_task_if_none_can_prepare() {
+    let (mut lab, web) = lab(3, 1, |_| {});
+    let (old, mut tried) = (lab.in_slot(web, 1).clone(), Vec::new());
+    lab.drain(old.node.unwrap().0, false);
+    lab.settle();
+    while !asked(&lab).is_empty() {
+        tried.extend(asked(&lab));
+        lab.pulls(denied);
+        lab.settle();
+    }
+    assert_eq!((tried.len(), lab.running(web)), (2, vec![&old]));
+    assert!(lab.reasons(web)[0].ends_with("cannot run the new task: the registry answers 503"));
+    lab.pulls_at_once = true;
+    lab.settle_in_time();
+    assert_ne!(lab.running(web)[0].node, old.node, "it tries again after a pause");
+}
+
+#[test]
+fn a_prepared_node_keeps_its_capacity_for_the_new_task() {
+    let (mut lab, web) = lab(2, 1, |spec| spec.resources.reservations = mib(900));
+    lab.drain(lab.in_slot(web, 1).node.unwrap().0, false);
+    lab.settle();
+    let other = lab.create("other", 1, |spec| spec.resources.reservations = mib(900));
+    lab.pulls_at_once = true;
+    lab.settle();
+    assert_eq!((lab.running(web).len(), lab.running(other).len()), (1, 0));
 }

@@ -1,0 +1,41 @@
+//! When the leases on silent hosts have run out. A wall clock may jump, so the leader's steady clock decides, and
+//! every new leader waits for the whole lease.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use shoal_common::{NodeId, Timestamp, node::Liveness};
+use shoal_state::{Command, State};
+
+/// The shortest time between two scans of all nodes.
+const PERIOD: Duration = Duration::from_millis(500);
+
+/// Times are milliseconds of one steady clock with any origin.
+#[derive(Debug, Clone, Default)]
+pub struct Leases {
+    /// For each node that is down: the time in the log since which it is, and when this leader first saw that.
+    down: BTreeMap<NodeId, (Timestamp, Timestamp)>,
+    scanned: Option<Timestamp>,
+}
+
+impl Leases {
+    /// A `ConfirmSilence` for each node on which a lease has run out, unless the state knows that. `now` must be read
+    /// after `state`.
+    pub fn expired(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
+        if self.scanned.is_some_and(|at| now.since(at) < PERIOD) {
+            return Vec::new();
+        }
+        self.scanned = Some(now);
+        let (before, mut commands) = (std::mem::take(&mut self.down), Vec::new());
+        for node in state.nodes.values().filter(|node| node.liveness == Liveness::Down) {
+            let since = node.liveness_since;
+            let seen = before.get(&node.id).filter(|(logged, _)| *logged == since).map_or(now, |(_, seen)| *seen);
+            self.down.insert(node.id, (since, seen));
+            let lasted = now.since(seen);
+            let tasks = state.tasks_of_node(node.id).filter(|task| !task.status.state.is_terminal());
+            if tasks.filter_map(|task| task.frozen_after()).any(|time| node.silent_for < time && time <= lasted) {
+                commands.push(Command::ConfirmSilence { node: node.id, since, lasted });
+            }
+        }
+        commands
+    }
+}

@@ -1,0 +1,102 @@
+//! How many slots of a service may be replaced at a time, for all causes together.
+//!
+//! The budget is the parallelism of the service's policy. A slot uses it while it does not serve, while it has two
+//! tasks, and until its new task has proven itself. So a serving task ends only if at least `replicas - parallelism`
+//! others go on serving. The slots whose data a user moves end together, so they do not hold up each other.
+
+use shoal_common::{Timestamp, task::Slot};
+use shoal_state::Service;
+
+use super::{goal::Goal, restart::has_completed};
+use crate::{
+    draft::{Draft, due},
+    history::SlotHistory,
+};
+
+#[derive(Debug)]
+pub(super) struct Budget {
+    limit: usize,
+    used: usize,
+    /// How many serving slots are preparing. They use the budget only against others that want to begin.
+    preparing: usize,
+    /// How many of the slots in `used` have data that is being moved.
+    moved: usize,
+    /// When the first slot that is proving itself gives its part back.
+    pub(super) frees_at: Option<Timestamp>,
+    /// A slot that does not serve, and will not without help.
+    pub(super) blocker: Option<Slot>,
+}
+
+impl Budget {
+    /// `fresh` is the number of slots that have no task on record yet.
+    pub(super) fn new(service: &Service, fresh: usize) -> Self {
+        let limit = match service.policy().parallelism {
+            0 => usize::MAX,
+            n => n as usize,
+        };
+        Self { limit, used: fresh, preparing: 0, moved: 0, frees_at: None, blocker: None }
+    }
+
+    /// Counts what a slot uses at the beginning of a decision.
+    pub(super) fn count<'a>(
+        &mut self,
+        service: &'a Service,
+        history: &SlotHistory<'_, 'a>,
+        goal: &Goal<'a>,
+        now: Timestamp,
+    ) {
+        let Some(task) = history.current().filter(|view| view.serves() && history.successor().is_none()) else {
+            // A global service is not short of a task on a host that has never had room for one.
+            let is_spare =
+                matches!(history.slot(), Slot::Node(_)) && history.tasks().iter().all(|it| it.node.is_none());
+            if !is_spare && !has_completed(service, history) {
+                self.take(goal);
+            }
+            return;
+        };
+        let policy = service.policy();
+        let update = service.update.as_ref().filter(|it| it.state.is_under_way() && task.task.id > it.after);
+        let time = match update {
+            Some(_) => policy.monitor.max(policy.delay),
+            None if history.tasks().len() > 1 => policy.monitor,
+            None => return,
+        };
+        if let Some(end) = due(task.started(), time, now).filter(|_| goal.missed_by(service, &task).is_none()) {
+            self.take(goal);
+            self.frees_at = Some(self.frees_at.map_or(end, |earlier| earlier.min(end)));
+        }
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.used == 0
+    }
+
+    /// Whether one more serving slot may begin to prepare.
+    pub(super) fn may_prepare(&self, goal: &Goal<'_>, draft: &mut Draft) -> bool {
+        self.has_room(self.preparing, goal, draft)
+    }
+
+    pub(super) fn prepare(&mut self, goal: &Goal<'_>) {
+        self.preparing += usize::from(goal.moved.is_none());
+    }
+
+    /// Lets a serving slot switch to its next task, if there is room.
+    pub(super) fn switch(&mut self, goal: &Goal<'_>, draft: &mut Draft) -> bool {
+        let has_room = self.has_room(0, goal, draft);
+        if has_room {
+            self.take(goal);
+        }
+        has_room
+    }
+
+    fn take(&mut self, goal: &Goal<'_>) {
+        self.used += 1;
+        self.moved += usize::from(goal.moved.is_some());
+    }
+
+    fn has_room(&self, besides: usize, goal: &Goal<'_>, draft: &mut Draft) -> bool {
+        let has_room = self.used + besides - goal.moved.map_or(0, |_| self.moved) < self.limit;
+        self.frees_at.into_iter().filter(|_| !has_room).for_each(|at| draft.wake(at));
+        has_room
+    }
+}

@@ -1,0 +1,133 @@
+//! Finds hosts for the new tasks of one service, whatever their versions are.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use shoal_common::{
+    Level, LogIndex, NodeId, Timestamp,
+    data::SlotName,
+    preparation::PreparationStatus,
+    service::{NetworkAttachment, UpdateOrder},
+    task::Slot,
+};
+use shoal_state::{Node, Service};
+
+use crate::{
+    board::{Board, Replaced, TaskView},
+    draft::Draft,
+    history::SlotHistory,
+    scheduler::{
+        Data, Occupancy, Spread, Wish,
+        filter::{self, Refusal},
+    },
+};
+
+/// How long a new spec waits for all hosts to check its paths. Otherwise the first to answer would get every task.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(super) struct Hosts<'h, 'a> {
+    pub(super) board: &'h mut Board<'a>,
+    service: &'h Service,
+    /// The service at each of its former versions.
+    former: &'h BTreeMap<LogIndex, Service>,
+    /// The slots that stay.
+    histories: &'h [SlotHistory<'h, 'a>],
+    spreads: BTreeMap<LogIndex, Spread<'h>>,
+    with_images: BTreeMap<LogIndex, BTreeSet<NodeId>>,
+    are_checking: Option<bool>,
+}
+
+impl<'h, 'a> Hosts<'h, 'a> {
+    pub(super) fn new(
+        board: &'h mut Board<'a>,
+        service: &'h Service,
+        former: &'h BTreeMap<LogIndex, Service>,
+        histories: &'h [SlotHistory<'h, 'a>],
+    ) -> Self {
+        let (spreads, with_images) = Default::default();
+        Self { board, service, former, histories, spreads, with_images, are_checking: None }
+    }
+
+    pub(super) fn at(&self, version: LogIndex) -> &'h Service {
+        self.former.get(&version).unwrap_or(self.service)
+    }
+
+    /// Chooses a host for one more task and counts the task there, or says why none fits.
+    pub(super) fn choose(&mut self, version: LogIndex, wish: Wish<'_>) -> Result<NodeId, String> {
+        self.check_addresses(version, wish.old)?;
+        let (service, board, histories) = (self.at(version), &mut *self.board, self.histories);
+        let spread = self.spreads.entry(version).or_insert_with(|| {
+            let data = Data::of(service, histories.iter(), board.state);
+            Spread::new(board, service, &occupancy(service, histories, board), data)
+        });
+        spread.place(board, wish)
+    }
+
+    /// Whether a host that was chosen earlier still fits. The slot's data must be there, unless it `is_moved` there.
+    pub(super) fn accepts(&self, version: LogIndex, node: NodeId, old: Replaced<'_>, is_moved: bool) -> bool {
+        let (state, spec) = (self.board.state, &self.at(version).spec);
+        let mut data = state.data_of(SlotName { service: spec.name.clone(), slot: old.task.slot }, spec);
+        let fits = |node: &Node| {
+            filter::standing(state, node, &spec.placement).is_ok()
+                && filter::check_capacity(self.board, node, spec, Some(old)).is_ok()
+        };
+        state.nodes.get(&node).is_some_and(fits)
+            && (is_moved || data.all(|data| data.node == node && data.lease.is_none() && state.is_present(data)))
+            && self.check_addresses(version, Some(old)).is_ok()
+    }
+
+    /// A task that ends first leaves an address on each of its networks.
+    pub(super) fn check_addresses(&self, version: LogIndex, old: Option<Replaced<'_>>) -> Result<(), String> {
+        let freed = old.filter(|old| old.ends_first).map_or(&[][..], |old| &old.task.endpoints);
+        let is_needed = |it: &&NetworkAttachment| freed.iter().all(|endpoint| endpoint.network != it.network);
+        let needed: Vec<NetworkAttachment> = self.at(version).spec.networks.iter().filter(is_needed).cloned().collect();
+        self.board.state.check_free_addresses(&needed).map_err(|rejection| rejection.to_string())
+    }
+
+    /// Whether the hosts are still checking the paths of the newest spec.
+    pub(super) fn are_checking(&mut self, now: Timestamp, draft: &mut Draft) -> bool {
+        let (state, service) = (self.board.state, self.service);
+        let is_unchecked = |node: &Node| {
+            filter::check_paths(state, node, &service.spec) == Err(Refusal::Unchecked)
+                && filter::standing(state, node, &service.spec.placement).is_ok()
+        };
+        *self.are_checking.get_or_insert_with(|| {
+            service.spec.mounts().any(|mount| mount.checked_path().is_some())
+                && state.nodes.values().any(is_unchecked)
+                && draft.waits(service.updated, CHECK_TIMEOUT, now)
+        })
+    }
+
+    /// Whether the node needs no preparation: a task needs only images, and another task runs there with them.
+    pub(super) fn is_ready(&mut self, version: LogIndex, node: NodeId) -> bool {
+        let (spec, histories) = (&self.at(version).spec, self.histories);
+        if self.board.state.level >= Level::PREPARES_TASKS && spec.needs_more_than_images() {
+            return false;
+        }
+        let has_them = |view: &TaskView<'_>| {
+            let sidecars = view.task.spec.sidecars.iter().map(|sidecar| &sidecar.container.image);
+            view.is_running() && [&view.task.spec.container.image].into_iter().chain(sidecars).eq(spec.images())
+        };
+        let nodes = || histories.iter().flat_map(SlotHistory::live).filter(has_them).filter_map(|view| view.task.node);
+        self.with_images.entry(version).or_insert_with(|| nodes().collect()).contains(&node)
+    }
+}
+
+fn occupancy(service: &Service, histories: &[SlotHistory<'_, '_>], board: &Board<'_>) -> Occupancy {
+    let is_held = |status: &PreparationStatus| !matches!(status, PreparationStatus::Failed(_));
+    let prepared = board.state.preparations_of_service(service.id).filter(|(_, it)| is_held(&it.status));
+    let prepared: BTreeMap<Slot, NodeId> = prepared.map(|(slot, preparation)| (slot, preparation.node)).collect();
+    let ends_first = service.policy().order == UpdateOrder::StopFirst;
+    let mut occupancy = Occupancy::default();
+    for history in histories {
+        let (live, next) =
+            (|| history.live().filter_map(|view| view.task.node), prepared.get(&history.slot()).copied());
+        occupancy.present.extend(live().chain(next.filter(|next| !ends_first || live().all(|node| node != *next))));
+        occupancy.lasting.extend(next.or(live().last()));
+        occupancy.unstarted.extend(history.unstarted(service.spec_version).filter_map(|view| view.task.node));
+    }
+    occupancy
+}

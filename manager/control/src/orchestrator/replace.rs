@@ -1,0 +1,213 @@
+//! Takes a slot to its goal. This is the only place that ends the task of a slot that stays.
+//!
+//! 1. **Reserve** a host for the next task. If none fits, the old task goes on.
+//! 2. **Prepare** there. If that fails on the hosts that fit, the old task goes on.
+//! 3. **Switch**, if the [`Budget`] has room. With stop-first, the next task starts when the old one is known to have
+//!    ended. With start-first, it starts beside the old one.
+//! 4. **Prove** the next task: it has to run for the monitor time. Until then it uses the budget, and with start-first
+//!    the old task goes on.
+//!
+//! No step is remembered: the tasks of the slot and its preparation show how far it has come.
+
+mod empty;
+mod serving;
+
+use std::time::Duration;
+
+use shoal_common::{
+    Timestamp,
+    service::UpdateOrder,
+    task::{Slot, TaskState},
+};
+use shoal_state::{Service, State, TaskChange};
+
+use super::{
+    budget::Budget,
+    goal::{Cause, Goal},
+    hosts::Hosts,
+    restart::{self, Replace},
+    silence,
+};
+use crate::{
+    board::{Replaced, TaskView},
+    draft::Draft,
+    history::SlotHistory,
+    scheduler::{Wish, data::has_data},
+};
+
+/// How long a new task with published ports runs before the old task ends. Without this overlap, the old host could
+/// learn of both changes before the new host learns of either. Each host would then forward connections to the other.
+const OVERLAP: Duration = Duration::from_secs(1);
+
+/// How a slot stands after a decision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// Its task meets the goal, although it may still be starting. Or it needs no task.
+    Settled,
+    /// It is on its way.
+    Moving,
+    /// It waits for the budget.
+    Queued,
+    /// It waits for a repair or for a user, for this reason.
+    Blocked(String),
+    /// No host could prepare for its next task, for this reason.
+    Unprepared(String),
+}
+
+/// Decides on the slots of one service.
+#[derive(Debug)]
+pub(super) struct Replacer<'r, 'a> {
+    pub(super) service: &'r Service,
+    pub(super) state: &'a State,
+    pub(super) now: Timestamp,
+    /// Why no task of the newest version may start yet.
+    pub(super) awaits: Option<&'r str>,
+    pub(super) hosts: Hosts<'r, 'a>,
+    pub(super) budget: Budget,
+    /// How many more tasks a job may have.
+    pub(super) concurrency: usize,
+    pub(super) draft: Draft,
+}
+
+impl<'r, 'a: 'r> Replacer<'r, 'a> {
+    /// Takes the next step towards the goal. `history` is `None` for a slot that has no task on record.
+    pub(super) fn advance(&mut self, slot: Slot, history: Option<&SlotHistory<'r, 'a>>, goal: &Goal<'r>) -> Standing {
+        let Some((history, task)) = history.and_then(|history| Some((history, history.current()?))) else {
+            return self.refill(slot, history, goal);
+        };
+        if let Some(next) = history.successor() {
+            return self.prove(task, next, goal);
+        }
+        if task.is_pending() {
+            return self.assign(task, goal);
+        }
+        let newest = history.newest();
+        let cause = goal.missed_by(self.service, &task);
+        match cause {
+            None if !task.silent => Standing::Settled,
+            // Its host is stopping it, and reports a failure.
+            _ if task.task.status.state == TaskState::Unhealthy && !task.silent => Standing::Moving,
+            _ if newest.task.id > task.task.id && restart::is_complete(self.service, &newest) => {
+                self.end(task, cause, goal)
+            }
+            _ if self.pauses_after_failure(history, task, goal) => {
+                let why = format!("its last successor has failed: {}", newest.task.status.message);
+                self.block(task, cause, why)
+            }
+            Some(cause) if !task.silent => self.replace(task, cause, goal),
+            Some(_) | None => self.succeed(task, goal),
+        }
+    }
+
+    /// Decides between two live tasks. The old one ends when the next has proven itself. The next one ends if it is not
+    /// needed any more, because the drain is over or the silent host is back.
+    fn prove(&mut self, old: TaskView<'a>, next: TaskView<'a>, goal: &Goal<'r>) -> Standing {
+        let [cause, flaw] = [old, next].map(|view| goal.missed_by(self.service, &view));
+        let is_flawed = flaw.is_some() || (next.is_pending() && next.task.spec_version != goal.version);
+        if old.serves() && (cause.is_none() || is_flawed || next.silent) {
+            return self.end(next, flaw, goal);
+        }
+        if next.silent {
+            return match self.is_held(next) {
+                Some(why) => self.block(next, None, why),
+                None => self.end(next, None, goal),
+            };
+        }
+        if !next.serves() {
+            if is_flawed || old.task.status.state < TaskState::Running && !old.silent && next.is_pending() {
+                return self.end(next, flaw, goal);
+            }
+            self.draft.explain(old.task.id, false, || stays(old, cause, "its successor does not serve yet"));
+            return if next.is_pending() { self.assign(next, goal) } else { Standing::Moving };
+        }
+        let overlap = if self.service.all_ingress().next().is_some() { OVERLAP } else { Duration::ZERO };
+        let time = self.service.policy().monitor.max(overlap);
+        if old.is_running() && self.draft.waits(next.started(), time, self.now) {
+            self.draft.explain(old.task.id, false, || stays(old, cause, "its successor has yet to prove itself"));
+            return Standing::Moving;
+        }
+        self.end(old, cause, goal)
+    }
+
+    /// Starts another task for one on a silent host, if the service allows that and a host fits.
+    fn succeed(&mut self, old: TaskView<'a>, goal: &Goal<'r>) -> Standing {
+        let (slot, service) = (old.task.slot, self.hosts.at(goal.version));
+        let is_on_its_node = |data: &shoal_state::Data| Some(data.node) == old.task.node;
+        let is_tied = self.state.data_of(old.task.slot_name(), &service.spec).any(is_on_its_node);
+        if !is_tied && let Some(why) = self.is_held(old).or_else(|| silence::still_writes(old.task, self.state)) {
+            return self.block(old, None, why);
+        }
+        // Keep the task for the return of its host, unless there is nothing to keep, or the two cannot coexist.
+        let gives_up = !old.is_running()
+            || old.task.lease.is_some()
+            || self.service.spec.job.is_some()
+            || has_data(service, slot, self.state)
+            || self.hosts.check_addresses(goal.version, None).is_err();
+        let wish = Wish { old: Some(Replaced { task: old.task, ends_first: gives_up }), ..Wish::of(slot) };
+        let (spec_version, node) = match self.choose(goal, wish) {
+            Ok((version, node)) => (version, Some(node)),
+            Err(why) => return self.block(old, None, why),
+        };
+        let why_pending = String::new();
+        if gives_up {
+            self.draft.push(TaskChange::Orphan { task: old.task.id });
+            self.draft.push(TaskChange::Create { service: self.service.id, spec_version, slot, node, why_pending });
+        } else {
+            self.draft.push(TaskChange::CreateSuccessor { old: old.task.id, spec_version, node, why_pending });
+        }
+        Standing::Moving
+    }
+
+    fn is_held(&mut self, silent: TaskView<'a>) -> Option<String> {
+        silence::holds(self.service, silent.node?, self.hosts.board, self.now, &mut self.draft)
+    }
+
+    /// Whether a successor of the task has failed, and the next has to wait. Where the restart policy allows no further
+    /// attempt, the cause of the replacement is still there, so the slot tries again after a long pause.
+    fn pauses_after_failure(&mut self, history: &SlotHistory<'r, 'a>, task: TaskView<'a>, goal: &Goal<'r>) -> bool {
+        let failed = history.newest();
+        match restart::after(failed, self.service, goal.version, history, self.now) {
+            _ if failed.task.id == task.task.id => false,
+            Replace::Now => false,
+            Replace::At(at) => {
+                self.draft.wake(at);
+                true
+            }
+            Replace::Never => self.draft.waits(failed.task.status.since, restart::MAX_BACKOFF, self.now),
+        }
+    }
+
+    fn ends_first(&self) -> bool {
+        self.service.policy().order == UpdateOrder::StopFirst || self.service.spec.job.is_some()
+    }
+
+    fn end(&mut self, view: TaskView<'a>, cause: Option<Cause<'_>>, goal: &Goal<'r>) -> Standing {
+        let task = view.task.id;
+        if view.silent && !self.state.may_still_write(view.task) {
+            self.draft.push(TaskChange::Orphan { task });
+        } else {
+            let why = cause.map(|cause| cause.ending(goal.version == self.service.spec_version));
+            let why = why.unwrap_or_else(|| "its slot keeps its other task".to_owned());
+            self.draft.push(TaskChange::Shutdown { task, why });
+            self.hosts.board.leave(&view);
+        }
+        Standing::Moving
+    }
+
+    fn block(&mut self, view: TaskView<'a>, cause: Option<Cause<'_>>, why: String) -> Standing {
+        let why = stays(view, cause, &why);
+        self.draft.explain(view.task.id, true, || why.clone());
+        Standing::Blocked(format!("{}: {why}", view.task.name()))
+    }
+}
+
+/// Says why a task that should be replaced is still there.
+fn stays(view: TaskView<'_>, cause: Option<Cause<'_>>, why: &str) -> String {
+    match (view.node.filter(|_| view.silent), cause) {
+        // The scheduler's sentence names the host already.
+        (Some(_), _) if why.starts_with("waits for host") => why.to_owned(),
+        (Some(node), _) => format!("{} is silent; {why}", node.description.hostname),
+        (None, Some(cause)) => format!("stays although {cause}: {why}"),
+        (None, None) => why.to_owned(),
+    }
+}

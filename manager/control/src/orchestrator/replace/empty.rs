@@ -1,0 +1,158 @@
+//! The start of a task in a slot that has none, or only a pending one.
+
+use std::time::Duration;
+
+use shoal_common::{
+    Level, LogIndex, NodeId,
+    node::Liveness,
+    preparation::PreparationStatus,
+    task::{Slot, TaskState},
+};
+use shoal_state::{Node, TaskChange};
+
+use super::{Replacer, Standing};
+use crate::{
+    board::{Replaced, TaskView},
+    history::SlotHistory,
+    orchestrator::{
+        goal::{Cause, Goal},
+        restart::{self, Replace},
+        silence,
+    },
+    scheduler::Wish,
+};
+
+/// A host that returns reports its ended tasks before its first heartbeat. Their slots wait this long for the heartbeat,
+/// or the hosts that returned earlier would get all tasks.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl<'r, 'a: 'r> Replacer<'r, 'a> {
+    /// Creates the slot's next task, when the restart policy allows it and the last task is known to have ended.
+    pub(super) fn refill(&mut self, slot: Slot, history: Option<&SlotHistory<'r, 'a>>, goal: &Goal<'r>) -> Standing {
+        if let Some(waits) = history.and_then(|history| self.waits_before_next(history, goal)) {
+            return waits;
+        }
+        let Some(fewer) = self.concurrency.checked_sub(1) else { return Standing::Queued };
+        self.concurrency = fewer;
+        let placed = self.check_predecessor(slot).and_then(|()| match self.prepared_node(slot, goal) {
+            Some(node) => Ok((goal.version, node)),
+            None => self.choose(goal, Wish::of(slot)),
+        });
+        let (spec_version, node, why_pending) = match placed {
+            Ok((version, node)) => (version, Some(node), String::new()),
+            Err(why) => (goal.version, None, why),
+        };
+        self.draft.push(TaskChange::Create { service: self.service.id, spec_version, slot, node, why_pending });
+        Standing::Moving
+    }
+
+    /// Gives a pending task its node, or the reason why no node fits.
+    pub(in crate::orchestrator) fn assign(&mut self, pending: TaskView<'a>, goal: &Goal<'r>) -> Standing {
+        let task = pending.task;
+        if task.spec_version != goal.version {
+            return self.end(pending, Some(Cause::Outdated), goal);
+        }
+        match self.check_predecessor(task.slot).and_then(|()| self.choose(goal, Wish::of(task.slot))) {
+            Ok((version, node)) if version == task.spec_version => {
+                self.draft.push(TaskChange::Assign { task: task.id, node })
+            }
+            Ok(_) => return self.end(pending, Some(Cause::Outdated), &Goal { version: goal.good, ..*goal }),
+            Err(why) => {
+                if task.status.message != why {
+                    self.draft.push(TaskChange::Pend { task: task.id, why: why.clone() });
+                }
+                return Standing::Blocked(format!("{} is pending: {why}", task.name()));
+            }
+        }
+        Standing::Moving
+    }
+
+    /// Chooses the host for a slot that does not serve. If the goal's version fits nowhere, the last good one is better
+    /// than none.
+    pub(super) fn choose(&mut self, goal: &Goal<'r>, wish: Wish<'_>) -> Result<(LogIndex, NodeId), String> {
+        let is_newest = goal.version == self.service.spec_version;
+        if let Some(why) = self.awaits.filter(|_| is_newest) {
+            return Err(why.to_owned());
+        }
+        if is_newest && self.hosts.are_checking(self.now, &mut self.draft) {
+            return Err("waits for hosts to check the paths of its mounts".to_owned());
+        }
+        self.hosts.choose(goal.version, wish).map(|node| (goal.version, node)).or_else(|why| {
+            let good = (goal.good != goal.version).then(|| self.hosts.choose(goal.good, wish).ok());
+            good.flatten().map(|node| (goal.good, node)).ok_or(why)
+        })
+    }
+
+    pub(in crate::orchestrator) fn cancel_preparation(&mut self, slot: Slot) {
+        if self.state.level >= Level::PREPARES_TASKS {
+            self.draft.push(TaskChange::CancelPreparation { service: self.service.id, slot });
+        }
+    }
+
+    /// How the slot stands if it gets no task now.
+    fn waits_before_next(&mut self, history: &SlotHistory<'r, 'a>, goal: &Goal<'r>) -> Option<Standing> {
+        let last = history.last();
+        match restart::when_to_replace(self.service, goal.version, history, self.now) {
+            Replace::Now => {}
+            Replace::At(at) => {
+                self.draft.wake(at);
+                self.budget.blocker.get_or_insert(history.slot());
+                self.draft.explain(last.task.id, false, || "its slot waits for the restart delay".to_owned());
+                return Some(Standing::Moving);
+            }
+            Replace::Never if restart::is_complete(self.service, &last) => return Some(Standing::Settled),
+            Replace::Never => {
+                let name = &self.service.spec.name;
+                let why = format!(
+                    "its restart policy allows no further attempt; 'shoal service update --force {name}' starts again"
+                );
+                return Some(self.block(last, None, why));
+            }
+        }
+        let is_returning =
+            |node: &Node| node.liveness == Liveness::Down && last.task.status.since > node.liveness_since;
+        if last.ended_by_itself()
+            && last.task.status.state != TaskState::Orphaned
+            && last.node.is_some_and(is_returning)
+            && self.draft.waits(last.task.status.since, RETURN_TIMEOUT, self.now)
+        {
+            self.draft.explain(last.task.id, false, || "its host is returning".to_owned());
+            return Some(Standing::Moving);
+        }
+        // A task whose end cannot be known now gets a pending successor, which says why it waits.
+        let ends_soon = |view: &&TaskView<'a>| view.task.is_stopping() && !view.lost && !view.silent;
+        let is_given_up = |view: &&TaskView<'a>| view.silent && !self.state.may_still_write(view.task);
+        let stopping = history.tasks().iter().find(|view| ends_soon(view) || is_given_up(view));
+        if let Some(stopping) = stopping.filter(|_| self.ends_first()) {
+            self.draft.explain(stopping.task.id, false, || "the next task starts when this one has ended".to_owned());
+            return Some(Standing::Moving);
+        }
+        // A pending task would end the preparation, which keeps the place on the host that the data moves to.
+        let moved = goal.moved.filter(|_| self.state.preparations.contains_key(&(self.service.id, history.slot())))?;
+        self.draft
+            .explain(last.task.id, false, || format!("waits for {}, which is being moved", moved.storage.described()));
+        Some(Standing::Moving)
+    }
+
+    fn check_predecessor(&self, slot: Slot) -> Result<(), String> {
+        let Some(task) = self.state.predecessor(self.service, slot) else { return Ok(()) };
+        let host = task.node.map(|node| self.state.hostname(node)).unwrap_or_default();
+        Err(match silence::still_writes(task, self.state) {
+            Some(why) => format!("waits for the end of {} on {host}, which is silent: {why}", task.id),
+            None => format!("waits for the end of {} on {host}", task.id),
+        })
+    }
+
+    /// The node that has prepared for the slot's next task, if the task still fits there. It is counted there.
+    fn prepared_node(&mut self, slot: Slot, goal: &Goal<'r>) -> Option<NodeId> {
+        let prepared = self.state.preparations.get(&(self.service.id, slot))?;
+        let old = Replaced { task: self.state.tasks.get(&prepared.old)?, ends_first: false };
+        let is_held = !matches!(prepared.status, PreparationStatus::Failed(_));
+        let may_start = self.awaits.is_none() || goal.version != self.service.spec_version;
+        (is_held && may_start && self.hosts.accepts(goal.version, prepared.node, old, false)).then(|| {
+            let spec = &self.hosts.at(goal.version).spec;
+            self.hosts.board.redeem(prepared.node, spec, prepared.old);
+            prepared.node
+        })
+    }
+}

@@ -1,0 +1,175 @@
+//! The steps up to the switch, for a slot whose task is on a host that answers.
+
+use std::collections::BTreeSet;
+
+use shoal_common::{Level, NodeId, data::SlotName, preparation::PreparationStatus};
+use shoal_state::{Data, TaskChange};
+
+use super::{Replacer, Standing, stays};
+use crate::{
+    board::{Replaced, TaskView},
+    orchestrator::{
+        goal::{Cause, Goal},
+        preparation::{self, Failure, PAUSE},
+    },
+    scheduler::Wish,
+};
+
+impl<'r, 'a: 'r> Replacer<'r, 'a> {
+    /// Reserves a host, lets it prepare, and switches.
+    pub(super) fn replace(&mut self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> Standing {
+        // The task of a job serves nobody. A move that names no host comes from a cluster that cannot prepare for it.
+        let Some(own) = old.task.node.filter(|_| self.service.spec.job.is_none()) else {
+            return self.end(old, Some(cause), goal);
+        };
+        if goal.moved.is_some() && goal.node.is_none() {
+            return self.end(old, Some(cause), goal);
+        }
+        let replaced = self.replaced(old, goal);
+        let begun = self.state.preparations.get(&(self.service.id, old.task.slot)).filter(|it| {
+            (it.old, it.spec_version) == (old.task.id, goal.version) && goal.node.is_none_or(|node| node == it.node)
+        });
+        let Some(begun) = begun else { return self.reserve(old, cause, goal) };
+        let Some(failure) = preparation::failure(self.service, begun, own, self.now, &mut self.draft) else {
+            if !self.hosts.accepts(goal.version, begun.node, replaced, goal.moved.is_some()) {
+                self.cancel_preparation(old.task.slot);
+                return self.reserve(old, cause, goal);
+            }
+            return self.follow(old, cause, goal, begun.node, begun.status == PreparationStatus::Done);
+        };
+        let refused: BTreeSet<NodeId> = begun.refused.iter().copied().chain([begun.node]).collect();
+        if let Some(node) = self.next_to_try(replaced, own, goal, &refused, &failure) {
+            return self.prepare(old, cause, goal, node, refused);
+        }
+        let is_update = self.service.update.as_ref().is_some_and(|update| update.state.is_under_way());
+        if !is_update && !self.draft.waits(begun.since, PAUSE, self.now) {
+            return self.reserve(old, cause, goal);
+        }
+        let why = format!("{} cannot run the new task: {}", self.state.hostname(begun.node), failure.why);
+        self.block(old, Some(cause), why.clone());
+        Standing::Unprepared(format!("{} keeps its old version, because {why}", old.task.name()))
+    }
+
+    fn replaced(&self, old: TaskView<'a>, goal: &Goal<'r>) -> Replaced<'a> {
+        Replaced { task: old.task, ends_first: self.ends_first() || goal.moved.is_some() || !old.serves() }
+    }
+
+    fn reserve(&mut self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> Standing {
+        if old.serves() && !self.budget.may_prepare(goal, &mut self.draft) {
+            return self.queue(old, cause);
+        }
+        if let Some(why) = self.awaits.filter(|_| goal.version == self.service.spec_version) {
+            return self.block(old, Some(cause), why.to_owned());
+        }
+        if self.hosts.are_checking(self.now, &mut self.draft) {
+            self.draft.explain(old.task.id, false, || stays(old, Some(cause), "hosts are checking its mounts"));
+            return Standing::Moving;
+        }
+        let wish = Wish { old: Some(self.replaced(old, goal)), only: goal.node, ..Wish::of(old.task.slot) };
+        match self.hosts.choose(goal.version, wish) {
+            Ok(node) => self.prepare(old, cause, goal, node, BTreeSet::new()),
+            Err(why) => self.block(old, Some(cause), why),
+        }
+    }
+
+    /// The next host to try after a failed preparation: first that of the old task, then any other. Before level 6, the
+    /// log cannot record which hosts have tried.
+    fn next_to_try(
+        &mut self,
+        old: Replaced<'a>,
+        own: NodeId,
+        goal: &Goal<'r>,
+        refused: &BTreeSet<NodeId>,
+        failure: &Failure,
+    ) -> Option<NodeId> {
+        if failure.is_final || goal.node.is_some() {
+            return None;
+        }
+        let wish = Wish { old: Some(old), avoids: refused, ..Wish::of(old.task.slot) };
+        let in_place = self.hosts.accepts(goal.version, own, old, false);
+        let in_place = in_place.then(|| self.hosts.choose(goal.version, Wish { only: Some(own), ..wish }).ok());
+        let tries_others = self.state.level >= Level::PREPARES_TASKS;
+        in_place.flatten().or_else(|| tries_others.then(|| self.hosts.choose(goal.version, wish).ok()).flatten())
+    }
+
+    fn prepare(
+        &mut self,
+        old: TaskView<'a>,
+        cause: Cause<'r>,
+        goal: &Goal<'r>,
+        node: NodeId,
+        mut refused: BTreeSet<NodeId>,
+    ) -> Standing {
+        if self.state.level < Level::PULLS_FIRST {
+            return self.follow(old, cause, goal, node, true);
+        }
+        if self.state.level < Level::PREPARES_TASKS {
+            refused.clear();
+        }
+        let (spec_version, is_ready) = (goal.version, self.hosts.is_ready(goal.version, node));
+        self.draft.push(TaskChange::Prepare { old: old.task.id, spec_version, node, is_ready, refused });
+        // Switch in the next decision, which sees the preparations of all slots on the board.
+        self.follow(old, cause, goal, node, false)
+    }
+
+    /// Waits for the preparation on `node`, and then switches.
+    fn follow(
+        &mut self,
+        old: TaskView<'a>,
+        cause: Cause<'r>,
+        goal: &Goal<'r>,
+        node: NodeId,
+        is_done: bool,
+    ) -> Standing {
+        if !is_done || goal.moved.is_some_and(|data| !self.is_move_prepared(data)) {
+            let why = || format!("{} prepares for the new task", self.state.hostname(node));
+            self.draft.explain(old.task.id, false, || stays(old, Some(cause), &why()));
+            if old.serves() {
+                self.budget.prepare(goal);
+            }
+            return Standing::Moving;
+        }
+        if old.serves() && !self.budget.switch(goal, &mut self.draft) {
+            return self.queue(old, cause);
+        }
+        if self.replaced(old, goal).ends_first {
+            return self.end(old, Some(cause), goal);
+        }
+        let (old, spec_version) = (old.task.id, goal.version);
+        let spec = &self.hosts.at(spec_version).spec;
+        self.hosts.board.redeem(node, spec, old);
+        self.draft.push(TaskChange::CreateSuccessor {
+            old,
+            spec_version,
+            node: Some(node),
+            why_pending: String::new(),
+        });
+        Standing::Moving
+    }
+
+    /// Whether the other host has prepared for all slots whose data one command moves. They end together, because the
+    /// copy begins only when none of them runs.
+    fn is_move_prepared(&self, moved: &Data) -> bool {
+        let token = |data: &Data| data.lease.map(|lease| lease.token);
+        let same = self.state.claims_on(moved.node).filter(|(_, data)| token(data) == token(moved));
+        let slots: BTreeSet<&SlotName> = same.map(|(claim, _)| &claim.of).collect();
+        let mut tasks = self.state.tasks_of_node(moved.node).filter(|it| it.is_live() && it.service == self.service.id);
+        tasks.all(|task| {
+            let preparation = self.state.preparations.get(&(task.service, task.slot));
+            !slots.contains(&task.slot_name()) || preparation.is_some_and(|it| it.status == PreparationStatus::Done)
+        })
+    }
+
+    fn queue(&mut self, old: TaskView<'a>, cause: Cause<'r>) -> Standing {
+        let (name, blocker) = (&self.service.spec.name, self.budget.blocker);
+        self.draft.explain(old.task.id, blocker.is_some(), || match blocker {
+            Some(slot) => {
+                let why =
+                    format!("{name}.{slot} does not serve, and the update parallelism lets no further replica stop");
+                stays(old, Some(cause), &why)
+            }
+            None => stays(old, Some(cause), "it waits for its turn"),
+        });
+        Standing::Queued
+    }
+}

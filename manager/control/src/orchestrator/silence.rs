@@ -1,0 +1,83 @@
+//! Tasks on silent hosts. Silence is not death: such a task gets no traffic, but is given up only when another has
+//! taken its place.
+
+use std::time::Duration;
+
+use shoal_common::{Timestamp, node::Availability, service::ReplaceAfter};
+use shoal_state::{Contact, Node, Service, State, Task, TaskChange};
+
+use crate::{
+    board::{Board, TaskView},
+    draft::Draft,
+    liveness::TIMEOUT,
+};
+
+/// How long the other hosts may take to return, after most hosts were silent or have booted.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a daemon that has announced its restart may take for it.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Takes the traffic from the tasks of silent hosts, and gives it back. A task keeps its traffic if no other serves,
+/// because it may well run. A task that was told to end is given up, unless it may still write.
+pub(crate) fn follow(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) {
+    let concerned = |view: &&TaskView<'_>| view.silent || (!view.task.contact.is_known() && !view.lost);
+    let mut concerned = tasks.iter().filter(concerned).peekable();
+    let any_serves = concerned.peek().is_some() && tasks.iter().any(TaskView::serves);
+    for view in concerned {
+        let contact = match view.silent {
+            false => Contact::Known,
+            true if view.is_live() && view.is_running() && !any_serves => Contact::LastResort,
+            true => Contact::Unknown,
+        };
+        if view.silent && view.task.is_stopping() && !state.may_still_write(view.task) {
+            draft.push(TaskChange::Orphan { task: view.task.id });
+        } else if contact != view.task.contact {
+            draft.push(TaskChange::SetContact { task: view.task.id, contact });
+        }
+    }
+}
+
+/// Why the service's tasks on this silent node are not replaced now. A drain says that the user does not expect the
+/// host back.
+pub(super) fn holds(
+    service: &Service,
+    node: &Node,
+    board: &Board<'_>,
+    now: Timestamp,
+    draft: &mut Draft,
+) -> Option<String> {
+    let outage = board.state.outage.filter(|at| *at >= node.liveness_since);
+    let why = match service.spec.placement.replace_after {
+        _ if node.availability == Availability::Drain => return None,
+        Some(ReplaceAfter::Never) => format!("its service has --replace-after never; {}", if_off(node, board.state)),
+        _ if board.are_most_silent() => {
+            format!("so are most hosts, so no task is replaced; {}", if_off(node, board.state))
+        }
+        _ if outage.is_some_and(|at| draft.waits(at, OUTAGE_TIMEOUT, now)) => {
+            format!("other hosts have just returned, so it gets {OUTAGE_TIMEOUT:?} to follow")
+        }
+        _ if node.restarts.is_some_and(|at| draft.waits(at, RESTART_TIMEOUT, now)) => {
+            format!("its daemon is restarting, and gets {RESTART_TIMEOUT:?} for that")
+        }
+        Some(after @ ReplaceAfter::Silence(time))
+            if draft.waits(node.liveness_since, time.saturating_sub(TIMEOUT), now) =>
+        {
+            format!("its service has --replace-after {after}")
+        }
+        Some(ReplaceAfter::Silence(_)) | None => return None,
+    };
+    Some(why)
+}
+
+/// Why no task may take the place of this one, if its host is silent and it may still write to shared storage.
+pub(super) fn still_writes(task: &Task, state: &State) -> Option<String> {
+    let node = state.silent_node(task).filter(|_| state.may_still_write(task))?;
+    Some(match task.lease {
+        Some(lease) => format!("the task may write to its shared storage until its lease of {lease:?} has run out"),
+        None => format!("the task has no lease, and may still write to its shared storage; {}", if_off(node, state)),
+    })
+}
+
+fn if_off(node: &Node, state: &State) -> String {
+    format!("if the host is off, 'shoal node rm {}' says so", state.node_name(node.id))
+}

@@ -1,0 +1,226 @@
+//! Judges an update: which slots have proven the new version, which have failed, and when the update pauses, goes back
+//! or is complete. It replaces no task itself.
+//!
+//! The state records a proof and the end of an update, because tasks are forgotten later. All else follows from the
+//! tasks of the slots.
+
+use std::time::Duration;
+
+use shoal_common::{
+    Level, TaskId, Timestamp,
+    service::{FailureAction, RestartCondition, UpdatePolicy, UpdateState},
+    task::TaskState,
+};
+use shoal_state::{Service, State, TaskChange, UpdateStatus};
+
+use super::{replace::Standing, restart};
+use crate::{
+    board::TaskView,
+    draft::Draft,
+    history::{SlotHistory, is_attempt},
+};
+
+/// How many tasks of the new version may fail in one slot, if the policy tolerates failures. Then the slot returns to
+/// its last good version, and the update goes on with the others.
+const MAX_TRIALS: usize = 3;
+
+/// An update that is under way or paused.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Update<'u> {
+    service: &'u Service,
+    status: &'u UpdateStatus,
+    policy: UpdatePolicy,
+    /// How long new tasks are watched for failures.
+    watch: Duration,
+    now: Timestamp,
+}
+
+/// What the tasks of one slot say about the new version.
+#[derive(Debug, Default)]
+pub(super) struct Trial {
+    pub(super) progress: Progress,
+    /// The first tasks that have failed, each with the reason.
+    pub(super) failures: Vec<(TaskId, String)>,
+    /// When the slot got its first task in this update.
+    began: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Progress {
+    #[default]
+    Open,
+    /// A new task runs, and is watched for failure.
+    Watched,
+    Done,
+    /// The update has given up on the slot.
+    Left,
+}
+
+impl<'u> Update<'u> {
+    /// `None` also while the update waits for other services.
+    pub(super) fn of(service: &'u Service, now: Timestamp) -> Option<Self> {
+        let status = service.unfinished_update().filter(|_| service.awaits.is_empty())?;
+        let policy = if status.state.is_rollback() { service.spec.rollback } else { service.spec.update };
+        Some(Self { service, status, policy, watch: service.spec.watched_for(&policy), now })
+    }
+
+    pub(super) fn is_under_way(&self) -> bool {
+        self.status.state.is_under_way()
+    }
+
+    /// Judges a slot, and records its proof. Tasks that ended before this update began do not count.
+    pub(super) fn trial(&self, history: &SlotHistory<'_, '_>, state: &State, draft: &mut Draft) -> Trial {
+        let version = self.service.spec_version;
+        let is_new = |view: &TaskView<'_>| view.task.spec_version == version;
+        let serving = history.live().find(|view| is_new(view) && view.serves());
+        let proven = serving.filter(|view| !draft.waits(view.started(), self.watch, self.now));
+        let good = state.proven.get(&(self.service.id, history.slot())).copied().or(self.status.good);
+        if let Some(view) = proven.filter(|_| state.level >= Level::KEEPS_VERSIONS && good != Some(version)) {
+            draft.push(TaskChange::Prove { task: view.task.id });
+        }
+        if !self.is_under_way() {
+            return Trial::default();
+        }
+        let own = || history.tasks().iter().filter(|view| is_new(view) && view.task.id > self.status.after);
+        let failed = own().filter_map(|view| Some((view, self.failure(view, draft)?)));
+        let failed: Vec<(&TaskView<'_>, String)> = failed.take(MAX_TRIALS).collect();
+        let policy = &self.service.spec.restart;
+        let gives_up = failed.len() == MAX_TRIALS
+            || failed.iter().any(|(view, _)| !self.has_failed(view) || policy.condition == RestartCondition::None)
+            || (policy.max_attempts > 0 && failed.len() > policy.max_attempts as usize);
+        let has_passed = proven.is_some()
+            || own().any(|view| view.ended_by_itself() && lifetime(view).is_some_and(|ran| ran >= self.watch))
+            || (restart::has_completed(self.service, history) && is_new(&history.last()))
+            // A slot that has never had a host was no better off before.
+            || history.tasks().iter().all(|view| view.task.node.is_none()) && history.current().is_some();
+        let progress = match serving {
+            _ if has_passed && history.live().all(|view| is_new(&view)) => Progress::Done,
+            Some(_) => Progress::Watched,
+            None if gives_up => Progress::Left,
+            None => Progress::Open,
+        };
+        let failures = failed.into_iter().map(|(view, why)| (view.task.id, why)).collect();
+        Trial { progress, failures, began: own().next().map(|view| view.task.created) }
+    }
+
+    /// Why a task of the new version counts against it: it has failed while it was watched, or has not run in time.
+    fn failure(&self, view: &TaskView<'_>, draft: &mut Draft) -> Option<String> {
+        let (task, timeout) = (view.task, self.policy.timeout);
+        if self.has_failed(view) {
+            let ran = lifetime(view);
+            return ran.is_none_or(|ran| ran < self.watch).then(|| why_failed(view, ran));
+        }
+        if task.started.is_some() || task.node.is_none() || view.silent || view.ended_by_itself() || timeout.is_zero() {
+            return None;
+        }
+        let is_late = match task.status.state.is_terminal() {
+            true => task.status.since.since(task.created) >= timeout,
+            false => !draft.waits(task.status.since, timeout, self.now),
+        };
+        is_late.then(|| {
+            let state = task.status.state.to_string().to_lowercase();
+            let colon = if task.status.message.is_empty() { "" } else { ": " };
+            format!("{} does not run after {timeout:?}: it is {state}{colon}{}", task.name(), task.status.message)
+        })
+    }
+
+    fn has_failed(&self, view: &TaskView<'_>) -> bool {
+        view.task.status.state == TaskState::Unhealthy
+            || is_attempt(self.service.spec_version, view) && !restart::is_complete(self.service, view)
+    }
+
+    /// Pauses the update or rolls it back, if more slots have failed than the policy tolerates.
+    pub(super) fn stop_for_failures(&self, slots: &[(&Trial, Standing)]) -> Option<TaskChange> {
+        let failures = failures(slots.iter());
+        let too_many = self.policy.max_failure_ratio.is_exceeded(failures.len(), slots.len());
+        (too_many && self.policy.failure_action != FailureAction::Continue).then(|| self.stop(reasons(&failures)))
+    }
+
+    /// Ends the update when no slot is left to do, or when none has moved for the policy's timeout. `is_proving` says
+    /// that a slot will soon give its part of the budget back.
+    pub(super) fn end(&self, slots: &[(&Trial, Standing)], is_proving: bool, draft: &mut Draft) -> Option<TaskChange> {
+        let is_left = |(trial, standing): &&(&Trial, Standing)| {
+            trial.progress == Progress::Left
+                || matches!(standing, Standing::Unprepared(_)) && trial.progress != Progress::Done
+        };
+        let open = || slots.iter().filter(|slot| slot.0.progress != Progress::Done && !is_left(slot));
+        if open().next().is_none() {
+            // Even if the policy tolerates the failures, an update that has left slots behind is not complete.
+            let left = failures(slots.iter().filter(is_left));
+            return Some(match (left.is_empty(), self.status.state.is_rollback()) {
+                (true, false) => self.step(UpdateState::Completed, reasons(&failures(slots.iter()))),
+                (true, true) => self.step(UpdateState::RollbackCompleted, reasons(&failures(slots.iter()))),
+                (false, false) => self.step(UpdateState::Paused, reasons(&left)),
+                (false, true) => self.step(UpdateState::RollbackPaused, reasons(&left)),
+            });
+        }
+        let (timeout, waits) =
+            (self.policy.timeout, |it: &Standing| matches!(it, Standing::Queued | Standing::Blocked(_)));
+        if timeout.is_zero() || is_proving || !open().all(|(_, standing)| waits(standing)) {
+            return None;
+        }
+        let since = slots.iter().filter_map(|(trial, _)| trial.began).fold(self.status.started, Timestamp::max);
+        if draft.waits(since, timeout, self.now) {
+            return None;
+        }
+        let blocked =
+            slots.iter().find_map(|(_, it)| if let Standing::Blocked(why) = it { Some(&**why) } else { None });
+        Some(self.stop(format!("no progress for {timeout:?}: {}", blocked.unwrap_or("too few replicas serve"))))
+    }
+
+    fn stop(&self, why: String) -> TaskChange {
+        match (self.policy.failure_action, self.status.state.is_rollback()) {
+            (FailureAction::Rollback, false) if self.status.back_to.is_some() => {
+                self.step(UpdateState::RollbackStarted, why)
+            }
+            (FailureAction::Rollback, false) => {
+                self.step(UpdateState::Paused, format!("{why}; there is no earlier version to go back to"))
+            }
+            (FailureAction::Pause | FailureAction::Continue, false) => self.step(UpdateState::Paused, why),
+            (FailureAction::Pause | FailureAction::Continue | FailureAction::Rollback, true) => {
+                self.step(UpdateState::RollbackPaused, why)
+            }
+        }
+    }
+
+    fn step(&self, to: UpdateState, why: String) -> TaskChange {
+        TaskChange::StepUpdate { service: self.service.id, version: self.service.version, to, why }
+    }
+}
+
+/// How long a task has run until its last change of state.
+fn lifetime(view: &TaskView<'_>) -> Option<Duration> {
+    view.task.started.map(|started| view.task.status.since.since(started))
+}
+
+fn why_failed(view: &TaskView<'_>, ran: Option<Duration>) -> String {
+    let status = &view.task.status;
+    let reason = match (status.message.as_str(), status.exit_code) {
+        ("", Some(code)) => format!("exit code {code}"),
+        ("", None) => status.state.to_string().to_lowercase(),
+        (message, _) => message.to_owned(),
+    };
+    match ran {
+        Some(ran) => format!("{} failed {ran:?} after its start: {reason}", view.task.name()),
+        None => format!("{} did not start: {reason}", view.task.name()),
+    }
+}
+
+/// The reason of each slot that has failed.
+fn failures<'s>(slots: impl Iterator<Item = &'s (&'s Trial, Standing)>) -> Vec<&'s str> {
+    let why = |(trial, standing): &'s (&Trial, Standing)| match (trial.failures.first(), standing) {
+        (Some((_, why)), _) => Some(why.as_str()),
+        (None, Standing::Unprepared(why)) if trial.progress != Progress::Done => Some(why.as_str()),
+        (None, _) => None,
+    };
+    slots.filter_map(why).collect()
+}
+
+/// The first reason, and how many more slots have failed.
+fn reasons(failures: &[&str]) -> String {
+    match failures {
+        [] => String::new(),
+        [only] => (*only).to_owned(),
+        [first, more @ ..] => format!("{first} (and {} more)", more.len()),
+    }
+}

@@ -1,0 +1,251 @@
+//! The laws of availability, in a deterministic simulation of the real state and leader with modelled hosts.
+//!
+//! A history mixes the commands of an operator with faults, one second at a time. `laws` has what must hold.
+//! `SHOAL_TEST_HISTORIES` sets the number of histories, and `SHOAL_TEST_FIRST_SEED` the first one.
+
+mod host;
+mod laws;
+mod operator;
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::Duration,
+};
+
+use shoal_common::{NodeId, Timestamp, node::Availability};
+use shoal_control::{Leases, Liveness, decide, liveness::TIMEOUT};
+use shoal_state::{Command, State, TaskChange, violations};
+
+use crate::{
+    lab::Lab,
+    seeded::{self, Random},
+};
+use host::Host;
+use laws::Ledger;
+use operator::Move;
+
+/// How many things happen in one history, before it comes to rest.
+const EVENTS: usize = 16;
+/// Seeds that have shown a fault. They always run.
+const FOUND_FAULTS: [u64; 0] = [];
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A fault that a law has to notice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Planted {
+    LeaderHasNoBudget,
+    LeaderForgetsGoodVersions,
+    SupervisorsDoNotFreeze,
+    DirectoriesHoldNoData,
+    LeaderNeverPrepares,
+}
+
+struct World {
+    lab: Lab,
+    hosts: Vec<Host>,
+    random: Random,
+    /// The seconds since the beginning, by a clock that never jumps.
+    clock: u64,
+    /// There is no leader before this second.
+    elected_at: u64,
+    liveness: Liveness,
+    leases: Leases,
+    moving: Option<Move>,
+    ledger: Ledger,
+    planted: Option<Planted>,
+    /// What has happened, for the report of a failure. It is only written when a failed history is run again.
+    steps: Option<Vec<String>>,
+}
+
+impl World {
+    fn new(seed: u64, planted: Option<Planted>, is_logged: bool) -> Self {
+        let mut random = Random(seed);
+        let hosts = 2 + random.below(4) as u64;
+        Self {
+            lab: Lab::new(hosts),
+            hosts: (1..=hosts).map(|n| Host::new(NodeId(n), n)).collect(),
+            random,
+            clock: 0,
+            elected_at: 0,
+            liveness: Liveness::new(Timestamp(0), TIMEOUT),
+            leases: Leases::default(),
+            moving: None,
+            ledger: Ledger::default(),
+            planted,
+            steps: is_logged.then(Vec::new),
+        }
+    }
+
+    /// Returns how many tasks were replaced, or which law was broken and how.
+    fn run(seed: u64, planted: Option<Planted>) -> Result<usize, String> {
+        let live = |world: &mut Self| {
+            catch_unwind(AssertUnwindSafe(|| world.live())).unwrap_or_else(|_| Err("it has panicked".to_owned()))
+        };
+        live(&mut Self::new(seed, planted, false)).map_err(|broken| {
+            let mut again = Self::new(seed, planted, true);
+            drop(live(&mut again));
+            format!("{broken}\n{}", again.steps.unwrap_or_default().join("\n"))
+        })
+    }
+
+    fn live(&mut self) -> Result<usize, String> {
+        self.begin();
+        self.pass(8)?;
+        for _ in 0..EVENTS {
+            self.happen();
+            let seconds = [0, 1, 1, 2, 4, 7, 12, 25][self.random.below(8)];
+            self.pass(seconds)?;
+        }
+        self.pass(40)?;
+        self.lead_on()?;
+        laws::each_slot_is_at_its_goal_or_says_why(&self.lab.state, self.lab.now)?;
+        self.repair();
+        self.pass(12)?;
+        self.deploy_good_versions();
+        for _ in 0..40 {
+            self.pass(10)?;
+            if laws::has_recovered(&self.lab.state).is_ok() {
+                break;
+            }
+        }
+        laws::has_recovered(&self.lab.state)?;
+        assert_eq!(violations(&self.lab.state), Vec::<String>::new());
+        Ok(self.ledger.ended)
+    }
+
+    fn note(&mut self, what: impl FnOnce() -> String) {
+        if let Some(steps) = &mut self.steps {
+            steps.push(format!("{:4} {}", self.clock, what()));
+        }
+    }
+
+    fn has_leader(&self) -> bool {
+        self.clock >= self.elected_at
+    }
+
+    fn steady(&self) -> Timestamp {
+        Timestamp(self.clock * 1000)
+    }
+
+    fn pass(&mut self, seconds: u64) -> Result<(), String> {
+        for _ in 0..seconds {
+            self.clock += 1;
+            self.lab.pass(SECOND);
+            for host in 0..self.hosts.len() {
+                self.work(host)?;
+            }
+            laws::data_has_one_writer(&self.hosts, self.clock)?;
+            if self.has_leader() {
+                self.watch_hosts();
+                self.lead_on()?;
+                self.go_on_moving();
+            }
+        }
+        Ok(())
+    }
+
+    fn watch_hosts(&mut self) {
+        let nodes = self.liveness.verdicts(&self.lab.state, self.steady());
+        let verdicts = (!nodes.is_empty()).then_some(Command::SetLiveness { nodes });
+        for command in verdicts.into_iter().chain(self.leases.expired(&self.lab.state, self.steady())) {
+            self.note(|| format!("  {command:?}"));
+            self.lab.propose(command).unwrap();
+        }
+    }
+
+    /// Lets the leader decide until it has nothing to propose. Some of its entries are logged twice.
+    fn lead_on(&mut self) -> Result<(), String> {
+        for _ in 0..30 {
+            let commands = self.decide();
+            if commands.is_empty() {
+                return Ok(());
+            }
+            let before = self.lab.state.clone();
+            self.ledger.observe(&before, self.lab.now);
+            for command in commands {
+                self.note(|| format!("  {command:?}"));
+                if self.random.below(16) == 0 {
+                    self.lab.propose(command.clone()).unwrap();
+                }
+                self.lab.propose(command).unwrap();
+            }
+            self.ledger.check_decision(&before, &self.lab.state)?;
+        }
+        Err("the leader does not come to rest".to_owned())
+    }
+
+    fn decide(&mut self) -> Vec<Command> {
+        let changed = |change: fn(&mut State)| {
+            let mut state = self.lab.state.clone();
+            change(&mut state);
+            decide(&state, self.lab.now).commands
+        };
+        match self.planted {
+            Some(Planted::LeaderHasNoBudget) => {
+                changed(|state| each_service(state, |it| it.spec.update.parallelism = 0))
+            }
+            Some(Planted::LeaderForgetsGoodVersions) => {
+                changed(|state| each_service(state, |it| it.update.iter_mut().for_each(|update| update.good = None)))
+            }
+            Some(Planted::LeaderNeverPrepares) => {
+                let mut commands = changed(|_| {});
+                commands.retain_mut(|command| {
+                    let Command::Orchestrate { changes } = command else { return true };
+                    changes.retain(|change| !matches!(change, TaskChange::Prepare { .. }));
+                    !changes.is_empty()
+                });
+                commands
+            }
+            // `Lab::decide` also compares the decision with that of a new leader.
+            _ if self.random.below(8) == 0 => self.lab.decide().commands,
+            _ => self.lab.survey.get_mut().decide(&self.lab.state, self.lab.now).commands,
+        }
+    }
+
+    /// The managers elect another leader, which knows only the log. Its wall clock may differ from the last one's.
+    fn elect(&mut self, after: u64) {
+        self.elected_at = self.clock + after;
+        self.lab.survey = Default::default();
+        self.liveness = Liveness::new(Timestamp(self.elected_at * 1000), TIMEOUT);
+        self.leases = Leases::default();
+        self.lab.pass(Duration::from_secs([0, 0, 1, 30][self.random.below(4)]));
+    }
+
+    /// Ends all faults, and makes each host fit for every task.
+    fn repair(&mut self) {
+        self.note(|| "everything is repaired".to_owned());
+        self.elected_at = self.elected_at.min(self.clock);
+        for host in 0..self.hosts.len() {
+            self.mend(host);
+            let node = self.hosts[host].node.unwrap().0;
+            self.lab.availability(node, Availability::Active);
+            self.lab.label(node, "disk", "ssd");
+        }
+    }
+}
+
+fn each_service(state: &mut State, change: impl Fn(&mut shoal_state::Service)) {
+    for id in state.services.keys().copied().collect::<Vec<_>>() {
+        change(state.services.get_mut(&id).unwrap());
+    }
+}
+
+#[test]
+fn the_laws_hold_in_random_histories() {
+    let (histories, replaced) = seeded::run_all(&FOUND_FAULTS, 300, |seed| World::run(seed, None));
+    assert!(replaced > 3 * histories, "the leader has ended only {replaced} tasks");
+}
+
+#[test]
+fn each_law_catches_a_planted_fault() {
+    for (law, planted) in [
+        ("law A", Planted::LeaderHasNoBudget),
+        ("law B", Planted::LeaderForgetsGoodVersions),
+        ("law C", Planted::SupervisorsDoNotFreeze),
+        ("law D", Planted::DirectoriesHoldNoData),
+        ("law E", Planted::LeaderNeverPrepares),
+    ] {
+        let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
+        assert!((0..500).any(is_caught), "{law} misses {planted:?}");
+    }
+}

@@ -1,0 +1,280 @@
+//! A modelled host: its power, its daemon, its link, its disk and its processes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use shoal_common::{
+    LogIndex, NodeId, TaskId,
+    data::{Inventory, VolumeInstanceId},
+    directory::{DataKind, HostPath, HostPaths},
+    node::Liveness,
+    preparation::PreparationStatus,
+    task::{DesiredState, TaskState},
+};
+use shoal_state::{Command, PathsReport, PreparationReport, Task, TaskReport};
+
+use super::{Planted, World};
+
+pub(super) const VOLUME: &str = "data";
+pub(super) const DIRECTORY: &str = "/srv/data";
+pub(super) const SHARED: &str = "/mnt/data";
+
+#[derive(Debug)]
+pub(super) struct Host {
+    /// `None` after `node rm`.
+    pub(super) node: Option<NodeId>,
+    /// The number in its hostname.
+    pub(super) number: u64,
+    pub(super) has_power: bool,
+    pub(super) has_daemon: bool,
+    pub(super) has_link: bool,
+    pub(super) has_registry: bool,
+    /// Whether the daemon has described the host to a manager since its start.
+    pub(super) has_session: bool,
+    pub(super) boots: u64,
+    images: BTreeSet<String>,
+    /// The identity of the data in its volume, and that volume's instance.
+    pub(super) volume: Option<(u64, VolumeInstanceId)>,
+    /// The identity of the data in its directory.
+    pub(super) directory: Option<u64>,
+    /// The tasks of its last assignment, and the entry that it is from.
+    assigned: (LogIndex, BTreeMap<TaskId, Arc<Task>>),
+    pub(super) processes: BTreeMap<TaskId, Process>,
+    /// Whether the managers may lack something that the host would report.
+    pub(super) has_news: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Process {
+    pub(super) task: Arc<Task>,
+    pub(super) phase: Phase,
+    /// The second in which the phase began.
+    since: u64,
+    /// How many seconds each of its start and its stop takes.
+    slowness: u64,
+    /// When the lease runs out.
+    deadline: Option<u64>,
+    /// The identity of the data that it writes to.
+    pub(super) data: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The program runs, and is not healthy yet.
+    Starting,
+    Running,
+    Stopping,
+    Ended(TaskState),
+}
+
+impl Process {
+    fn is_frozen(&self, clock: u64) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= clock)
+    }
+
+    pub(super) fn runs(&self, clock: u64) -> bool {
+        !matches!(self.phase, Phase::Ended(_)) && !self.is_frozen(clock)
+    }
+
+    /// What the program does by itself. The name of its image says how it behaves.
+    fn next_phase(&self, clock: u64) -> Phase {
+        let (age, failed) = (clock - self.since, Phase::Ended(TaskState::Failed));
+        match (self.phase, self.task.spec.container.image.split('-').next().unwrap()) {
+            (Phase::Starting, "broken") => failed,
+            (Phase::Starting, "hanging") => Phase::Starting,
+            (Phase::Starting, _) if age >= self.slowness => Phase::Running,
+            (Phase::Running, "brief") if age >= 2 => failed,
+            (Phase::Running, "late") if age >= 12 => failed,
+            (Phase::Running, _) if age >= 6 && self.task.service_name.as_str() == "job" => {
+                Phase::Ended(TaskState::Complete)
+            }
+            (Phase::Stopping, _) if age >= self.slowness => Phase::Ended(TaskState::Shutdown),
+            (phase, _) => phase,
+        }
+    }
+}
+
+impl Host {
+    pub(super) fn new(node: NodeId, number: u64) -> Self {
+        Self {
+            node: Some(node),
+            number,
+            has_power: true,
+            has_daemon: true,
+            has_link: true,
+            has_registry: true,
+            has_session: false,
+            boots: 0,
+            images: BTreeSet::new(),
+            volume: None,
+            directory: None,
+            assigned: Default::default(),
+            processes: BTreeMap::new(),
+            has_news: true,
+        }
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.has_power && self.has_daemon && self.has_link
+    }
+
+    pub(super) fn power_off(&mut self) {
+        (self.has_power, self.has_session, self.has_news) = (false, false, true);
+        self.boots += 1;
+        for process in self.processes.values_mut().filter(|process| !matches!(process.phase, Phase::Ended(_))) {
+            process.phase = Phase::Ended(TaskState::Shutdown);
+        }
+    }
+
+    fn fetch(&mut self, image: &str) -> bool {
+        if self.has_registry && !image.starts_with("missing") && !self.images.contains(image) {
+            self.images.insert(image.to_owned());
+        }
+        self.images.contains(image)
+    }
+
+    /// The data that a task finds on this host. `Err` if that is not the data which its slot has claimed.
+    fn mount(&mut self, task: &Task, new: u64) -> Result<Option<u64>, ()> {
+        match task.spec.mounts().next().and_then(|mount| mount.claimed_source()) {
+            Some(VOLUME) if task.instances.values().any(|it| self.volume.is_none_or(|(_, own)| own != *it)) => Err(()),
+            Some(VOLUME) => Ok(Some(self.volume.get_or_insert((new, VolumeInstanceId(new))).0)),
+            Some(DIRECTORY) if !task.directories.is_empty() && self.directory.is_none() => Err(()),
+            Some(DIRECTORY) => Ok(Some(*self.directory.get_or_insert(new))),
+            Some(_) => Ok(Some(0)),
+            None => Ok(None),
+        }
+    }
+
+    /// Whether an ending task still uses the task's local data. The host then waits with its start.
+    fn is_busy(&self, task: &Task) -> bool {
+        let is_local = task.spec.mounts().any(|mount| mount.claimed_source() != Some(SHARED));
+        let has_it = |other: &Process| other.phase == Phase::Stopping && other.task.service_name == task.service_name;
+        is_local && self.processes.values().any(has_it)
+    }
+}
+
+impl World {
+    /// One second of a host.
+    pub(super) fn work(&mut self, index: usize) -> Result<(), String> {
+        let (clock, has_leader) = (self.clock, self.has_leader());
+        let host = &mut self.hosts[index];
+        for process in host.processes.values_mut().filter(|process| process.runs(clock)) {
+            let next = process.next_phase(clock);
+            if next != process.phase {
+                (process.phase, process.since, host.has_news) = (next, clock, true);
+            }
+        }
+        let Some(node) = host.node.filter(|_| host.is_connected() && has_leader) else { return Ok(()) };
+        if !std::mem::replace(&mut host.has_session, true) {
+            let boot_id = Some(host.boots);
+            self.lab.describe(node.0, |description| description.boot_id = boot_id);
+        }
+        self.follow_assignment(index, node)?;
+        self.report(index, node);
+        self.prepare(index, node);
+        self.liveness.heard(node, self.steady());
+        Ok(())
+    }
+
+    fn follow_assignment(&mut self, index: usize, node: NodeId) -> Result<(), String> {
+        let (clock, state, host) = (self.clock, &self.lab.state, &mut self.hosts[index]);
+        if host.assigned.0 != state.applied {
+            let tasks = state.tasks_of_node(node).filter(|task| !task.status.state.is_terminal());
+            host.assigned = (state.applied, tasks.map(|task| (task.id, Arc::clone(&state.tasks[&task.id]))).collect());
+        }
+        let is_ready = state.nodes[&node].liveness == Liveness::Ready;
+        let freezes = self.planted != Some(Planted::SupervisorsDoNotFreeze);
+        let deadline = |task: &Task| task.lease.filter(|_| freezes).map(|lease| clock + lease.as_secs());
+        host.processes.retain(|id, process| {
+            let task = host.assigned.1.get(id);
+            if let Some(task) = task.filter(|task| is_ready || task.lease.is_none()) {
+                process.deadline = deadline(task);
+            }
+            let is_up = matches!(process.phase, Phase::Starting | Phase::Running);
+            if is_up && task.is_none_or(|task| task.desired == DesiredState::Shutdown) {
+                (process.phase, process.since) = (Phase::Stopping, clock);
+            }
+            // A task with a lease that the managers have given up is killed.
+            task.is_some() || (process.runs(clock) && process.deadline.is_none())
+        });
+        let new = host.assigned.1.values().filter(|task| !host.processes.contains_key(&task.id));
+        for task in new.filter(|task| is_ready || task.lease.is_none()).cloned().collect::<Vec<_>>() {
+            let (phase, data) = match task.desired {
+                DesiredState::Shutdown => (Phase::Ended(TaskState::Shutdown), None),
+                DesiredState::Running if host.is_busy(&task) => continue,
+                DesiredState::Running if !host.fetch(&task.spec.container.image) => {
+                    (Phase::Ended(TaskState::Rejected), None)
+                }
+                DesiredState::Running => match host.mount(&task, self.random.next()) {
+                    Ok(data) => (Phase::Starting, data),
+                    Err(()) => (Phase::Ended(TaskState::Failed), None),
+                },
+            };
+            data.map_or(Ok(()), |data| self.ledger.check_start(&task, data))?;
+            let (slowness, deadline) = ([0, 1, 1, 3, 8][self.random.below(5)], deadline(&task));
+            host.processes.insert(task.id, Process { task, phase, since: clock, slowness, deadline, data });
+            host.has_news = true;
+        }
+        Ok(())
+    }
+
+    /// Reports the volumes and the paths, and then the tasks.
+    fn report(&mut self, index: usize, node: NodeId) {
+        let host = &mut self.hosts[index];
+        if !std::mem::take(&mut host.has_news) {
+            return;
+        }
+        let instances = host.volume.iter().map(|(_, instance)| (VOLUME.parse().unwrap(), *instance));
+        let volumes = instances.clone().map(|(name, _)| (name, None)).collect();
+        let inventory = Inventory { volumes, instances: instances.collect(), ..Inventory::default() };
+        if let Some(report) = self.lab.state.volumes_report(node, inventory) {
+            self.lab.propose(Command::ReportContainers { reports: vec![], volumes: vec![report] }).unwrap();
+        }
+        let kind = if self.planted == Some(Planted::DirectoriesHoldNoData) { DataKind::None } else { DataKind::Local };
+        let (own, shared) =
+            (HostPath { exists: host.directory.is_some(), kind }, HostPath { exists: true, kind: DataKind::Shared });
+        let paths = HostPaths::from([(DIRECTORY.to_owned(), own), (SHARED.to_owned(), shared)]);
+        if self.lab.state.paths.get(&node).is_none_or(|known| **known != paths) {
+            self.lab.propose(Command::ReportPaths { reports: vec![PathsReport { node, paths }] }).unwrap();
+        }
+        let mut reports = Vec::new();
+        for (id, process) in &host.processes {
+            let state = match process.phase {
+                Phase::Starting => TaskState::Starting,
+                Phase::Running => TaskState::Running,
+                Phase::Stopping => continue,
+                Phase::Ended(state) => state,
+            };
+            let known = self.lab.state.tasks.get(id).filter(|task| !task.status.state.is_terminal());
+            if let Some(task) = known.filter(|task| task.status.state < state) {
+                let exit_code = (state == TaskState::Failed && process.data.is_some()).then_some(1);
+                self.ledger.note_data(task, process.data.filter(|_| state == TaskState::Running));
+                reports.push(TaskReport { node, task: *id, state, message: String::new(), exit_code });
+            }
+        }
+        if !reports.is_empty() {
+            self.note(|| {
+                format!("  {node} reports {:?}", Vec::from_iter(reports.iter().map(|it| (it.task.0, it.state))))
+            });
+            self.lab.propose(Command::ReportStatus { reports }).unwrap();
+        }
+    }
+
+    fn prepare(&mut self, index: usize, node: NodeId) {
+        let asked = self.lab.state.preparations.values().filter(|it| it.node == node && it.status.is_under_way());
+        let mut reports = Vec::new();
+        for preparation in asked.filter(|_| self.random.below(3) > 0) {
+            let status = match preparation.assigned.images.iter().all(|image| self.hosts[index].fetch(image)) {
+                true => PreparationStatus::Done,
+                false => PreparationStatus::Failed("no such image".to_owned()),
+            };
+            reports.push(PreparationReport { node, pull: preparation.id, status });
+        }
+        if !reports.is_empty() {
+            self.note(|| format!("  {reports:?}"));
+            self.lab.propose(Command::ReportPreparations { reports }).unwrap();
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! What happens in a history: the commands of an operator, and faults.
+
+use std::time::Duration;
+
+use shoal_common::{
+    NodeId, ServiceId,
+    data::{SlotName, VolumeInstanceId},
+    node::Availability,
+    service::{FailureAction, Job, Mode, Mount, MountSource, ReplaceAfter, RestartCondition, ServiceSpec, UpdateOrder},
+    task::{Slot, TaskState},
+};
+use shoal_state::{Command, DataChange};
+
+use super::{
+    World,
+    host::{DIRECTORY, Phase, SHARED, VOLUME},
+};
+use crate::{data::mount, lab::mib};
+
+/// A stateless service, databases on a volume, a directory and shared storage, a global service and a job.
+const SERVICES: [&str; 8] = ["web", "web", "web", "volume", "directory", "shared", "global", "job"];
+/// How the versions behave. See `Process::next_phase`.
+const IMAGES: [&str; 8] = ["good", "good", "good", "broken", "brief", "late", "hanging", "missing"];
+
+/// A `volume move` that is under way.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Move {
+    token: u64,
+    from: usize,
+    to: usize,
+    /// The second at which the client is interrupted.
+    until: u64,
+}
+
+impl World {
+    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+        all[self.random.below(all.len())]
+    }
+
+    pub(super) fn begin(&mut self) {
+        for host in 1..=self.hosts.len() as u64 {
+            if self.random.below(2) == 0 {
+                self.lab.label(host, "disk", "ssd");
+            }
+        }
+        for _ in 0..2 {
+            let name = self.pick(&SERVICES);
+            if self.lab.state.find_service(name).is_none() {
+                self.create(name);
+            }
+        }
+    }
+
+    pub(super) fn happen(&mut self) {
+        let host = self.random.below(self.hosts.len());
+        let services: Vec<ServiceId> = self.lab.state.services.keys().copied().collect();
+        match self.random.below(10) {
+            0..=2 => self.fail(host),
+            3 => self.mend(host),
+            _ if !self.has_leader() => {}
+            4..=5 => self.change_host(host),
+            _ if services.is_empty() => self.begin(),
+            _ => {
+                let service = self.pick(&services);
+                self.change_service(service, host);
+            }
+        }
+    }
+
+    fn create(&mut self, name: &str) {
+        let replicas = 1 + self.random.below(if name == "web" || name == "job" { 4 } else { 1 }) as u32;
+        let order = self.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]);
+        let action =
+            self.pick(&[FailureAction::Pause, FailureAction::Pause, FailureAction::Rollback, FailureAction::Continue]);
+        let (parallelism, memory, most) = (self.pick(&[1, 1, 2]), self.pick(&[0, 0, 150]), self.pick(&[0, 0, 4]));
+        let replace_after = self.replace_after();
+        self.note(|| {
+            format!("create {name} ×{replicas} {order} {action} {parallelism} {memory} MiB {replace_after:?}")
+        });
+        self.lab.create(name, replicas, |spec| {
+            spec.container.image = "good-0".to_owned();
+            (spec.update.parallelism, spec.update.failure_action) = (parallelism, action);
+            (spec.update.timeout, spec.rollback.timeout) = (Duration::from_secs(40), Duration::from_secs(40));
+            (spec.resources.reservations, spec.placement.replace_after) = (mib(memory), replace_after);
+            let bind = |path: &str| Mount::new(MountSource::Bind(path.to_owned()), "/data");
+            match name {
+                "web" => (spec.update.order, spec.placement.max_replicas_per_node) = (order, most),
+                "volume" => spec.container.mounts = vec![mount(VOLUME)],
+                "directory" => {
+                    spec.container.mounts = vec![bind(DIRECTORY)];
+                    spec.container.mounts[0].bind.create_source = true;
+                }
+                "shared" => spec.container.mounts = vec![bind(SHARED)],
+                "global" => spec.mode = Mode::Global,
+                _ => {
+                    spec.job = Some(Job { max_concurrent: parallelism, schedule: None });
+                    spec.restart.condition = RestartCondition::OnFailure;
+                }
+            }
+        });
+    }
+
+    fn replace_after(&mut self) -> Option<ReplaceAfter> {
+        self.pick(&[None, None, None, Some(ReplaceAfter::Silence(Duration::from_secs(20))), Some(ReplaceAfter::Never)])
+    }
+
+    fn change_service(&mut self, id: ServiceId, host: usize) {
+        let service = self.lab.service(id).clone();
+        let name = service.spec.name.as_str();
+        let update = |world: &mut Self, what: String, change: &dyn Fn(&mut ServiceSpec)| {
+            world.note(|| format!("{name}: {what}"));
+            world.ledger.note_update(&world.lab.state, id);
+            world.lab.update(id, change);
+        };
+        match self.random.below(14) {
+            0..=4 => {
+                let image = format!("{}-{}", self.pick(&IMAGES), self.clock);
+                update(self, image.clone(), &|spec| spec.container.image.clone_from(&image));
+            }
+            5 => update(self, "forced".to_owned(), &|spec| spec.forced += 1),
+            6 if !service.earlier.is_empty() => {
+                self.note(|| format!("{name}: rollback"));
+                self.ledger.note_update(&self.lab.state, id);
+                self.lab.roll_back(id);
+            }
+            7..=8 if name != "global" => {
+                let replicas = self.random.below(if name == "web" { 5 } else { 2 }) as u32;
+                update(self, format!("×{replicas}"), &|spec| spec.mode = Mode::Replicated { replicas });
+            }
+            9 => {
+                let constraints =
+                    Vec::from_iter(self.pick(&[None, Some("node.labels.disk==ssd")]).map(|it| it.parse().unwrap()));
+                update(self, format!("{constraints:?}"), &|spec| spec.placement.constraints.clone_from(&constraints));
+            }
+            10 => {
+                let after = self.replace_after();
+                update(self, format!("{after:?}"), &|spec| spec.placement.replace_after = after);
+            }
+            11 => {
+                self.note(|| format!("{name}: remove"));
+                self.lab.propose(Command::RemoveService { service: id }).unwrap();
+                self.create(name);
+            }
+            12 if matches!(name, "volume" | "directory") => {
+                let slot = SlotName { service: service.spec.name.clone(), slot: Slot::Replica(1) };
+                self.abandon(slot);
+            }
+            _ if name == "volume" => self.begin_move(host),
+            _ => {
+                self.note(|| format!("{name}: rebalance"));
+                self.lab.propose(Command::RebalanceServices { services: vec![id] }).unwrap();
+            }
+        }
+    }
+
+    fn abandon(&mut self, slot: SlotName) {
+        let change = DataChange::Abandon { slot: slot.clone(), volume: None };
+        if self.lab.propose(Command::ChangeData { change }).is_ok() {
+            self.note(|| format!("abandon {slot}"));
+            self.ledger.abandon(&slot);
+        }
+    }
+
+    fn change_host(&mut self, host: usize) {
+        let Some(node) = self.hosts[host].node else { return };
+        let what = self.pick(&["drain", "drain", "drain", "force", "activate", "pause", "label", "unlabel", "remove"]);
+        self.note(|| format!("{node}: {what}"));
+        match what {
+            "drain" | "force" => self.lab.drain(node.0, what == "force"),
+            "activate" => self.lab.availability(node.0, Availability::Active),
+            "pause" => self.lab.availability(node.0, Availability::Pause),
+            "label" => self.lab.label(node.0, "disk", "ssd"),
+            "unlabel" => self.lab.unlabel(node.0, "disk"),
+            // The removal is the user's word that the host is off.
+            _ if !self.hosts[host].has_power
+                && self.lab.propose(Command::RemoveNode { node, force: false }).is_ok() =>
+            {
+                self.hosts[host].node = None;
+            }
+            _ => {}
+        }
+    }
+
+    fn fail(&mut self, index: usize) {
+        let what =
+            self.pick(&["power", "link", "link", "daemon", "restart", "registry", "crash", "leader", "outage", "cut"]);
+        let node = self.hosts[index].node;
+        self.note(|| format!("{node:?} fails: {what}"));
+        let (has_leader, host) = (self.has_leader(), &mut self.hosts[index]);
+        match what {
+            "power" => host.power_off(),
+            "link" => host.has_link = false,
+            "daemon" | "restart" => {
+                if let Some(node) = node.filter(|_| what == "restart" && host.is_connected() && has_leader) {
+                    self.lab.propose(Command::AnnounceRestart { node }).unwrap();
+                }
+                (host.has_daemon, host.has_session) = (false, false);
+            }
+            "registry" => host.has_registry = false,
+            "crash" => {
+                let running = host.processes.values_mut().filter(|process| process.phase == Phase::Running);
+                running.take(1).for_each(|process| process.phase = Phase::Ended(TaskState::Failed));
+                host.has_news = true;
+            }
+            "leader" => {
+                let after = self.pick(&[1, 2, 20]);
+                self.elect(after);
+            }
+            "outage" => {
+                self.hosts.iter_mut().for_each(|host| host.power_off());
+                self.elect(3);
+                self.mend(index);
+            }
+            _ => self.hosts.iter_mut().skip(1).for_each(|host| host.has_link = false),
+        }
+    }
+
+    /// Ends the faults of a host. If it was removed, it joins again with its disk.
+    pub(super) fn mend(&mut self, index: usize) {
+        self.note(|| format!("host {} is mended", index + 1));
+        if self.hosts[index].node.is_none() {
+            self.hosts[index].node = Some(self.lab.add_node(self.hosts[index].number));
+        }
+        let host = &mut self.hosts[index];
+        (host.has_power, host.has_daemon, host.has_link, host.has_registry, host.has_news) =
+            (true, true, true, true, true);
+    }
+
+    /// Deploys a version that works for each service, as an operator would at the end of a bad day.
+    pub(super) fn deploy_good_versions(&mut self) {
+        self.note(|| "good versions are deployed".to_owned());
+        for id in self.lab.state.services.keys().copied().collect::<Vec<_>>() {
+            self.ledger.note_update(&self.lab.state, id);
+            self.lab.update(id, |spec| spec.container.image = "good-last".to_owned());
+        }
+    }
+
+    fn lease(&mut self, Move { token, from, to, .. }: Move, renews: bool) -> Option<[NodeId; 2]> {
+        let (node, to) = self.hosts[from].node.zip(self.hosts[to].node)?;
+        let change = DataChange::Lease { token, node, volumes: [VOLUME.parse().unwrap()].into(), renews, to: Some(to) };
+        self.lab.propose(Command::ChangeData { change }).ok().map(|_| [node, to])
+    }
+
+    fn begin_move(&mut self, to: usize) {
+        let is_claimed = |node| self.lab.state.claims_on(node).any(|(_, data)| data.storage.volume().is_some());
+        let from = self.hosts.iter().position(|host| host.node.is_some_and(is_claimed) && host.is_connected());
+        let Some(from) = from.filter(|_| self.hosts[to].volume.is_none() && self.moving.is_none()) else { return };
+        let begun = Move { token: self.random.next(), from, to, until: self.clock + self.pick(&[2, 15, 15]) };
+        self.note(|| format!("move from host {} to host {}", from + 1, to + 1));
+        self.moving = self.lease(begun, false).map(|_| begun);
+    }
+
+    /// The client copies the volume once its task has ended. It leaves the old copy where it is.
+    pub(super) fn go_on_moving(&mut self) {
+        let Some(moving) = self.moving.take().filter(|moving| self.clock < moving.until) else { return };
+        let Some([from, to]) = self.lease(moving, true) else { return };
+        let is_up =
+            |task: &shoal_state::Task| task.service_name.as_str() == "volume" && !task.status.state.is_terminal();
+        let are_connected = self.hosts[moving.from].is_connected() && self.hosts[moving.to].is_connected();
+        if self.lab.state.tasks_of_node(from).any(is_up) || !are_connected {
+            self.moving = Some(moving);
+            return;
+        }
+        let instance = VolumeInstanceId(self.random.next());
+        self.hosts[moving.to].volume = self.hosts[moving.from].volume.map(|(data, _)| (data, instance));
+        self.hosts[moving.to].has_news = true;
+        let change =
+            DataChange::Move { token: moving.token, from, to, instances: [(VOLUME.parse().unwrap(), instance)].into() };
+        let outcome = self.lab.propose(Command::ChangeData { change });
+        self.note(|| format!("the move ends: {outcome:?}"));
+    }
+}

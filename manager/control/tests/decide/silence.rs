@@ -1,0 +1,168 @@
+//! Tasks on hosts that send no heartbeats.
+
+use std::time::Duration;
+
+use shoal_common::{
+    Level, NodeId, ServiceId, Timestamp,
+    directory::DataKind,
+    node::Liveness,
+    service::{ReplaceAfter, RestartCondition, ServiceSpec},
+    task::TaskState,
+};
+use shoal_control::Leases;
+use shoal_state::{Command, Task};
+
+use crate::{data::bind, lab::Lab};
+
+/// A service on three nodes. Also returns its first task.
+fn lab(replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -> (Lab, ServiceId, Task) {
+    let mut lab = Lab::new(3);
+    (1..=3).for_each(|node| lab.has_path(node, "/nfs", Some(DataKind::Shared)));
+    let web = lab.create("web", replicas, change);
+    lab.settle_in_time();
+    let first = lab.in_slot(web, 1).clone();
+    (lab, web, first)
+}
+
+fn node(task: &Task) -> u64 {
+    task.node.unwrap().0
+}
+
+#[test]
+fn a_stateless_task_gets_a_successor_whatever_the_restart_policy() {
+    for level in [Level::KNOWN, Level::PULLS_FIRST] {
+        let mut lab = Lab::new(3);
+        lab.describe(1, |node| node.level = level);
+        lab.state.level = level;
+        let web = lab.create("web", 6, |spec| spec.restart.condition = RestartCondition::None);
+        lab.settle();
+        lab.liveness(3, Liveness::Down);
+        lab.settle();
+        assert_eq!(lab.tasks(web).iter().filter(|task| task.gets_traffic() && node(task) != 3).count(), 6);
+        assert!(lab.tasks(web).iter().all(|task| node(task) != 3 || !task.gets_traffic()));
+        lab.settle_in_time();
+        assert_eq!(lab.tasks(web).iter().filter(|task| task.status.state == TaskState::Orphaned).count(), 2);
+        let live = lab.where_live(web);
+        lab.liveness(3, Liveness::Ready);
+        lab.settle_in_time();
+        assert_eq!(lab.where_live(web), live, "nothing moves back by itself");
+    }
+}
+
+#[test]
+fn a_host_that_returns_keeps_each_task_whose_successor_does_not_serve() {
+    let (mut lab, web, first) = lab(1, |_| {});
+    lab.liveness(node(&first), Liveness::Down);
+    lab.lead_on();
+    assert_eq!(lab.live(web).len(), 2);
+    assert!(lab.state.tasks[&first.id].gets_traffic() && lab.running(web).is_empty(), "no other task could answer");
+    lab.liveness(node(&first), Liveness::Ready);
+    lab.lead_on();
+    assert_eq!(lab.live(web), [&first]);
+}
+
+#[test]
+fn a_replacement_waits_for_the_time_that_its_cause_gives() {
+    const MINUTE: Duration = Duration::from_secs(60);
+    type Cause = fn(&mut Lab, ServiceId, u64);
+    let most_are_silent: Cause =
+        |lab, _, node| [node % 3 + 1, node].into_iter().for_each(|n| lab.liveness(n, Liveness::Down));
+    let cases: [(Cause, Option<u64>); 7] = [
+        (|_, _, _| {}, Some(0)),
+        (
+            |lab, web, _| lab.update(web, |spec| spec.placement.replace_after = Some(ReplaceAfter::Silence(MINUTE))),
+            Some(55),
+        ),
+        (|lab, web, _| lab.update(web, |spec| spec.placement.replace_after = Some(ReplaceAfter::Never)), None),
+        (|lab, _, node| drop(lab.propose(Command::AnnounceRestart { node: NodeId(node) })), Some(60)),
+        (most_are_silent, None),
+        // One of two silent hosts returns.
+        (
+            |lab, _, node| {
+                [node % 3 + 1, node].into_iter().for_each(|n| lab.liveness(n, Liveness::Down));
+                lab.liveness(node % 3 + 1, Liveness::Ready);
+            },
+            Some(60),
+        ),
+        // Another host has just booted, as after a power cut.
+        (
+            |lab, _, node| [1, 2].into_iter().for_each(|id| lab.describe(node % 3 + 1, |it| it.boot_id = Some(id))),
+            Some(60),
+        ),
+    ];
+    for (nth, (cause, seconds)) in cases.into_iter().enumerate() {
+        let (mut lab, web, first) = lab(1, |_| {});
+        let since = lab.now;
+        cause(&mut lab, web, node(&first));
+        lab.liveness(node(&first), Liveness::Down);
+        lab.settle_in_time();
+        let next = lab.running(web).first().map(|task| task.created.since(since).as_secs());
+        assert_eq!((next, lab.reasons(web).len()), (seconds, usize::from(seconds.is_none())), "case {nth}");
+    }
+}
+
+#[test]
+fn a_single_writer_is_replaced_when_a_steady_clock_has_outlasted_its_lease() {
+    let (mut lab, db, first) = lab(1, |spec| spec.container.mounts = vec![bind("/nfs", None)]);
+    assert_eq!(first.lease, Some(Task::MIN_LEASE));
+    lab.liveness(node(&first), Liveness::Down);
+    lab.pass(Duration::from_secs(3_600));
+    lab.settle_in_time();
+    assert!(lab.live(db).len() == 1 && lab.reasons(db)[0].contains("until its lease of 15s has run out"));
+
+    let mut leases = Leases::default();
+    let confirmed = [0, 17_000, 18_000].map(|at| leases.expired(&lab.state, Timestamp(at)));
+    assert_eq!(confirmed.each_ref().map(Vec::len), [0, 0, 1]);
+    lab.propose(confirmed[2][0].clone()).unwrap();
+    lab.settle();
+    assert_eq!((lab.state.tasks[&first.id].status.state, lab.running(db).len()), (TaskState::Orphaned, 1));
+}
+
+#[test]
+fn only_a_single_writer_that_may_move_has_a_lease() {
+    for (replicas, change, has_lease) in [
+        (2, (|_| {}) as fn(&mut ServiceSpec), false),
+        (2, |spec| spec.container.args = vec!["/data/{{.Task.Slot}}".to_owned()], true),
+        (1, |spec| spec.container.mounts[0].read_only = true, false),
+        (1, |spec| spec.placement.replace_after = Some(ReplaceAfter::Never), false),
+        (1, |spec| spec.placement.constraints = vec!["node.hostname==host-2".parse().unwrap()], false),
+    ] {
+        let (_, _, first) = lab(replicas, |spec| {
+            spec.container.mounts = vec![bind("/nfs", None)];
+            change(spec);
+        });
+        assert_eq!(first.lease.is_some(), has_lease, "{:?}", first.spec);
+    }
+}
+
+#[test]
+fn the_next_task_waits_for_the_end_of_the_last_across_scale_and_removal() {
+    for is_removed in [false, true] {
+        let (mut lab, mut web, first) = lab(1, |_| {});
+        if is_removed {
+            lab.propose(Command::RemoveService { service: web }).unwrap();
+            web = lab.create("web", 1, |_| {});
+        } else {
+            lab.scale(web, 0);
+            lab.lead_on();
+            lab.scale(web, 1);
+        }
+        lab.lead_on();
+        assert!(lab.live(web).iter().all(|task| task.node.is_none()));
+        lab.report(first.id, TaskState::Shutdown);
+        lab.settle();
+        assert_eq!(lab.running(web).len(), 1);
+    }
+}
+
+#[test]
+fn an_end_by_the_host_is_no_attempt() {
+    let (mut lab, web, _) = lab(1, |spec| spec.restart.max_attempts = 2);
+    for state in [[TaskState::Shutdown; 3], [TaskState::Failed; 3]].concat() {
+        lab.report(lab.in_slot(web, 1).id, state);
+        lab.settle_in_time();
+    }
+    assert!(
+        lab.live(web).is_empty() && lab.reasons(web)[0].starts_with("its restart policy allows no further attempt")
+    );
+}

@@ -1,0 +1,108 @@
+//! What the managers may assume about the tasks of a silent host.
+//!
+//! Such a task is *unknown*: it may have ended with its host, or may run on. If it is the single writer of shared
+//! storage, it has a *lease*. Its host renews the lease only while the log has the host as ready, and freezes the task
+//! when the lease runs out. So once a leader's steady clock has seen the host down for longer than the lease, the task
+//! writes no more.
+
+use shoal_common::{
+    Level, NodeId, TaskId, Timestamp,
+    data::SlotName,
+    node::{Availability, Liveness},
+    service::{ReplaceAfter, ServiceSpec, UpdateOrder},
+    task::Slot,
+};
+use std::time::Duration;
+
+use super::{Node, Service, State, Task};
+
+impl Task {
+    /// The shortest lease. It outlasts an election and a usual restart of a daemon.
+    pub const MIN_LEASE: Duration = Duration::from_secs(15);
+    /// How much longer than a lease the managers wait: a freeze takes a moment, and clocks run at different rates.
+    const LEASE_MARGIN: Duration = Duration::from_secs(2);
+
+    /// How long the task's host must have been down before the task is certainly frozen. `None`: it has no lease.
+    pub fn frozen_after(&self) -> Option<Duration> {
+        self.lease.map(|lease| lease + lease / 1000 + Self::LEASE_MARGIN)
+    }
+}
+
+/// The lease of a single writer of this service. `None` if its tasks never move away from a silent host by themselves,
+/// or may overlap.
+pub(crate) fn lease_of(spec: &ServiceSpec) -> Option<Duration> {
+    match spec.placement.replace_after {
+        _ if spec.update.order == UpdateOrder::StartFirst => None,
+        Some(ReplaceAfter::Never) => None,
+        Some(ReplaceAfter::Silence(time)) => Some(time.max(Task::MIN_LEASE)),
+        None => Some(Task::MIN_LEASE),
+    }
+}
+
+impl State {
+    /// The task's node, if the task has not ended and the node is silent.
+    pub fn silent_node(&self, task: &Task) -> Option<&Node> {
+        let node = task.node.filter(|_| self.level >= Level::KNOWS_SILENCE && !task.status.state.is_terminal())?;
+        self.nodes.get(&node).filter(|node| node.liveness == Liveness::Down && !node.left)
+    }
+
+    /// Whether the task may still write to shared storage that its successor expects to have for itself. Nothing may
+    /// then take its place.
+    pub fn may_still_write(&self, task: &Task) -> bool {
+        let Some(node) = task.node.and_then(|node| self.nodes.get(&node)).filter(|node| !node.left) else {
+            return false;
+        };
+        match task.frozen_after() {
+            _ if self.level < Level::KNOWS_SILENCE || task.status.state.is_terminal() => false,
+            Some(time) => node.liveness != Liveness::Down || node.silent_for < time,
+            None => self.is_single_writer(task, node.id),
+        }
+    }
+
+    /// The lease that the task would get on this node. A task that cannot run on another host gets no successor there,
+    /// so freezing it would gain nothing.
+    pub fn lease_for(&self, task: &Task, node: NodeId) -> Option<Duration> {
+        let needs_one = self.level >= Level::KNOWS_SILENCE && self.is_single_writer(task, node);
+        let spec = &self.services.get(&task.service).filter(|_| needs_one)?.spec;
+        lease_of(spec).filter(|_| self.claims_of_task(task).next().is_none() && !spec.placement.names_one_host())
+    }
+
+    /// Whether the task expects to be the only writer of shared storage, if it runs on this node.
+    fn is_single_writer(&self, task: &Task, node: NodeId) -> bool {
+        let service = self.services.get(&task.service).or_else(|| self.removed.get(&task.service).map(AsRef::as_ref));
+        task.spec.mounts().any(|mount| self.writes_shared(node, mount))
+            && service.is_some_and(|service| service.spec.has_single_writers())
+    }
+
+    /// The task whose end the slot's next task has to wait for. It may belong to a removed service of the same name.
+    pub fn predecessor(&self, service: &Service, slot: Slot) -> Option<&Task> {
+        if self.stopping.is_empty() || service.policy().order == UpdateOrder::StartFirst {
+            return None;
+        }
+        let name = SlotName { service: service.spec.name.clone(), slot };
+        let mut stopping = self.stopping.range((name.clone(), TaskId(0))..=(name, TaskId(u64::MAX)));
+        stopping.find_map(|(_, task)| self.tasks.get(task).map(AsRef::as_ref))
+    }
+
+    /// Whether more than half of the hosts are silent. The network or the managers are then the likelier cause.
+    pub fn are_most_silent(&self) -> bool {
+        self.holds_for_most(|node| node.liveness == Liveness::Down)
+    }
+
+    /// Whether more than half of the hosts are silent or have just booted.
+    pub(crate) fn is_in_outage(&self, now: Timestamp) -> bool {
+        /// The hosts that boot with the leader's host have connected this long before the others count as down.
+        const JUST_BOOTED: Duration = Duration::from_secs(20);
+        self.holds_for_most(|node| {
+            node.liveness == Liveness::Down || node.booted.is_some_and(|at| now.since(at) < JUST_BOOTED)
+        })
+    }
+
+    /// A host that was drained and then switched off does not count.
+    fn holds_for_most(&self, test: impl Fn(&Node) -> bool) -> bool {
+        let is_retired = |node: &Node| node.liveness == Liveness::Down && node.availability == Availability::Drain;
+        let counted = self.nodes.values().filter(|node| !node.left && !is_retired(node));
+        let (all, those) = counted.fold((0, 0), |(all, those), node| (all + 1, those + usize::from(test(node))));
+        those * 2 > all
+    }
+}
