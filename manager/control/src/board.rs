@@ -140,6 +140,11 @@ pub(crate) struct Replaced<'a> {
 }
 
 impl<'a> Replaced<'a> {
+    /// A task that does not serve has nothing to lose by ending first.
+    pub(crate) fn of(service: &Service, view: TaskView<'a>) -> Self {
+        Self { task: view.task, ends_first: service.policy().order == UpdateOrder::StopFirst || !view.serves() }
+    }
+
     /// The task, if the new one may have its resources on this node.
     pub(crate) fn freed_on(self, node: NodeId) -> Option<&'a Task> {
         Some(self.task).filter(|it| self.ends_first && it.node == Some(node) && !it.status.state.is_terminal())
@@ -184,8 +189,7 @@ impl<'a> Board<'a> {
             let Some((service, task)) = state.services.get(service).zip(state.tasks.get(&next.old)) else { continue };
             let spec = service.spec_at(next.spec_version);
             if let Some(spec) = spec.filter(|_| !matches!(next.status, PreparationStatus::Failed(_))) {
-                let ends_first = service.policy().order == UpdateOrder::StopFirst;
-                board.promise(next.node, spec, Some(Replaced { task, ends_first }));
+                board.promise(next.node, spec, Some(Replaced::of(service, TaskView::of(state, task))));
             }
         }
         Self { capacity_changed: false, ..board }

@@ -23,8 +23,8 @@ pub(super) struct Budget {
     moved: usize,
     /// When the first slot that is proving itself gives its part back.
     pub(super) frees_at: Option<Timestamp>,
-    /// A slot that does not serve, and will not without help.
-    pub(super) blocker: Option<Slot>,
+    /// The slots that do not serve, and are not on their way to that.
+    failing: Vec<Slot>,
 }
 
 impl Budget {
@@ -34,7 +34,7 @@ impl Budget {
             0 => usize::MAX,
             n => n as usize,
         };
-        Self { limit, used: fresh, preparing: 0, moved: 0, frees_at: None, blocker: None }
+        Self { limit, used: fresh, preparing: 0, moved: 0, frees_at: None, failing: Vec::new() }
     }
 
     /// Counts what a slot uses at the beginning of a decision.
@@ -65,6 +65,15 @@ impl Budget {
             self.take(goal);
             self.frees_at = Some(self.frees_at.map_or(end, |earlier| earlier.min(end)));
         }
+    }
+
+    pub(super) fn note_failing(&mut self, slot: Slot) {
+        self.failing.push(slot);
+    }
+
+    /// One of the failing slots, if they alone use the budget up.
+    pub(super) fn blocker(&self) -> Option<Slot> {
+        self.failing.first().copied().filter(|_| self.failing.len() >= self.limit)
     }
 
     pub(super) fn is_unused(&self) -> bool {

@@ -6,10 +6,7 @@ use std::{
 };
 
 use shoal_common::{
-    Level, LogIndex, NodeId, Timestamp,
-    data::SlotName,
-    preparation::PreparationStatus,
-    service::{NetworkAttachment, UpdateOrder},
+    Level, LogIndex, NodeId, Timestamp, data::SlotName, preparation::PreparationStatus, service::NetworkAttachment,
     task::Slot,
 };
 use shoal_state::{Node, Service};
@@ -37,6 +34,8 @@ pub(super) struct Hosts<'h, 'a> {
     histories: &'h [SlotHistory<'h, 'a>],
     spreads: BTreeMap<LogIndex, Spread<'h>>,
     with_images: BTreeMap<LogIndex, BTreeSet<NodeId>>,
+    /// Whether the networks of each version have free addresses.
+    addresses: BTreeMap<LogIndex, Result<(), String>>,
     are_checking: Option<bool>,
 }
 
@@ -47,8 +46,8 @@ impl<'h, 'a> Hosts<'h, 'a> {
         former: &'h BTreeMap<LogIndex, Service>,
         histories: &'h [SlotHistory<'h, 'a>],
     ) -> Self {
-        let (spreads, with_images) = Default::default();
-        Self { board, service, former, histories, spreads, with_images, are_checking: None }
+        let (spreads, with_images, addresses) = Default::default();
+        Self { board, service, former, histories, spreads, with_images, addresses, are_checking: None }
     }
 
     pub(super) fn at(&self, version: LogIndex) -> &'h Service {
@@ -67,7 +66,7 @@ impl<'h, 'a> Hosts<'h, 'a> {
     }
 
     /// Whether a host that was chosen earlier still fits. The slot's data must be there, unless it `is_moved` there.
-    pub(super) fn accepts(&self, version: LogIndex, node: NodeId, old: Replaced<'_>, is_moved: bool) -> bool {
+    pub(super) fn accepts(&mut self, version: LogIndex, node: NodeId, old: Replaced<'_>, is_moved: bool) -> bool {
         let (state, spec) = (self.board.state, &self.at(version).spec);
         let mut data = state.data_of(SlotName { service: spec.name.clone(), slot: old.task.slot }, spec);
         let fits = |node: &Node| {
@@ -80,11 +79,16 @@ impl<'h, 'a> Hosts<'h, 'a> {
     }
 
     /// A task that ends first leaves an address on each of its networks.
-    pub(super) fn check_addresses(&self, version: LogIndex, old: Option<Replaced<'_>>) -> Result<(), String> {
-        let freed = old.filter(|old| old.ends_first).map_or(&[][..], |old| &old.task.endpoints);
+    pub(super) fn check_addresses(&mut self, version: LogIndex, old: Option<Replaced<'_>>) -> Result<(), String> {
+        let (state, networks) = (self.board.state, &self.at(version).spec.networks);
+        let check =
+            |networks: &[NetworkAttachment]| state.check_free_addresses(networks).map_err(|why| why.to_string());
+        let Some(old) = old.filter(|old| old.ends_first) else {
+            return self.addresses.entry(version).or_insert_with(|| check(networks)).clone();
+        };
+        let freed = &old.task.endpoints;
         let is_needed = |it: &&NetworkAttachment| freed.iter().all(|endpoint| endpoint.network != it.network);
-        let needed: Vec<NetworkAttachment> = self.at(version).spec.networks.iter().filter(is_needed).cloned().collect();
-        self.board.state.check_free_addresses(&needed).map_err(|rejection| rejection.to_string())
+        check(&Vec::from_iter(networks.iter().filter(is_needed).cloned()))
     }
 
     /// Whether the hosts are still checking the paths of the newest spec.
@@ -120,12 +124,13 @@ fn occupancy(service: &Service, histories: &[SlotHistory<'_, '_>], board: &Board
     let is_held = |status: &PreparationStatus| !matches!(status, PreparationStatus::Failed(_));
     let prepared = board.state.preparations_of_service(service.id).filter(|(_, it)| is_held(&it.status));
     let prepared: BTreeMap<Slot, NodeId> = prepared.map(|(slot, preparation)| (slot, preparation.node)).collect();
-    let ends_first = service.policy().order == UpdateOrder::StopFirst;
     let mut occupancy = Occupancy::default();
     for history in histories {
         let (live, next) =
             (|| history.live().filter_map(|view| view.task.node), prepared.get(&history.slot()).copied());
-        occupancy.present.extend(live().chain(next.filter(|next| !ends_first || live().all(|node| node != *next))));
+        let is_in_place =
+            |next| history.current().is_some_and(|old| Replaced::of(service, old).freed_on(next).is_some());
+        occupancy.present.extend(live().chain(next.filter(|next| !is_in_place(*next))));
         occupancy.lasting.extend(next.or(live().last()));
         occupancy.unstarted.extend(history.unstarted(service.spec_version).filter_map(|view| view.task.node));
     }

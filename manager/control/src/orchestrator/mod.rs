@@ -165,8 +165,7 @@ fn adapt<'a>(
         Some(stop) => draft.push(stop),
         None => {
             let may_end = slots.fresh.is_empty() && !tentative.is_full();
-            let end =
-                update.filter(|_| may_end).and_then(|it| it.end(&judged, budget.frees_at.is_some(), &mut tentative));
+            let end = update.filter(|_| may_end).and_then(|it| it.end(&judged, budget.frees_at, &mut tentative));
             draft.accept(tentative);
             end.into_iter().for_each(|end| draft.push(end));
         }
@@ -218,7 +217,7 @@ fn advance<'r, 'a: 'r>(
         let (is_settled, is_moving) = (standing == Standing::Settled, standing == Standing::Moving);
         is_rebalanced |= moves.is_some() && !is_moving && !is_settled;
         if matches!(standing, Standing::Blocked(_)) && !history.live().any(|view| view.serves()) {
-            replacer.budget.blocker.get_or_insert(slot);
+            replacer.budget.note_failing(slot);
         }
         if !is_settled && !matches!(standing, Standing::Blocked(_)) {
             unneeded.remove(&slot);

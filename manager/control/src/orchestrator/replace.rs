@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use shoal_common::{
     Timestamp,
-    service::UpdateOrder,
     task::{Slot, TaskState},
 };
 use shoal_state::{Service, State, TaskChange};
@@ -90,7 +89,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             _ if newest.task.id > task.task.id && restart::is_complete(self.service, &newest) => {
                 self.end(task, cause, goal)
             }
-            _ if self.pauses_after_failure(history, task, goal) => {
+            _ if !matches!(cause, Some(Cause::Uneven)) && self.pauses_after_failure(history, task, goal) => {
                 let why = format!("its last successor has failed: {}", newest.task.status.message);
                 self.block(task, cause, why)
             }
@@ -103,6 +102,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     /// needed any more, because the drain is over or the silent host is back.
     fn prove(&mut self, old: TaskView<'a>, next: TaskView<'a>, goal: &Goal<'r>) -> Standing {
         let [cause, flaw] = [old, next].map(|view| goal.missed_by(self.service, &view));
+        // Beside a task that does not serve, the last good version is better than none.
+        let flaw =
+            flaw.filter(|flaw| old.serves() || next.task.spec_version != goal.good || !matches!(flaw, Cause::Outdated));
         let is_flawed = flaw.is_some() || (next.is_pending() && next.task.spec_version != goal.version);
         if old.serves() && (cause.is_none() || is_flawed || next.silent) {
             return self.end(next, flaw, goal);
@@ -175,10 +177,6 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             }
             Replace::Never => self.draft.waits(failed.task.status.since, restart::MAX_BACKOFF, self.now),
         }
-    }
-
-    fn ends_first(&self) -> bool {
-        self.service.policy().order == UpdateOrder::StopFirst || self.service.spec.job.is_some()
     }
 
     fn end(&mut self, view: TaskView<'a>, cause: Option<Cause<'_>>, goal: &Goal<'r>) -> Standing {

@@ -82,7 +82,10 @@ impl<'u> Update<'u> {
             return Trial::default();
         }
         let own = || history.tasks().iter().filter(|view| is_new(view) && view.task.id > self.status.after);
-        let failed = own().filter_map(|view| Some((view, self.failure(view, draft)?)));
+        let inherited = history.tasks().iter().filter(|view| {
+            is_new(view) && view.task.id <= self.status.after && view.is_live() && view.task.started.is_none()
+        });
+        let failed = inherited.chain(own()).filter_map(|view| Some((view, self.failure(view, draft)?)));
         let failed: Vec<(&TaskView<'_>, String)> = failed.take(MAX_TRIALS).collect();
         let policy = &self.service.spec.restart;
         let gives_up = failed.len() == MAX_TRIALS
@@ -115,7 +118,7 @@ impl<'u> Update<'u> {
         }
         let is_late = match task.status.state.is_terminal() {
             true => task.status.since.since(task.created) >= timeout,
-            false => !draft.waits(task.status.since, timeout, self.now),
+            false => !draft.waits(task.status.since.max(self.status.started), timeout, self.now),
         };
         is_late.then(|| {
             let state = task.status.state.to_string().to_lowercase();
@@ -136,9 +139,14 @@ impl<'u> Update<'u> {
         (too_many && self.policy.failure_action != FailureAction::Continue).then(|| self.stop(reasons(&failures)))
     }
 
-    /// Ends the update when no slot is left to do, or when none has moved for the policy's timeout. `is_proving` says
-    /// that a slot will soon give its part of the budget back.
-    pub(super) fn end(&self, slots: &[(&Trial, Standing)], is_proving: bool, draft: &mut Draft) -> Option<TaskChange> {
+    /// Ends the update when no slot is left to do, or when none has moved for the policy's timeout. `frees_at` is when
+    /// a slot that is proving itself gives its part of the budget back.
+    pub(super) fn end(
+        &self,
+        slots: &[(&Trial, Standing)],
+        frees_at: Option<Timestamp>,
+        draft: &mut Draft,
+    ) -> Option<TaskChange> {
         let is_left = |(trial, standing): &&(&Trial, Standing)| {
             trial.progress == Progress::Left
                 || matches!(standing, Standing::Unprepared(_)) && trial.progress != Progress::Done
@@ -156,7 +164,11 @@ impl<'u> Update<'u> {
         }
         let (timeout, waits) =
             (self.policy.timeout, |it: &Standing| matches!(it, Standing::Queued | Standing::Blocked(_)));
-        if timeout.is_zero() || is_proving || !open().all(|(_, standing)| waits(standing)) {
+        if timeout.is_zero() || !open().all(|(_, standing)| waits(standing)) {
+            return None;
+        }
+        if let Some(at) = frees_at {
+            draft.wake(at);
             return None;
         }
         let since = slots.iter().filter_map(|(trial, _)| trial.began).fold(self.status.started, Timestamp::max);

@@ -27,7 +27,7 @@ use operator::Move;
 /// How many things happen in one history, before it comes to rest.
 const EVENTS: usize = 16;
 /// Seeds that have shown a fault. They always run.
-const FOUND_FAULTS: [u64; 0] = [];
+const FOUND_FAULTS: [u64; 4] = [183, 184, 1669, 21042];
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A fault that a law has to notice.
@@ -104,11 +104,11 @@ impl World {
         self.deploy_good_versions();
         for _ in 0..40 {
             self.pass(10)?;
-            if laws::has_recovered(&self.lab.state).is_ok() {
+            if laws::has_recovered(&self.lab.state, self.lab.now).is_ok() {
                 break;
             }
         }
-        laws::has_recovered(&self.lab.state)?;
+        laws::has_recovered(&self.lab.state, self.lab.now)?;
         assert_eq!(violations(&self.lab.state), Vec::<String>::new());
         Ok(self.ledger.ended)
     }

@@ -344,11 +344,12 @@ fn a_task_goes_only_to_a_host_that_has_its_bind_sources() {
     lab.settle_in_time();
     assert_eq!(lab.where_live(web), [("1".to_owned(), 2), ("2".to_owned(), 2)]);
 
+    lab.has_path(3, "/conf", None);
     lab.update(web, |spec| spec.container.mounts.push(bind("/nowhere", None)));
     (1..=3).for_each(|node| lab.has_path(node, "/nowhere", None));
     lab.settle();
     assert_eq!(lab.running(web).len(), 2);
-    assert!(lab.reasons(web)[0].contains("lack /nowhere"), "{:?}", lab.reasons(web));
+    assert!(lab.reasons(web)[0].contains("1 lacks /nowhere"), "{:?}", lab.reasons(web));
 }
 
 #[test]

@@ -108,3 +108,18 @@ fn a_forced_update_and_a_rollback_wait_for_nothing() {
         assert!(lab.service(web).awaits.is_empty());
     }
 }
+
+#[test]
+fn a_deploy_of_the_same_spec_resumes_a_paused_update() {
+    let mut lab = Lab::new(1);
+    let [web] = deploy(&mut lab, [(image(spec("web", 1), "v1"), &[])]);
+    lab.settle_in_time();
+    deploy(&mut lab, [(image(spec("web", 1), "v2"), &[])]);
+    lab.settle();
+    lab.report(lab.live(web)[0].id, TaskState::Failed);
+    lab.settle_in_time();
+    assert_eq!(images(&lab.running(web)), ["v1"]);
+    deploy(&mut lab, [(image(spec("web", 1), "v2"), &[])]);
+    lab.settle_in_time();
+    assert_eq!(images(&lab.running(web)), ["v2"]);
+}

@@ -221,7 +221,10 @@ impl State {
             None => (self.create_service(entry, &spec)?, Did::Created),
             Some((id, version, old)) => {
                 let spec = ServiceSpec { forced: old.forced, ..spec };
-                if *self.with_versions(&spec)? == old {
+                // The slots of a paused update have returned to their last good version, so the same spec tries again.
+                let update = self.services.get(&id).and_then(|service| service.update.as_ref());
+                let resumes = self.level >= Level::KEEPS_VERSIONS && update.is_some_and(|it| it.state.is_paused());
+                if *self.with_versions(&spec)? == old && !resumes {
                     return Ok((id, Did::Kept));
                 }
                 (self.update_service(entry, id, version, &spec, false)?, Did::Changed)

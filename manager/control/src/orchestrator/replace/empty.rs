@@ -6,6 +6,7 @@ use shoal_common::{
     Level, LogIndex, NodeId,
     node::Liveness,
     preparation::PreparationStatus,
+    service::UpdateOrder,
     task::{Slot, TaskState},
 };
 use shoal_state::{Node, TaskChange};
@@ -96,7 +97,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             Replace::Now => {}
             Replace::At(at) => {
                 self.draft.wake(at);
-                self.budget.blocker.get_or_insert(history.slot());
+                self.budget.note_failing(history.slot());
                 self.draft.explain(last.task.id, false, || "its slot waits for the restart delay".to_owned());
                 return Some(Standing::Moving);
             }
@@ -123,7 +124,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let ends_soon = |view: &&TaskView<'a>| view.task.is_stopping() && !view.lost && !view.silent;
         let is_given_up = |view: &&TaskView<'a>| view.silent && !self.state.may_still_write(view.task);
         let stopping = history.tasks().iter().find(|view| ends_soon(view) || is_given_up(view));
-        if let Some(stopping) = stopping.filter(|_| self.ends_first()) {
+        let may_overlap = self.service.policy().order == UpdateOrder::StartFirst && self.service.spec.job.is_none();
+        if let Some(stopping) = stopping.filter(|_| !may_overlap) {
             self.draft.explain(stopping.task.id, false, || "the next task starts when this one has ended".to_owned());
             return Some(Standing::Moving);
         }

@@ -51,7 +51,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     }
 
     fn replaced(&self, old: TaskView<'a>, goal: &Goal<'r>) -> Replaced<'a> {
-        Replaced { task: old.task, ends_first: self.ends_first() || goal.moved.is_some() || !old.serves() }
+        let replaced = Replaced::of(self.service, old);
+        Replaced { ends_first: replaced.ends_first || goal.moved.is_some(), ..replaced }
     }
 
     fn reserve(&mut self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> Standing {
@@ -161,7 +162,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     }
 
     fn queue(&mut self, old: TaskView<'a>, cause: Cause<'r>) -> Standing {
-        let (name, blocker) = (&self.service.spec.name, self.budget.blocker);
+        let (name, blocker) = (&self.service.spec.name, self.budget.blocker());
         self.draft.explain(old.task.id, blocker.is_some(), || match blocker {
             Some(slot) => {
                 let why =

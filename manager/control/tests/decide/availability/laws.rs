@@ -181,13 +181,16 @@ pub(super) fn each_slot_is_at_its_goal_or_says_why(state: &State, now: Timestamp
 }
 
 /// Whether every service has all of its replicas at its newest version. A slot may wait for the user to choose its data.
-pub(super) fn has_recovered(state: &State) -> Result<(), String> {
+pub(super) fn has_recovered(state: &State, now: Timestamp) -> Result<(), String> {
+    const CHOICE: &str = "waits for a choice";
     for service in state.services.values() {
         let tasks = || state.tasks_of_service(service.id).filter(|task| !task.status.state.is_terminal());
         let wanted = wanted_slots(state, service) as usize;
         let is_done = match service.spec.job {
             Some(_) => completed_slots(state, service) as usize == wanted,
-            None if tasks().any(|task| task.status.message.starts_with("waits for a choice")) => true,
+            None if tasks().any(|task| task.status.message.contains(CHOICE)) => true,
+            None if service.update.as_ref().is_some_and(|update| update.message.contains(CHOICE)) => true,
+            None if explain(service, state, now).values().any(|reason| reason.text.contains(CHOICE)) => true,
             None => {
                 tasks().all(|task| task.is_serving() && task.spec_version == service.spec_version)
                     && tasks().count() == wanted

@@ -267,6 +267,10 @@ impl World {
         let change =
             DataChange::Move { token: moving.token, from, to, instances: [(VOLUME.parse().unwrap(), instance)].into() };
         let outcome = self.lab.propose(Command::ChangeData { change });
+        if let Some((data, _)) = self.hosts[moving.from].volume.as_mut().filter(|_| outcome.is_ok()) {
+            // The old copy is out of date from now on.
+            *data = self.random.next();
+        }
         self.note(|| format!("the move ends: {outcome:?}"));
     }
 }
