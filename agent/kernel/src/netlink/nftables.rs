@@ -144,6 +144,7 @@ pub(super) fn rules(
 
 /// A 64-bit hash of a table's chains, rules, sets and elements as the kernel reports them. It includes their handles,
 /// so replacing a table with an equal one changes the hash as well. Use counts are left out: they follow from the rest.
+/// So are the values of counters, which change with each dropped packet.
 pub(crate) fn fingerprint(socket: &mut Socket, family: u8, table: &str) -> Result<u64, Refusal> {
     let mut hasher = DefaultHasher::new();
     let named = named(family, &[(TABLE, table)]);
@@ -178,11 +179,20 @@ pub(crate) fn fingerprint(socket: &mut Socket, family: u8, table: &str) -> Resul
 
 fn hash(hasher: &mut DefaultHasher, kind: u16, bytes: &[u8]) {
     const NFTA_CHAIN_USE: u16 = 6;
+    const NFTA_RULE_EXPRESSIONS: u16 = 4;
+    const NFTA_EXPR_NAME: u16 = 1;
     hasher.write_u16(kind);
     for (attr, value) in attributes(bytes) {
-        if !(kind == GET_CHAIN && attr == NFTA_CHAIN_USE) {
-            hasher.write_u16(attr);
-            hasher.write(value);
+        hasher.write_u16(attr);
+        match (kind, attr) {
+            (GET_CHAIN, NFTA_CHAIN_USE) => {}
+            (GET_RULE, NFTA_RULE_EXPRESSIONS) => {
+                for (_, expression) in attributes(value) {
+                    let counter = attribute(expression, NFTA_EXPR_NAME).filter(|name| *name == b"counter\0");
+                    hasher.write(counter.unwrap_or(expression));
+                }
+            }
+            _ => hasher.write(value),
         }
     }
 }

@@ -174,6 +174,18 @@ fn any_change_of_a_table_changes_its_fingerprint_and_the_generation() {
 }
 
 #[test]
+fn a_counted_packet_does_not_change_the_fingerprint() {
+    let mut ns = fresh();
+    sh(
+        &ns,
+        "ip link set lo up; nft 'table inet shoal { chain c { type filter hook input priority 0; counter drop; }; }'",
+    );
+    let before = nftables::fingerprint(&mut ns.filter, 1, "shoal").unwrap();
+    sh(&ns, "bash -c 'echo >/dev/udp/127.0.0.1/9' && nft list table inet shoal | grep 'packets 1 '");
+    assert_eq!(nftables::fingerprint(&mut ns.filter, 1, "shoal").unwrap(), before);
+}
+
+#[test]
 fn flows_are_deleted_by_destination() {
     let mut ns = fresh();
     sh(
