@@ -463,6 +463,7 @@ proptest! {
                 (1, Some(web)) => web.mode = if flag { EndpointMode::Vip } else { EndpointMode::DnsRr },
                 (2, Some(web)) => web.aliases = if flag { vec!["db".parse().unwrap()] } else { vec![] },
                 (3, _) if flag => drop(now.services.remove(&(BLUE, ServiceId(2)))),
+                (3, Some(web)) => web.is_removed = !web.is_removed,
                 (4, _) => now.networks.get_mut(&BLUE).unwrap().name = if flag { "blue" } else { "sea" }.parse().unwrap(),
                 // Names and addresses move from one task to another.
                 (_, _) => {

@@ -2,12 +2,12 @@
 
 use crate::fixture::cluster::{BLUE, BRIDGE, Cluster, LAN, QUIET, WEB, as_guest, facts, published};
 use shoal_common::{
-    NodeId, WorkloadId,
-    assignment::{Assignment, IngressAssignment, IngressHost},
+    LogIndex, NodeId, WorkloadId,
+    assignment::{Assignment, FormerIngress, IngressAssignment, IngressHost},
     port::{IngressPort, Protocol},
 };
 use shoal_plan::{HostFacts, Listener, ListenerTargets, Ns, Publisher, desired, listeners, nft::Family};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 fn local(assignment: &Assignment) -> BTreeSet<WorkloadId> {
     let containers = assignment.containers.keys().chain(assignment.guests.keys());
@@ -71,6 +71,7 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     far.ingress.insert(
         WEB,
         IngressAssignment {
+            former: Default::default(),
             ports: ports.clone(),
             hosts: [host(2), host(3)].into(),
             encrypted: false,
@@ -86,6 +87,7 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     near.ingress.insert(
         WEB,
         IngressAssignment {
+            former: Default::default(),
             ports: ports.clone(),
             hosts: [host(1), host(2)].into(),
             encrypted: false,
@@ -101,6 +103,7 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     four.ingress.insert(
         WEB,
         IngressAssignment {
+            former: Default::default(),
             ports,
             hosts: [of_both(host(1)), of_both(host(2))].into(),
             encrypted: false,
@@ -111,6 +114,47 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     let to = "svc-1 at 172.20.8.11:80";
     assert_eq!(lines(&four), [format!("tcp 0.0.0.0:8080: {to}"), format!("tcp [::]:8080: {to}")]);
     assert!(!table_of(&four, &facts(1)).contains("2001:db8::7"));
+}
+
+#[test]
+fn a_port_leads_to_the_tasks_whose_version_has_it_at_the_target_of_that_version() {
+    let (old, new) = (LogIndex(1), LogIndex(2));
+    let port = |port, target| IngressPort { port, target, protocol: Protocol::Tcp, binding: None };
+    let host = |last: u8, tasks| {
+        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks, mesh: None })
+    };
+    // Node 2 has a task of the old version, and node 3 one of each. `here` are the versions of this host's tasks.
+    let listening = |here: &[LogIndex]| {
+        let mut cluster = Cluster::default();
+        for last in (11..).take(here.len()) {
+            cluster = cluster.with(last, 1, WEB, &[BRIDGE]);
+        }
+        let old_here = here.iter().filter(|version| **version == old).count() as u32;
+        let tasks = [(NodeId(1), old_here), (NodeId(2), 1), (NodeId(3), 1)].into();
+        let ingress = IngressAssignment {
+            ports: vec![port(8080, 81), port(8082, 82)],
+            hosts: [host(1, here.len() as u32), host(2, 1), host(3, 2)].into(),
+            former: [(old, FormerIngress { ports: vec![port(8080, 80), port(8079, 79)], tasks })].into(),
+            ..IngressAssignment::default()
+        };
+        cluster.ingress.insert(WEB, ingress);
+        let mut assignment = cluster.assignment(1);
+        for (id, version) in (11..).map(WorkloadId).zip(here) {
+            Arc::make_mut(assignment.tasks.get_mut(&id).unwrap()).spec_version = *version;
+        }
+        let v4 = |line: String| Some(line.strip_prefix("tcp 0.0.0.0:")?.replace("svc-1 at ", ""));
+        lines(&assignment).into_iter().filter_map(v4).collect::<Vec<_>>()
+    };
+    let old_elsewhere = "8079: 192.0.2.2:8079 192.0.2.3:8079";
+    assert_eq!(
+        listening(&[]),
+        [old_elsewhere, "8080: 192.0.2.2:8080 192.0.2.3:8080 192.0.2.3:8080", "8082: 192.0.2.3:8082"]
+    );
+    assert_eq!(listening(&[new]), [old_elsewhere, "8080: 172.20.7.11:81", "8082: 172.20.7.11:82"]);
+    assert_eq!(
+        listening(&[old, new]),
+        ["8079: 172.20.7.11:79", "8080: 172.20.7.11:80 172.20.7.12:81", "8082: 172.20.7.12:82"]
+    );
 }
 
 #[test]
@@ -128,6 +172,7 @@ fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
         cluster.ingress.insert(
             WEB,
             IngressAssignment {
+                former: Default::default(),
                 ports: ports.clone(),
                 hosts: hosts.into_iter().collect(),
                 encrypted: false,
