@@ -41,7 +41,10 @@ fn cluster() -> Cluster {
         .with(11, 1, CLIENT, &[BLUE]);
     let ports = vec![IngressPort { port: 8090, target: PORT, protocol: Protocol::Tcp, binding: None }];
     let hosts = [(NodeId(2), IngressHost { v4: Some(THERE), v6: None, tasks: 1, mesh: None })].into();
-    cluster.ingress.insert(WEB, IngressAssignment { ports, hosts, encrypted: false, own: Default::default() });
+    cluster.ingress.insert(
+        WEB,
+        IngressAssignment { former: Default::default(), ports, hosts, encrypted: false, own: Default::default() },
+    );
     cluster
 }
 

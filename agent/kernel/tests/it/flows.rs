@@ -53,7 +53,10 @@ fn published(mut cluster: Cluster, hosts: &[u64]) -> Cluster {
         (NodeId(*node), IngressHost { v4, v6: None, tasks: 1, mesh: None })
     };
     let hosts = hosts.iter().map(host).collect();
-    cluster.ingress.insert(WEB, IngressAssignment { ports, hosts, encrypted: false, own: Default::default() });
+    cluster.ingress.insert(
+        WEB,
+        IngressAssignment { former: Default::default(), ports, hosts, encrypted: false, own: Default::default() },
+    );
     cluster
 }
 

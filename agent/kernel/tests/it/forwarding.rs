@@ -190,7 +190,13 @@ async fn a_host_of_an_ipv4_cluster_forwards_no_ipv6_for_a_published_port() {
     let other = IngressHost { v4: THERE[0].parse().ok(), v6: THERE[1].parse().ok(), tasks: 1, mesh: None };
     cluster.ingress.insert(
         crate::fixture::cluster::WEB,
-        IngressAssignment { ports, hosts: [(NodeId(2), other)].into(), encrypted: false, own: Default::default() },
+        IngressAssignment {
+            former: Default::default(),
+            ports,
+            hosts: [(NodeId(2), other)].into(),
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     converge(&a, &cluster.assignment(1)).await;
     let switches = a.run(Ns::Host, "sysctl -n net.ipv4.conf.wire0.forwarding net.ipv6.conf.all.forwarding");

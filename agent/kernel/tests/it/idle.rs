@@ -40,7 +40,10 @@ fn ingress(mut cluster: Cluster, port: u16, hosts: &[(u64, Ipv4Addr)]) -> Cluste
         .iter()
         .map(|(n, ip)| (NodeId(*n), IngressHost { v4: Some(*ip), v6: None, tasks: 1, mesh: None }))
         .collect();
-    cluster.ingress.insert(WEB, IngressAssignment { ports, hosts, encrypted: false, own: Default::default() });
+    cluster.ingress.insert(
+        WEB,
+        IngressAssignment { former: Default::default(), ports, hosts, encrypted: false, own: Default::default() },
+    );
     cluster
 }
 

@@ -272,6 +272,7 @@ fn ports_of_services_prefer_tasks_of_this_host() {
     far.ingress.insert(
         WEB,
         IngressAssignment {
+            former: Default::default(),
             ports: ports.clone(),
             hosts: [host(2, 2), host(3, 1)].into(),
             encrypted: false,
@@ -282,7 +283,13 @@ fn ports_of_services_prefer_tasks_of_this_host() {
     let mut near = Cluster::default().with(11, 1, WEB, &[BLUE]).with(12, 1, WEB, &[BLUE]).with(13, 1, WEB, &[BRIDGE]);
     near.ingress.insert(
         WEB,
-        IngressAssignment { ports, hosts: [host(1, 3), host(2, 2)].into(), encrypted: false, own: Default::default() },
+        IngressAssignment {
+            former: Default::default(),
+            ports,
+            hosts: [host(1, 3), host(2, 2)].into(),
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     step("ingress-here", &far, &near);
     // Tasks that do not serve yet, or no longer serve, get no connections.

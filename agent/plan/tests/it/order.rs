@@ -144,6 +144,7 @@ fn clusters() -> impl Strategy<Value = [Cluster; 2]> {
         [(
             WEB,
             IngressAssignment {
+                former: Default::default(),
                 ports,
                 hosts: hosts.into_iter().map(host).collect(),
                 encrypted: false,
@@ -226,7 +227,13 @@ fn a_port_and_a_vip_have_a_target_at_every_step_from_one_to_another() {
 fn the_law_notices_a_missing_namespace() {
     let web = |last| Cluster::default().with(last, 1, WEB, &[BLUE]);
     let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
-    let ingress = IngressAssignment { ports, hosts: BTreeMap::new(), encrypted: false, own: Default::default() };
+    let ingress = IngressAssignment {
+        former: Default::default(),
+        ports,
+        hosts: BTreeMap::new(),
+        encrypted: false,
+        own: Default::default(),
+    };
     let cluster = Cluster { ingress: [(WEB, ingress)].into(), ..web(12) };
     let mut model = Model::default();
     model.reach(&wanted(&cluster.assignment(1)));
