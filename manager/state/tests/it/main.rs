@@ -18,5 +18,6 @@ mod rights;
 mod rotation;
 mod scenario;
 mod stacks;
+mod versions;
 mod volumes;
 mod world;

@@ -2,10 +2,10 @@
 
 use shoal_common::{
     Name,
-    file::{Content, FileKind, FileMount},
+    file::{Content, FileKind},
     network::NetworkSpec,
     policy::PolicyMode,
-    service::{ServiceSpec, UpdateState},
+    service::{Job, ServiceSpec, UpdateState},
     task::TaskState,
 };
 use shoal_state::{
@@ -28,16 +28,7 @@ fn shop(content: &str) -> StackSpec {
         template: false,
     };
     let mut db = service("shop_db", 1, &[]);
-    db.container.files = vec![FileMount {
-        kind: secret.kind,
-        name: secret.name.clone(),
-        version: 0,
-        target: "/run/secrets/key".to_owned(),
-        uid: 0,
-        gid: 0,
-        mode: 0o444,
-        on_change: Default::default(),
-    }];
+    db.container.files = vec![crate::world::secret("shop_key")];
     StackSpec {
         networks: vec![network("shop_default", &[])],
         files: vec![secret],
@@ -160,6 +151,7 @@ fn what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
     deploy(&mut w, both, false).unwrap();
     let mut db = w.state.services[&db].clone();
     db.update = Some(UpdateStatus {
+        good: None,
         state: UpdateState::RollbackCompleted,
         started: db.updated,
         since: db.updated,
@@ -248,9 +240,11 @@ fn a_rollback_brings_back_the_last_deploy_that_has_not_failed() {
     };
     let end = |w: &mut World, state| {
         let db = w.state.find_service("shop_db").unwrap().id;
-        let live = w.state.tasks_of_service(db).filter(|task| task.is_live());
-        let old = live.map(|task| shoal_state::TaskChange::Shutdown { task: task.id, why: String::new() }).collect();
-        w.orchestrate(old);
+        let live = w.state.tasks_of_service(db).find(|task| task.is_live()).map(|task| task.id);
+        if let Some(task) = live {
+            w.orchestrate(vec![shoal_state::TaskChange::Shutdown { task, why: String::new() }]);
+            w.report(2, task, TaskState::Shutdown);
+        }
         w.orchestrate(vec![w.create(db, 1, Some(2))]);
         w.report(2, w.task(db, 1), state);
     };
@@ -276,6 +270,33 @@ fn a_rollback_brings_back_the_last_deploy_that_has_not_failed() {
     assert_eq!(did, ["shop_db changed", "shop_pruned created", "shop_added leaving", "shop_left left"]);
     assert_eq!(secret(&w), b"good");
     assert!(matches!(roll_back(&mut w), Err(Rejection::NoEarlierDeploy { .. })), "all others have failed");
+}
+
+#[test]
+fn a_rollback_restarts_no_task_whose_secret_is_right_and_runs_no_completed_job() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::KNOWN;
+    let with = |content: &str| {
+        let mut job =
+            ServiceSpec { job: Some(Job { max_concurrent: 0, schedule: None }), ..service("shop_job", 1, &[]) };
+        job.container.image = format!("migrate:{content}");
+        let mut spec = shop(content);
+        spec.services.push(on_own(job));
+        spec
+    };
+    deploy(&mut w, with("good"), false).unwrap();
+    let [db, job] = ["shop_db", "shop_job"].map(|name| w.state.find_service(name).unwrap().id);
+    w.orchestrate(vec![w.create(db, 1, Some(2)), w.create(job, 1, Some(2))]);
+    w.report(2, w.task(db, 1), TaskState::Running);
+    w.report(2, w.task(job, 1), TaskState::Complete);
+    let good = w.state.services[&db].spec_version;
+
+    deploy(&mut w, with("bad"), false).unwrap();
+    assert_ne!(w.state.services[&db].spec_version, good);
+    assert!(!w.state.services[&job].has_completed_before());
+    w.apply(Command::RollBackStack { name: name("shop") }).unwrap();
+    assert_eq!(w.state.services[&db].spec_version, good);
+    assert!(w.state.services[&job].has_completed_before());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use shoal_common::{
     Level, LogIndex, Mtu, NetworkId, NodeId, ServiceId, TaskId, Timestamp,
     container::{Attachment, Networking, RestartMode, RunSpec},
+    file::{FileKind, FileMount, OnChange},
     guest::{GuestKey, GuestSpec},
     network::{Driver, NetworkSpec},
     node::{Liveness, NodeDescription, Role},
@@ -129,6 +130,8 @@ pub(crate) fn register(name: &str, role: Role) -> Command {
 
 pub(crate) fn description(hostname: &str) -> NodeDescription {
     NodeDescription {
+        boot_id: None,
+        unplugged: Vec::new(),
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),
@@ -187,6 +190,20 @@ pub(crate) fn service(name: &str, replicas: u32, networks: &[NetworkId]) -> Serv
         generic: Default::default(),
         allowed: Default::default(),
         resolve_early: false,
+    }
+}
+
+/// The newest version of a secret.
+pub(crate) fn secret(name: &str) -> FileMount {
+    FileMount {
+        kind: FileKind::Secret,
+        name: name.parse().unwrap(),
+        version: 0,
+        target: "/run/secrets/key".into(),
+        uid: 0,
+        gid: 0,
+        mode: 0o444,
+        on_change: OnChange::Restart,
     }
 }
 
