@@ -13,7 +13,7 @@
 use openraft::{EntryPayload, entry::RaftEntry as _, impls::leader_id_std::LeaderId, vote::RaftLeaderId as _};
 use serde_json::Value;
 use shoal_common::{Level, LogIndex};
-use shoal_state::{Command, Proposal, State, digest, violations};
+use shoal_state::{Command, Proposal, Reply, State, digest, violations};
 use std::{collections::BTreeSet, fmt::Write as _, fs, ops::RangeInclusive, path::PathBuf, sync::Arc};
 
 use crate::{
@@ -139,6 +139,21 @@ fn every_command_is_in_the_golden_files() {
     assert_eq!(present, all);
 }
 
+/// A sample that is refused or skipped leaves its effect out of the snapshot. Released levels have some of those.
+#[test]
+fn every_sample_of_the_newest_level_takes_effect() {
+    let mut state = State::default();
+    for (index, proposal) in (1..).zip(proposals(Level::KNOWN.0)) {
+        let reply = state.apply(LogIndex(index), &proposal).unwrap_or_else(|e| panic!("entry {index}: {e}"));
+        let parts = match &proposal.command {
+            Command::Orchestrate { changes } => changes.len(),
+            Command::ReportStatus { reports } => reports.len(),
+            _ => continue,
+        };
+        assert_eq!(reply, Reply::Made(parts), "entry {index}: {:?}", proposal.command);
+    }
+}
+
 /// An older manager that ignored an unknown field would reach another state than the others.
 #[test]
 fn an_unknown_field_anywhere_in_an_entry_is_refused() {
@@ -163,7 +178,10 @@ fn an_unknown_field_anywhere_in_an_entry_is_refused() {
 fn find_objects(value: &Value, at: String, found: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
-            fields.iter().for_each(|(key, inner)| find_objects(inner, format!("{at}/{key}"), found));
+            for (key, inner) in fields {
+                // Some keys are paths (RFC 6901 §3).
+                find_objects(inner, format!("{at}/{}", key.replace('/', "~1")), found);
+            }
             found.push(at);
         }
         Value::Array(items) => {

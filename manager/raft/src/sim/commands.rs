@@ -59,6 +59,8 @@ pub(super) fn address(nth: u64) -> std::net::SocketAddr {
 
 fn description(nth: u64, level: Level) -> NodeDescription {
     NodeDescription {
+        boot_id: None,
+        unplugged: Vec::new(),
         keys: Default::default(),
         generic: Default::default(),
         supports_mesh: false,
