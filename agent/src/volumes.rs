@@ -2,6 +2,7 @@
 
 use shoal_common::{
     assignment::Assignment,
+    container::Wanted,
     data::{Inventory, VolumeInstanceId},
     name::Labels,
     service::{Backing, ContainerSpec, MountSource, VolumeName},
@@ -126,7 +127,9 @@ fn assigned(assignment: &Assignment, volume: &str) -> BTreeSet<String> {
         })
     };
     let tasks = assignment.tasks.values().filter(|task| mounts(&task.container)).map(|task| task.name.clone());
-    let containers = assignment.containers.values().filter(|c| mounts(&c.spec.container));
+    // The user learns that a container is gone before it leaves the assignment. While it exists, the runtime names it.
+    let containers =
+        assignment.containers.values().filter(|c| c.wanted != Wanted::Removed && mounts(&c.spec.container));
     let claimed = assignment
         .node
         .as_ref()
