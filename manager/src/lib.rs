@@ -8,6 +8,7 @@ pub mod audit;
 pub mod ca;
 pub mod checkpoint;
 pub mod dispatcher;
+mod drain;
 #[cfg(test)]
 #[path = "../diagnosis/src/fixture.rs"]
 mod fixture;

@@ -5,6 +5,7 @@ mod spec;
 use serde::Serialize;
 use shoal_common::{port::PublishMode, service::UpdateState};
 use shoal_proto::pb::{self, service_spec};
+use std::collections::BTreeSet;
 
 use crate::{
     Version,
@@ -23,8 +24,15 @@ pub struct Row {
     pub mode: String,
     /// Running and wanted tasks, such as `3/3`. A job shows `2/2 (3/5 completed)`.
     pub replicas: String,
+    /// The image of the newest version.
     pub image: String,
-    /// The digest of the image that all tasks run, even if the tag has moved since.
+    /// The images of the running tasks, separated by commas. Empty if all of them have `image`.
+    pub running_images: String,
+    /// How many running tasks have another version than the newest.
+    pub outdated: u32,
+    /// Whether the last update or rollback is paused.
+    pub update_paused: bool,
+    /// The digest of that version's image, even if the tag has moved since.
     digest: String,
     /// The ports that every host publishes: `*:8080->80/tcp`.
     pub ports: String,
@@ -36,7 +44,12 @@ pub fn row(s: &pb::Service) -> Row {
     let ports: Vec<String> =
         ingress.map(|p| crate::text::published(&p.host_ip, p.published, p.target, &p.protocol)).collect();
     let image = spec.container.unwrap_or_default().image;
+    let running: BTreeSet<String> = s.running_images.iter().map(|image| crate::text::without_digest(image)).collect();
+    let differs = running.iter().any(|running| *running != crate::text::without_digest(&image));
     Row {
+        running_images: if differs { Vec::from_iter(running).join(", ") } else { String::new() },
+        outdated: s.outdated,
+        update_paused: s.update.as_ref().is_some_and(|it| it.state.parse().is_ok_and(|it: UpdateState| it.is_paused())),
         id: some_id("svc", s.id),
         name: spec.name,
         mode: match (&spec.mode, &spec.job) {

@@ -29,13 +29,16 @@ pub struct Row {
     pub error: String,
     /// Ports published on the task's host: `*:8080->80/tcp`.
     pub ports: String,
-    /// pending, assigned, preparing, starting, running, complete, shutdown, failed, rejected or orphaned.
+    /// pending, assigned, preparing, starting, running, complete, shutdown, failed, rejected or orphaned. A task of a
+    /// silent host is unknown.
     pub state: String,
     /// The full reason for `state`.
     pub message: String,
     pub exit_code: Option<i32>,
     /// For a failed task: the number of consecutive failures in its slot, including its own.
     pub failures: u32,
+    /// Whether the task's slot waits for a repair or for a user. `error` says why.
+    pub blocked: bool,
     pub endpoints: Vec<Endpoint>,
     #[serde(rename = "NodeID")]
     pub node_id: String,
@@ -67,19 +70,20 @@ pub fn row(t: &pb::Task, now_ms: u64) -> Row {
         Some(pb::slot::Slot::Node(n)) => (some_id("node", n), (0, n)),
         None => (String::new(), (0, 0)),
     };
-    let state = word::<pb::TaskState, TaskState>(status.state);
+    let reported = format!("{} {}", word::<pb::TaskState, TaskState>(status.state), ago(status.since_ms, now_ms));
     Row {
         id: some_id("task", t.id),
         name: t.name.clone(),
         image: crate::text::without_digest(&t.image),
         node: t.node_name.clone(),
         desired_state: capital(&desired(t)),
-        current_state: format!("{} {}", capital(&state), ago(status.since_ms, now_ms)),
+        current_state: if t.is_unknown { format!("Unknown, was {reported}") } else { capital(&reported) },
         error: error(t),
         failures: t.failures,
+        blocked: t.is_blocked,
         ports: ports(t).join(", "),
-        state,
-        message: status.message,
+        state: state(t),
+        message: message(t),
         exit_code: status.exit_code,
         endpoints: t.endpoints.iter().map(endpoint).collect(),
         node_id: some_id("node", t.node),
@@ -91,13 +95,26 @@ pub fn row(t: &pb::Task, now_ms: u64) -> Row {
     }
 }
 
+/// A proxy that routes by the list of tasks must not find the task of a silent host running.
+fn state(t: &pb::Task) -> String {
+    let reported = t.status.as_ref().map_or(0, |status| status.state);
+    if t.is_unknown { "unknown".to_owned() } else { word::<pb::TaskState, TaskState>(reported) }
+}
+
+fn message(t: &pb::Task) -> String {
+    if t.is_unknown { t.reason.clone() } else { t.status.clone().unwrap_or_default().message }
+}
+
 pub(crate) fn error(t: &pb::Task) -> String {
     let status = t.status.clone().unwrap_or_default();
     let error = match (status.state(), status.exit_code) {
+        _ if t.is_unknown => String::new(),
         (pb::TaskState::Failed, Some(code)) if status.message.is_empty() => format!("ended with exit code {code}"),
         _ => status.message,
     };
-    if t.failures > 1 { format!("{error} ({} failures in a row)", t.failures) } else { error }
+    let error = if t.failures > 1 { format!("{error} ({} failures in a row)", t.failures) } else { error };
+    let separator = if error.is_empty() || t.reason.is_empty() { "" } else { "; " };
+    format!("{error}{separator}{}", t.reason)
 }
 
 pub(crate) fn desired(t: &pb::Task) -> String {
@@ -237,8 +254,8 @@ pub(crate) fn with_spec<S>(t: &pb::Task, spec: S) -> Task<S> {
         node_id: some_id("node", t.node),
         status: Status {
             timestamp: time(status.since_ms),
-            state: word::<pb::TaskState, TaskState>(status.state),
-            message: status.message,
+            state: state(t),
+            message: message(t),
             err: None,
             container_status: ContainerStatus { container_id: some_id("task", t.id), exit_code: status.exit_code },
             port_status: PortStatus { ports: t.ports.iter().map(published).collect() },
@@ -288,7 +305,19 @@ mod tests {
             created_ms: 1_000,
             spec_version: 20,
             ports: vec![port],
+            ..Default::default()
         }
+    }
+
+    #[test]
+    fn a_row_says_that_a_task_is_unknown_or_its_slot_is_given_up() {
+        let given_up = row(&pb::Task { reason: "no further attempt".into(), is_blocked: true, ..failed() }, 7_000);
+        assert_eq!((given_up.error.as_str(), given_up.blocked), ("ended with exit code 3; no further attempt", true));
+        let status = Some(pb::TaskStatus { state: pb::TaskState::Running.into(), since_ms: 2_000, ..<_>::default() });
+        let silent = pb::Task { status, is_unknown: true, reason: "w1 is silent".into(), ..failed() };
+        let Row { state, current_state, error, .. } = row(&silent, 7_000);
+        assert_eq!([state, current_state, error], ["unknown", "Unknown, was running 5 seconds ago", "w1 is silent"]);
+        assert_eq!(inspected(&silent)["Status"]["State"], "unknown");
     }
 
     #[test]
@@ -297,7 +326,7 @@ mod tests {
             "ID": "task-13", "Name": "web.1", "Image": "demo:1", "Node": "w1", "DesiredState": "Shutdown",
             "CurrentState": "Failed 5 seconds ago", "Error": "ended with exit code 3", "Ports": "*:8080->80/tcp",
             "State": "failed", "Message": "", "ExitCode": 3, "NodeID": "node-5", "Service": "web", "Slot": "1", "Failures": 1,
-            "Created": "1970-01-01T00:00:01.000Z",
+            "Created": "1970-01-01T00:00:01.000Z", "Blocked": false,
             "Endpoints": [{ "Network": "net-4", "MacAddress": "02:00:00:00:00:01", "IPv4": "10.0.1.3", "IPv6": "" }],
         });
         assert_eq!(json!(&row(&failed(), 7_000)), want);

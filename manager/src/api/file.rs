@@ -1,17 +1,18 @@
 //! Secrets and configs. The content of a secret never leaves the managers, except to hosts that run a task with it.
 
 use shoal_common::{
-    Invalid,
+    Invalid, Level, Name,
     file::{Content, FileKind, FileName},
     user::Right,
 };
 use shoal_proto::{Call, pb};
-use shoal_state::{Command, File, Object, Reply, State};
+use shoal_state::{Command, File, Object, Reply, Service, State};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     caller::Caller,
     find,
-    write::{here, request, reused, write, write_on},
+    write::{request, reused, write, write_on},
 };
 use crate::{Manager, refusal::Refusal};
 
@@ -56,16 +57,31 @@ pub(super) async fn list(
         false => names(&asked.names)?,
     };
     let shows_content = kind == FileKind::Config && !asked.names.is_empty() && caller.sees_contents();
+    let former = former_users(&state);
     let files = names.into_iter().map(|name| {
         let key = (kind, name);
         let file =
             state.files.get(&key).filter(|_| knows(&key)).ok_or_else(|| find::unknown(&asked.kind, key.1.as_str()))?;
-        let users = state.users_of_file(&key).into_iter();
-        let users = users.filter(|(_, name)| caller.rights(&state).sees(state.object_of_service(name.as_str())));
-        let services = users.map(|(_, service)| service.into()).collect();
+        let mut users: Vec<Name> = state.users_of_file(&key).into_iter().map(|(_, name)| name).collect();
+        let others = former.get(&key).into_iter().flatten().filter(|name| !users.contains(name));
+        users.extend(others.cloned().collect::<Vec<_>>());
+        users.retain(|name| caller.rights(&state).sees(state.object_of_service(name.as_str())));
+        let services = users.into_iter().map(Into::into).collect();
         Ok(pb::File { name: key.1.into(), services, ..shown(file, shows_content) })
     });
     Ok(pb::ListFilesReply { files: files.collect::<Result<_, Refusal>>()? })
+}
+
+/// The services that have each file in a replaced version which tasks still run, or which a slot may return to.
+fn former_users(state: &State) -> BTreeMap<(FileKind, FileName), BTreeSet<Name>> {
+    let mut users: BTreeMap<_, BTreeSet<Name>> = BTreeMap::new();
+    for service in state.services.values() {
+        let specs = state.wanted_versions(service).into_iter().filter_map(|version| service.spec_at(version));
+        for file in specs.flat_map(|spec| spec.files()) {
+            users.entry((file.kind, file.name.clone())).or_default().insert(service.spec.name.clone());
+        }
+    }
+    users
 }
 
 fn shown(file: &File, shows_content: bool) -> pb::File {
@@ -98,13 +114,31 @@ pub(super) async fn remove(
                 .files
                 .keys()
                 .filter(|key| key.0 == kind && caller.rights(state).has(Right::Deploy, Object::File(key)));
-            all.filter(|key| state.users_of_file(key).is_empty()).map(|(_, name)| name.clone()).collect()
+            let former = former_users(state);
+            let unused = all.filter(|key| state.users_of_file(key).is_empty() && !former.contains_key(*key));
+            unused.map(|(_, name)| name.clone()).collect()
         };
-        let names = if asked.unused { unused() } else { names(&asked.names)? };
-        Ok((Command::RemoveFiles { kind, names: names.clone() }, names))
+        let names: Vec<FileName> = if asked.unused { unused() } else { names(&asked.names)? };
+        let notes: Vec<String> = names.iter().filter_map(|name| kept(state, caller, &(kind, name.clone()))).collect();
+        Ok((Command::RemoveFiles { kind, names: names.clone() }, (names, notes)))
     };
-    let (_, names) = write_on(manager, caller, request, here(manager), 1, make).await?;
-    Ok(pb::RemoveFilesReply { names: names.into_iter().map(Into::into).collect() })
+    let (_, (names, notes)) = write_on(manager, caller, request, None, 1, make).await?;
+    Ok(pb::RemoveFilesReply { names: names.into_iter().map(Into::into).collect(), notes })
+}
+
+/// Says that the content of a removed file stays in the cluster. Whoever removes a leaked secret must know that.
+fn kept(state: &State, caller: Caller, key: &(FileKind, FileName)) -> Option<String> {
+    let services: Vec<&Service> = state.rollbacks_with(key).collect();
+    if services.is_empty() || state.level < Level::KEEPS_VERSIONS {
+        return None;
+    }
+    let seen = services.into_iter().filter(|service| caller.rights(state).sees(*service));
+    let names: Vec<&str> = seen.map(|service| service.spec.name.as_str()).collect();
+    let names = if names.is_empty() { "another user's service".to_owned() } else { names.join(", ") };
+    Some(format!(
+        "the managers keep the content of {} {} for a rollback of {names}, until the next update makes that unnecessary",
+        key.0, key.1
+    ))
 }
 
 fn names(typed: &[String]) -> Result<Vec<FileName>, Invalid> {

@@ -16,6 +16,7 @@ mod node;
 mod placement;
 mod plan;
 mod policy;
+mod reasons;
 mod registry;
 mod service;
 mod stack;

@@ -3,16 +3,24 @@
 use shoal_common::{
     Invalid, NodeId,
     node::{Availability, Role},
+    task::Slot,
 };
 use shoal_proto::{Call, convert::enumerated_unless_unspecified, pb};
-use shoal_state::Command;
+use shoal_rt::clock;
+use shoal_state::{Command, Node, State, Task};
+use std::collections::BTreeMap;
 
 use super::{
     caller::Caller,
-    find, view,
+    find, plan, reasons, view,
     write::{request, write},
 };
-use crate::{Manager, membership::quorum, refusal::Refusal};
+use crate::{
+    Manager,
+    drain::{self, Stops},
+    membership::quorum,
+    refusal::Refusal,
+};
 
 pub(super) async fn list(manager: &Manager, asked: pb::ListNodesRequest) -> Result<pb::ListNodesReply, Refusal> {
     let state = manager.consensus.read().await?;
@@ -41,6 +49,10 @@ pub(super) async fn update(
     if let Some(value) = asked.labels_add.get("") {
         return Err(Invalid::new("labels_add", format!("={value}"), "labels that have a key").into());
     }
+    let drains = availability == Some(Availability::Drain);
+    if asked.force && !drains {
+        return Err(Invalid::because("force", true, "only a drain can be forced").into());
+    }
     let request = request(&asked.request_id, caller, Call::ControlUpdateNode, &asked)?;
     let state = manager.consensus.read().await?;
     let node = find::node(&state, &asked.node)?.id;
@@ -61,8 +73,31 @@ pub(super) async fn update(
         }
         _ => command,
     };
+    let warnings = if drains { Vec::new() } else { misfits(&state, node, command.clone()).unwrap_or_default() };
     write(manager, caller, request, command).await?;
-    Ok(pb::UpdateNodeReply {})
+    let stops = if asked.force { Stops::All } else { Stops::Tied };
+    let stopped = if drains { drain::stop_tasks(manager, node, stops).await? } else { Vec::new() };
+    Ok(pb::UpdateNodeReply { stopped, warnings })
+}
+
+/// Says what becomes of the tasks whose constraints the node no longer meets after the command.
+fn misfits(before: &State, node: NodeId, command: Command) -> Option<Vec<String>> {
+    let (mut after, now) = (before.clone(), clock::now());
+    plan::try_on(&mut after, command, now).ok()?;
+    let (old, new) = (before.nodes.get(&node)?, after.nodes.get(&node)?);
+    let fits = |task: &Task, node: &Node| after.services.get(&task.service).is_none_or(|it| view::fits(it, task, node));
+    let misfits = after.tasks_of_node(node).filter(|task| task.is_live() && fits(task, old) && !fits(task, new));
+    let (cause, mut explained) =
+        (format!("{} no longer meets its constraints", after.node_name(node)), BTreeMap::new());
+    let said = misfits.map(|task| {
+        let reasons = explained.entry(task.service).or_insert_with(|| reasons::of(&after, task.service, now));
+        match (task.slot, reasons.get(&task.id)) {
+            (Slot::Node(_), _) => format!("{} of a global service stops, because {cause}", task.name()),
+            (Slot::Replica(_), Some(reason)) => format!("{}: {}", task.name(), reason.text),
+            (Slot::Replica(_), None) => format!("{} moves once another host can run it, because {cause}", task.name()),
+        }
+    });
+    Some(said.collect())
 }
 
 pub(super) async fn remove(
@@ -71,7 +106,16 @@ pub(super) async fn remove(
     asked: pb::RemoveNodeRequest,
 ) -> Result<pb::RemoveNodeReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRemoveNode, &asked)?;
-    let node = find::node(&*manager.consensus.read().await?, &asked.node)?.id;
+    let state = manager.consensus.read().await?;
+    let node = find::node(&state, &asked.node)?.id;
     write(manager, caller, request, Command::RemoveNode { node, force: asked.force }).await?;
-    Ok(pb::RemoveNodeReply {})
+    let writers = state.tasks_of_node(node).filter(|task| state.may_still_write(task));
+    let (writers, host) = (writers.map(Task::name).collect::<Vec<_>>().join(", "), state.hostname(node));
+    let warning = (!writers.is_empty()).then(|| {
+        format!(
+            "{writers} may still run on {host} and write to shared storage. The removal is your word that {host} is off, \
+             so the next task starts now. If {host} is still on, switch it off at once"
+        )
+    });
+    Ok(pb::RemoveNodeReply { warnings: warning.into_iter().collect() })
 }

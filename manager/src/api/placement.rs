@@ -1,5 +1,5 @@
-//! Refuses changes that would stop running replicas, and leave no host for the new ones. A host that is down or drained counts,
-//! because it may return.
+//! Refuses changes that no host could meet, so that the running replicas could never be replaced. A host that is down or
+//! drained counts, because it may return.
 
 use shoal_common::{
     Invalid,
@@ -33,7 +33,7 @@ pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSp
     let meets = |node: &&Node| !node.left && meets_constraints(node, &spec.placement);
     let capacities = || state.nodes.values().filter(meets).map(|node| node.description.capacity);
     if capacities().next().is_none() {
-        return refused("no host meets these constraints, so all tasks would stop; change them".to_owned());
+        return refused("no host meets these constraints, so no new task could start; change them".to_owned());
     }
     if !capacities().any(|has| needs.memory_bytes <= has.memory_bytes && needs.nano_cpus <= has.nano_cpus) {
         let asked = format!("{} CPUs and {} MiB", needs.nano_cpus as f64 / 1e9, needs.memory_bytes >> 20);
@@ -42,7 +42,8 @@ pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSp
     let stays = |task: &&&Task| is_constrained_anew && matches!(task.slot, Slot::Replica(n) if n <= replicas);
     for task in running.iter().filter(stays) {
         let is_cut_off = |data: &&Data| state.nodes.get(&data.node).is_some_and(|node| !meets(&node));
-        if let Some(Data { volume, host, .. }) = state.data_of(task.slot_name(), spec).find(is_cut_off) {
+        let mut cut_off = state.data_of(task.slot_name(), spec).filter(is_cut_off);
+        if let Some((volume, host)) = cut_off.find_map(|data| Some((data.storage.volume()?, &data.host))) {
             return refused(format!(
                 "{host} has volume {volume} of {} and does not meet these constraints; move the volume first ('shoal \
                  volume move'), under constraints that both hosts meet",

@@ -4,10 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use shoal_common::{LogIndex, Timestamp, policy::Allowed, service::ServiceSpec};
+use shoal_common::{
+    Level, LogIndex, Timestamp,
+    directory::{DataKind, HostPath, HostPaths},
+    policy::Allowed,
+    service::{Mount, ServiceSpec},
+};
 use shoal_control::{BATCH_CHANGES, Survey};
 use shoal_proto::pb;
-use shoal_state::{Command, Proposal, Reply, StackChange, State, state::Service};
+use shoal_state::{Command, PathsReport, Proposal, Reply, StackChange, State, state::Service};
 
 use super::view;
 use crate::refusal::Refusal;
@@ -19,6 +24,7 @@ const BATCHES: usize = 100_000 / BATCH_CHANGES;
 pub(super) fn plan(state: &State, command: Command, now: Timestamp) -> Result<Vec<pb::StackChange>, Refusal> {
     let mut after = State::clone(state);
     let reply = try_on(&mut after, command, now)?;
+    let assumed = assume_paths(&mut after, now)?;
     let mut survey = Survey::default();
     for _ in 0..BATCHES {
         let commands = survey.decide(&after, now).commands;
@@ -31,7 +37,8 @@ pub(super) fn plan(state: &State, command: Command, now: Timestamp) -> Result<Ve
         let [old, new] = [state, &after].map(|state| state.find_service(&change.name));
         match (&*change.kind, old, new) {
             ("service", old, Some(new)) => pb::StackChange {
-                details: [differences(old, new), chosen(old, new, state, &after)].concat(),
+                details: [differences(old, new), chosen(old, new, state, &after), unchecked(old, new, &assumed)]
+                    .concat(),
                 version: old.map_or(0, |old| old.version.0),
                 ..change
             },
@@ -52,9 +59,44 @@ pub(super) fn plan(state: &State, command: Command, now: Timestamp) -> Result<Ve
     Ok(changes(reply).unwrap_or_default().changes.into_iter().map(explained).collect())
 }
 
-fn try_on(state: &mut State, command: Command, at: Timestamp) -> Result<shoal_state::Reply, Refusal> {
+pub(super) fn try_on(state: &mut State, command: Command, at: Timestamp) -> Result<shoal_state::Reply, Refusal> {
     let next = LogIndex(state.applied.0 + 1);
     Ok(state.apply(next, &Proposal { by: None, at, request: None, command })?)
+}
+
+/// Hosts check a path only once a service mounts it, and get no task until then. So the plan assumes that each host has
+/// the paths that it has not checked. Returns those that no host has checked.
+fn assume_paths(state: &mut State, now: Timestamp) -> Result<BTreeSet<String>, Refusal> {
+    let mounts = state.services.values().flat_map(|service| service.spec.mounts());
+    let mut mounted: BTreeSet<String> = mounts.filter_map(Mount::checked_path).map(str::to_owned).collect();
+    if mounted.is_empty() || state.level < Level::KNOWS_DIRECTORIES {
+        return Ok(BTreeSet::new());
+    }
+    let reports = state.nodes.values().filter_map(|node| {
+        let known = state.paths.get(&node.id);
+        let new = mounted.iter().filter(|path| known.is_none_or(|known| !known.contains_key(*path)));
+        let mut paths: HostPaths =
+            new.map(|path| (path.clone(), HostPath { exists: true, kind: DataKind::None })).collect();
+        (!paths.is_empty()).then(|| {
+            paths.extend(known.into_iter().flat_map(|known| HostPaths::clone(known)));
+            PathsReport { node: node.id, paths }
+        })
+    });
+    let reports = reports.collect();
+    mounted.retain(|path| state.paths.values().all(|known| !known.contains_key(path)));
+    try_on(state, Command::ReportPaths { reports }, now)?;
+    Ok(mounted)
+}
+
+/// Names the new paths of a service for which the plan cannot know the hosts.
+fn unchecked(old: Option<&Service>, new: &Service, assumed: &BTreeSet<String>) -> Vec<String> {
+    let is_new = |mount: &&Mount| old.is_none_or(|old| old.spec.mounts().all(|had| had != *mount));
+    let needed = new.spec.mounts().filter(is_new).filter(|mount| !mount.bind.create_source);
+    let paths: BTreeSet<&str> = needed.filter_map(Mount::checked_path).filter(|path| assumed.contains(*path)).collect();
+    paths
+        .into_iter()
+        .map(|path| format!("only hosts that have {path} get tasks; they check that at the deploy"))
+        .collect()
 }
 
 /// What the managers would choose for the new version of a service.

@@ -1,8 +1,10 @@
 //! Tasks, which users can only list.
 
 use shoal_common::Invalid;
+use shoal_control::drain;
 use shoal_proto::pb;
 use shoal_state::Task;
+use std::collections::BTreeMap;
 
 use super::{caller::Caller, find, view};
 use crate::{Manager, refusal::Refusal};
@@ -20,7 +22,13 @@ pub(super) async fn list(
         (service, "") => {
             view::tasks(&state, state.tasks_of_service(find::visible_service(&state, rights, service)?.id))
         }
-        ("", node) => view::tasks(&state, state.tasks_of_node(find::node(&state, node)?.id).filter(sees)),
+        ("", node) => {
+            let node = find::node(&state, node)?;
+            let tied = drain::stopped(&state, node, false).into_iter();
+            let mut ties: BTreeMap<u64, String> = tied.map(|tied| (tied.task.id.0, tied.why)).collect();
+            let tasks = view::tasks(&state, state.tasks_of_node(node.id).filter(sees)).into_iter();
+            tasks.map(|task| pb::Task { tie: Some(ties.remove(&task.id).unwrap_or_default()), ..task }).collect()
+        }
         (_, node) => return Err(Invalid::because("node", node, "give a node or a service, not both").into()),
     };
     Ok(pb::ListTasksReply { tasks })

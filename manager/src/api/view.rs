@@ -8,12 +8,13 @@ use shoal_common::{
     port::PublishMode,
     task::{DesiredState, Endpoint, TaskState},
 };
-use shoal_control::{completed_slots, meets_constraints, pulling, waits_for, wanted_slots};
+use shoal_control::{Reason, completed_slots, meets_constraints, preparing, waits_for, wanted_slots};
 use shoal_proto::pb;
 use shoal_raft::Leadership;
 use shoal_state::{Container, Network, Node, Service, State, Task, network_mtu, pool::Pool};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::reasons;
 use crate::schedule;
 
 /// Removes what the caller must not see.
@@ -179,6 +180,9 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         v4: text(vip.v4),
         v6: text(vip.v6),
     };
+    let serving = || state.tasks_of_service(service.id).filter(|task| task.is_serving());
+    let outdated = serving().filter(|task| task.spec_version != service.spec_version).count();
+    let images: BTreeSet<&String> = serving().take_while(|_| outdated > 0).map(|t| &t.spec.container.image).collect();
     pb::Service {
         id: service.id.0,
         spec: Some(service.spec.clone().into()),
@@ -187,7 +191,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         vips: service.vips.iter().map(vip).collect(),
         created_ms: service.created.0,
         updated_ms: service.updated.0,
-        running: count(state.tasks_of_service(service.id).filter(|t| t.is_serving()).count()),
+        running: count(serving().count()),
         wanted: wanted_slots(state, service),
         ports: ports(service),
         earlier: Vec::new(),
@@ -198,18 +202,26 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
             message: update.message.clone(),
         }),
         completed: completed_slots(state, service),
-        waits_for: waits_for(service, state).or_else(|| pulling(service, state)).unwrap_or_default(),
+        waits_for: waits_for(service, state).or_else(|| preparing(service, state)).unwrap_or_default(),
         next_run_ms: schedule::due(service, shoal_rt::clock::now()).map_or(0, |due| due.0),
         is_rebalancing: service.rebalances_after.is_some() || is_misplaced(state, service),
+        outdated: count(outdated),
+        running_images: images.into_iter().cloned().collect(),
+        has_completed_before: service.has_completed_before(),
     }
 }
 
 /// Whether a task has yet to leave a node that fails a constraint.
 fn is_misplaced(state: &State, service: &Service) -> bool {
-    let placement = &service.spec.placement;
-    let live = state.tasks_of_service(service.id).filter(|task| task.is_live());
-    let mut nodes = live.filter_map(|task| state.nodes.get(&task.node?));
-    !placement.constraints.is_empty() && nodes.any(|node| !meets_constraints(node, placement))
+    let fails =
+        |task: &Task| task.node.and_then(|node| state.nodes.get(&node)).is_some_and(|node| !fits(service, task, node));
+    service.specs().any(|spec| !spec.placement.constraints.is_empty())
+        && state.tasks_of_service(service.id).filter(|task| task.is_live()).any(fails)
+}
+
+/// Whether the node meets the constraints of the task's own version.
+pub(super) fn fits(service: &Service, task: &Task, node: &Node) -> bool {
+    service.spec_at(task.spec_version).is_none_or(|spec| meets_constraints(node, &spec.placement))
 }
 
 /// The versions to which a service can go back, newest first.
@@ -223,7 +235,10 @@ pub(super) fn earlier(service: &Service) -> Vec<pb::EarlierSpec> {
     service.versions().iter().map(|earlier| row(earlier)).collect()
 }
 
-pub(super) fn task(state: &State, task: &Task) -> pb::Task {
+fn task(state: &State, task: &Task, reason: Option<Reason>) -> pb::Task {
+    let silent = state.silent_node(task);
+    let is_blocked = reason.as_ref().is_some_and(|reason| reason.is_blocked);
+    let reason = reason.map(|it| it.text).or_else(|| Some(format!("{} is silent", silent?.description.hostname)));
     let mut status = task.status.clone();
     let stall = task.node.and_then(|node| state.nodes.get(&node)?.description.stall());
     if let Some(stall) = stall.filter(|_| status.state == TaskState::Assigned && status.message.is_empty()) {
@@ -245,6 +260,10 @@ pub(super) fn task(state: &State, task: &Task) -> pb::Task {
         created_ms: task.created.0,
         spec_version: task.spec_version.0,
         ports: task.ports.iter().copied().map(Into::into).collect(),
+        is_unknown: silent.is_some(),
+        reason: reason.unwrap_or_default(),
+        is_blocked,
+        tie: None,
     }
 }
 
@@ -260,7 +279,10 @@ pub(super) fn tasks<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) ->
     tasks.sort_by_key(|t| {
         (&t.service_name, t.service, t.slot, t.desired == DesiredState::Shutdown, std::cmp::Reverse(t.id))
     });
-    tasks.into_iter().map(|t| task(state, t)).collect()
+    let services: BTreeSet<_> = tasks.iter().map(|t| t.service).collect();
+    let now = shoal_rt::clock::now();
+    let mut reasons: BTreeMap<_, _> = services.into_iter().flat_map(|id| reasons::of(state, id, now)).collect();
+    tasks.into_iter().map(|t| task(state, t, reasons.remove(&t.id))).collect()
 }
 
 /// The hostname of a node, or its id if the node is gone. Empty for `None`.

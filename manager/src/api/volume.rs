@@ -8,7 +8,7 @@ use shoal_state::State;
 use std::collections::BTreeSet;
 
 /// Refuses a new mount whose volume exists with other options on a host that may get a task. That host would refuse to
-/// start the task, after the old one has ended. `before` is the current spec, whose mounts are not checked again.
+/// start the task. `before` is the current spec, whose mounts are not checked again.
 pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
     let old: Vec<&Mount> = before.into_iter().flat_map(ServiceSpec::mounts).collect();
     for mount in spec.mounts().filter(|mount| !old.contains(mount)) {

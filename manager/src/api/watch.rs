@@ -97,9 +97,9 @@ fn differs(last_sent: &State, now: &State, id: ServiceId) -> bool {
 
 /// The message for one state. After the service is removed, it still has the remaining tasks.
 fn reply(state: &State, id: ServiceId) -> pb::WatchServiceReply {
-    // A client waits until the wanted tasks are there and the update is over. A job that does not run again has neither.
+    // A client waits until the wanted tasks are there. A job that does not run again gets none.
     let awaited = |service: pb::Service| match service.has_completed_before {
-        true => pb::Service { wanted: 0, update: None, ..service },
+        true => pb::Service { wanted: 0, ..service },
         false => service,
     };
     pb::WatchServiceReply {

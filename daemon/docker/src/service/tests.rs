@@ -44,6 +44,7 @@ fn web() -> pb::Service {
             max_replicas_per_node: 1,
             preferences: vec!["spread=node.labels.zone".into()],
             rebalances: false,
+            replace_after: String::new(),
             platforms: Vec::new(),
         }),
         update: Some(pb::UpdatePolicy { parallelism: 1, delay_ms: 2, ..Default::default() }),
@@ -77,6 +78,9 @@ fn web() -> pb::Service {
         waits_for: String::new(),
         next_run_ms: 0,
         is_rebalancing: false,
+        outdated: 2,
+        running_images: vec!["demo:0@sha256:00".into()],
+        has_completed_before: false,
         update: Some(pb::UpdateStatus {
             state: "paused".into(),
             started_ms: 1_000,
@@ -90,7 +94,7 @@ fn web() -> pb::Service {
 fn a_row_has_dockers_names_and_text_only() {
     let want = json!({
         "ID": "svc-12", "Name": "web", "Mode": "replicated", "Replicas": "2/3", "Image": "demo:1", "Digest": "",
-        "Ports": "*:30000->80/tcp",
+        "Ports": "*:30000->80/tcp", "RunningImages": "demo:0", "Outdated": 2, "UpdatePaused": true,
     });
     assert_eq!(json!(&row(&web())), want);
 }

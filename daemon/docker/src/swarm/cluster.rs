@@ -85,7 +85,7 @@ pub fn parse_node_update(
         role: if role == present.role() { 0 } else { role.into() },
         labels_add: labels,
         labels_remove,
-        request_id: String::new(),
+        ..Default::default()
     })
 }
 

@@ -96,14 +96,14 @@ fn spec_of<'a>(task: &pb::Task, service: &'a pb::Service) -> Option<&'a pb::Serv
     spec.filter(|spec| spec.container.as_ref().is_some_and(|container| container.image == task.image))
 }
 
-/// The reason why the task has failed, or has no host.
+/// The reason why the task has failed, has no host, is unknown, or stays although it should be replaced.
 fn error(task: &pb::Task) -> Option<String> {
     let state = task.status.as_ref()?.state();
     let is_wrong = matches!(
         state,
         TaskState::Pending | TaskState::Failed | TaskState::Rejected | TaskState::Orphaned | TaskState::Unhealthy
     );
-    is_wrong.then(|| task::error(task)).filter(|error| !error.is_empty())
+    (is_wrong || !task.reason.is_empty()).then(|| task::error(task)).filter(|error| !error.is_empty())
 }
 
 #[cfg(test)]

@@ -30,7 +30,13 @@ impl Engine {
     }
 
     pub(super) async fn update_node(&self, name: &str, query: &Query, body: &[u8]) -> Answer<()> {
-        let request = cluster::parse_node_update(body, query.text("version"), &self.one_node(name).await?)?;
+        let present = self.one_node(name).await?;
+        let mut request = cluster::parse_node_update(body, query.text("version"), &present)?;
+        // Clients send the whole spec. If that of a drained node is unchanged, the user has repeated the drain.
+        let is_unchanged = request == pb::UpdateNodeRequest { node: request.node.clone(), ..Default::default() };
+        if is_unchanged && present.availability() == pb::Availability::Drain {
+            request.availability = present.availability;
+        }
         let request = pb::UpdateNodeRequest { request_id: request_id(), ..request };
         Ok(self.client.control().update_node(request).await.map(drop)?)
     }

@@ -143,7 +143,14 @@ pub(super) async fn remove(
             return Err(Refusal::TaskRuns(task));
         }
         stop(manager, caller, task).await?;
-        states.wait_for(|state| has_ended(state)).await.map_err(|_| Refusal::Ending)?;
+        // The managers give up the task of a silent host, unless it may still write to shared storage.
+        let silent_writer = |state: &State| {
+            let task = state.tasks.get(&task).filter(|task| state.may_still_write(task))?;
+            state.silent_node(task).map(|node| node.id)
+        };
+        let is_decided = |state: &State| has_ended(state) || silent_writer(state).is_some();
+        let state = states.wait_for(|state| is_decided(state)).await.map_err(|_| Refusal::Ending)?.clone();
+        silent_writer(&state).map_or(Ok(()), |node| state.refuse_down(node))?;
     }
     change(manager, caller, TaskChange::Forget { task }).await?;
     Ok(pb::ContainerReply { id: task.0, start: 1 })

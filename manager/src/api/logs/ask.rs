@@ -48,9 +48,10 @@ impl Hosts {
     /// The lines of the task, oldest first; with `heard`, only those after that time. The host is asked when the stream
     /// is first polled. If it cannot be reached or the connection is lost, the last item says so.
     pub(super) fn lines(&mut self, source: Source, heard: Option<u64>) -> BoxStream<'static, pb::ServiceLogsReply> {
-        let Some(addr) = source.addr else {
-            let gap = gap(&source, "it has left the cluster".to_owned());
-            return stream::iter([gap]).boxed();
+        // A merge would hold back the lines of all other hosts until the connection has timed out.
+        let Some(addr) = source.addr.filter(|_| !source.is_down) else {
+            let why = if source.addr.is_some() { "it is down" } else { "it has left the cluster" };
+            return stream::iter([gap(&source, why.to_owned())]).boxed();
         };
         let connecting = self.connection(source.node, addr);
         let request = pb::TaskLogsRequest {

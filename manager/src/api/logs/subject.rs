@@ -2,6 +2,7 @@
 
 use shoal_common::{
     Level, Name, NodeId, ServiceId, TaskId,
+    node::Liveness,
     task::{Slot, TaskState},
 };
 use shoal_state::{Object, Rejection, Rights, State, Task};
@@ -38,6 +39,7 @@ pub(super) struct Source {
     pub(super) host_name: String,
     /// The host's address. `None`: the node has left the cluster.
     pub(super) addr: Option<SocketAddr>,
+    pub(super) is_down: bool,
 }
 
 impl Subject {
@@ -119,6 +121,7 @@ fn source(state: &State, task: &Task) -> Option<Source> {
         node,
         host_name: view::host_name(state, Some(node)),
         addr: state.nodes.get(&node).map(|n| n.description.control_addr),
+        is_down: state.nodes.get(&node).is_some_and(|n| n.liveness == Liveness::Down),
     })
 }
 

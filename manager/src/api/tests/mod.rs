@@ -280,3 +280,31 @@ async fn tasks_are_listed_of_a_service_or_of_a_node_but_not_of_both() {
     refused(listed("web", "m1").await, Code::InvalidArgument, "node");
     refused(listed("api", "").await, Code::NotFound, "service api");
 }
+
+#[tokio::test]
+async fn a_drain_stops_the_tasks_that_it_has_named_and_a_forced_one_all() {
+    let stage = Stage::set().await;
+    stage.network("blue", "").await.unwrap();
+    let web = stage.create("web", "").await.unwrap();
+    let placement = pb::Placement { constraints: vec!["node.hostname==m1".into()], ..Default::default() };
+    let spec = Some(pb::ServiceSpec { placement: Some(placement), ..stage::spec("db") });
+    let db = stage.control.create_service(Request::new(pb::CreateServiceRequest { spec, ..Default::default() })).await;
+    for service in [web.id, db.unwrap().into_inner().id] {
+        stage.start(service, 1, NodeId(1)).await;
+    }
+    let request = pb::ListTasksRequest { node: "m1".into(), ..Default::default() };
+    let tasks = stage.control.list_tasks(Request::new(request)).await.unwrap().into_inner().tasks;
+    let ties: Vec<_> = tasks.iter().map(|task| (task.name.as_str(), task.tie.as_deref())).collect();
+    assert_eq!(ties, [("db.1", Some("no other host meets its constraints")), ("web.1", Some(""))]);
+
+    let update = async |availability: pb::Availability, force| {
+        let availability = availability.into();
+        let request = pb::UpdateNodeRequest { node: "m1".into(), availability, force, ..Default::default() };
+        let stopped = stage.control.update_node(Request::new(request)).await?.into_inner().stopped;
+        Ok::<_, Status>(stopped.into_iter().map(|task| task.name).collect::<Vec<_>>())
+    };
+    refused(update(pb::Availability::Pause, true).await, Code::InvalidArgument, "only a drain");
+    assert_eq!(update(pb::Availability::Drain, false).await.unwrap(), ["db.1"]);
+    assert_eq!(update(pb::Availability::Drain, true).await.unwrap(), ["web.1"]);
+    assert!(stage.manager.consensus.read().await.unwrap().tasks.values().all(|task| !task.is_live()));
+}

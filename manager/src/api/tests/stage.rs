@@ -187,6 +187,8 @@ pub(super) fn spec(name: &str) -> pb::ServiceSpec {
 
 fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
     NodeDescription {
+        boot_id: None,
+        unplugged: Vec::new(),
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),
