@@ -4,6 +4,7 @@ use shoal_client::{
     containers,
     context::{self, store},
     endpoint,
+    recovery::Outage,
 };
 use shoal_common::{Invalid, WorkloadId};
 use shoal_flags::{Usage, of_a_flag};
@@ -150,6 +151,15 @@ impl From<containers::Error> for Failure {
         match e {
             containers::Error::Call(status) => status.into(),
             containers::Error::Unstarted { why, exit_code } => Self::new(Exit::of_unstarted(exit_code), why),
+        }
+    }
+}
+
+impl From<Outage> for Failure {
+    fn from(outage: Outage) -> Self {
+        match outage {
+            Outage::Failing(why) => Self::new(Exit::NotConverged, why),
+            Outage::Unplaced(why) => Self::new(Exit::NotPlaced, why),
         }
     }
 }

@@ -82,7 +82,9 @@ async fn update(client: &Client, kind: String, a: &Update) -> Result<(), Failure
 
 async fn remove(client: &Client, request: pb::RemoveFilesRequest) -> Result<(), Failure> {
     let request = pb::RemoveFilesRequest { request_id: request_id(), ..request };
-    client.control().remove_files(request).await?.into_inner().names.iter().try_for_each(out::line)
+    let reply = client.control().remove_files(request).await?.into_inner();
+    reply.notes.iter().for_each(out::note);
+    reply.names.iter().try_for_each(out::line)
 }
 
 /// Reads a secret or a config, up to a size limit. The managers check the exact limit of each kind.

@@ -1,17 +1,15 @@
 //! `node …`.
 
+mod drain;
+
 use shoal_client::{
     Client,
     nodes::{SELF, list, resolve_self},
     request_id,
     volumes::replica_claims,
-    wait,
 };
 use shoal_common::{NodeId, node::Availability};
-use shoal_docker::{
-    node::{inspected, row as node_row},
-    task::row,
-};
+use shoal_docker::node::{inspected, row as node_row};
 use shoal_flags::args::{
     Rows,
     node::{Node, Update},
@@ -19,11 +17,7 @@ use shoal_flags::args::{
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
-use super::{
-    cluster::warn_of_two_managers,
-    each, inspect_each, show, tasks,
-    volume::{claims, moving},
-};
+use super::{cluster::warn_of_two_managers, each, inspect_each, show, tasks, volume::claims};
 use crate::{connection::Connection, failure::Failure, out};
 
 pub(super) async fn run(daemon: &Connection, verb: &Node) -> Result<(), Failure> {
@@ -43,10 +37,8 @@ pub(super) async fn run(daemon: &Connection, verb: &Node) -> Result<(), Failure>
             each(&rm.names.nodes, |name| async move {
                 let node = resolve_self(client, &name).await?;
                 let claimed = replica_claims(client, &node).await?;
-                client
-                    .control()
-                    .remove_node(pb::RemoveNodeRequest { node, force: rm.force, request_id: request_id() })
-                    .await?;
+                let request = pb::RemoveNodeRequest { node, force: rm.force, request_id: request_id() };
+                out::warnings(&client.control().remove_node(request).await?.into_inner().warnings);
                 claims::note_removed(client, claimed).await;
                 Ok(name)
             })
@@ -121,38 +113,25 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
         role: u.role.map_or(0, |r| pb::Role::from(r).into()),
         labels_add: u.label_add.iter().map(|l| (l.key.clone(), l.value.clone())).collect::<BTreeMap<_, _>>(),
         labels_remove: u.label_rm.clone(),
+        force: u.force,
     };
     let drains = u.availability == Some(Availability::Drain);
-    if u.wait && !drains {
-        return Err(Failure::usage("--wait needs --availability drain"));
+    let of_drain = [("--wait", u.wait), ("--move-data", u.move_data), ("--force", u.force)];
+    if let Some((flag, _)) = of_drain.into_iter().find(|(_, is_given)| *is_given && !drains) {
+        return Err(Failure::usage(format!("{flag} needs --availability drain")));
     }
-    if u.move_data && !drains {
-        return Err(Failure::usage("--move-data needs --availability drain"));
+    let begun = if drains { Some(drain::prepare(client, &request.node, u).await?) } else { None };
+    let reply = client.control().update_node(request).await?.into_inner();
+    out::warnings(&reply.warnings);
+    if let Some(begun) = &begun {
+        begun.note_others(&reply.stopped);
     }
-    let node = request.node.clone();
-    let claimed = if drains { replica_claims(client, &node).await? } else { Vec::new() };
-    for pb::Claim { slot, volume, host, .. } in claimed.iter().filter(|_| !u.move_data) {
-        out::note(format!(
-            "{slot} will wait for {host}, which has its volume {volume}; --move-data moves the volume too"
-        ));
-    }
-    if u.move_data {
-        // The data moves before the drain. So each task runs until its own volumes move, and stays here if that fails.
-        moving::evacuate(client, &claimed).await?;
-    }
-    client.control().update_node(request).await?;
     out::line(&u.node)?;
     if u.role.is_some() {
         warn_of_two_managers(client).await;
     }
-    if u.wait { super::interrupt::unless_interrupted(drained(client, &node)).await } else { Ok(()) }
-}
-
-/// Waits until the node has no tasks. Then says which tasks wait for another node.
-async fn drained(client: &Client, node: &str) -> Result<(), Failure> {
-    let pending = wait::drained(client, node, |left| out::note(format!("{left} tasks are left"))).await?;
-    for task in pending.iter().map(|task| row(task, 0)) {
-        out::note(format!("{} is pending: {}", task.name, task.error));
+    match begun.filter(|_| u.wait) {
+        Some(begun) => super::interrupt::unless_interrupted(begun.wait(u)).await,
+        None => Ok(()),
     }
-    Ok(())
 }

@@ -7,7 +7,7 @@ use shoal_client::{
     services::{self, list},
 };
 use shoal_common::{NetworkId, ServiceId, service::HOST_NETWORK};
-use shoal_docker::service::{inspected, row, update_note};
+use shoal_docker::service::{Row, inspected, row, update_note};
 use shoal_flags::{
     args::{
         Rows,
@@ -109,9 +109,22 @@ pub(super) async fn ls(client: &Client, names: &[String], wanted: &Rows) -> Resu
         return rows.iter().try_for_each(|s| out::line(&s.id));
     }
     show::rows(listing.format.as_ref(), "ID", &rows, || {
-        let cells = rows.iter().map(|s| [&s.id, &s.name, &s.mode, &s.replicas, &s.image, &s.ports].map(String::clone));
-        out::table(&["ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS"], cells.map(Vec::from).collect())
+        out::table(&["ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS"], rows.iter().map(cells).collect())
     })
+}
+
+/// A line of the table. It shows what runs, and what is wanted if that differs.
+fn cells(s: &Row) -> Vec<String> {
+    let replicas = match (s.update_paused, s.outdated) {
+        (true, _) => format!("{} (update paused)", s.replicas),
+        (false, 0) => s.replicas.clone(),
+        (false, outdated) => format!("{} ({outdated} outdated)", s.replicas),
+    };
+    let image = match s.running_images.as_str() {
+        "" => s.image.clone(),
+        running => format!("{running} (wanted: {})", s.image),
+    };
+    vec![s.id.clone(), s.name.clone(), s.mode.clone(), replicas, image, s.ports.clone()]
 }
 
 /// Like [`services::change`], and prints the warnings.

@@ -92,7 +92,11 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
                 let services = reply.changes.into_iter().filter(|change| change.kind == "service");
                 removed.extend(services.map(|change| change.name));
             }
-            if a.detach { Ok(()) } else { Ok(tasks_ended(client, &removed).await?) }
+            let unknown = if a.detach { Vec::new() } else { tasks_ended(client, &removed).await? };
+            for task in unknown {
+                out::note(format!("{} may still run on {}, which is silent", task.name, task.node_name));
+            }
+            Ok(())
         }
     }
     .map(|()| ExitCode::SUCCESS)

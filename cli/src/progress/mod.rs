@@ -26,3 +26,12 @@ impl ByteNotes {
         }
     }
 }
+
+/// Names the first of several tasks: `web.1 and 2 more`.
+pub(crate) fn and_more(names: &[impl AsRef<str>]) -> String {
+    match names {
+        [] => String::new(),
+        [name] => name.as_ref().to_owned(),
+        [first, more @ ..] => format!("{} and {} more", first.as_ref(), more.len()),
+    }
+}

@@ -9,6 +9,7 @@ use std::{
     io::{IsTerminal as _, stderr},
 };
 
+use super::and_more;
 use crate::{inert, out};
 
 /// With more tasks than this, show one line per reason instead of one per task.
@@ -88,13 +89,14 @@ impl Show {
 
 fn lines(s: &Summary, every_task: bool) -> Vec<String> {
     if s.wanted == 0 && s.tasks.is_empty() && s.leaving == 0 {
-        return vec![format!("{}: no task is wanted", s.name)];
+        return vec![format!("{}: {}", s.name, if s.update.is_empty() { "no task is wanted" } else { &s.update })];
     }
     let leaving = if s.leaving == 0 { String::new() } else { format!(", {} old still ending", s.leaving) };
     let mut out = vec![format!("{}: {} of {} tasks done{leaving}", s.name, s.done, s.wanted)];
     if !s.update.is_empty() {
         out.push(format!("{}: {}", s.name, s.update));
     }
+    out.extend(s.blocked.iter().take(MAX_TASK_LINES).map(|(why, names)| format!("{}: {why}", and_more(names))));
     if every_task && s.tasks.len() <= MAX_TASK_LINES {
         out.extend(s.tasks.iter().map(task));
         return out;
@@ -106,11 +108,7 @@ fn lines(s: &Summary, every_task: bool) -> Vec<String> {
     }
     out.extend(reasons.into_iter().map(|((state, why), names)| {
         let why = if why.is_empty() { lower(state) } else { format!("{}: {why}", lower(state)) };
-        match names.as_slice() {
-            [name] => format!("{name}: {why}"),
-            [first, ..] => format!("{first} and {} more: {why}", names.len() - 1),
-            [] => why,
-        }
+        format!("{}: {why}", and_more(&names))
     }));
     out
 }
@@ -139,7 +137,7 @@ mod tests {
                 message: "no address left in net app".into(),
             })
             .collect();
-        Summary { name: "web".into(), done: 0, wanted: n, leaving: 1, tasks, update: String::new() }
+        Summary { name: "web".into(), done: 0, wanted: n, leaving: 1, tasks, ..Summary::default() }
     }
 
     #[test]

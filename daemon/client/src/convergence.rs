@@ -4,6 +4,8 @@
 //! version that runs (or has completed, if the restart policy lets it end); no task of an older version is alive; no
 //! task is surplus. A job has converged when all its tasks have completed. If there are new tasks, this must hold for
 //! the service's monitor time. The managers watch the tasks of an update themselves, and say when it is complete.
+//!
+//! A task of a silent host does not count as running, and no wait expects its end.
 
 use shoal_common::{
     Timestamp,
@@ -20,7 +22,7 @@ use crate::state::TaskExt as _;
 
 /// How long all tasks must keep running if the service has no new tasks, or if the managers have monitored them.
 pub const SETTLE: Duration = Duration::from_secs(1);
-/// If tasks are pending with a reason and nothing changes for this long, the service cannot be placed for now.
+/// If tasks are pending or blocked with a reason and nothing changes for this long, the service cannot be placed for now.
 pub const STUCK: Duration = Duration::from_secs(10);
 /// The service counts as failing after this many tasks of one slot have failed.
 pub const FAILURES: usize = 3;
@@ -38,7 +40,7 @@ pub enum Verdict {
         failures: usize,
         why: String,
     },
-    /// Tasks are pending for these reasons, and nothing changes.
+    /// Tasks are pending, or cannot be replaced, for these reasons, and nothing changes.
     Stuck {
         why: Vec<String>,
     },
@@ -68,6 +70,8 @@ pub struct Summary {
     pub tasks: Vec<TaskLine>,
     /// What the update waits for, if the tasks do not show it.
     pub update: String,
+    /// The tasks that stay because their slots cannot go on, by reason.
+    pub blocked: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,6 +110,8 @@ pub struct Watch {
     removed: bool,
     summary: Summary,
     waiting: Vec<String>,
+    /// The verdict on a slot for which the restart policy allows no further attempt.
+    given_up: Option<Verdict>,
     under_way: bool,
     enough_failures: usize,
 }
@@ -149,6 +155,7 @@ impl Watch {
             removed: false,
             summary: Summary::default(),
             waiting: vec![],
+            given_up: None,
             under_way: true,
             enough_failures: FAILURES,
         }
@@ -172,7 +179,10 @@ impl Watch {
         if service.version < self.at_least {
             return;
         }
-        let tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).collect();
+        // A global service wants no task on a silent host.
+        let counts = |t: &ParsedTask<'_>| !t.task.is_unknown || (t.wanted && matches!(t.slot, Slot::Replica(_)));
+        let counts = |t: &ParsedTask<'_>| counts(t) && !(service.has_completed_before && t.state.is_terminal());
+        let tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).filter(counts).collect();
         self.note_failures(service, &tasks);
 
         let current = |t: &&ParsedTask<'_>| t.task.spec_version == service.spec_version;
@@ -186,7 +196,7 @@ impl Watch {
         let ends_well = restart(service) != RestartCondition::Any;
         let is_job = service.spec.as_ref().is_some_and(|spec| spec.job.is_some());
         let done = latest.values().filter(|t| match t.state {
-            TaskState::Running => !is_job,
+            TaskState::Running => !is_job && !t.task.is_unknown,
             TaskState::Complete => ends_well,
             _ => false,
         });
@@ -214,9 +224,18 @@ impl Watch {
         let pending: Vec<&&ParsedTask<'_>> =
             latest.values().filter(|t| t.state == TaskState::Pending && !t.message().is_empty()).collect();
         self.waiting = pending.iter().map(|t| format!("{}: {}", t.task.name, t.message())).collect();
-        self.under_way = leaving > 0
+        let (ended, blocked): (Vec<&ParsedTask<'_>>, Vec<_>) =
+            tasks.iter().filter(|t| t.task.is_blocked).partition(|t| t.state.is_terminal());
+        let has_pending = !self.waiting.is_empty();
+        self.waiting.extend(blocked.iter().map(|t| format!("{}: {}", t.task.name, t.task.reason)));
+        self.given_up = ended.first().map(|t| Verdict::Failing {
+            task: t.task.name.clone(),
+            failures: t.task.failures.max(1) as usize,
+            why: format!("{}; {}", why_ended(t.task), t.task.reason),
+        });
+        self.under_way = tasks.iter().any(|t| !(t.state.is_terminal() || stays(&t) || t.task.is_blocked))
             || !service.waits_for.is_empty()
-            || latest.values().any(|t| {
+            || latest.values().filter(|t| !t.task.is_blocked).any(|t| {
                 matches!(t.state, TaskState::Assigned | TaskState::Preparing | TaskState::Starting)
                     || (t.state == TaskState::Pending && t.message().is_empty())
             });
@@ -230,12 +249,19 @@ impl Watch {
             name: service.spec.as_ref().map(|s| s.name.clone()).unwrap_or_default(),
             done: done.min(service.wanted),
             wanted: service.wanted,
-            leaving,
+            leaving: leaving - count(blocked.iter().filter(|t| !stays(t)).count()),
             tasks: latest.values().map(|t| self.line(t)).collect(),
             update: match service.waits_for.as_str() {
-                why if !why.is_empty() && self.waiting.is_empty() => why.to_owned(),
+                _ if service.has_completed_before => {
+                    "the job had completed with this version, and is not run again".to_owned()
+                }
+                why if !why.is_empty() && !has_pending && blocked.is_empty() => why.to_owned(),
                 _ => self.update_line(leaving > 0 || done < service.wanted),
             },
+            blocked: blocked.iter().fold(BTreeMap::new(), |mut all, t| {
+                all.entry(t.task.reason.clone()).or_default().push(t.task.name.clone());
+                all
+            }),
         };
     }
 
@@ -257,8 +283,7 @@ impl Watch {
         if !self.is_kept && (is_watched || self.running.is_subset(unchanged)) {
             return SETTLE;
         }
-        let monitor = service.spec.as_ref().and_then(|spec| spec.update.as_ref()).and_then(|update| update.monitor_ms);
-        monitor.map_or(UpdatePolicy::default().monitor, Duration::from_millis).max(SETTLE)
+        monitor(service).max(SETTLE)
     }
 
     /// Says what the update waits for. `is_visible` means that the list of tasks shows that already.
@@ -301,7 +326,7 @@ impl Watch {
             if self.fingerprint.is_none() && !is_fresh && !self.is_kept && !may_be_final {
                 self.old_failures.insert(t.task.id);
             } else if !self.old_failures.contains(&t.task.id) {
-                let ended = Ended { name: t.task.name.clone(), why: t.why() };
+                let ended = Ended { name: t.task.name.clone(), why: why_ended(t.task) };
                 self.failures.entry(t.slot).or_default().insert(t.task.id, ended);
             }
         }
@@ -337,6 +362,9 @@ impl Watch {
         {
             return Verdict::Converged;
         }
+        if let Some(given_up) = self.given_up.as_ref().filter(|_| self.whole_since.is_none()) {
+            return given_up.clone();
+        }
         // While all tasks run, earlier failures do not matter: the start may have taken several attempts.
         if self.whole_since.is_none()
             && let Some((failures, (_, last))) = self
@@ -351,7 +379,7 @@ impl Watch {
             Some(since) => left(since, self.settle),
             None => STUCK,
         };
-        if !self.waiting.is_empty() && !self.under_way {
+        if !self.waiting.is_empty() && !self.under_way && self.whole_since.is_none() {
             let remaining = left(self.moved, STUCK);
             if remaining.is_zero() {
                 return Verdict::Stuck { why: self.waiting.clone() };
@@ -394,17 +422,24 @@ impl<'a> ParsedTask<'a> {
     fn since(&self) -> Timestamp {
         Timestamp(self.task.status.as_ref().map_or(0, |s| s.since_ms))
     }
+}
 
-    fn why(&self) -> String {
-        match (self.message(), self.task.status.as_ref().and_then(|s| s.exit_code)) {
-            ("", Some(code)) => format!("ended with exit code {code}"),
-            ("", None) => format!("{}", self.state),
-            (message, _) => message.to_owned(),
-        }
+pub(crate) fn why_ended(task: &pb::Task) -> String {
+    let status = task.status.clone().unwrap_or_default();
+    match (status.message.as_str(), status.exit_code) {
+        ("", Some(code)) => format!("ended with exit code {code}"),
+        ("", None) => task.state().map(|state| state.to_string()).unwrap_or_default(),
+        (message, _) => message.to_owned(),
     }
 }
 
-fn restart(service: &pb::Service) -> RestartCondition {
+/// How long a new task of the service is watched for failure.
+pub(crate) fn monitor(service: &pb::Service) -> Duration {
+    let monitor = service.spec.as_ref().and_then(|spec| spec.update.as_ref()).and_then(|update| update.monitor_ms);
+    monitor.map_or(UpdatePolicy::default().monitor, Duration::from_millis)
+}
+
+pub(crate) fn restart(service: &pb::Service) -> RestartCondition {
     let policy = service.spec.as_ref().and_then(|spec| spec.restart.as_ref());
     policy.and_then(|policy| policy.condition.parse().ok()).unwrap_or(RestartCondition::Any)
 }

@@ -4,6 +4,7 @@
 pub mod containers;
 pub mod context;
 pub mod convergence;
+pub mod drain;
 pub mod endpoint;
 pub mod engine;
 pub mod events;
@@ -12,6 +13,7 @@ pub mod networks;
 pub mod nodes;
 pub mod pin;
 pub mod prune;
+pub mod recovery;
 pub mod services;
 pub mod state;
 pub mod volumes;

@@ -6,6 +6,7 @@
 use shoal_common::{
     NetworkId, NodeId, ServiceId, WorkloadId,
     container::{Kind, Phase, Wanted},
+    data::Storage,
     task::TaskState,
 };
 use shoal_proto::{convert::enumerated, pb};
@@ -85,6 +86,11 @@ pub trait TaskExt {
     /// Whether the managers want it to run.
     fn is_wanted(&self) -> bool;
 
+    /// Its number, unless it belongs to a global service.
+    fn replica(&self) -> Option<u32>;
+    /// Whether it is known to run, and is meant to.
+    fn serves(&self) -> bool;
+
     /// Whether it may have a container on its host.
     fn is_up(&self) -> bool {
         self.state().is_some_and(|state| state != TaskState::Pending && !state.is_terminal())
@@ -102,6 +108,17 @@ impl TaskExt for pb::Task {
 
     fn is_wanted(&self) -> bool {
         self.desired() == pb::DesiredState::Running
+    }
+
+    fn replica(&self) -> Option<u32> {
+        match self.slot?.slot? {
+            pb::slot::Slot::Replica(n) => Some(n),
+            pb::slot::Slot::Node(_) => None,
+        }
+    }
+
+    fn serves(&self) -> bool {
+        self.is_wanted() && !self.is_unknown && self.state() == Some(TaskState::Running)
     }
 }
 
@@ -140,11 +157,23 @@ impl NodeExt for pb::Node {
 pub trait ClaimExt {
     /// Whether no host reports the claimed volume instance.
     fn is_missing(&self) -> bool;
+    /// Whether the data is a directory of the host, and not a volume.
+    fn is_directory(&self) -> bool;
+    /// The data's name for messages: `volume data`, or `directory /srv/db`.
+    fn described(&self) -> String;
 }
 
 impl ClaimExt for pb::Claim {
     fn is_missing(&self) -> bool {
         self.state == "missing"
+    }
+
+    fn is_directory(&self) -> bool {
+        matches!(self.volume.parse(), Ok(Storage::Directory(_)))
+    }
+
+    fn described(&self) -> String {
+        self.volume.parse().map_or_else(|_| self.volume.clone(), |storage: Storage| storage.described())
     }
 }
 

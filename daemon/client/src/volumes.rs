@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::{Client, state::ClaimExt as _};
+use crate::{Client, nodes, state::ClaimExt as _};
 
-/// How long a prune waits for the managers' list of claims.
+/// How long a prune or a removal waits for the managers' list of claims.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Lists the volumes with these names, or all volumes if there are no names.
@@ -24,7 +24,24 @@ pub async fn list(client: &Client, node: Option<NodeId>, names: &[String]) -> Re
 
 pub async fn remove(client: &Client, node: Option<NodeId>, name: &str) -> Result<(), Status> {
     let request = pb::RemoveVolumeRequest { name: name.to_owned(), is_moved: false };
-    client.containers(node.map(|node| node.0)).remove_volume(request).await.map(drop)
+    let Err(refused) = client.containers(node.map(|node| node.0)).remove_volume(request).await else { return Ok(()) };
+    if refused.code() != Code::FailedPrecondition {
+        return Err(refused);
+    }
+    let advice = timeout(CLAIMS_TIMEOUT, rollback_advice(client, node, name)).await.ok().flatten();
+    Err(advice
+        .map_or_else(|| refused.clone(), |it| Status::failed_precondition(format!("{}; {it}", refused.message()))))
+}
+
+/// Says how to free a volume that only a rollback needs. Its host knows the slot, but not why that has a claim.
+async fn rollback_advice(client: &Client, node: Option<NodeId>, name: &str) -> Option<String> {
+    let node = match node {
+        Some(node) => node.to_string(),
+        None => nodes::resolve_self(client, nodes::SELF).await.ok()?,
+    };
+    let claims = claims(client, &node).await.ok()?;
+    let slot = &claims.iter().find(|claim| claim.volume == name && claim.for_rollback)?.slot;
+    Some(format!("{slot} would need it after a rollback; 'shoal volume abandon {slot} {name}' gives it up"))
 }
 
 /// Streams the content of a volume as a tar archive.

@@ -3,7 +3,7 @@
 //! The managers stream the changes of a service. All else is polled.
 
 use serde::Serialize;
-use shoal_common::{ServiceId, task::TaskState};
+use shoal_common::ServiceId;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{collections::BTreeSet, time::Duration};
@@ -90,41 +90,19 @@ pub async fn service(
     }
 }
 
-/// Waits until all tasks of these removed services have ended.
-pub async fn tasks_ended(client: &Client, services: &BTreeSet<String>) -> Result<(), Status> {
-    let is_left = |task: &pb::Task| services.contains(&task.service_name) && task.is_up();
-    while tasks(client, "", "").await?.iter().any(is_left) {
-        pause().await;
-    }
-    Ok(())
-}
-
-/// Waits until a node has no tasks. `progress` gets their number whenever it changes. Returns the tasks of the same
-/// services that wait for another node.
-pub async fn drained(client: &Client, node: &str, mut progress: impl FnMut(usize)) -> Result<Vec<pb::Task>, Status> {
-    let (mut services, mut reported) = (BTreeSet::new(), None);
+/// Waits until all tasks of these removed services have ended. Returns those of silent hosts, which may still run.
+pub async fn tasks_ended(client: &Client, services: &BTreeSet<String>) -> Result<Vec<pb::Task>, Status> {
     loop {
-        let mut left = tasks(client, "", node).await?;
-        left.retain(|task| task.is_up());
-        if reported.replace(left.len()) != Some(left.len()) {
-            progress(left.len());
+        let mut left = tasks(client, "", "").await?;
+        left.retain(|task| services.contains(&task.service_name) && task.is_up());
+        if left.iter().all(|task| task.is_unknown) {
+            return Ok(left);
         }
-        if left.is_empty() {
-            break;
-        }
-        services.extend(left.iter().map(|task| ServiceId(task.service)));
         pause().await;
     }
-    let mut pending = Vec::new();
-    for service in services {
-        // The service may have been removed meanwhile.
-        pending.extend(tasks(client, &service.to_string(), "").await.unwrap_or_default());
-    }
-    pending.retain(|task| task.state() == Some(TaskState::Pending));
-    Ok(pending)
 }
 
-async fn tasks(client: &Client, service: &str, node: &str) -> Result<Vec<pb::Task>, Status> {
+pub(crate) async fn tasks(client: &Client, service: &str, node: &str) -> Result<Vec<pb::Task>, Status> {
     let request = pb::ListTasksRequest { service: service.to_owned(), node: node.to_owned() };
     Ok(client.control().list_tasks(request).await?.into_inner().tasks)
 }

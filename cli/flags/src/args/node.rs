@@ -1,9 +1,10 @@
 //! `node …`.
 
 use super::{Inspection, Rows, TaskRows};
-use crate::units::{KeyValue, key_value};
+use crate::units::{KeyValue, duration, key_value};
 use clap::{Args, Subcommand};
 use shoal_common::node::{Availability, Role};
+use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
 pub enum Node {
@@ -18,7 +19,7 @@ pub enum Node {
     Demote(Names),
     /// Change a host's role, availability or labels
     Update(Update),
-    /// Remove hosts from the cluster
+    /// Remove hosts from the cluster; tasks whose data is there go on waiting for it
     #[command(visible_alias = "remove")]
     Rm(Rm),
     /// List the tasks of hosts
@@ -48,10 +49,16 @@ pub struct Update {
     /// Role: worker or manager
     #[arg(long)]
     pub role: Option<Role>,
-    /// With --availability drain: wait until all tasks have left the host
+    /// With --availability drain: wait until all tasks have left the host, and the moved replicas serve again
     #[arg(long)]
     pub wait: bool,
-    /// With --availability drain: move the volumes of its tasks to other hosts
+    /// With --wait: stop waiting after this time; the drain itself continues
+    #[arg(long, value_parser = duration, requires = "wait")]
+    pub timeout: Option<Duration>,
+    /// With --availability drain: stop all tasks of the host at once, even if no other host can run them
+    #[arg(long)]
+    pub force: bool,
+    /// With --availability drain: first move the volumes of its tasks to other hosts
     #[arg(long)]
     pub move_data: bool,
     /// Label to add: KEY or KEY=VALUE; repeatable

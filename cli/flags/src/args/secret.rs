@@ -17,7 +17,7 @@ pub enum File {
     Inspect(Inspect),
     /// Change the content or the labels; services that use it get the new content
     Update(Update),
-    /// Remove them; fails if a service uses one
+    /// Remove them; fails if a service uses one. The managers keep the content that a rollback needs
     #[command(visible_alias = "remove")]
     Rm(Rm),
     /// Remove all that no service uses

@@ -25,7 +25,7 @@ pub enum Volume {
     Import(Import),
     /// Move volumes to another host; their tasks stop during the move, and then start there
     Move(Move),
-    /// List the volume claims: the host and volume to which each task returns
+    /// List the claims: the host, and the volume or directory, to which each task returns
     Claims(Claims),
     /// Let a task start without its data; deletes nothing
     Abandon(Abandon),
@@ -147,6 +147,6 @@ pub struct Claims {
 pub struct Abandon {
     /// The task's name, such as db.1
     pub task: String,
-    /// Default: all its volumes
+    /// A volume, or the path of a directory (default: all its data)
     pub volume: Option<String>,
 }

@@ -14,7 +14,7 @@ use shoal_flags::args::container::Exec;
 use shoal_proto::pb;
 use std::{collections::BTreeMap, process::ExitCode};
 
-use super::{of_type, one, part, session};
+use super::{of_type, one, part, refuse_silent, session};
 use crate::{
     command::report_all,
     failure::{Exit, Failure},
@@ -35,6 +35,7 @@ pub(super) async fn run(client: &Client, a: &Exec) -> Result<ExitCode, Failure> 
         }
         found => found?,
     };
+    refuse_silent(&found)?;
     // A sidecar may already run while its task is still starting.
     if found.phase() == Some(Phase::Created) && a.sidecar.is_none() {
         return Err(Failure::new(Exit::Conflict, format!("container {} does not run: start it first", a.container)));
@@ -72,6 +73,10 @@ async fn tasks(client: &Client, service: &str) -> Result<Vec<pb::Task>, Failure>
     let request = pb::ListTasksRequest { service: service.to_owned(), ..Default::default() };
     let mut tasks = client.control().list_tasks(request).await?.into_inner().tasks;
     tasks.retain(|task| task.is_wanted() && matches!(task.state(), Some(TaskState::Running | TaskState::Starting)));
+    for task in tasks.iter().filter(|task| task.is_unknown) {
+        out::note(format!("shoal: {} is left out, because {} is silent", task.name, task.node_name));
+    }
+    tasks.retain(|task| !task.is_unknown);
     tasks.sort_by_key(|task| task.state() != Some(TaskState::Running));
     let runs = async |task: &pb::Task| {
         task.state() == Some(TaskState::Running)

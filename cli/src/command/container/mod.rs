@@ -269,6 +269,7 @@ async fn stats(client: &Client, a: &Stats) -> Result<(), Failure> {
     let mut before: Option<pb::StatsReply> = None;
     loop {
         let known = list::of_host(client, &a.containers, &a.on.node).await?;
+        known.iter().try_for_each(|(container, _)| refuse_silent(container))?;
         let node = known.first().map(|(c, _)| c.node);
         let containers = known.iter().filter(|(_, runs)| *runs).map(|(c, _)| c.id).collect();
         let now = client.containers(node).stats(pb::StatsRequest { containers }).await?.into_inner();
@@ -283,6 +284,16 @@ async fn stats(client: &Client, a: &Stats) -> Result<(), Failure> {
             () = sleep(STATS_EVERY) => {}
             signal = tokio::signal::ctrl_c() => return Ok(signal?),
         }
+    }
+}
+
+/// The task of a silent host is listed as it was last reported. A call to that host would only time out.
+fn refuse_silent(found: &pb::Container) -> Result<(), Failure> {
+    match found.host_down && found.service().is_some() {
+        true => {
+            Err(Failure::new(Exit::NoManager, format!("{} is on {}, which is silent", found.name(), found.node_name)))
+        }
+        false => Ok(()),
     }
 }
 

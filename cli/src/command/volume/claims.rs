@@ -1,4 +1,4 @@
-//! `volume claims` and `volume abandon`. A claim ties a task's slot to the volume instance that has its data.
+//! `volume claims` and `volume abandon`. A claim ties a task's slot to the volume instance or the directory that has its data.
 
 use shoal_client::{Client, nodes::resolve_self, request_id, state::ClaimExt as _, volumes};
 use shoal_docker::volume::{Claim, claim};
@@ -17,6 +17,7 @@ pub(in crate::command) async fn note_removed(client: &Client, claimed: Vec<pb::C
         match left.iter().find(|claim| (&claim.slot, &claim.volume) == (&before.slot, &before.volume)) {
             Some(claim) if claim.is_missing() => note_waiting(std::slice::from_ref(claim)),
             Some(_) => {}
+            // A cluster with hosts of an earlier release ends the claims of a removed node.
             None => out::note(format!(
                 "{} has given up volume {} of {}, and starts with an empty one, or with one that another host has",
                 before.slot, before.volume, before.host
@@ -27,23 +28,33 @@ pub(in crate::command) async fn note_removed(client: &Client, claimed: Vec<pb::C
 
 /// Names the replicas that wait for hosts which are no longer in the cluster.
 pub(in crate::command) fn note_waiting(claims: &[pb::Claim]) {
-    for pb::Claim { slot, volume, host, .. } in claims {
+    for claim in claims.iter().filter(|claim| !claim.for_rollback) {
+        let pb::Claim { slot, volume, host, .. } = claim;
+        let bring = match claim.is_directory() {
+            true => "copy its data to the same path on another host".to_owned(),
+            false => format!("bring its data to another host ('shoal volume import --node HOST {volume} FILE')"),
+        };
         out::note(format!(
-            "{slot} waits for volume {volume} of {host} until that host joins again; 'shoal volume abandon {slot}' gives the \
-             data up"
+            "{slot} waits for {} of {host} until that host joins again. If it is lost, first {bring}, and then run 'shoal \
+             volume abandon {slot} {volume}'; without the first step, the task starts empty",
+            claim.described()
         ));
     }
 }
 
 pub(super) async fn ls(client: &Client, a: &Claims) -> Result<(), Failure> {
     let claims = volumes::claims(client, &resolve_self(client, &a.node).await?).await?;
-    let rows: Vec<Claim> = claims.into_iter().map(claim).collect();
+    let rows: Vec<Claim> = claims.iter().cloned().map(claim).collect();
     if a.listing.quiet {
         return rows.iter().try_for_each(|claim| out::line(&claim.task));
     }
     show::rows(a.listing.format.as_ref(), "TASK", &rows, || {
-        let cells = rows.iter().map(|c| {
-            let state = if c.used { c.state.clone() } else { format!("{}, unused", c.state) };
+        let cells = rows.iter().zip(&claims).map(|(c, claim)| {
+            let state = match (c.used, claim.for_rollback) {
+                (false, _) => format!("{}, unused", c.state),
+                (true, true) => format!("{}, kept for a rollback", c.state),
+                (true, false) => c.state.clone(),
+            };
             vec![c.task.clone(), c.volume.clone(), c.node.clone(), c.copy.clone(), state]
         });
         out::table(&["TASK", "VOLUME", "NODE", "COPY", "STATE"], cells.collect())

@@ -238,3 +238,33 @@ fn a_service_that_a_deploy_has_kept_counts_only_if_it_runs() {
     // It may crash again.
     assert!(matches!(verdict(failed().chain([running(T0.0 - 1_500)]).collect()), Verdict::Waiting { .. }));
 }
+
+fn blocked(task: pb::Task) -> pb::Task {
+    pb::Task { is_blocked: true, reason: "no host fits".into(), ..task }
+}
+
+#[test]
+fn a_task_that_cannot_be_replaced_ends_the_wait_with_its_reason() {
+    let stuck = Verdict::Stuck { why: vec!["web.1: no host fits".into()] };
+    let old = || task(1, 1, 5, D::Running, S::Running, "");
+    let outdated = updating(reply(7, 7, 1, "any", vec![blocked(old())]), "updating");
+    let mut watch = Watch::new(7, None, T0);
+    watch.observe(&outdated, T0);
+    assert_eq!((watch.summary().leaving, &watch.summary().blocked["no host fits"]), (0, &vec!["web.1".to_owned()]));
+    assert_eq!(watch.verdict(after(10_000)), stuck);
+    assert!(waits(&verdict_after(7, &[(0, updating(reply(7, 7, 1, "any", vec![old()]), "updating"))], 30_000)));
+
+    let mut said = reply(7, 5, 1, "any", vec![blocked(old())]);
+    assert_eq!(verdict_after(7, &[(0, said.clone())], 10_000), Verdict::Converged, "a drain waits, not this change");
+    said.service.as_mut().expect("there is one").is_rebalancing = true;
+    assert_eq!(verdict_after(7, &[(0, said)], 10_000), stuck);
+}
+
+#[test]
+fn a_task_of_a_silent_host_neither_counts_nor_holds_up_the_wait() {
+    let unknown = |desired| pb::Task { is_unknown: true, ..task(1, 1, 5, desired, S::Running, "") };
+    assert!(waits(&verdict_after(5, &[(0, reply(5, 5, 1, "any", vec![unknown(D::Running)]))], 30_000)));
+    assert_eq!(verdict_after(5, &[(0, reply(5, 5, 0, "any", vec![unknown(D::Shutdown)]))], 1000), Verdict::Converged);
+    let global = pb::Task { slot: Some(pb::Slot { slot: Some(pb::slot::Slot::Node(2)) }), ..unknown(D::Running) };
+    assert_eq!(verdict_after(5, &[(0, reply(5, 5, 0, "any", vec![blocked(global)]))], 1000), Verdict::Converged);
+}

@@ -1,15 +1,21 @@
-//! Moves volumes to another host: stops their tasks, copies the data, and starts the tasks there.
+//! Moves volumes to another host: lets that host prepare, stops their tasks, copies the data, and starts the tasks there.
+//! The old instances are removed only when the tasks serve.
 //!
 //! One entry of the log switches the tasks to the new volume instances. Until then the old instances count, and the
 //! managers keep the tasks stopped only while this process renews its lease. So the process may end at any moment.
 
 use futures::TryStreamExt as _;
-use shoal_common::NodeId;
+use shoal_common::{
+    NodeId, ServiceId,
+    data::{SlotName, Storage},
+    task::Slot,
+};
 use shoal_proto::pb::{self, move_data_request::Step};
 use shoal_rt::connect::root_cause;
 use std::{
     collections::{BTreeMap, BTreeSet},
     error::Error as _,
+    pin::{Pin, pin},
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
@@ -19,6 +25,7 @@ use super::{claims, export, import, list, remove};
 use crate::{
     Client,
     nodes::{self, NamedNode},
+    recovery::{Outage, Recovery},
     request_id, services,
     state::ClaimExt as _,
     wait,
@@ -26,6 +33,8 @@ use crate::{
 
 /// How often the move's lease is renewed. The managers end it after 30 s without a renewal.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest pause between two questions whether the tasks have ended. It adds to their downtime.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the old host may take to learn that its volume instance is no longer claimed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many hosts an error lists if none takes the volumes.
@@ -34,6 +43,8 @@ const MAX_REFUSALS_SHOWN: usize = 5;
 /// The progress of a move.
 #[derive(Debug, Clone, Copy)]
 pub enum Event<'a> {
+    /// A task still runs. The sentence names it, and says what it waits for.
+    Waiting(&'a str),
     /// The tasks of these slots are being stopped.
     Stopping(&'a [String]),
     /// This many bytes of the volume have been copied so far.
@@ -42,9 +53,9 @@ pub enum Event<'a> {
     LeftBehind { volume: &'a str, host: &'a str, why: &'a Status },
 }
 
-/// A move that has begun: the managers are stopping its tasks.
+/// A move that has begun.
 #[derive(Debug)]
-pub struct Move<'a> {
+struct Move<'a> {
     client: &'a Client,
     request: pb::MoveDataRequest,
     volumes: Vec<pb::HostVolume>,
@@ -60,7 +71,7 @@ pub struct Moved<'a> {
     pub volumes: Vec<String>,
     pub from: NamedNode,
     pub to: NamedNode,
-    slots: Vec<String>,
+    pub slots: Vec<String>,
 }
 
 /// The host on which tasks use these volumes, or the daemon's own if no task does.
@@ -76,22 +87,77 @@ pub async fn source(client: &Client, volumes: &BTreeSet<String>) -> Result<Named
 }
 
 /// Divides the claimed volumes of one host into groups that must move together. The volumes of one slot form a group. Slots that
-/// share a volume are in the same group.
+/// share a volume are in the same group. A group stays out if one of its slots also has a directory, which cannot move.
 pub fn groups(claims: &[pb::Claim]) -> Vec<BTreeSet<String>> {
+    let directories: BTreeSet<&String> = claims.iter().filter(|it| it.is_directory()).map(|it| &it.volume).collect();
     let mut by_slot: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for claim in claims.iter().filter(|claim| !claim.is_missing()) {
+    for claim in claims.iter().filter(|claim| !(claim.is_missing() || claim.is_directory() && claim.for_rollback)) {
         by_slot.entry(&claim.slot).or_default().insert(claim.volume.clone());
     }
-    by_slot.into_values().fold(Vec::new(), |groups: Vec<BTreeSet<String>>, own| {
+    let mut groups = by_slot.into_values().fold(Vec::new(), |groups: Vec<BTreeSet<String>>, own| {
         let (mut apart, joined): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_disjoint(&own));
         apart.push(joined.into_iter().flatten().chain(own).collect());
         apart
-    })
+    });
+    groups.retain(|group| group.iter().all(|name| !directories.contains(name)));
+    groups
+}
+
+/// Moves the volumes, and switches their tasks to the new instances. Without `to`, they go to any host that takes them.
+/// The move is undone if it fails, or if `interrupted` completes before the switch.
+pub async fn run<'a>(
+    client: &'a Client,
+    names: &BTreeSet<String>,
+    from: &NamedNode,
+    to: Option<NamedNode>,
+    interrupted: impl Future<Output = ()>,
+    mut progress: impl FnMut(Event<'_>),
+) -> Result<Moved<'a>, Status> {
+    if let Some(path) = names.iter().find(|name| matches!(name.parse(), Ok(Storage::Directory(_)))) {
+        return Err(Status::invalid_argument(format!(
+            "{path} is a directory of a host, and this command moves only volumes. Stop its task by a drain of that host, \
+             copy the directory to the same path on the other host, and run 'shoal volume abandon TASK {path}'"
+        )));
+    }
+    let mut interrupted = pin!(interrupted);
+    let is_chosen = to.is_some();
+    let targets = match to {
+        Some(to) => vec![to],
+        None => targets(client, from).await?,
+    };
+    let mut refusals = Vec::new();
+    for to in targets {
+        let stopped = async {
+            let begun = Move::begin(client, names, from, to).await?;
+            begun.await_stop(interrupted.as_mut(), &mut progress).await.map(|()| begun)
+        };
+        match stopped.await {
+            Ok(stopped) => return stopped.finish(interrupted, progress).await,
+            Err(refused) if is_chosen || refused.code() == Code::Cancelled => return Err(refused),
+            Err(refused) => refusals.push(format!("\n  {}", refused.message())),
+        }
+    }
+    refusals.truncate(MAX_REFUSALS_SHOWN);
+    let why = if refusals.is_empty() { " no other host is ready and active".to_owned() } else { refusals.concat() };
+    let names = Vec::from_iter(names.iter().map(String::as_str)).join(", ");
+    Err(Status::unknown(format!("no host takes volume {names} from {}:{why}", from.name)))
+}
+
+/// The other hosts that take tasks. Those with fewer claims come first.
+async fn targets(client: &Client, from: &NamedNode) -> Result<Vec<NamedNode>, Status> {
+    let (claims, mut nodes) = (claims(client, "").await?, nodes::list(client, &[]).await?);
+    nodes.retain(|node| {
+        node.id != from.id.0
+            && node.liveness() == pb::Liveness::Ready
+            && node.availability() == pb::Availability::Active
+    });
+    nodes.sort_by_cached_key(|node| claims.iter().filter(|claim| claim.node == node.id).count());
+    Ok(nodes.into_iter().map(Into::into).collect())
 }
 
 impl<'a> Move<'a> {
     /// Checks that the volumes can move, and asks the managers to stop their tasks. If it fails, no task was stopped.
-    pub async fn begin(
+    async fn begin(
         client: &'a Client,
         names: &BTreeSet<String>,
         from: &NamedNode,
@@ -126,35 +192,41 @@ impl<'a> Move<'a> {
         Ok(begun)
     }
 
-    /// Begins a move to any other host that takes the volumes. Hosts with fewer claims are tried first.
-    pub async fn begin_anywhere(
-        client: &'a Client,
-        names: &BTreeSet<String>,
-        from: &NamedNode,
-    ) -> Result<Self, Status> {
-        let (claims, mut nodes) = (claims(client, "").await?, nodes::list(client, &[]).await?);
-        nodes.retain(|node| {
-            node.id != from.id.0
-                && node.liveness() == pb::Liveness::Ready
-                && node.availability() == pb::Availability::Active
-        });
-        nodes.sort_by_cached_key(|node| claims.iter().filter(|claim| claim.node == node.id).count());
-        let mut refusals = Vec::new();
-        for node in nodes {
-            match Self::begin(client, names, from, node.into()).await {
-                Ok(begun) => return Ok(begun),
-                Err(refused) => refusals.push(format!("\n  {}", refused.message())),
+    /// Waits until the other host has prepared and the tasks have ended. The move is cancelled if that host cannot run them.
+    async fn await_stop(
+        &self,
+        interrupted: Pin<&mut impl Future<Output = ()>>,
+        progress: &mut impl FnMut(Event<'_>),
+    ) -> Result<(), Status> {
+        let stopped = async {
+            let (begun, mut said, mut is_stopping) = (Instant::now(), BTreeSet::new(), false);
+            loop {
+                let reply = self.step(Step::Renew, BTreeMap::new()).await?;
+                if reply.waiting.is_empty() && !self.slots.is_empty() && !std::mem::replace(&mut is_stopping, true) {
+                    progress(Event::Stopping(&self.slots));
+                }
+                if reply.stopping.is_empty() {
+                    return Ok(());
+                }
+                for why in reply.waiting.iter().filter(|why| said.insert((*why).clone())) {
+                    progress(Event::Waiting(why));
+                }
+                // Each renewal is an entry of the log, and a pull may take many minutes.
+                sleep((begun.elapsed() / 20).clamp(wait::POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
             }
-        }
-        refusals.truncate(MAX_REFUSALS_SHOWN);
-        let why = if refusals.is_empty() { " no other host is ready and active".to_owned() } else { refusals.concat() };
-        let names = Vec::from_iter(names.iter().map(String::as_str)).join(", ");
-        Err(Status::unknown(format!("no host takes volume {names} from {}:{why}", from.name)))
+        };
+        let stopped: Result<(), Status> = tokio::select! {
+            stopped = stopped => stopped,
+            () = interrupted => Err(Status::cancelled("interrupted")),
+        };
+        let Err(why) = stopped else { return Ok(()) };
+        self.undo(&BTreeMap::new(), progress).await;
+        Err(reworded(&why, |why| format!("{why}; the data stays on {}", self.from.name)))
     }
 
     /// Copies the volumes, and switches their tasks to the new instances. The move is undone if the copy fails, or if
     /// `interrupted` completes before it.
-    pub async fn finish(
+    async fn finish(
         self,
         interrupted: impl Future<Output = ()>,
         mut progress: impl FnMut(Event<'_>),
@@ -187,12 +259,6 @@ impl<'a> Move<'a> {
         instances: &mut BTreeMap<String, u64>,
         progress: &mut impl FnMut(Event<'_>),
     ) -> Result<(), Status> {
-        if !self.slots.is_empty() {
-            progress(Event::Stopping(&self.slots));
-        }
-        while !self.step(Step::Renew, BTreeMap::new()).await?.stopping.is_empty() {
-            wait::pause().await;
-        }
         for pb::HostVolume { name, labels, .. } in &self.volumes {
             let (request, mut bytes) =
                 (pb::ExportVolumeRequest { name: name.clone(), force: false, for_move: true }, 0);
@@ -235,7 +301,7 @@ impl<'a> Move<'a> {
 }
 
 impl Moved<'_> {
-    /// Removes the volume instances on the old host. Returns an error for each one that is left.
+    /// Removes the volume instances on the old host. Call it after [`Self::recovered`]. Returns an error for each one that is left.
     pub async fn remove_old(&self) -> Vec<Status> {
         let mut failures = Vec::new();
         for name in &self.volumes {
@@ -252,12 +318,15 @@ impl Moved<'_> {
         failures
     }
 
-    /// The services whose tasks start again now. Jobs are left out: they run when they are due.
-    pub async fn services(&self) -> Result<Vec<pb::Service>, Status> {
-        let names: BTreeSet<&str> = self.slots.iter().filter_map(|slot| Some(slot.rsplit_once('.')?.0)).collect();
-        let mut all = services::list(self.client, &[]).await?;
-        all.retain(|of| of.spec.as_ref().is_some_and(|spec| spec.job.is_none() && names.contains(spec.name.as_str())));
-        Ok(all)
+    /// Waits until the slots serve on the new host. `progress` gets each reason for the wait once.
+    pub async fn recovered(&self, progress: impl FnMut(&str)) -> Result<Result<(), Outage>, Status> {
+        let all = services::list(self.client, &[]).await?;
+        let replicas = self.slots.iter().filter_map(|slot| {
+            let SlotName { service, slot: Slot::Replica(n) } = slot.parse().ok()? else { return None };
+            let found = all.iter().find(|it| it.spec.as_ref().is_some_and(|spec| spec.name == service.as_str()))?;
+            Some((ServiceId(found.id), n))
+        });
+        Recovery::of(replicas).wait(self.client, progress).await
     }
 }
 
@@ -275,9 +344,17 @@ mod tests {
 
     #[test]
     fn volumes_of_one_slot_and_of_slots_that_share_one_move_together() {
-        let claims =
-            [("a.1", "one"), ("a.1", "two"), ("b.1", "own"), ("c.1", "three"), ("d.1", "two"), ("d.1", "three")]
-                .map(|(slot, volume)| pb::Claim { slot: slot.into(), volume: volume.into(), ..Default::default() });
+        let claims = [
+            ("a.1", "one"),
+            ("a.1", "two"),
+            ("b.1", "own"),
+            ("c.1", "three"),
+            ("d.1", "two"),
+            ("d.1", "three"),
+            ("e.1", "/srv"),
+            ("e.1", "tied"),
+        ]
+        .map(|(slot, volume)| pb::Claim { slot: slot.into(), volume: volume.into(), ..Default::default() });
         let groups: Vec<String> = groups(&claims).into_iter().map(|g| Vec::from_iter(g).join(" ")).collect();
         assert_eq!(groups, ["own", "one three two"]);
     }

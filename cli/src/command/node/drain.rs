@@ -1,0 +1,92 @@
+//! `node update --availability drain`: what it says before and after its request.
+
+use shoal_client::{
+    Client,
+    drain::{Drain, Event},
+    state::ClaimExt as _,
+    volumes::{moving::groups, replica_claims},
+};
+use shoal_docker::task::row;
+use shoal_flags::args::node::Update;
+use shoal_proto::pb;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::timeout;
+
+use crate::{
+    command::volume::moving,
+    failure::{Exit, Failure},
+    out,
+    progress::and_more,
+};
+
+pub(super) struct Prepared<'a> {
+    drain: Drain<'a>,
+    /// The tasks of which the user knows that they stop.
+    named: BTreeSet<u64>,
+}
+
+/// Names all tasks that the drain will stop. With `--move-data`, it then moves the volumes: each task runs until its own
+/// volumes move, and the host is not drained if that fails.
+pub(super) async fn prepare<'a>(client: &'a Client, node: &str, u: &Update) -> Result<Prepared<'a>, Failure> {
+    let (drain, claims) = (Drain::plan(client, node).await?, replica_claims(client, node).await?);
+    let movable: BTreeSet<String> = groups(&claims).into_iter().flatten().collect();
+    let (moved, mut left): (Vec<&pb::Claim>, Vec<_>) =
+        claims.iter().partition(|claim| u.move_data && movable.contains(&claim.volume));
+    left.retain(|claim| !claim.for_rollback);
+    let mut stops = drain.stops(u.force);
+    stops.retain(|task| moved.iter().all(|claim| claim.slot != task.name || claim.for_rollback));
+    for pb::StoppedTask { name, why, .. } in &stops {
+        out::note(format!("{name} will stop: {why}"));
+    }
+    for claim in left {
+        let pb::Claim { slot, volume, host, .. } = claim;
+        let advice = match (claim.is_directory(), movable.contains(volume)) {
+            (true, _) => {
+                format!("; to move it, copy it to another host, and run 'shoal volume abandon {slot} {volume}'")
+            }
+            (false, true) => "; --move-data moves the volume too".to_owned(),
+            (false, false) => String::new(),
+        };
+        out::note(format!("{slot} will wait for {host}, which has its {}{advice}", claim.described()));
+    }
+    if u.move_data {
+        moving::evacuate(client, &claims).await?;
+    }
+    Ok(Prepared { drain, named: stops.iter().map(|task| task.id).collect() })
+}
+
+impl Prepared<'_> {
+    /// Names the stopped tasks that came to the host, or were tied to it, after the first list.
+    pub(super) fn note_others(&self, stopped: &[pb::StoppedTask]) {
+        for pb::StoppedTask { name, why, .. } in stopped.iter().filter(|task| !self.named.contains(&task.id)) {
+            out::note(format!("{name} stops too: {why}"));
+        }
+    }
+
+    pub(super) async fn wait(self, u: &Update) -> Result<(), Failure> {
+        let (node, mut has_advised) = (&u.node, false);
+        let progress = |event: Event<'_>| match event {
+            Event::Left(left) => out::note(format!("{left} tasks are left")),
+            Event::Blocked { tasks, why } => {
+                out::note(format!("{}: {why}", and_more(tasks)));
+                if !std::mem::replace(&mut has_advised, true) {
+                    out::note(format!(
+                        "the drain waits until that changes; 'shoal node update --availability drain --force {node}' stops \
+                         the tasks without successors"
+                    ));
+                }
+            }
+            Event::Recovering(why) => out::note(why),
+        };
+        let late = format!("the drain of {node} is not complete in time, and continues: see 'shoal node ps {node}'");
+        let ended = timeout(u.timeout.unwrap_or(Duration::MAX), self.drain.wait(progress)).await;
+        let pending = ended.map_err(|_| Failure::new(Exit::NotConverged, late))??.map_err(|outage| {
+            let why = Failure::from(outage);
+            Failure { message: format!("{node} is drained, but a replica that it had does not serve: {why}"), ..why }
+        })?;
+        for task in pending.iter().map(|task| row(task, 0)) {
+            out::note(format!("{} is pending: {}", task.name, task.error));
+        }
+        Ok(())
+    }
+}
