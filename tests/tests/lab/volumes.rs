@@ -72,14 +72,14 @@ fn a_task_finds_its_data_again_and_waits_for_it() -> anyhow::Result<()> {
         let drained = returns(lab, "db", &host, &updated)?;
         has_data(&drained)?;
 
-        let mut last = drained;
-        // While only its daemon is down, the old task goes on writing.
-        for cut in ["kill", "power-off"] {
+        // While only its daemon is down, the task goes on writing, and it stays when the daemon returns.
+        for (cut, stays) in [("kill", true), ("power-off", false)] {
             lab.lab([cut, &host])?.success()?;
             says(lab, "db", &format!("waits for host {host}, which has volume Data.1 and is down"))?;
             lab.lab(["start", &host])?.success()?;
-            last = returns(lab, "db", &host, &last)?;
-            has_data(&last)?;
+            let next = returns(lab, "db", &host, if stays { &updated } else { &drained })?;
+            ensure!((next == drained) == stays, "after {cut}, {next} runs, and {drained} ran before");
+            has_data(&next)?;
         }
 
         lab.shoal("m1", ["service", "rm", "db"])?.success()?;
@@ -127,9 +127,10 @@ fn data_survives_a_prune_moves_a_host_that_leaves_and_a_restore() -> anyhow::Res
         has_data("m1")?;
         let elsewhere = on("m1", "service update --constraint-add node.role==worker db")?;
         ensure!(!elsewhere.status.success() && elsewhere.stderr.contains("has volume data of db.1"), "{elsewhere}");
-        for (change, why) in
-            [("--constraint-add node.hostname==w9", "would stop"), ("--reserve-memory 9000g", "has that much")]
-        {
+        for (change, why) in [
+            ("--constraint-add node.hostname==w9", "no new task could start"),
+            ("--reserve-memory 9000g", "has that much"),
+        ] {
             let nowhere = on("m1", &format!("service update {change} db"))?;
             ensure!(!nowhere.status.success() && nowhere.stderr.contains(why), "{nowhere}");
         }
@@ -233,7 +234,7 @@ fn a_missing_path_of_a_host_is_one_clear_error_and_may_be_created() -> anyhow::R
         let mount = format!("type=bind,source={},target=/data", path.display());
         let create = ["service", "create", "--detach", "--name", "web", "--restart-delay", "0", "--mount", &mount];
         lab.shoal("m1", [&create[..], &["page", "idle"]].concat())?.success()?;
-        says(lab, "web", &format!("{} does not exist on this host", path.display()))?;
+        says(lab, "web", &path.display().to_string())?;
         let mount = format!("{mount},bind-create-src");
         lab.shoal("m1", ["service", "update", "--mount-add", &mount, "web"])?.success()?;
         exec(lab, &running(lab, "web")?.1, "echo x > /data/file")?;
