@@ -83,7 +83,7 @@ services:
     image: "127.0.0.1:1/box:1"
     command: [sh, -c, 'test "$$(cat /data/schema || echo 0)" -le ${RELEASE} && echo ${RELEASE} >/data/schema']
     volumes: ["schema:/data"]
-    deploy: {mode: replicated-job, restart_policy: {condition: none}, update_config: {monitor: 1s}}
+    deploy: {mode: replicated-job, restart_policy: {condition: none}}
   web:
     image: "127.0.0.1:1/box:1"
     command: [idle]
