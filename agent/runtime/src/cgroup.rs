@@ -158,9 +158,23 @@ pub(crate) fn oom_kills(cgroup: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok()).unwrap_or(0)
 }
 
+/// Sends SIGKILL to all processes in the cgroup and below it. Frozen ones then run no more code of their own.
+pub(crate) fn kill(cgroup: &str) {
+    directories(cgroup).iter().for_each(|dir| kill_tree(dir));
+}
+
+fn kill_tree(dir: &Path) {
+    kill_all(dir);
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|t| t.is_dir())).for_each(|entry| kill_tree(&entry.path()));
+}
+
 /// Kills all processes in the cgroup and removes it from all hierarchies. Does nothing if it does not exist.
 pub(crate) fn remove(cgroup: &str) -> Result<(), Error> {
-    thaw(cgroup);
+    if is_frozen(cgroup) {
+        kill(cgroup);
+        thaw(cgroup);
+    }
     let mut first = None;
     for dir in directories(cgroup) {
         if let Err(source) = remove_tree(&dir) {

@@ -8,6 +8,8 @@ use shoal_common::{
 };
 use std::path::PathBuf;
 
+use crate::lease::BootTime;
+
 /// The directories and cgroups of a runtime. Two runtimes on one host must not share them.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
@@ -70,6 +72,9 @@ pub struct Options {
     /// faster and suits containers that are never restarted.
     pub durable: bool,
     pub tuning: Tuning,
+    /// The time at which the container is frozen, unless [`crate::Runtime::renew_lease`] names a later one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease: Option<BootTime>,
 }
 
 /// The size of a terminal.

@@ -51,6 +51,8 @@ pub enum Error {
     NotRunning(String),
     #[error("container {0} is paused: resume it with 'shoal unpause'")]
     Paused(String),
+    #[error("container {0} is frozen because its lease has run out: it runs again once the managers confirm it")]
+    Fenced(String),
     #[error("cannot pause or unpause container {container}")]
     Pause { container: String, source: std::io::Error },
     #[error("cannot copy the files of container {container}")]
@@ -87,6 +89,8 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    #[error("the paths and volumes of the container do not answer within {0} s; perhaps their server is down")]
+    Unanswered(u64),
     #[error("this host has no device {0}")]
     NoDevice(String),
     #[error("{} does not exist on this host: {}", .0.display(), instead_of(.0))]

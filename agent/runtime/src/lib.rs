@@ -16,6 +16,8 @@
 //!   exist, but waits to be started.
 //! - **While a container is being restarted, it counts as ended until `exit.json` is removed.** That happens after
 //!   everything is set up, and before the first process runs. So an end is final only if the lock is free.
+//! - **A container whose lease has run out is frozen until a renewal**, or killed while it is frozen. Its supervisor
+//!   freezes it, with or without a daemon. On a host without a freezer, the supervisor kills it.
 //! - **A slow client cannot stall a container**: one that reads nothing for a second is disconnected.
 //! - **Unreadable files are set aside and reported, never deleted** ([`SetAside`]).
 //!
@@ -41,6 +43,7 @@ mod config;
 mod container;
 mod devices;
 mod error;
+mod lease;
 mod log;
 mod process;
 mod runtime;
@@ -55,6 +58,7 @@ pub use config::{
     ContainerConfig, ContainerState, ContainerStatus, Exit, Fault, Mount, MountSource, Options, RuntimeConfig, Size,
 };
 pub use error::{Error, SetAside};
+pub use lease::BootTime;
 pub use log::{LogLine, LogStream, reader::LogOptions};
 pub use process::boot_id;
 pub use runtime::{ContainerUsage, Export, Runtime, Socket};

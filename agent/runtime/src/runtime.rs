@@ -6,6 +6,7 @@ mod disk;
 mod exits;
 mod files;
 mod hosts;
+mod leases;
 mod notice;
 mod pause;
 mod sessions;
@@ -26,7 +27,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::sync::watch;
 
@@ -94,6 +95,8 @@ struct Entry {
     /// Whether the state is final: the container has ended, and its supervisor too.
     ended: watch::Sender<bool>,
     busy: Busy,
+    /// When this process last renewed a lease that had run out.
+    thawed: Option<Instant>,
 }
 
 /// The operation that is in progress on a container. Until it has finished, nothing else may change the state.
@@ -251,9 +254,10 @@ impl Runtime {
     }
 
     /// Sends the container its stop signal, and kills it if it has not ended after `grace`. With a `grace` of zero,
-    /// kills it at once. Does nothing if it has ended.
+    /// or if its lease has run out, kills it at once. Does nothing if it has ended.
     pub async fn stop(&self, id: &str, grace: Duration) -> Result<Exit, Error> {
         let signal = self.record(id)?.stop_signal;
+        let grace = if self.is_fenced(id) { Duration::ZERO } else { grace };
         if !grace.is_zero() {
             self.kill(id, signal).await?;
         }
@@ -268,14 +272,16 @@ impl Runtime {
     pub async fn kill(&self, id: &str, signal: i32) -> Result<(), Error> {
         let record = self.record(id)?;
         let dir = self.dir(&record.id);
-        let container = id.to_owned();
+        let (this, container) = (self.clone(), id.to_owned());
         blocking("send a signal", move || {
             let Some(started) = dir.started()? else {
                 return Ok(());
             };
             process::signal(&started, signal).map_err(|source| Error::Signal { container, signal, source })?;
-            if [SIGKILL, record.stop_signal].contains(&signal) {
-                cgroup::thaw(&record.cgroup);
+            match this.is_fenced(&record.id) {
+                true if signal == SIGKILL => this.kill_fenced(&record)?,
+                false if [SIGKILL, record.stop_signal].contains(&signal) => cgroup::thaw(&record.cgroup),
+                true | false => {}
             }
             Ok(())
         })
@@ -334,11 +340,9 @@ impl Runtime {
         self.remove_dir(&record.id)?;
         self.0.images.note_used(&record.image_id);
         let [socket, lend] = crate::socket::paths(record);
-        for path in [self.attach_dir().join(&record.id), socket, lend, self.0.locks.path(&record.id)] {
-            match fs::remove_file(&path) {
-                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Error::file("remove", path)(e)),
-                Ok(()) | Err(_) => {}
-            }
+        let id = &record.id;
+        for path in [self.attach_dir().join(id), socket, lend, self.lease_path(id), self.0.locks.path(id)] {
+            remove_file(&path).map_err(Error::file("remove", path))?;
         }
         Ok(())
     }
@@ -415,6 +419,7 @@ impl Entry {
             started_at_ms: None,
             ended: watch::Sender::new(false),
             busy: Busy::No,
+            thawed: None,
         }
     }
 
@@ -445,6 +450,10 @@ impl Entry {
 /// Maps the ID of each image that has containers to one of those containers.
 fn used(containers: &BTreeMap<String, Entry>) -> BTreeMap<String, String> {
     containers.values().map(|e| (e.record.image_id.clone(), e.record.id.clone())).collect()
+}
+
+fn remove_file(path: &Path) -> io::Result<()> {
+    fs::remove_file(path).or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
 }
 
 fn remove_all(dir: &Path) -> Result<(), Error> {

@@ -7,6 +7,7 @@
 //! SIGTERM does not end it. It stops the container as `stop` would, and stays to store the last output.
 
 pub(crate) mod exec;
+mod fence;
 mod init;
 mod payload;
 mod pump;
@@ -54,6 +55,7 @@ use crate::{
     socket,
     spec::{self, HostSupport, capabilities, filter::Filter, mounts},
 };
+use fence::Fence;
 use init::Parent;
 use payload::{Confined, Payload, Streams};
 use pump::{Pump, Slow};
@@ -177,6 +179,7 @@ struct Running {
     started: Started,
     pidfd: OwnedFd,
     pump: Pump,
+    fence: Option<Fence>,
 }
 
 fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Terminations) -> Result<Running, Failure> {
@@ -264,12 +267,13 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     socket.map(socket::Listeners::lend).transpose().map_err(os("share the container's socket with the daemon"))?;
     let started = Started { pid, start_ticks, boot_id, started_at_ms: now_ms() };
     dir.reserve_exit().map_err(os("reserve disk space for the exit status"))?;
+    let fence = Fence::of(record, &pidfd).map_err(os("enforce the container's lease"))?;
     // The start is recorded before the old exit status is removed. So if there is no exit status, the recorded start is
     // the current one.
     dir.write_started(&started)?;
     dir.remove_exit()?;
     container.start()?;
-    Ok(Running { started, pidfd, pump })
+    Ok(Running { started, pidfd, pump, fence })
 }
 
 /// Loads a device filter if nothing else filters the container's devices. `None` if the kernel does not support it, or
@@ -307,12 +311,14 @@ impl Running {
     /// Waits for the end of the first process, and records it. The caller must then notify the attached clients.
     fn wait(mut self, record: &Record, dir: &Dir) -> Result<(Pump, i32), Failure> {
         let code = self.pump.run(self.started.pid, &self.pidfd).map_err(os("wait for the container"))?;
+        let is_fenced = self.fence.take().is_some_and(|fence| fence.has_killed());
         let oom = cgroup::oom_killed(&record.cgroup);
         // Anything that remains here is removed with the container.
         let _ = cgroup::remove(&record.cgroup);
         let _ = rootfs::unmount(dir);
         let _ = fs::remove_file(&record.attach);
-        let reason = self.pump.has_stopped_it().then(|| Exit::SHUTDOWN.to_owned());
+        let reason = self.pump.has_stopped_it().then_some(Exit::SHUTDOWN);
+        let reason = reason.or(is_fenced.then_some(Exit::FENCED)).map(str::to_owned);
         let exit = Exit { code, oom, finished_at_ms: now_ms(), reason };
         let mut tries = 0..EXIT_TRIES;
         while let Err(e) = dir.write_exit(&exit) {

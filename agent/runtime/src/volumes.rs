@@ -23,7 +23,7 @@ use std::{
 
 use crate::{Error, container::record::now_ms};
 
-pub(crate) use backing::{attach, mount_shared, unmount_shared};
+pub(crate) use backing::{attach, mount_shared, try_mount, unmount_shared};
 pub(crate) use fill::fill;
 pub(crate) use shoal_image::layer::pack_volume as export;
 

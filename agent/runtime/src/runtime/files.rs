@@ -87,10 +87,10 @@ pub(super) fn make_files(record: &Record, dir: &Dir) -> Result<(), Error> {
 }
 
 /// Runs `enter` and then `work` on a new thread. The thread's mounts disappear when it ends.
-fn inside(
+pub(super) fn inside<T: Send>(
     enter: impl FnOnce() -> io::Result<()> + Send,
-    work: impl FnOnce() -> io::Result<()> + Send,
-) -> io::Result<()> {
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     let apart = || {
         unshare(CloneFlags::CLONE_FS)?;
         enter()?;

@@ -1,6 +1,6 @@
 //! Detects that containers have started, and that their supervisors have ended.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use super::{
     Busy, Entry, Inner, Runtime, SIGKILL, START_TIMEOUT, blocking,
@@ -89,7 +89,7 @@ impl Runtime {
                 ContainerState::Running { pid: started.pid, started_at_ms: started.started_at_ms }
             }
             (None, None) if alive => ContainerState::Created,
-            (None, _) => ContainerState::Exited(bury(&record, &dir)?),
+            (None, _) => ContainerState::Exited(bury(&record, &dir, &self.0.locks.path(id))?),
         };
         let mut containers = self.containers();
         if let Some(entry) = containers.get_mut(id)
@@ -154,8 +154,11 @@ pub(super) async fn notice(runtime: std::sync::Weak<Inner>, mut exits: Exits) {
 }
 
 /// Ends a container whose supervisor has died: nobody reads its output, and nobody would learn its exit code.
-fn bury(record: &Record, dir: &Dir) -> Result<Exit, Error> {
+fn bury(record: &Record, dir: &Dir, lock: &Path) -> Result<Exit, Error> {
+    // A reboot empties the run directory.
+    let mut has_rebooted = lock.try_exists().is_ok_and(|exists| !exists);
     if let Some(started) = dir.started()? {
+        has_rebooted |= process::boot_id().is_ok_and(|boot| boot != started.boot_id);
         process::signal(&started, SIGKILL).map_err(|source| Error::Signal {
             container: record.id.clone(),
             signal: SIGKILL,
@@ -163,7 +166,7 @@ fn bury(record: &Record, dir: &Dir) -> Result<Exit, Error> {
         })?;
     }
     let oom = cgroup::oom_killed(&record.cgroup);
-    let reason = Some(Exit::LOST.to_owned());
+    let reason = Some(if has_rebooted { Exit::REBOOTED } else { Exit::LOST }.to_owned());
     let exit = Exit { code: 128 + SIGKILL, oom, finished_at_ms: now_ms(), reason };
     // The container has ended, even if that cannot be recorded or cleaned up.
     if let Err(e) = cgroup::remove(&record.cgroup).and_then(|()| dir.write_exit(&exit)) {

@@ -6,6 +6,9 @@ use crate::{Error, cgroup};
 impl Runtime {
     pub async fn pause(&self, id: &str, paused: bool) -> Result<(), Error> {
         let record = self.running(id)?;
+        if self.is_fenced(id) {
+            return Err(Error::Fenced(id.to_owned()));
+        }
         blocking("pause a container", move || {
             cgroup::freeze(&record.cgroup, paused)
                 .map_err(|source| Error::Pause { container: record.id.clone(), source })

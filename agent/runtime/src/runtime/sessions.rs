@@ -72,6 +72,9 @@ impl Runtime {
 
     async fn add_process(&self, id: &str, config: ExecConfig, detached: bool) -> Result<(UnixStream, BytesMut), Error> {
         let record = self.running(id)?;
+        if self.is_fenced(id) {
+            return Err(Error::Fenced(id.to_owned()));
+        }
         if self.is_paused(id) {
             return Err(Error::Paused(id.to_owned()));
         }

@@ -21,14 +21,22 @@ impl Exit {
     pub const SHUTDOWN: &str = "its host was shut down";
     /// The exit reason of a container whose end no supervisor has recorded. It is stored, so it must not change.
     pub const LOST: &str = "its supervisor died, or the host was restarted";
+    /// The exit reason of a container that ran when its host lost power or crashed. It is stored, so it must not change.
+    pub const REBOOTED: &str = "its host was restarted";
+    /// The exit reason of a container that could not be frozen. It is stored, so it must not change.
+    pub const FENCED: &str = "its lease ran out, and this host cannot freeze containers";
 
     pub fn is_by_shutdown(&self) -> bool {
         self.reason.as_deref() == Some(Self::SHUTDOWN)
     }
 
+    pub fn is_by_reboot(&self) -> bool {
+        self.reason.as_deref() == Some(Self::REBOOTED)
+    }
+
     /// Whether the container was ended by its host (a shutdown or a power cut), and not by its own program.
     pub fn is_by_host(&self) -> bool {
-        self.is_by_shutdown() || self.reason.as_deref() == Some(Self::LOST)
+        self.is_by_shutdown() || self.is_by_reboot() || self.reason.as_deref() == Some(Self::LOST)
     }
 }
 

@@ -9,11 +9,17 @@ use tokio::{
     sync::watch,
 };
 
-use super::{Busy, Entry, KILL_TIMEOUT, Runtime, START_TIMEOUT, blocking, files::make_files};
+use super::{
+    Busy, Entry, KILL_TIMEOUT, Runtime, START_TIMEOUT, blocking,
+    files::{inside, make_files},
+};
 use crate::{
     ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image,
     cgroup::{self, Cgroups},
-    container::record::{Dir, Record, now_ms},
+    container::{
+        record::{Dir, Record, now_ms},
+        rootfs,
+    },
     spec::{
         apparmor, capabilities,
         merge::{self, Origin},
@@ -103,6 +109,17 @@ impl Runtime {
         whole.await.map_err(|_| Error::Worker("create a container"))?
     }
 
+    /// Fails if a start would, as far as that shows without creating anything. The image must be on this host.
+    pub async fn check(&self, config: ContainerConfig) -> Result<(), Error> {
+        let (this, image) = (self.clone(), self.0.images.inspect(&config.spec.image)?);
+        let checked = blocking("check a container", move || {
+            let record = this.checked(config, &image, now_ms())?;
+            let tried = inside(rootfs::leave_host_mounts, || Ok(mounts::try_volumes(&record)));
+            tried.map_err(Error::file("try the volumes in", &record.volumes_dir))?
+        });
+        tokio::time::timeout(START_TIMEOUT, checked).await.map_err(|_| Error::Unanswered(START_TIMEOUT.as_secs()))?
+    }
+
     fn check_new(&self, id: &str) -> Result<(), Error> {
         check_id(id)?;
         // A container whose files were set aside must not start: it would get an empty writable layer, and the loss
@@ -142,25 +159,8 @@ impl Runtime {
         image: &Image,
         earlier: Option<Arc<Record>>,
     ) -> Result<(Dir, fs::File), Error> {
-        if self.0.cgroups == Cgroups::None
-            && let Some(limits) = limits(&config.resources, &config.options.tuning)
-        {
-            return Err(Error::NoCgroups { container: config.id, limits });
-        }
-        mounts::check(&config, &self.volumes_dir())?;
-        capabilities::chosen(&[], &config.options, 0)?;
-        let apparmor = apparmor::choose(config.options.tuning.apparmor.as_deref(), config.options.privileged)
-            .map_err(|reason| Error::Start { container: config.id.clone(), reason, fault: Fault::Other })?;
-        let origin = Origin {
-            image_id: &image.id,
-            layers: &image.layers,
-            layers_dir: self.0.images.layers_dir(),
-            cgroup: self.cgroup(&config.id),
-            volumes_dir: self.volumes_dir(),
-            attach: self.attach_dir().join(&config.id),
-            created_at_ms: earlier.as_ref().map_or_else(now_ms, |earlier| earlier.created_at_ms),
-        };
-        let record = Arc::new(Record { apparmor, ..merge::record(&image.config, config, origin)? });
+        let created_at_ms = earlier.as_ref().map_or_else(now_ms, |earlier| earlier.created_at_ms);
+        let record = Arc::new(self.checked(config, image, created_at_ms)?);
         let dir = self.dir(&record.id);
         let lock;
         {
@@ -204,6 +204,29 @@ impl Runtime {
         }
     }
 
+    /// Checks the configuration against this host and the image, and returns the container's record.
+    fn checked(&self, config: ContainerConfig, image: &Image, created_at_ms: u64) -> Result<Record, Error> {
+        if self.0.cgroups == Cgroups::None
+            && let Some(limits) = limits(&config.resources, &config.options.tuning)
+        {
+            return Err(Error::NoCgroups { container: config.id, limits });
+        }
+        mounts::check(&config, &self.volumes_dir())?;
+        capabilities::chosen(&[], &config.options, 0)?;
+        let apparmor = apparmor::choose(config.options.tuning.apparmor.as_deref(), config.options.privileged)
+            .map_err(|reason| Error::Start { container: config.id.clone(), reason, fault: Fault::Other })?;
+        let origin = Origin {
+            image_id: &image.id,
+            layers: &image.layers,
+            layers_dir: self.0.images.layers_dir(),
+            cgroup: self.cgroup(&config.id),
+            volumes_dir: self.volumes_dir(),
+            attach: self.attach_dir().join(&config.id),
+            created_at_ms,
+        };
+        Ok(Record { apparmor, ..merge::record(&image.config, config, origin)? })
+    }
+
     pub(super) fn cgroup(&self, id: &str) -> String {
         format!("{}/{id}", self.0.config.cgroup_parent.trim_end_matches('/'))
     }
@@ -215,6 +238,7 @@ impl Runtime {
         mounts::make_image_volumes(record, dir)?;
         // A supervisor that died during an earlier start may have left the cgroup behind.
         cgroup::remove(&record.cgroup)?;
+        self.create_lease(record)?;
         dir.write_record(record)
     }
 

@@ -6,12 +6,15 @@ use shoal_rt::mutex::lock;
 use std::{
     collections::BTreeMap,
     io::{Read, Write},
+    path::Path,
     sync::Arc,
 };
 use tokio::sync::watch;
 
 use super::{Busy, Entry, Runtime, blocking};
-use crate::{ContainerState, Error, MountSource, Volume, Volumes, container::record::Record, spec::mounts, volumes};
+use crate::{
+    ContainerState, Error, Mount, MountSource, Volume, Volumes, container::record::Record, spec::mounts, volumes,
+};
 
 /// What an export of a volume is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,6 +201,14 @@ impl Runtime {
     /// The containers that run with this volume.
     pub fn running_with(&self, volume: &str) -> Vec<String> {
         users(&self.containers(), volume, |entry| !matches!(entry.state, ContainerState::Exited(_)))
+    }
+
+    /// The containers that run with a writable bind mount of this path.
+    pub fn writing_to(&self, path: &Path) -> Vec<String> {
+        let writes = |m: &Mount| !m.read_only && matches!(&m.source, MountSource::Bind(source) if source == path);
+        let containers = self.containers();
+        let alive = containers.values().filter(|entry| !matches!(entry.state, ContainerState::Exited(_)));
+        alive.filter(|entry| entry.record.options.mounts.iter().any(writes)).map(|e| e.record.id.clone()).collect()
     }
 
     /// Creates or removes volumes, one caller at a time.

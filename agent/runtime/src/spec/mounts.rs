@@ -66,6 +66,17 @@ pub(crate) fn check(config: &ContainerConfig, volumes_dir: &Path) -> Result<(), 
     devices::chosen(&config.options.tuning.devices).map(drop)
 }
 
+/// Checks the volumes that are file systems of their own. The thread must have a mount namespace of its own.
+pub(crate) fn try_volumes(record: &Record) -> Result<(), Error> {
+    for mount in &record.options.mounts {
+        let MountSource::Volume(name) = &mount.source else { continue };
+        if let Some(backing) = volumes::about(&record.volumes_dir, name)?.backing.or(mount.volume.backing.clone()) {
+            volumes::try_mount(&record.volumes_dir, name, &backing)?;
+        }
+    }
+    Ok(())
+}
+
 /// Creates the volumes, and the paths of the host that the user wants to be created. Adds new volumes to `known`.
 pub(crate) fn make_sources(record: &Record, known: &mut Volumes) -> Result<(), Error> {
     for mount in &record.options.mounts {

@@ -28,6 +28,20 @@ pub(crate) fn attach(dir: &Path, name: &str) -> Result<bool, Error> {
     }
 }
 
+/// Mounts the file system on `dir` and unmounts it again. A disk is only looked for, because another host may have it
+/// mounted, and a second mount would damage it.
+pub(crate) fn try_mount(dir: &Path, name: &str, backing: &Backing) -> Result<(), Error> {
+    let is_path = parse(&backing.options).flags.intersects(MountFlags::BIND);
+    if is_path || ["nfs", "nfs4", "cifs", "smb3", "ceph", MEMORY].contains(&backing.kind.as_str()) {
+        mount_at(dir, name, backing)?;
+        return unmount(dir, UnmountFlags::DETACH).map_err(|e| Error::file("unmount", dir)(e.into()));
+    }
+    if Path::new(&backing.device).is_absolute() && backing.is_of_one_host() {
+        fs::metadata(&backing.device).map_err(|why| cannot_mount(name, backing, why))?;
+    }
+    Ok(())
+}
+
 /// Mounts a volume in memory, unless it is mounted.
 pub(crate) fn mount_shared(dir: &Path, name: &str) -> Result<(), Error> {
     let backing = about(dir, name)?.backing.filter(|backing| backing.kind == MEMORY);
@@ -49,13 +63,12 @@ fn is_mounted(path: &Path, dir: &Path) -> Result<bool, Error> {
     Ok(device(path)? != device(dir)?)
 }
 
+fn cannot_mount(name: &str, backing: &Backing, why: io::Error) -> Error {
+    Error::MountVolume { volume: name.to_owned(), kind: backing.kind.clone(), device: backing.device.clone(), why }
+}
+
 fn mount_at(path: &Path, name: &str, backing: &Backing) -> Result<(), Error> {
-    let failed = |why: io::Error| Error::MountVolume {
-        volume: name.to_owned(),
-        kind: backing.kind.clone(),
-        device: backing.device.clone(),
-        why,
-    };
+    let failed = |why| cannot_mount(name, backing, why);
     let Parsed { flags, mut data } = parse(&backing.options);
     data.extend(address(backing, &data).map_err(failed)?);
     let data = CString::new(data.join(",")).map_err(|e| failed(e.into()))?;

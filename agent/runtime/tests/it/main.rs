@@ -9,6 +9,7 @@ mod containers;
 mod faithful;
 mod full_disk;
 mod images;
+mod leases;
 mod mounts;
 mod registry;
 mod restart;
