@@ -51,6 +51,8 @@ impl Call {
             Call::DispatcherGetLogin => Who::Node,
             Call::DispatcherFindNeededImages => Who::Node,
             Call::DispatcherReportTalks => Who::Node,
+            Call::DispatcherRenewLeases => Who::Node,
+            Call::DispatcherAnnounceRestart => Who::Node,
             Call::DispatcherOfferedUnlockKey => Who::Manager,
             Call::DispatcherListCheckups => Who::Manager,
 

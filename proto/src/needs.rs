@@ -41,6 +41,8 @@ impl Call {
             | Call::DispatcherGetLogin
             | Call::DispatcherFindNeededImages
             | Call::DispatcherReportTalks
+            | Call::DispatcherRenewLeases
+            | Call::DispatcherAnnounceRestart
             | Call::DispatcherOfferedUnlockKey
             | Call::RaftAppendEntries
             | Call::RaftVote

@@ -175,6 +175,8 @@ mod tests {
 
     fn description(addr: &str) -> Box<NodeDescription> {
         Box::new(NodeDescription {
+            boot_id: None,
+            unplugged: Vec::new(),
             keys: Default::default(),
             generic: Default::default(),
             routes: Vec::new(),

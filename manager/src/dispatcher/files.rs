@@ -12,7 +12,7 @@ use shoal_state::State;
 use tonic::Status;
 
 /// Returns the files in the order of the container's spec. Only its own host gets them, and only while the container
-/// should run.
+/// should run or is being prepared for.
 pub(super) fn of(state: &State, id: WorkloadId, host: NodeId) -> Result<Vec<pb::SentFile>, Status> {
     let container =
         container(state, id, host).ok_or_else(|| Status::not_found(format!("{id} does not run on {host}")))?;
@@ -27,8 +27,11 @@ pub(super) fn of(state: &State, id: WorkloadId, host: NodeId) -> Result<Vec<pb::
     contents.collect()
 }
 
-/// The container of a task, or one of its sidecars.
+/// The container of a task, of one of its sidecars, or of a task that the host prepares for.
 fn container(state: &State, id: WorkloadId, host: NodeId) -> Option<&ContainerSpec> {
+    if let Some(preparation) = state.preparation_of_node(host, id) {
+        return preparation.assigned.task.as_ref().map(|task| &*task.container);
+    }
     let mut tasks = state.tasks_of_node(host).filter(|task| task.desired == DesiredState::Running);
     tasks.find_map(|task| match task.id == id {
         true => Some(&*task.spec.container),

@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 /// The IDs of the needed images. The host learns nothing about services, or about images that it did not name.
 pub(super) fn needed(state: &State, asked: Vec<pb::HeldImage>) -> Vec<String> {
-    among(&state.services.values().flat_map(images).collect(), asked)
+    // A host no longer has a preparation in its assignment once it is done.
+    let prepared = state.preparations.values().flat_map(|preparation| preparation.assigned.images.iter().cloned());
+    among(&state.services.values().flat_map(images).chain(prepared).collect(), asked)
 }
 
 /// Selects the images that `written` refers to, by name or by a prefix of their ID.
@@ -34,7 +36,7 @@ fn images(service: &Service) -> Vec<String> {
     let is_waiting = !service.awaits.is_empty();
     let earlier = service.versions();
     let earlier = earlier.iter().enumerate().filter(|(n, old)| *n == 0 || Some(old.version) == back_to || is_waiting);
-    [&service.spec].into_iter().chain(earlier.map(|(_, old)| &old.spec)).flat_map(of_spec).collect()
+    service.specs().chain(service.rollback_spec()).chain(earlier.map(|(_, old)| &old.spec)).flat_map(of_spec).collect()
 }
 
 fn of_spec(spec: &ServiceSpec) -> impl Iterator<Item = String> {

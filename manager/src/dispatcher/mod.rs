@@ -11,6 +11,7 @@ pub(crate) mod flows;
 mod heard;
 mod images;
 mod intake;
+mod leases;
 mod pace;
 mod reports;
 mod stale;
@@ -50,6 +51,7 @@ use tonic::{Request, Response, Status};
 use crate::{
     Manager, ManagerHandle,
     ca::addresses,
+    drain,
     others::Others,
     peer,
     propose::{propose, propose_once},
@@ -209,6 +211,9 @@ impl Dispatcher for Dispatch {
         let command =
             if gone { Command::LeaveCluster { node } } else { Command::set_availability(node, Availability::Drain) };
         propose(&manager, command).await?;
+        if !gone {
+            drain::stop_tasks(&manager, node, drain::Stops::Unmovable).await?;
+        }
         Ok(Response::new(pb::DepartureReply {}))
     }
 
@@ -291,6 +296,28 @@ impl Dispatcher for Dispatch {
         Ok(Response::new(pb::ReportTalksReply {}))
     }
 
+    async fn renew_leases(
+        &self,
+        request: Request<pb::RenewLeasesRequest>,
+    ) -> Result<Response<pb::RenewLeasesReply>, Status> {
+        let node = peer::node(&request)?.node;
+        let state = self.handle.manager()?.consensus.read().await.map_err(refused)?;
+        Ok(Response::new(leases::renew(&state, node, request.get_ref())))
+    }
+
+    async fn announce_restart(
+        &self,
+        request: Request<pb::AnnounceRestartRequest>,
+    ) -> Result<Response<pb::AnnounceRestartReply>, Status> {
+        let manager = self.handle.manager()?;
+        let node = peer::node(&request)?.node;
+        let level = manager.consensus.state().borrow().level;
+        if level >= Level::KNOWS_SILENCE {
+            propose(&manager, Command::AnnounceRestart { node }).await?;
+        }
+        Ok(Response::new(pb::AnnounceRestartReply {}))
+    }
+
     async fn offered_unlock_key(
         &self,
         _: Request<pb::OfferedUnlockKeyRequest>,
@@ -371,7 +398,7 @@ async fn describe_at_its_level(
     std::future::pending().await
 }
 
-/// Updates the node's description in the state.
+/// Updates the node's description in the state. That also ends a restart that the node has announced.
 async fn describe(
     manager: &Manager,
     node: NodeId,
@@ -379,7 +406,7 @@ async fn describe(
     description: NodeDescription,
 ) -> Result<(), Status> {
     let description = description.for_level(manager.consensus.state().borrow().level);
-    let known = |state: &State| state.nodes.get(&node).map(|n| n.description == description);
+    let known = |state: &State| state.nodes.get(&node).map(|n| n.description == description && n.restarts.is_none());
     let mut same = known(&manager.consensus.state().borrow());
     if same.is_none() {
         // The node may have just joined, and not be applied here yet.

@@ -1,14 +1,14 @@
-//! Tracks which nodes are alive.
+//! Tracks which nodes are alive, and for how long the others have been silent.
 
 use futures::future::{Fuse, FusedFuture as _, FutureExt as _};
 use shoal_common::{NodeId, Timestamp};
-use shoal_control::{Liveness, liveness::TIMEOUT};
+use shoal_control::{Leases, Liveness, liveness::TIMEOUT};
 use shoal_rt::Paced;
 use shoal_state::{Command, State};
 use std::{pin::pin, sync::Arc};
 use tokio::{
     sync::watch,
-    time::{Duration, Instant, sleep_until},
+    time::{Duration, Instant, sleep, sleep_until},
 };
 
 use super::{PAUSE, propose, retry};
@@ -16,10 +16,30 @@ use crate::{Heard, Manager};
 
 /// Heartbeats are batched for this long. They arrive on other threads, and waking this one costs more than a heartbeat.
 const GATHER: Duration = Duration::from_millis(20);
+/// How often to check whether a lease has run out.
+const LEASES_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {
     let states = manager.consensus.state();
     watch(manager.node, states, &heard, |command| propose(&manager, command)).await;
+}
+
+/// Logs that a node has been down for longer than the lease of one of its tasks.
+pub(super) async fn confirm_silence(manager: Manager) {
+    let (origin, mut leases) = (Instant::now(), Leases::default());
+    loop {
+        let state = manager.consensus.state().borrow().clone();
+        for command in leases.expired(&state, steady_time(origin)) {
+            // After a failure, the next round has the command again.
+            propose(&manager, command).await;
+        }
+        sleep(LEASES_EVERY).await;
+    }
+}
+
+/// Reads a clock that never jumps.
+fn steady_time(origin: Instant) -> Timestamp {
+    Timestamp(u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Heartbeats are also taken while a proposal waits. Otherwise a leader with a slow disk would refuse them, and its
@@ -31,9 +51,8 @@ async fn watch<P: Future<Output = bool>>(
     propose: impl Fn(Command) -> P,
 ) {
     let mut states = Paced::new(states, PAUSE);
-    // A clock that never jumps.
     let origin = Instant::now();
-    let now = || Timestamp(u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX));
+    let now = || steady_time(origin);
     let mut liveness = Liveness::new(now(), TIMEOUT).on(own);
     let mut backoff = retry();
     let mut wake_at = origin;
@@ -106,6 +125,8 @@ mod tests {
             data_path_port: 4789,
         };
         let node = NodeDescription {
+            boot_id: None,
+            unplugged: Vec::new(),
             keys: Default::default(),
             generic: Default::default(),
             routes: Vec::new(),

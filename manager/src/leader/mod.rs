@@ -40,6 +40,7 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
         if leads {
             tracing::info!(term, "this manager leads");
             begin(&duties, "leader: liveness", liveness::run(manager.clone(), heard.clone()));
+            begin(&duties, "leader: leases", liveness::confirm_silence(manager.clone()));
             begin(&duties, "leader: orchestration", orchestrate::run(manager.clone()));
             begin(&duties, "leader: jobs", jobs::run(manager.clone()));
             begin(&duties, "leader: keys", keys::run(manager.clone()));

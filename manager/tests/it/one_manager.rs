@@ -221,6 +221,29 @@ async fn an_agent_gets_everything_once_and_then_only_changes() {
 }
 
 #[tokio::test]
+async fn a_restart_is_announced_until_the_next_session_and_only_mounted_paths_are_logged() {
+    let stage = Stage::set().await;
+    let credentials = stage.join(&stage.worker_token, "w1").await.unwrap();
+    let node = credentials.current().node;
+    let mut dispatcher = stage.dispatcher(&credentials).await;
+    stage.until("the level is raised", |s| s.level >= shoal_common::Level::KNOWS_SILENCE).await;
+    drop(dispatcher.assignments(asking("w1", 0)).await.unwrap());
+    let restarts = |s: &State| s.nodes.get(&node).unwrap().restarts.is_some();
+    dispatcher.announce_restart(pb::AnnounceRestartRequest {}).await.unwrap();
+    assert!(restarts(&stage.manager.consensus.read().await.unwrap()));
+    drop(dispatcher.assignments(asking("w1", 0)).await.unwrap());
+    assert!(!restarts(&stage.manager.consensus.read().await.unwrap()));
+
+    let paths = vec![pb::PathReport { path: "/srv".to_owned(), exists: true, kind: "local".to_owned() }];
+    let report = pb::ReportStatusRequest { paths: Some(pb::PathsReport { paths }), ..Default::default() };
+    dispatcher.report_status(report).await.unwrap();
+    assert!(stage.manager.consensus.read().await.unwrap().paths.get(&node).is_none());
+
+    let reply = dispatcher.renew_leases(pb::RenewLeasesRequest { tasks: vec![7] }).await.unwrap().into_inner();
+    assert_eq!((reply.renewed_ms.len(), reply.ended), (0, vec![7]));
+}
+
+#[tokio::test]
 async fn a_node_that_falls_silent_is_called_down_and_is_ready_again_when_it_speaks() {
     let stage = Stage::set().await;
     let credentials = stage.join(&stage.worker_token, "w1").await.unwrap();
