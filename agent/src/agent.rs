@@ -4,6 +4,7 @@ use shoal_common::{
     Generation, NodeId, WorkloadId,
     assignment::{Assignment, NodeAssignment},
     condition::Condition,
+    directory::HostPaths,
     node::NodeDescription,
 };
 use shoal_plan::HostFacts;
@@ -12,9 +13,10 @@ use shoal_rt::{Credentials, Tasks as Owner};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 use tokio::sync::watch;
+use tonic::{Code, Status};
 
 use crate::{
     Guests, Host,
@@ -27,8 +29,9 @@ use crate::{
         progress::{Converged, LinkFacts},
         reconcile::Reconciler,
     },
+    paths,
     probes::health_report,
-    pulls, registries,
+    registries,
     session::{Session, SessionState, departures::Departures, report::Reports},
     surroundings::{self, Surroundings},
     tasks::{BlockedTasks, Tasks},
@@ -129,18 +132,15 @@ impl Agent {
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);
         let (store, volumes) = (host.store().clone(), host.runtime().known_volumes());
         let removed_instances = host.runtime().removed_instances();
-        let images = host.runtime().images().clone();
-        owner.forever("agent: pulls", pulls::run(images, assignment_rx.clone(), reports.clone(), owner.shutdown()));
+        let (checked, paths) = watch::channel(HostPaths::new());
+        forever(owner, "agent: paths", paths::run(assignment_rx.clone(), host.runtime().changes(), checked));
+        forever(owner, "agent: preparations", tasks.prepare());
+        forever(owner, "agent: leases", tasks.leases().clone().run(manager_rx.clone()));
         host.health_report().send_replace(HealthReport::default());
-        let (shutdown, examining) = (owner.shutdown(), health_report::run(host.clone(), converged_rx.clone()));
-        owner.forever(
-            "agent: health report",
-            async move { shutdown.run_until_cancelled(examining).await.unwrap_or(()) },
-        );
+        forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone()));
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
         let vtep = membership.description.vtep;
-        let (shutdown, directing) = (owner.shutdown(), failover::run(host.clone(), known.clone()));
-        owner.forever("agent: floating", async move { shutdown.run_until_cancelled(directing).await.unwrap_or(()) });
+        forever(owner, "agent: floating", failover::run(host.clone(), known.clone()));
         let follow = surroundings::follow(host.clone(), vtep, converged_rx.clone(), known, owner.shutdown());
         owner.forever("agent: surroundings", follow);
         let agent = Agent {
@@ -176,6 +176,8 @@ impl Agent {
             manager,
             volumes,
             removed_instances,
+            paths,
+            first_reports_due: OnceLock::new(),
         };
         owner.forever("agent: reconcile", reconciler.run(owner.shutdown()));
         owner.forever("agent: resolver", tasks.supervise_resolver(owner.shutdown()));
@@ -215,6 +217,19 @@ impl Agent {
         self.manager.clone()
     }
 
+    /// Tells the managers that this daemon ends and will return, so that they do not replace its tasks. It waits for a
+    /// session, so the caller has to limit the time.
+    pub async fn announce_restart(&self) -> Result<(), Status> {
+        let mut manager = self.manager.clone();
+        let client = manager.wait_for(Option::is_some).await.ok().and_then(|client| client.clone());
+        let mut client = client.ok_or_else(|| Status::unavailable("this host has no session with a manager"))?;
+        match client.announce_restart(pb::AnnounceRestartRequest {}).await {
+            // The manager runs an earlier release.
+            Err(status) if status.code() == Code::Unimplemented => Ok(()),
+            reply => reply.map(drop),
+        }
+    }
+
     /// The containers of other runtimes on this host.
     pub fn guests(&self) -> Guests {
         let Self { assignment, converged, served, .. } = self.clone();
@@ -246,4 +261,10 @@ impl Agent {
     pub fn node(&self) -> watch::Receiver<Option<NodeAssignment>> {
         self.node.clone()
     }
+}
+
+/// Runs a loop that never returns, until its owner ends it.
+fn forever(owner: &Owner, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+    let shutdown = owner.shutdown();
+    owner.forever(name, async move { shutdown.run_until_cancelled(work).await.unwrap_or(()) });
 }

@@ -52,6 +52,12 @@ pub(crate) fn is_alive(state: &ContainerState) -> bool {
     }
 }
 
+/// The task of a sidecar. For any other workload, its own ID.
+pub(crate) fn task_of(assignment: &Assignment, id: WorkloadId) -> WorkloadId {
+    let is_sidecar = assignment.containers.get(&id).is_some_and(|container| container.spec.kind == Kind::Sidecar);
+    if is_sidecar { assignment.stack(id) } else { id }
+}
+
 /// The network namespace of a task, container or guest. A guest whose runtime moves the link itself has the host's.
 pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
     match assignment.guests.get(&id).map(|guest| guest.spec.wiring) {

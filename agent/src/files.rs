@@ -105,6 +105,15 @@ impl Files {
         Ok(mounts.collect())
     }
 
+    /// Fails if the files of a preparation's task cannot be had, or their templates cannot be filled in. Waits for a
+    /// manager, and stores nothing.
+    pub(crate) async fn check(&self, id: WorkloadId, of: &ContainerSpec, facts: &Facts) -> Result<(), String> {
+        while !of.files.is_empty() && self.fetch(id, of, facts).await?.is_none() {
+            sleep(RETRY).await;
+        }
+        Ok(())
+    }
+
     /// Whether a running container has an outdated version of a file that is updated in place.
     pub(crate) fn is_stale(&self, id: WorkloadId, files: &[FileMount]) -> bool {
         let lacks =

@@ -28,6 +28,7 @@ use tokio::sync::watch;
 
 use crate::{
     attach::AttachWaiters,
+    boot::Boot,
     files, floating,
     health::HealthReport,
     network_check::Checks,
@@ -115,7 +116,8 @@ struct Inner {
     resolver: Client,
     program: PathBuf,
     run_dir: PathBuf,
-    boot: String,
+    kernel_boot: String,
+    boot: Boot,
     dns_listen: Option<SocketAddr>,
     store: AssignmentStore,
     waiting: AttachWaiters,
@@ -158,14 +160,16 @@ impl Host {
         let store = AssignmentStore::new(&config.data_dir);
         let resolver =
             Client::new(config.supervisor.clone(), config.run_dir.clone(), config.resolv_conf, kernel.clone());
+        let kernel_boot = boot_id().map_err(Error::Boot)?;
         Ok(Self(Arc::new(Inner {
+            boot: Boot::open(&config.run_dir, &kernel_boot),
+            kernel_boot,
             runtime,
             kernel,
             resolver,
             program: config.supervisor,
             run_dir: config.run_dir,
             dns_listen: config.dns_listen,
-            boot: boot_id().map_err(Error::Boot)?,
             store,
             waiting: AttachWaiters::default(),
             checks: Checks::default(),
@@ -214,7 +218,7 @@ impl Host {
             // The link is out of sight once Docker has moved it. Docker always releases the guest, even after a crash.
             Wiring::Moved => true,
         };
-        guest.spec.boot == self.0.boot && !is_released && exists()
+        guest.spec.boot == self.0.kernel_boot && !is_released && exists()
     }
 
     /// The local address at which packets to this host's advertised address arrive.
@@ -237,7 +241,12 @@ impl Host {
 
     /// Identifies the present boot of this host.
     pub fn boot(&self) -> &str {
-        &self.0.boot
+        &self.0.kernel_boot
+    }
+
+    /// Whether this daemon is the first one since the host has booted.
+    pub(crate) fn has_booted(&self) -> bool {
+        self.0.boot.is_new
     }
 
     pub fn kernel(&self) -> &Kernel {
@@ -266,7 +275,7 @@ impl Host {
         if failures.is_empty() { Ok(()) } else { Err(Error::NotStopped(failures)) }
     }
 
-    pub(crate) fn shuts_down(&self) -> bool {
+    pub fn shuts_down(&self) -> bool {
         self.0.shuts_down.load(Ordering::SeqCst)
     }
 
@@ -320,6 +329,8 @@ impl Host {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let underlay_mtu: Mtu = facts.mtu;
         Ok(NodeDescription {
+            boot_id: self.0.boot.id,
+            unplugged: facts.unplugged.into_iter().collect(),
             keys: Default::default(),
             generic: Default::default(),
             routes: facts.routes.into_iter().collect(),

@@ -1,11 +1,13 @@
 //! The agent: carries out on one host what the managers assign to it.
 //!
-//! [`Host`] exists from the daemon's start, in a cluster or not. [`Agent`] runs while the host is in one. It has seven
+//! [`Host`] exists from the daemon's start, in a cluster or not. [`Agent`] runs while the host is in one. It has these
 //! loops. Each is level-triggered: whatever has happened, it looks at the present state and does the next thing.
 //!
 //! - `session` gets assignments from one manager at a time, and sends it heartbeats and reports (`report`).
 //! - `network` brings the kernel's networking to what the assignment asks for, and repairs it.
-//! - `tasks` does the same for the containers.
+//! - `tasks` does the same for the containers, and prepares for those that will replace others.
+//! - `leases` renews the leases of single writers on shared storage.
+//! - `paths` checks the paths that services mount.
 //! - `guests` does what containers of other runtimes need besides their network.
 //! - `resolver` keeps the process running that answers DNS queries, and sends it what has changed.
 //! - `failover` keeps the process running that takes floating addresses, and reports which the host has.
@@ -15,6 +17,7 @@
 //!
 //! - A container's first process starts after its network namespace is wired and its resolver listens.
 //! - A namespace is removed after its container has ended.
+//! - A task with a lease runs only while the managers confirm it.
 //! - A host never acts on a lower generation than it has acted on.
 //! - No container ends because this process ends, or because every manager does.
 
@@ -23,6 +26,7 @@
 mod agent;
 mod api;
 mod attach;
+mod boot;
 mod containers;
 mod disk;
 mod failover;
@@ -33,8 +37,10 @@ pub mod floating;
 mod guests;
 mod health;
 mod host;
+mod leases;
 mod network;
 mod network_check;
+mod paths;
 mod probes;
 mod pulls;
 mod registries;

@@ -87,7 +87,11 @@ async fn silent_upstream(host: &Host, assignment: &Assignment) -> Option<Vec<Soc
 
 pub(super) fn paused(host: &Host, id: WorkloadId) -> Option<WorkloadCondition> {
     let is_paused = host.runtime().is_paused(&containers::id(id));
-    is_paused.then(|| WorkloadCondition::of_container(id, Condition::warning(Code::Paused, "it is paused")))
+    is_paused.then(|| {
+        let is_fenced = host.runtime().is_fenced(&containers::id(id));
+        let why = if is_fenced { "it is frozen until the managers renew its lease" } else { "it is paused" };
+        WorkloadCondition::of_container(id, Condition::warning(Code::Paused, why))
+    })
 }
 
 fn of_network(converged: &Converged) -> Vec<WorkloadCondition> {
@@ -133,7 +137,9 @@ fn published(assignment: &Assignment, id: WorkloadId) -> BTreeSet<(Protocol, u16
     let mut ports: BTreeSet<_> =
         assignment.containers.get(&id).into_iter().flat_map(|it| &it.ports).map(inner).collect();
     if let Some(task) = assignment.tasks.get(&id).filter(|task| task.known == shoal_common::task::TaskState::Running) {
-        let ingress = assignment.ingress.get(&task.service).into_iter().flat_map(|ingress| &ingress.ports);
+        let ingress = assignment.ingress.get(&task.service).into_iter();
+        let ingress =
+            ingress.flat_map(|it| it.former.get(&task.spec_version).map_or(&it.ports, |former| &former.ports));
         ports.extend(ingress.map(|port| (port.protocol, port.target)).chain(task.ports.iter().map(inner)));
     }
     ports

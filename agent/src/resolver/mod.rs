@@ -26,7 +26,7 @@ use std::{
 };
 
 pub(crate) use client::{Client, Error, ListenAddress};
-pub(crate) use ports::PortError;
+pub(crate) use ports::{PortError, check as check_ports};
 
 /// The subcommand of the resolver: `shoal resolve RUN_DIR RESOLV_CONF`.
 pub const VERB: &str = "resolve";

@@ -13,16 +13,24 @@ use shoal_common::{
     Generation, NodeId,
     assignment::{Assignment, AssignmentDelta, NodeAssignment},
     chain,
+    directory::HostPaths,
     node::NodeDescription,
 };
 use shoal_proto::{
     MAX_ASSIGNMENT_BYTES,
+    convert::paths_report,
     parts::Joined,
     pb::{self, assignments_reply::Kind, dispatcher_client::DispatcherClient},
 };
 use shoal_rt::{Backoff, Credentials, Removed, Tempo, connect::connect_session, tls::Purpose};
 use shoal_runtime::Volumes;
-use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval, sleep, timeout, timeout_at},
@@ -48,6 +56,8 @@ const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_ATTEMPTS: usize = 4;
 /// How long to collect reports before they are sent together.
 const REPORT_WINDOW: Duration = Duration::from_millis(10);
+/// How long the first heartbeat of a daemon waits for the reports on tasks that have ended.
+const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the managers' record is compared with our reports.
 const COMPARE_AGAIN: Duration = Duration::from_secs(10);
 /// The first and the longest pause before a failed call is repeated.
@@ -91,6 +101,10 @@ pub(crate) struct Session {
     pub(crate) manager: watch::Sender<ManagerClient>,
     pub(crate) volumes: watch::Receiver<Arc<Volumes>>,
     pub(crate) removed_instances: watch::Receiver<Vec<shoal_common::data::VolumeInstanceId>>,
+    /// This receiver never reads, so each session's clone of it begins with a change.
+    pub(crate) paths: watch::Receiver<HostPaths>,
+    /// Until when heartbeats wait for the first reports. The first connection sets it.
+    pub(crate) first_reports_due: OnceLock<Instant>,
 }
 
 /// Why a session ended.
@@ -224,12 +238,18 @@ impl Session {
             let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
             self.manager.send_replace(Some(client.clone()));
             let (owed, owes) = watch::channel(Generation(0));
+            let alive = async {
+                self.first_reports().await;
+                tokio::select! {
+                    end = self.assignments(client.clone(), owed, stall) => end,
+                    end = self.heartbeats(DispatcherClient::new(for_heartbeats), owes, tempo) => end,
+                }
+            };
             // The session ends when any of these ends.
             tokio::select! {
-                end = self.assignments(client.clone(), owed, stall) => end,
-                end = self.heartbeats(DispatcherClient::new(for_heartbeats), owes, tempo) => end,
+                end = alive => end,
                 end = self.confirm_departures(client.clone()) => end,
-                end = self.report(client) => end,
+                end = self.report(client.clone()) => end,
             }
         };
         let _manager = ManagerGuard(&self.manager);
@@ -245,6 +265,13 @@ impl Session {
         }
     }
 
+    /// Waits until the managers know which tasks have ended while no daemon ran. A heartbeat, or a request for
+    /// assignments, would make them take the dead tasks of a rebooted host for serving ones, and cancel their successors.
+    async fn first_reports(&self) {
+        let due = *self.first_reports_due.get_or_init(|| Instant::now() + FIRST_REPORTS_TIMEOUT);
+        let _ = timeout_at(due, self.reports.ends_acknowledged()).await;
+    }
+
     /// Receives assignments until the stream fails. Sets `owed` to the newest generation that the manager wants
     /// acknowledged.
     async fn assignments(
@@ -254,12 +281,14 @@ impl Session {
         stall: &mut Stall,
     ) -> End {
         let LinkFacts { underlay_mtu, keys } = self.found.borrow().clone();
-        let Surroundings { underlay, routes, own, floating, mut conditions } = self.surroundings.borrow().clone();
+        let Surroundings { underlay, unplugged, routes, own, floating, mut conditions } =
+            self.surroundings.borrow().clone();
         conditions.extend(stall.condition());
         let description = NodeDescription {
             underlay_mtu,
             keys,
             underlay,
+            unplugged,
             routes,
             own,
             floating,
@@ -432,12 +461,18 @@ impl Session {
         let mut failures = 0;
         let mut volumes =
             InventoryReporter::new(self.volumes.clone(), self.removed_instances.clone(), self.assignment.subscribe());
+        let mut paths = self.paths.clone();
         loop {
             tokio::select! {
                 _ = self.reports.batch() => {}
                 () = volumes.news() => {}
+                Ok(()) = paths.changed() => paths.mark_changed(),
                 _ = compare.tick() => {
                     self.reports.compare(&self.assignment.borrow().clone());
+                    // A manager that lags leaves out the paths of services that it does not know yet.
+                    if !paths.borrow().is_empty() {
+                        paths.mark_changed();
+                    }
                     continue;
                 }
             }
@@ -445,7 +480,9 @@ impl Session {
             let batch = self.reports.pending();
             // Read the volumes after the batch, so that they include those of every task in the batch.
             let new_volumes = volumes.unsent();
+            let has_paths = paths.has_changed().unwrap_or(false);
             let request = pb::ReportStatusRequest {
+                paths: has_paths.then(|| paths_report(&paths.borrow_and_update())),
                 volumes: new_volumes.as_ref().map(Into::into),
                 ..batch.iter().cloned().collect()
             };
@@ -468,6 +505,9 @@ impl Session {
                 // A manager refuses reports during an election, for example. The stream of assignments may go on meanwhile.
                 Err(status) if failures + 1 < REPORT_ATTEMPTS && Removed::in_status(&status).is_none() => {
                     tracing::debug!(error = status.message(), "a manager did not accept a report");
+                    if has_paths {
+                        paths.mark_changed();
+                    }
                     failures += 1;
                     sleep(backoff.delay()).await;
                 }

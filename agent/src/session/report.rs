@@ -25,6 +25,8 @@ pub(crate) struct Reports(Arc<Shared>);
 struct Shared {
     merged: Mutex<Merged>,
     news: Notify,
+    /// Signals that [`Merged::lacks_ends`] may have changed.
+    progress: Notify,
 }
 
 impl Reports {
@@ -76,6 +78,21 @@ impl Reports {
     /// Notes that the managers have received these reports.
     pub(crate) fn acknowledged(&self, batch: &[Report]) {
         self.merged().acknowledged(batch);
+        self.0.progress.notify_one();
+    }
+
+    /// Notes that the task loop has recorded the state of each task that it knows.
+    pub(crate) fn mark_complete(&self) {
+        if !std::mem::replace(&mut self.merged().is_complete, true) {
+            self.0.progress.notify_one();
+        }
+    }
+
+    /// Waits until the managers have the report of each task that has ended.
+    pub(crate) async fn ends_acknowledged(&self) {
+        while self.merged().lacks_ends() {
+            self.0.progress.notified().await;
+        }
     }
 
     /// Compares with the managers' record. Sends again what they lack, and forgets what is no longer assigned.
@@ -89,7 +106,7 @@ impl Reports {
     pub(crate) fn runs(&self) -> BTreeMap<WorkloadId, RunReport> {
         let run = |report: &Report| match report {
             Report::Container(run) => Some((run.container, run.clone())),
-            Report::Task(_) | Report::Pull(_) => None,
+            Report::Task(_) | Report::Preparation(_) => None,
         };
         self.merged().latest.values().filter_map(run).collect()
     }
@@ -103,6 +120,8 @@ impl Reports {
 struct Merged {
     latest: BTreeMap<WorkloadId, Report>,
     unsent: BTreeSet<WorkloadId>,
+    /// Whether the task loop has made its first pass.
+    is_complete: bool,
 }
 
 impl Merged {
@@ -131,6 +150,12 @@ impl Merged {
         }
     }
 
+    /// Whether a task may have ended without the managers knowing it.
+    fn lacks_ends(&self) -> bool {
+        let is_end = |id| matches!(self.latest.get(id), Some(Report::Task(report)) if report.state.is_terminal());
+        !self.is_complete || self.unsent.iter().any(is_end)
+    }
+
     fn batch(&self) -> Vec<Report> {
         self.unsent.iter().filter_map(|id| self.latest.get(id)).take(BATCH).cloned().collect()
     }
@@ -142,8 +167,9 @@ impl Merged {
     }
 
     fn compare(&mut self, assignment: &Assignment) -> bool {
-        let Assignment { tasks, containers, pulls, .. } = assignment;
-        self.latest.retain(|id, _| tasks.contains_key(id) || containers.contains_key(id) || pulls.contains_key(id));
+        let Assignment { tasks, containers, preparations, .. } = assignment;
+        self.latest
+            .retain(|id, _| tasks.contains_key(id) || containers.contains_key(id) || preparations.contains_key(id));
         self.unsent.retain(|id| self.latest.contains_key(id));
         self.unsent.extend(self.latest.values().filter(|report| is_lacking(report, assignment)).map(Report::id));
         !self.unsent.is_empty()
@@ -161,8 +187,8 @@ fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
             (known.start, known.phase, known.exit_code, known.restarts, known.health)
                 != (run.start, run.phase, run.exit_code, run.restarts, run.health)
         }),
-        // The managers remove a pull from the assignment once they know its result, so a finished pull is sent again.
-        Report::Pull(pull) => !pull.status.is_under_way(),
+        // The managers remove a preparation from the assignment once they know its result, so a finished one is sent again.
+        Report::Preparation(pull) => !pull.status.is_under_way(),
     }
 }
 
@@ -210,6 +236,18 @@ mod tests {
         merged.record(report(1, TaskState::Running));
         assert!(!merged.explain(WorkloadId(1), "pulling", &WAITS));
         assert_eq!(merged.batch(), [report(1, TaskState::Running)]);
+    }
+
+    #[test]
+    fn the_first_heartbeat_waits_only_for_the_ends_of_tasks() {
+        let mut merged = Merged::default();
+        assert!(merged.lacks_ends());
+        merged.record(report(1, TaskState::Running));
+        merged.record(report(2, TaskState::Shutdown));
+        merged.is_complete = true;
+        assert!(merged.lacks_ends());
+        merged.acknowledged(&[report(2, TaskState::Shutdown)]);
+        assert!(!merged.lacks_ends());
     }
 
     #[test]

@@ -102,6 +102,7 @@ impl Tasks {
             health: life.watch().map(|watch| (watch.health(), watch.why())),
             retries: life.retries,
             starts: matches!(step, Step::Start(_)),
+            has_booted: self.host.has_booted(),
         };
         match assigned {
             // The managers still record the task as running, so there is nothing to report.
@@ -174,6 +175,8 @@ impl Tasks {
                     self.start(id, of, (stack, of_stack.unwrap_or(of)));
                 }
             }
+            // A stop would kill a frozen task. While it is assigned, a renewal may still let it end in good order.
+            Step::Stop if assigned.is_some() && self.host.runtime().is_fenced(&containers::id(id)) => life.drain = None,
             // Drain a task first, so that hosts stop sending it connections. Standalone containers need no drain: they are behind
             // no VIP. Neither do unassigned tasks, which have no network.
             Step::Stop if matches!(assigned, Some(Assigned::Task(task)) if !task.endpoints.is_empty()) => {

@@ -79,6 +79,12 @@ impl HealthMonitor {
         self.due = Some(now + self.interval(now));
     }
 
+    /// Notes a probe that says nothing, because the container was frozen. A start period begins again.
+    pub(crate) fn note_frozen(&mut self, now: Instant) {
+        self.started = now;
+        self.due = Some(now + self.interval(now));
+    }
+
     /// Whether a failure does not count, because the container may still be getting ready.
     fn is_excused(&self, now: Instant) -> bool {
         self.health == Health::Starting && now < self.started + self.probe.start_period
@@ -95,8 +101,8 @@ pub(crate) fn started(at_ms: u64, now: Instant) -> Instant {
     now.checked_sub(age).unwrap_or(now)
 }
 
-/// Runs one probe in a container.
-pub(crate) async fn probe(runtime: Runtime, container: String, probe: Probe) -> Probed {
+/// Runs one probe in a container. `None` if it has failed while the container was frozen for want of a lease.
+pub(crate) async fn probe(runtime: Runtime, container: String, probe: Probe) -> Option<Probed> {
     let begun = Instant::now();
     let config = ExecConfig { args: probe.args, time_limit: Some(probe.timeout), ..ExecConfig::default() };
     let too_long = || format!("it took longer than {}", humantime::format_duration(probe.timeout));
@@ -110,14 +116,15 @@ pub(crate) async fn probe(runtime: Runtime, container: String, probe: Probe) -> 
         let code = session.exit.await.map_err(|e| chain(&e))?;
         Ok::<_, String>((code, String::from_utf8_lossy(&output).trim().to_owned()))
     };
-    match tokio::time::timeout(probe.timeout + KILL_TIMEOUT, run).await {
+    let probed = match tokio::time::timeout(probe.timeout + KILL_TIMEOUT, run).await {
         Ok(Ok((0, _))) => Ok(()),
         Ok(Ok(_)) if begun.elapsed() >= probe.timeout => Err(too_long()),
         Ok(Ok((code, said))) if said.is_empty() => Err(format!("exit code {code}")),
         Ok(Ok((code, said))) => Err(format!("exit code {code}: {said}")),
         Ok(Err(why)) => Err(why),
         Err(_) => Err(too_long()),
-    }
+    };
+    Some(probed).filter(|probed| probed.is_ok() || !runtime.was_fenced_since(&container, begun.into_std()))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ mod health;
 mod life;
 mod links;
 mod names;
+mod preparations;
 mod resume;
 mod shared;
 mod socket;
@@ -48,19 +49,20 @@ use crate::{
     Host,
     containers::{self, Containers},
     files::Files,
+    leases::Leases,
     network::progress::Converged,
+    pulls::Pulls,
     session::{SessionState, departures::Departures, report::Reports},
 };
 use assigned::Assigned;
 use health::{HealthMonitor, Probed};
 use life::{Checks, Life, Steady};
 pub(crate) use names::{HOST, Names, Serving};
+use preparations::Preparations;
 pub(crate) use resume::BlockedTasks;
 use step::{Image, Unstarted};
 use work::Outcome;
 
-/// The most images that are fetched at once. More pulls would only share the same disk and network.
-const MAX_FETCHES: usize = 4;
 /// The most containers that start at once. More would only slow each other down.
 const MAX_STARTS: usize = 8;
 /// How many containers of ended tasks are kept for their logs, and for how long. Only containers that ended by
@@ -83,8 +85,9 @@ pub(crate) struct Tasks {
     last_pass_at: Instant,
     work: JoinSet<(WorkloadId, Outcome)>,
     /// The running health checks, each with the start time of its container.
-    probes: JoinSet<(WorkloadId, u64, Probed)>,
-    fetches: Arc<Semaphore>,
+    probes: JoinSet<(WorkloadId, u64, Option<Probed>)>,
+    pulls: Pulls,
+    leases: Leases,
     starts: Arc<Semaphore>,
 }
 
@@ -100,6 +103,8 @@ impl Tasks {
     ) -> Self {
         Self {
             names: Names::new(host.resolver().clone()),
+            pulls: Pulls::new(host.runtime().images().clone()),
+            leases: Leases::new(host.runtime().clone(), assignment.clone()),
             host,
             assignment,
             converged,
@@ -112,7 +117,6 @@ impl Tasks {
             last_pass_at: Instant::now(),
             work: JoinSet::new(),
             probes: JoinSet::new(),
-            fetches: Arc::new(Semaphore::new(MAX_FETCHES)),
             starts: Arc::new(Semaphore::new(MAX_STARTS)),
         }
     }
@@ -123,6 +127,22 @@ impl Tasks {
 
     pub(crate) fn waiting(&self) -> watch::Receiver<BlockedTasks> {
         self.waiting.subscribe()
+    }
+
+    pub(crate) fn leases(&self) -> &Leases {
+        &self.leases
+    }
+
+    /// Works on the assigned preparations, beside [`Self::run`]. Never returns.
+    pub(crate) fn prepare(&self) -> impl Future<Output = ()> + Send + 'static {
+        Preparations {
+            host: self.host.clone(),
+            assignment: self.assignment.clone(),
+            pulls: self.pulls.clone(),
+            files: self.files.clone(),
+            reports: self.reports.clone(),
+        }
+        .run()
     }
 
     /// Keeps the resolver running and up to date, beside [`Self::run`].
@@ -167,6 +187,7 @@ impl Tasks {
                 self.note(done);
             }
             self.pass();
+            self.reports.mark_complete();
         }
     }
 
@@ -231,15 +252,17 @@ impl Tasks {
         }
     }
 
-    fn note_probe(&mut self, done: Result<(WorkloadId, u64, Probed), JoinError>) {
+    fn note_probe(&mut self, done: Result<(WorkloadId, u64, Option<Probed>), JoinError>) {
         let Ok((task, started_at_ms, probed)) = done else { return };
         let Some(life) = self.lives.get_mut(&task) else { return };
         life.steady = None;
         let checks = life.health.as_mut().filter(|checks| checks.started_at_ms == started_at_ms);
         let watch = checks.and_then(|checks| checks.watch.as_mut());
         // If there is no monitor, the probed container has ended since.
-        if let Some(watch) = watch {
-            watch.note(Instant::now(), probed);
+        match (watch, probed) {
+            (Some(watch), Some(probed)) => watch.note(Instant::now(), probed),
+            (Some(watch), None) => watch.note_frozen(Instant::now()),
+            (None, _) => {}
         }
     }
 
@@ -265,7 +288,7 @@ impl Tasks {
         if let Some(probe) = watch.and_then(|watch| watch.begin(now)) {
             let probing = health::probe(self.host.runtime().clone(), containers::id(id), probe);
             self.probes.spawn(async move {
-                let probed = caught(probing).await.unwrap_or_else(|panic| Err(panic.to_string()));
+                let probed = caught(probing).await.unwrap_or_else(|panic| Some(Err(panic.to_string())));
                 (id, started_at_ms, probed)
             });
         }

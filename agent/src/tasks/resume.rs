@@ -1,11 +1,13 @@
 //! Restarts tasks after a reboot, if no manager answers. If a manager answers, it replaces the tasks instead.
 //!
-//! The managers may have replaced a task while its host was off. So a task resumes only if its addresses and its data
-//! cannot get a second user:
+//! The managers may have replaced a task while its host was off. They give up the tasks of a host one by one, so other
+//! hosts may still accept its packets. A task resumes only if that does no harm:
 //!
-//! - The addresses of a bridge are this host's own, and so are its local volumes.
-//! - The managers replace all tasks of a host together. Another host that knows this drops all VXLAN packets from this
-//!   one, unless this one still has other endpoints on the network.
+//! - Its data must have no second writer. Local volumes and claimed directories are this host's own. A task with a lease
+//!   never resumes.
+//! - The addresses of a bridge are this host's own. An address of an overlay is reused only after all others, and other
+//!   hosts then send its packets to the new owner. So the task is in the position of one that runs on behind a partition.
+//! - An address of a macvlan network would be on the LAN twice.
 
 use shoal_common::{
     WorkloadId,
@@ -16,7 +18,7 @@ use shoal_runtime::Volumes;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
-use super::{Tasks, shared::Sharing, template};
+use super::{Tasks, shared::Sharing, template, volumes::is_among};
 use crate::containers::{Containers, is_down, shared_address};
 
 /// How long to wait for a manager before a task resumes. After a power cut, the managers need time to start too.
@@ -73,16 +75,22 @@ fn obstacle<'a>(
     if !task.resumes {
         return Some("only a manager decides whether it runs again".to_owned());
     }
+    if task.lease.is_some() {
+        return Some("it writes to shared storage, and only a manager can renew its lease".to_owned());
+    }
     let filled = match template::filled(id, task, assignment.node.as_ref()?) {
         Ok(filled) => filled,
         Err(why) => return Some(why),
     };
-    let of_container = |container: &ContainerSpec| match container.files.is_empty() {
-        true => container.mounts.iter().find_map(|mount| shared_data(mount, volumes)),
+    let of_container = |spec: &ContainerSpec, filled: &ContainerSpec| match spec.files.is_empty() {
+        true => {
+            let mut mounts = spec.mounts.iter().zip(&filled.mounts).filter(|(it, _)| !is_among(it, &task.directories));
+            mounts.find_map(|(_, mount)| shared_data(mount, volumes))
+        }
         false => Some("only managers have its secrets and configs".to_owned()),
     };
-    of_container(&filled.container)
-        .or_else(|| sidecars.find_map(of_container))
+    of_container(&task.container, &filled.container)
+        .or_else(|| sidecars.find_map(|spec| of_container(spec, spec)))
         .or_else(|| shared_address(assignment, task))
 }
 
@@ -127,7 +135,10 @@ mod tests {
     fn with_mount(source: MountSource, read_only: bool) -> String {
         let (bind, volume, tmpfs) = Default::default();
         let mount = Mount { source, target: "/d".to_owned(), read_only, bind, volume, tmpfs };
-        why(|_, task| Arc::make_mut(&mut task.container).mounts.push(mount))
+        why(|_, task| {
+            task.directories.insert("/srv/db".to_owned());
+            Arc::make_mut(&mut task.container).mounts.push(mount);
+        })
     }
 
     #[test]
@@ -138,6 +149,8 @@ mod tests {
         assert_eq!(with_mount(volume("remote"), true), "");
         assert!(with_mount(volume("remote"), false).contains("volume remote"));
         assert!(with_mount(MountSource::Bind("/mnt".to_owned()), false).contains("/mnt"));
+        assert_eq!(with_mount(MountSource::Bind("/srv/db".to_owned()), false), "");
+        assert!(why(|_, task| task.lease = Some(TIMEOUT)).contains("its lease"));
         assert!(why(|_, task| task.resumes = false).contains("only a manager"));
 
         let macvlan = NetworkKind::Macvlan { parent: "eth0".parse().unwrap(), mode: MacvlanMode::Bridge };

@@ -79,6 +79,8 @@ pub(super) struct Observation<'a> {
     pub(super) retries: bool,
     /// Whether the next step starts the container.
     pub(super) starts: bool,
+    /// Whether this daemon is the first one since the host has booted.
+    pub(super) has_booted: bool,
 }
 
 /// The status of a task. `known` is the state that the managers have on record.
@@ -87,6 +89,9 @@ pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Observatio
         (DesiredState::Shutdown, Some(ContainerState::Exited(exit))) => Status::ended(TaskState::Shutdown, exit),
         (DesiredState::Shutdown, Some(ContainerState::Created | ContainerState::Running { .. })) => None,
         (DesiredState::Shutdown, None) => Status::plain(TaskState::Shutdown),
+        (DesiredState::Running, Some(ContainerState::Exited(exit))) if exit.is_by_reboot() => {
+            Status::because(TaskState::Shutdown, Exit::REBOOTED)
+        }
         // A task that the host's shutdown has ended is not complete, even if its exit code is 0.
         (DesiredState::Running, Some(ContainerState::Exited(exit))) if exit.is_by_shutdown() => {
             Status::ended(TaskState::Shutdown, exit)
@@ -104,6 +109,7 @@ pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Observatio
             Some((Health::Starting | Health::Healthy, _)) | None => Status::plain(TaskState::Running),
         },
         (DesiredState::Running, None) => match (seen.failure, seen.image) {
+            _ if known >= TaskState::Running && seen.has_booted => Status::because(TaskState::Shutdown, Exit::REBOOTED),
             (Some(failure), _) => Status::because(TaskState::Failed, &failure.why),
             (None, _) if known >= TaskState::Running => {
                 Status::because(TaskState::Failed, "its container is gone from the host")
@@ -198,6 +204,7 @@ mod tests {
         health: None,
         retries: false,
         starts: false,
+        has_booted: false,
     };
     const NEVER: Restart = Restart { mode: RestartMode::No, count: 0 };
 
@@ -227,6 +234,16 @@ mod tests {
         assert_eq!(status, because(TaskState::Failed, "no such file"));
         let status = of(TaskState::Running, NOTHING);
         assert_eq!(status, because(TaskState::Failed, "its container is gone from the host"));
+    }
+
+    #[test]
+    fn a_reboot_is_no_failure_but_the_death_of_a_supervisor_is() {
+        let of = |seen: Observation<'_>| of_task(DesiredState::Running, TaskState::Running, &seen).map(|it| it.state);
+        for (reason, state) in [(Exit::REBOOTED, TaskState::Shutdown), (Exit::LOST, TaskState::Failed)] {
+            let ended = ContainerState::Exited(Exit { code: 137, reason: Some(reason.to_owned()), ..EXIT });
+            assert_eq!(of(Observation { container: Some((&ended, 0)), has_booted: true, ..NOTHING }), Some(state));
+        }
+        assert_eq!(of(Observation { has_booted: true, ..NOTHING }), Some(TaskState::Shutdown));
     }
 
     #[test]

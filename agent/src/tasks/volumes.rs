@@ -1,20 +1,43 @@
-//! Checks the volumes of a task before it starts.
+//! Checks the volumes and the directories of a task before it starts.
 //!
-//! A new task waits until the task that it replaces has released their volume. A host that was cut off learns of both changes at
+//! A new task waits until the task that it replaces has released their data. A host that was cut off learns of both changes at
 //! once, and two databases on the same files would corrupt them.
 
-use shoal_common::{assignment::Assignment, chain, data::VolumeInstances};
+use shoal_common::{
+    WorkloadId,
+    assignment::Assignment,
+    chain,
+    data::VolumeInstances,
+    service::{ContainerSpec, Mount},
+};
 use shoal_runtime::{ContainerConfig, MountSource, Runtime};
-use std::{sync::Arc, time::Duration};
-use tokio::{sync::watch, time::timeout};
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
+use tokio::{fs, sync::watch, time::timeout};
 
 use super::{activity::Activity, assigned::Assigned};
+use crate::containers::task_of;
 
 /// How often to check again if the runtime reports no change.
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Fails if a volume is missing, or is not the instance that the slot used before. The managers may not know of the loss yet.
-pub(super) async fn check_instances(runtime: &Runtime, copies: &VolumeInstances) -> Result<(), String> {
+/// Fails if data of the slot is missing. The managers may not know of the loss yet.
+pub(super) async fn check_data(
+    runtime: &Runtime,
+    id: WorkloadId,
+    config: &mut ContainerConfig,
+    assignment: &Assignment,
+) -> Result<(), String> {
+    if let Some(task) = assignment.tasks.get(&id) {
+        check_instances(runtime, &task.instances).await?;
+    }
+    match Assigned::find(assignment, id).zip(assignment.tasks.get(&task_of(assignment, id))) {
+        Some((assigned, task)) => check_directories(config, assigned.spec(), &task.directories).await,
+        None => Ok(()),
+    }
+}
+
+/// Fails if a volume is missing, or is not the instance that the slot used before.
+async fn check_instances(runtime: &Runtime, copies: &VolumeInstances) -> Result<(), String> {
     for (volume, copy) in copies {
         let found = runtime.instance_of(volume.as_str()).await.map_err(|e| chain(&e))?;
         if found != Some(*copy) && !runtime.removed_instances().borrow().contains(copy) {
@@ -25,7 +48,31 @@ pub(super) async fn check_instances(runtime: &Runtime, copies: &VolumeInstances)
     Ok(())
 }
 
-/// Waits until no ending container uses any of this container's volumes. Returns early if it is no longer `wanted`.
+/// Fails if one of the `directories` is missing, and keeps the start from creating them. They are sources of `spec`,
+/// whose templates are filled in only in `config`.
+pub(super) async fn check_directories(
+    config: &mut ContainerConfig,
+    spec: &ContainerSpec,
+    directories: &BTreeSet<String>,
+) -> Result<(), String> {
+    for (mount, filled) in spec.mounts.iter().zip(&config.spec.mounts) {
+        let Some(path) = filled.host_source().filter(|_| is_among(mount, directories)) else { continue };
+        if fs::try_exists(path).await.is_ok_and(|exists| !exists) {
+            return Err(format!("its data was in {path}, and this host no longer has it; see 'shoal volume abandon'"));
+        }
+        for mount in config.options.mounts.iter_mut().filter(|mount| mount.source == MountSource::Bind(path.into())) {
+            mount.bind.create_source = false;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn is_among(mount: &Mount, directories: &BTreeSet<String>) -> bool {
+    mount.host_source().is_some_and(|source| directories.contains(source))
+}
+
+/// Waits until no ending container uses one of this container's volumes, or writes to one of its directories. Returns early if
+/// it is no longer `wanted`.
 pub(super) async fn wait_until_free(
     runtime: &Runtime,
     config: &ContainerConfig,
@@ -36,20 +83,35 @@ pub(super) async fn wait_until_free(
     let mut changes = runtime.changes();
     loop {
         let present = assignment.borrow().clone();
-        let Some((volume, user)) = first_in_use(runtime, config, &present).filter(|_| wanted()) else { return };
-        activity.set(format!("waiting for {user} to end, which uses volume {volume}"));
+        let Some((user, how)) = first_in_use(runtime, config, &present).await.filter(|_| wanted()) else { return };
+        activity.set(format!("waiting for {user} to end, which {how}"));
         let _ = timeout(RECHECK_EVERY, changes.changed()).await;
     }
 }
 
-/// The first of the container's volumes that an ending container still uses, and that container.
-fn first_in_use(runtime: &Runtime, config: &ContainerConfig, assignment: &Assignment) -> Option<(String, String)> {
+/// The first ending container that still has data of this container, and what it does with it.
+async fn first_in_use(
+    runtime: &Runtime,
+    config: &ContainerConfig,
+    assignment: &Assignment,
+) -> Option<(String, String)> {
+    let shall_run = |id| Assigned::find(assignment, id).is_some_and(Assigned::shall_run);
     let has_to_end = |id: &String| {
-        let assigned = id.parse().ok().and_then(|id| Assigned::find(assignment, id));
-        *id != config.id && !assigned.is_some_and(Assigned::shall_run)
+        *id != config.id && !id.parse().is_ok_and(|id| shall_run(id) && shall_run(task_of(assignment, id)))
     };
-    config.options.mounts.iter().find_map(|mount| match &mount.source {
-        MountSource::Volume(name) => Some((name.clone(), runtime.running_with(name).into_iter().find(has_to_end)?)),
-        MountSource::Bind(_) | MountSource::Tmpfs {} | MountSource::Socket(_) => None,
-    })
+    for mount in &config.options.mounts {
+        if let MountSource::Volume(name) = &mount.source
+            && let Some(user) = runtime.running_with(name).into_iter().find(has_to_end)
+        {
+            return Some((user, format!("uses volume {name}")));
+        }
+    }
+    for path in config.spec.mounts.iter().filter_map(Mount::directory) {
+        if let Some(user) = runtime.writing_to(Path::new(path)).into_iter().find(has_to_end)
+            && fs::metadata(path).await.is_ok_and(|found| found.is_dir())
+        {
+            return Some((user, format!("writes to {path}")));
+        }
+    }
+    None
 }

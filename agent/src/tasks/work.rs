@@ -2,7 +2,7 @@
 
 use shoal_common::{
     WorkloadId,
-    assignment::{ContainerAssignment, TaskAssignment},
+    assignment::{Assignment, ContainerAssignment, TaskAssignment},
     chain,
     container::Networking,
     service::{ContainerSpec, VolumeName},
@@ -13,7 +13,7 @@ use shoal_rt::tasks::{Panicked, caught};
 use shoal_runtime::{ContainerConfig, Error};
 
 use super::{
-    MAX_FETCHES, MAX_STARTS, Tasks,
+    MAX_STARTS, Tasks,
     activity::Activity,
     assigned::Assigned,
     config::{self, HostFiles},
@@ -22,7 +22,7 @@ use super::{
     step::Unstarted,
     template, volumes,
 };
-use crate::{attach::Waiter, containers, files::Facts, pulls, resolver::ListenAddress};
+use crate::{attach::Waiter, containers, files::Facts, resolver::ListenAddress};
 
 /// The result of a step.
 #[derive(Debug)]
@@ -48,19 +48,16 @@ impl Tasks {
     }
 
     pub(super) fn fetch(&mut self, id: WorkloadId, image: String) {
-        let runtime = self.host.runtime().clone();
-        let (turn, wanted) = (self.fetches.clone(), self.still_wanted(id));
-        let activity =
-            Activity::new(format!("waiting to fetch the image {image}: {MAX_FETCHES} others are being fetched"));
+        let (pulls, mut assignment) = (self.pulls.clone(), self.assignment.clone());
+        let activity = Activity::new(format!("fetching the image {image}"));
         self.begin(id, activity.clone(), async move {
-            let Ok(_turn) = turn.acquire().await else { return Outcome::Skipped };
-            if !wanted() {
-                return Outcome::Skipped;
+            // The slot's next task may wait for the end of this one, so a stop does not wait for the pull.
+            let unwanted = async { drop(assignment.wait_for(|assignment| !shall_run(assignment, id)).await) };
+            tokio::select! {
+                biased;
+                () = unwanted => Outcome::Skipped,
+                pulled = pulls.ensure(&image, |it| activity.set(it)) => Outcome::Image(pulled.map_err(|e| chain(&e))),
             }
-            activity.set(format!("fetching the image {image}"));
-            Outcome::Image(
-                pulls::ensure(runtime.images(), &image, |progress| activity.set(progress)).await.map_err(|e| chain(&e)),
-            )
         });
     }
 
@@ -162,7 +159,7 @@ impl Tasks {
     ) {
         let (runtime, waiting) = (self.host.runtime().clone(), self.host.waiting().clone());
         let (turn, wanted, files) = (self.starts.clone(), self.still_wanted(id), self.files.clone());
-        let assignment = self.assignment.clone();
+        let (assignment, leases) = (self.assignment.clone(), self.leases.clone());
         let activity = Activity::new("waiting for a manager to send its secrets and configs");
         self.begin(id, activity.clone(), async move {
             let mut config = match config.await {
@@ -175,16 +172,18 @@ impl Tasks {
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
             }
             activity.set("preparing its container");
-            let copies = assignment.borrow().tasks.get(&id).map(|task| task.instances.clone()).unwrap_or_default();
-            if let Err(why) = volumes::check_instances(&runtime, &copies).await {
+            let present = assignment.borrow().clone();
+            if let Err(why) = volumes::check_data(&runtime, id, &mut config, &present).await {
                 return Outcome::Started(Err(Unstarted::other(why)));
             }
             volumes::wait_until_free(&runtime, &config, &assignment, &wanted, &activity).await;
+            activity.set("waiting for the managers to confirm its lease");
+            leases.wait_for_start(id, &wanted).await;
             activity.set(format!("waiting to start its container: {MAX_STARTS} others are starting"));
             let Ok(_turn) = turn.acquire().await else { return Outcome::Skipped };
-            if !wanted() {
-                return Outcome::Skipped;
-            }
+            // If the lease has run short meanwhile, the next pass begins this step again.
+            let (Ok(lease), true) = (leases.for_start(id), wanted()) else { return Outcome::Skipped };
+            config.options.lease = lease;
             activity.set("starting its container");
             let started = match waiting.take(id) {
                 None => runtime.start(config).await.map(drop),
@@ -223,10 +222,14 @@ impl Tasks {
     }
 
     /// Returns a function that tells whether the task should still run. A step calls it after waiting for its turn.
-    fn still_wanted(&self, id: WorkloadId) -> impl Fn() -> bool + Send + 'static {
+    fn still_wanted(&self, id: WorkloadId) -> impl Fn() -> bool + Send + Sync + 'static {
         let assignment = self.assignment.clone();
-        move || Assigned::find(&assignment.borrow(), id).is_some_and(Assigned::shall_run)
+        move || shall_run(&assignment.borrow(), id)
     }
+}
+
+fn shall_run(assignment: &Assignment, id: WorkloadId) -> bool {
+    Assigned::find(assignment, id).is_some_and(Assigned::shall_run)
 }
 
 #[cfg(test)]
@@ -235,7 +238,6 @@ mod tests {
     use crate::{
         Host, HostConfig, files::Files, network::progress::Converged, session::report::Reports, tasks::KEPT_FOR,
     };
-    use shoal_common::assignment::Assignment;
     use std::{path::PathBuf, sync::Arc};
     use tempfile::TempDir;
     use tokio::{sync::watch, time::Instant};

@@ -5,12 +5,13 @@ mod owner;
 mod proxy;
 
 use serde::{Deserialize, Serialize};
+use shoal_common::port::PublishedPort;
 use shoal_plan::{Listener, nft::Protocol};
 use socket2::{Domain, Socket, Type};
 use std::{
     collections::BTreeMap,
     io,
-    net::{IpAddr, SocketAddr, TcpListener as StdTcpListener, UdpSocket as StdUdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener as StdTcpListener, UdpSocket as StdUdpSocket},
     path::{Path, PathBuf},
 };
 use tokio::{
@@ -104,6 +105,28 @@ impl Ports {
             );
         }
         closed
+    }
+}
+
+/// Fails if the resolver could not listen at one of these ports once the `ending` processes are gone. It binds none of
+/// them, because the resolver may need one at that moment. This call blocks.
+pub(crate) fn check(run_dir: &Path, ports: &[PublishedPort], ending: &[i32]) -> Result<(), PortError> {
+    let mut listeners = Vec::new();
+    for port in ports {
+        let ips = port.host_ip.map_or(vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()], |ip| vec![ip]);
+        for ip in ips {
+            let any_port = Listener { transport: port.protocol, at: (ip, 0).into() };
+            let refusal = socket(any_port, floating::is_expected(run_dir, ip)).map_err(|e| Refusal::of(any_port, &e));
+            if matches!(refusal, Err(Refusal::Elsewhere)) {
+                return Err(PortError::Elsewhere(ip));
+            }
+            listeners.push(Listener { at: (ip, port.host_port).into(), ..any_port });
+        }
+    }
+    let is_foreign = |pid| !ending.contains(&pid) && !owner::is_resolver(pid);
+    match owner::of(&listeners).into_iter().find(|(_, owner)| owner.pid().is_some_and(is_foreign)) {
+        Some((listener, owner)) => Err(PortError::Taken(listener, owner.to_string())),
+        None => Ok(()),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use procfs::{
     net::{TcpState, tcp, tcp6, udp, udp6},
-    process::{FDTarget, all_processes},
+    process::{FDTarget, Process, all_processes},
 };
 use shoal_plan::{Listener, nft::Protocol};
 use std::{
@@ -13,6 +13,12 @@ use std::{
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PortOwner(Option<(String, i32)>);
+
+impl PortOwner {
+    pub(super) fn pid(&self) -> Option<i32> {
+        self.0.as_ref().map(|(_, pid)| *pid)
+    }
+}
 
 impl fmt::Display for PortOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -32,6 +38,11 @@ pub(super) fn of(listeners: &[Listener]) -> BTreeMap<Listener, PortOwner> {
     let processes = if wanted.is_empty() { BTreeMap::new() } else { processes_of(&wanted) };
     let owner = |inode: Option<u64>| PortOwner(inode.and_then(|inode| processes.get(&inode).cloned()));
     found.into_iter().map(|(listener, inode)| (listener, owner(inode))).collect()
+}
+
+pub(super) fn is_resolver(pid: i32) -> bool {
+    let args = Process::new(pid).and_then(|process| process.cmdline()).unwrap_or_default();
+    args.get(1).is_some_and(|verb| verb == crate::resolver::VERB)
 }
 
 /// The inode of the socket that occupies the port. `None` if there is none, and `Some(None)` if its inode is unknown.

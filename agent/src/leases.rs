@@ -1,0 +1,177 @@
+//! Renews the leases of single writers on shared storage, and passes the deadlines on to their supervisors.
+//!
+//! A deadline counts from before the request was sent. The managers count from a later moment, so a task is frozen before
+//! they let another one have its data. A task's sidecars have its deadline.
+
+use shoal_common::{WorkloadId, assignment::Assignment, chain};
+use shoal_proto::pb;
+use shoal_runtime::{BootTime, Runtime};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use crate::{containers, files::ManagerClient};
+
+const RENEW_EVERY: Duration = Duration::from_secs(2);
+/// The pause after a request that has not renewed all leases.
+const RETRY: Duration = Duration::from_millis(250);
+/// How long a manager may take to answer. It is a third of the shortest lease.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much of its lease a task must have left to be started.
+const START_MARGIN: Duration = Duration::from_secs(5);
+/// How often to check whether a lease has run out. Only the daemon's log depends on it.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The managers' last word on a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    RunsUntil(BootTime),
+    GivenUp,
+}
+
+/// Clones share the verdicts.
+#[derive(Debug, Clone)]
+pub(crate) struct Leases {
+    runtime: Runtime,
+    assignment: watch::Receiver<Arc<Assignment>>,
+    verdicts: watch::Sender<BTreeMap<WorkloadId, Verdict>>,
+}
+
+/// The container needs a lease, and has none that is long enough for a start.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Unconfirmed;
+
+impl Leases {
+    pub(crate) fn new(runtime: Runtime, assignment: watch::Receiver<Arc<Assignment>>) -> Self {
+        Self { runtime, assignment, verdicts: watch::Sender::default() }
+    }
+
+    /// The deadline with which a container may start now. `None` if it needs no lease.
+    pub(crate) fn for_start(&self, id: WorkloadId) -> Result<Option<BootTime>, Unconfirmed> {
+        let assignment = self.assignment.borrow().clone();
+        let Some(task) = task_of(&assignment, id).filter(|task| assignment.tasks[task].lease.is_some()) else {
+            return Ok(None);
+        };
+        match self.verdicts.borrow().get(&task) {
+            Some(&Verdict::RunsUntil(deadline)) if BootTime::now().after(START_MARGIN) < deadline => Ok(Some(deadline)),
+            Some(Verdict::RunsUntil(_) | Verdict::GivenUp) | None => Err(Unconfirmed),
+        }
+    }
+
+    /// Waits until the container may start, or is no longer `wanted`.
+    pub(crate) async fn wait_for_start(&self, id: WorkloadId, wanted: impl Fn() -> bool) {
+        let mut verdicts = self.verdicts.subscribe();
+        while self.for_start(id).is_err() && wanted() {
+            let _ = timeout(RETRY, verdicts.changed()).await;
+        }
+    }
+
+    /// Never returns.
+    pub(crate) async fn run(self, manager: watch::Receiver<ManagerClient>) {
+        tokio::join!(self.renew(manager), self.pass_on());
+    }
+
+    async fn renew(&self, mut manager: watch::Receiver<ManagerClient>) {
+        let mut assignment = self.assignment.clone();
+        loop {
+            let (tasks, sent) = (leased(&assignment.borrow_and_update()), BootTime::now());
+            let reply = match tasks.is_empty() {
+                true => None,
+                false => timeout(ANSWER_TIMEOUT, ask(&mut manager, &tasks)).await.ok().flatten(),
+            };
+            let pb::RenewLeasesReply { renewed_ms, ended } = reply.unwrap_or_default();
+            let pause = if renewed_ms.len() + ended.len() < tasks.len() { RETRY } else { RENEW_EVERY };
+            self.verdicts.send_modify(|verdicts| {
+                let until = |ms| Verdict::RunsUntil(sent.after(Duration::from_millis(ms)));
+                verdicts.extend(renewed_ms.into_iter().map(|(task, ms)| (WorkloadId(task), until(ms))));
+                verdicts.extend(ended.into_iter().map(|task| (WorkloadId(task), Verdict::GivenUp)));
+                verdicts.retain(|task, _| tasks.contains(task));
+            });
+            let other_tasks = async { assignment.wait_for(|assignment| leased(assignment) != tasks).await.is_ok() };
+            tokio::select! {
+                goes_on = other_tasks => if !goes_on { return std::future::pending().await },
+                () = sleep(pause), if !tasks.is_empty() => {}
+            }
+        }
+    }
+
+    /// Gives each container the deadline of its task, and kills a frozen one whose task was given up. The task loop
+    /// kills those that are no longer assigned.
+    async fn pass_on(&self) {
+        let (mut verdicts, mut containers) = (self.verdicts.subscribe(), self.runtime.changes());
+        let mut frozen = BTreeSet::new();
+        loop {
+            let (assignment, held) = (self.assignment.borrow().clone(), self.runtime.leases());
+            frozen.retain(|id| held.iter().any(|(other, _)| other == id));
+            for (container, deadline) in &held {
+                let Ok(id) = container.parse() else { continue };
+                if deadline.has_passed() && frozen.insert(container.clone()) {
+                    let since = Duration::from_secs(deadline.elapsed().as_secs());
+                    tracing::warn!(container, ?since, "no manager has renewed a container's lease, so it is frozen");
+                }
+                let verdict = task_of(&assignment, id).and_then(|task| match assignment.tasks[&task].lease {
+                    Some(_) => verdicts.borrow().get(&task).copied(),
+                    None => Some(Verdict::RunsUntil(BootTime::NEVER)),
+                });
+                match self.follow(id, *deadline, verdict).await {
+                    Ok(true) if frozen.remove(container) => tracing::info!(container, "a frozen container runs again"),
+                    Ok(_) => {}
+                    Err(error) => tracing::warn!(container, error = chain(&error), "cannot update a lease"),
+                }
+            }
+            tokio::select! {
+                _ = verdicts.changed() => {}
+                _ = containers.changed() => {}
+                () = sleep(CHECK_EVERY), if !held.is_empty() => {}
+            }
+        }
+    }
+
+    /// Returns whether the container has got more time.
+    async fn follow(
+        &self,
+        id: WorkloadId,
+        held: BootTime,
+        verdict: Option<Verdict>,
+    ) -> Result<bool, shoal_runtime::Error> {
+        match verdict {
+            Some(Verdict::RunsUntil(deadline)) if held < deadline && !deadline.has_passed() => {
+                self.runtime.renew_lease(&containers::id(id), deadline).map(|()| true)
+            }
+            Some(Verdict::GivenUp) if held.has_passed() => {
+                self.runtime.kill(&containers::id(id), nix::libc::SIGKILL).await.map(|()| false)
+            }
+            Some(Verdict::RunsUntil(_) | Verdict::GivenUp) | None => Ok(false),
+        }
+    }
+}
+
+/// The assigned task to which a container belongs: it is the task's own, or one of its sidecars.
+fn task_of(assignment: &Assignment, id: WorkloadId) -> Option<WorkloadId> {
+    Some(containers::task_of(assignment, id)).filter(|task| assignment.tasks.contains_key(task))
+}
+
+fn leased(assignment: &Assignment) -> BTreeSet<WorkloadId> {
+    assignment.tasks.iter().filter(|(_, task)| task.lease.is_some()).map(|(id, _)| *id).collect()
+}
+
+/// Returns `None` if the call fails, or if the session ends first.
+async fn ask(
+    manager: &mut watch::Receiver<ManagerClient>,
+    tasks: &BTreeSet<WorkloadId>,
+) -> Option<pb::RenewLeasesReply> {
+    let mut client = manager.wait_for(Option::is_some).await.ok()?.clone()?;
+    let request = pb::RenewLeasesRequest { tasks: tasks.iter().map(|task| task.0).collect() };
+    let reply = tokio::select! {
+        reply = client.renew_leases(request) => reply,
+        _ = manager.changed() => return None,
+    };
+    let reply = reply.inspect_err(|status| tracing::debug!(error = status.message(), "cannot renew leases"));
+    reply.ok().map(tonic::Response::into_inner)
+}

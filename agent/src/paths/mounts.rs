@@ -1,0 +1,194 @@
+//! The mount table of this host: which file system a path is on, and whether a look at it may hang.
+
+use rustix::{
+    fs::{Mode, OFlags, open},
+    io::Errno,
+};
+use shoal_common::directory::{DataKind, HostPath};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::fd::{AsRawFd as _, OwnedFd},
+    path::{Component, Path, PathBuf},
+};
+
+/// File systems that several hosts reach, without the prefix `fuse.`. All others count as local: a slot that is tied to
+/// a host for no reason waits, but one that leaves its host for no reason loses its data.
+const SHARED: [&str; 31] = [
+    "9p",
+    "afs",
+    "beegfs",
+    "blobfuse",
+    "blobfuse2",
+    "ceph",
+    "ceph-fuse",
+    "cifs",
+    "gcsfuse",
+    "geesefs",
+    "gfs2",
+    "glusterfs",
+    "goofys",
+    "gpfs",
+    "juicefs",
+    "lizardfs",
+    "lustre",
+    "mfs",
+    "moosefs",
+    "mountpoint-s3",
+    "nfs",
+    "nfs4",
+    "ocfs2",
+    "rclone",
+    "s3fs",
+    "seaweedfs",
+    "smb3",
+    "smbfs",
+    "sshfs",
+    "vboxsf",
+    "virtiofs",
+];
+/// File systems of the kernel, which hold no data.
+const VIRTUAL: [&str; 7] = ["bpf", "cgroup", "cgroup2", "debugfs", "devtmpfs", "proc", "sysfs"];
+/// The most symbolic links in one path, as in the kernel.
+const MAX_LINKS: usize = 40;
+
+#[derive(Debug, Default)]
+pub(super) struct Mounts {
+    /// The type of each mount, by its ID.
+    types: BTreeMap<u64, String>,
+    /// The mount points whose file systems depend on a server or on another process.
+    remote: Vec<PathBuf>,
+}
+
+impl Mounts {
+    pub(super) fn read() -> io::Result<Self> {
+        Ok(Self::parse(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?)))
+    }
+
+    /// See proc_pid_mountinfo(5).
+    fn parse(text: &str) -> Self {
+        let row = |line: &str| {
+            let (mount, file_system) = line.split_once(" - ")?;
+            let mut fields = mount.split(' ');
+            let (id, point) = (fields.next()?.parse().ok()?, fields.nth(3)?);
+            let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
+            let point = escapes.into_iter().fold(point.to_owned(), |point, (code, text)| point.replace(code, text));
+            Some((id, point, file_system.split(' ').next()?.to_owned()))
+        };
+        let mut mounts = Self::default();
+        for (id, point, name) in text.lines().filter_map(row) {
+            if kind_of(&name) == DataKind::Shared || name == "autofs" || name.starts_with("fuse") {
+                mounts.remote.push(point.into());
+            }
+            mounts.types.insert(id, name);
+        }
+        mounts
+    }
+
+    /// The first mount on the way to this path that may not answer. Follows links, but never enters such a mount.
+    pub(super) fn first_remote(&self, path: &Path) -> Option<PathBuf> {
+        let mut path = path.to_owned();
+        'links: for _ in 0..MAX_LINKS {
+            let (mut at, mut rest) = (PathBuf::new(), path.components());
+            while let Some(part) = rest.next() {
+                match part {
+                    Component::ParentDir => drop(at.pop()),
+                    part => at.push(part),
+                }
+                if self.remote.contains(&at) {
+                    return Some(at);
+                }
+                if let Ok(target) = fs::read_link(&at) {
+                    at.pop();
+                    path = at.join(target).join(rest.as_path());
+                    continue 'links;
+                }
+            }
+            break;
+        }
+        None
+    }
+
+    /// What is at the path. This blocks for as long as the server of its file system does not answer.
+    pub(super) fn examine(&self, path: &Path) -> io::Result<HostPath> {
+        for (above, at) in path.ancestors().enumerate() {
+            // Unlike a stat, O_DIRECTORY also triggers an automount.
+            let kind = match open(at, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()) {
+                Ok(directory) => self.kind_at(&directory)?,
+                Err(Errno::NOTDIR) if at.exists() => DataKind::None,
+                Err(Errno::NOENT | Errno::NOTDIR) => continue,
+                Err(error) => return Err(error.into()),
+            };
+            return Ok(HostPath { exists: above == 0, kind });
+        }
+        Ok(HostPath { exists: false, kind: DataKind::None })
+    }
+
+    fn kind_at(&self, directory: &OwnedFd) -> io::Result<DataKind> {
+        let about = fs::read_to_string(format!("/proc/self/fdinfo/{}", directory.as_raw_fd()))?;
+        let id = about.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse::<u64>().ok());
+        let in_table = |mounts: &Self| mounts.types.get(&id?).map(|name| kind_of(name));
+        match in_table(self) {
+            Some(kind) => Ok(kind),
+            // The mount is newer than this table. In a chroot, the root's own mount is in no table.
+            None => Ok(in_table(&Self::read()?).unwrap_or(DataKind::Local)),
+        }
+    }
+}
+
+fn kind_of(file_system: &str) -> DataKind {
+    match file_system.strip_prefix("fuse.").unwrap_or(file_system) {
+        name if SHARED.contains(&name) => DataKind::Shared,
+        name if VIRTUAL.contains(&name) => DataKind::None,
+        _ => DataKind::Local,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn only_known_network_file_systems_are_shared() {
+        for (kind, names) in [
+            (DataKind::Shared, ["nfs4", "virtiofs", "fuse.glusterfs", "fuse.sshfs"]),
+            (DataKind::Local, ["ext4", "tmpfs", "overlay", "fuse.mergerfs"]),
+        ] {
+            assert_eq!(names.map(kind_of), [kind; 4]);
+        }
+    }
+
+    #[test]
+    fn a_missing_path_has_the_kind_of_what_is_above_it() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("file"), "").unwrap();
+        let mounts = Mounts::read().unwrap();
+        for (path, exists, kind) in [
+            (".", true, DataKind::Local),
+            ("a/b", false, DataKind::Local),
+            ("file", true, DataKind::None),
+            ("file/a", false, DataKind::None),
+            ("/proc/sys", true, DataKind::None),
+        ] {
+            assert_eq!(mounts.examine(&dir.path().join(path)).unwrap(), HostPath { exists, kind }, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_remote_mount_is_found_behind_links() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        symlink("my nas/db", root.join("link")).unwrap();
+        symlink("loop", root.join("loop")).unwrap();
+        let mounts = Mounts::parse(&format!(
+            "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:9 / {}/my\\040nas rw shared:3 - nfs4 nas:/ rw\n",
+            root.display()
+        ));
+        for (path, is_remote) in
+            [("my nas/db", true), ("link/a", true), ("a/../my nas", true), ("my nas2", false), ("loop", false)]
+        {
+            assert_eq!(mounts.first_remote(&root.join(path)), is_remote.then(|| root.join("my nas")), "{path}");
+        }
+    }
+}
