@@ -264,6 +264,9 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     };
     tracing::info!("stopping; this ends no container and no network");
     cluster.host().finish().await;
+    if failure.is_none() && !cluster.host().shuts_down() {
+        cluster.announce_restart().await;
+    }
     tasks.ask_to_end();
     cluster.end().await;
     // Close the streams that are still open.

@@ -92,7 +92,7 @@ impl Cluster {
             tasks: tasks.clone(),
         };
         tasks.forever("role controller", controller.run(opened));
-        Active { credentials, control_addr: joined.control_addr, agent, tasks }
+        Active { credentials, control_addr: joined.control_addr, agent, tasks, is_leaving: false }
     }
 }
 

@@ -13,6 +13,8 @@ pub(super) struct Active {
     pub(super) control_addr: SocketAddr,
     pub(super) agent: Agent,
     pub(super) tasks: Tasks,
+    /// Whether `shoal leave` has begun to move this host's tasks away.
+    pub(super) is_leaving: bool,
 }
 
 impl Active {

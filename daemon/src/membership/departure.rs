@@ -14,6 +14,9 @@ const DEPART_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the tasks of a leaving host may take to end.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How often a leaving host repeats its request while it still has tasks.
+const ASK_AGAIN: Duration = Duration::from_secs(2);
+
 /// Lets the managers move this host's tasks elsewhere before they end here, so that no connection goes to a stopped
 /// task. If no manager answers or there is no quorum, the host leaves anyway.
 pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
@@ -37,7 +40,13 @@ pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
         tracing::warn!(reported = status.message(), "could not tell any manager that this host is leaving");
         return;
     }
-    if tokio::time::timeout(MOVE_TIMEOUT, agent.without_tasks()).await.is_err() {
+    let moved = async {
+        // Each call also ends the tasks for which no other host has been found since.
+        while tokio::time::timeout(ASK_AGAIN, agent.without_tasks()).await.is_err() {
+            let _ = reported(false).await;
+        }
+    };
+    if tokio::time::timeout(MOVE_TIMEOUT, moved).await.is_err() {
         tracing::warn!("some containers of this host did not end within {MOVE_TIMEOUT:?}");
     }
     if let Err(status) = reported(true).await {

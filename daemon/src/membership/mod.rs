@@ -54,6 +54,9 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the other managers may take to demote a manager that leaves.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a daemon that is asked to end waits for the managers to record that.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The answer to calls on a host that was removed from its cluster.
 pub(crate) const REMOVED: &str = "this host was removed from its cluster: run shoal leave";
 
@@ -288,6 +291,9 @@ impl Cluster {
             {
                 self.step_down(&manager, &credentials).await;
             }
+            if let Some(present) = self.active.lock().await.as_mut() {
+                present.is_leaving = true;
+            }
             depart(&credentials, &agent).await;
         }
         let mut active = self.active.lock().await;
@@ -433,6 +439,21 @@ impl Cluster {
         match self.handle.manager() {
             Ok(manager) => manager.consensus.state().borrow().node_name(node),
             Err(_) => node.to_string(),
+        }
+    }
+
+    /// Tells the managers that this daemon will be back, unless the host is leaving. A manager's Raft must still run.
+    pub(crate) async fn announce_restart(&self) {
+        let announced = async {
+            let agent = self.active.lock().await.as_ref().filter(|it| !it.is_leaving).map(|it| it.agent.clone());
+            match agent.filter(|agent| !agent.status().removed) {
+                Some(agent) => agent.announce_restart().await.map_err(|status| status.message().to_owned()),
+                None => Ok(()),
+            }
+        };
+        let outcome = tokio::time::timeout(ANNOUNCE_TIMEOUT, announced).await;
+        if let Err(why) = outcome.unwrap_or_else(|_| Err(format!("no answer within {ANNOUNCE_TIMEOUT:?}"))) {
+            tracing::warn!(why, "cannot tell the managers that this daemon restarts; they may replace its tasks");
         }
     }
 
