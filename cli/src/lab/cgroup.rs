@@ -41,6 +41,18 @@ pub(super) fn remove(cgroup: &str) -> Result<(), Failure> {
     first
 }
 
+/// Thaws the cgroup and all below it. On version 1, a frozen process does not even die of SIGKILL.
+pub(super) fn thaw(cgroup: &str) {
+    thaw_tree(&Path::new(ROOT).join("freezer").join(cgroup.trim_start_matches('/')));
+}
+
+fn thaw_tree(dir: &Path) {
+    // If this fails, the caller reports the processes that do not end.
+    let _ = fs::write(dir.join("freezer.state"), "THAWED");
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|t| t.is_dir())).for_each(|entry| thaw_tree(&entry.path()));
+}
+
 fn hierarchies() -> Vec<PathBuf> {
     let root = Path::new(ROOT);
     if root.join("cgroup.controllers").exists() {

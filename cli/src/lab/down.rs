@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     cgroup,
-    host::end,
+    host::{end, kill_all},
     init,
     layout::{self, Layout, cannot, init_pid},
     state::{Lock, no_lab},
@@ -42,7 +42,7 @@ pub(super) fn remove(layout: &Layout, lock: Lock) -> Result<(), Failure> {
     let dirs = names.iter().map(|name| hosts.join(name)).chain([layout.switch()]);
     let locks: Result<Vec<_>, Failure> = dirs.filter(|dir| dir.exists()).map(|dir| Ok(init::lock_dir(&dir)?)).collect();
     let _locks = locks?;
-    let ended = super::each(names, |name| end(&init_pid(&hosts.join(&name)), Signal::KILL, KILL_TIMEOUT, &name));
+    let ended = super::each(names, |name| kill_all(&hosts.join(&name), layout.lab_cgroup().as_deref(), &name));
     let switch = end(&init_pid(&layout.switch()), Signal::KILL, KILL_TIMEOUT, "the switch");
     ended.and(switch)?;
     let cgroups = layout.lab_cgroup().map_or(Ok(()), |cgroup| cgroup::remove(&cgroup));

@@ -96,7 +96,7 @@ impl LabHost<'_> {
         }
         let dir = self.layout.host(self.name);
         let _lock = init::lock_dir(&dir)?;
-        end(&init_pid(&dir), Signal::KILL, KILL_TIMEOUT, self.name)?;
+        kill_all(&dir, self.layout.cgroup(self.name).as_deref(), self.name)?;
         self.layout.cgroup(self.name).map_or(Ok(()), |cgroup| cgroup::remove(&cgroup))
     }
 
@@ -194,6 +194,17 @@ pub(super) fn end(pid_file: &Path, signal: Signal, within: Duration, whose: impl
         }
         Err(e) => Err(cannot("end the process in", pid_file, &e)),
     }
+}
+
+/// Kills the init of the host in `dir`, and with it all its processes. Frozen containers are thawed only once they have
+/// their SIGKILL, so they run no more.
+pub(super) fn kill_all(dir: &Path, cgroup: Option<&str>, name: impl Display) -> Result<(), Failure> {
+    /// How long a host without frozen containers may take to end.
+    const USUAL: Duration = Duration::from_millis(500);
+    end(&init_pid(dir), Signal::KILL, USUAL, &name).or_else(|_| {
+        cgroup.into_iter().for_each(cgroup::thaw);
+        end(&init_pid(dir), Signal::KILL, KILL_TIMEOUT, &name)
+    })
 }
 
 /// The last lines that were written to the log after it had length `since`.
