@@ -1,16 +1,17 @@
 //! The assignment of a simulated host. It applies changes with the same types from `shoal-common` as an agent, which
 //! refuse a change that does not fit. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, ensure};
 use shoal_common::{
-    Generation, TaskId,
+    Generation, TaskId, WorkloadId,
     assignment::{Assignment, TaskAssignment},
+    preparation::PreparationStatus,
     task::{DesiredState, TaskState},
 };
 use shoal_proto::{
-    convert::{TaskReport, digest},
+    convert::{PreparationReport, Report, TaskReport, digest},
     pb::{self, assignments_reply::Kind},
 };
 
@@ -26,6 +27,8 @@ pub(super) struct Held {
     endpoints: Networks,
     /// For each task, the latest state that a manager has acknowledged.
     acknowledged: BTreeMap<TaskId, TaskState>,
+    /// The preparations whose reports a manager has acknowledged.
+    prepared: BTreeSet<WorkloadId>,
     /// Compare the next full assignment with the one that is held.
     pub(super) is_audited: bool,
 }
@@ -90,18 +93,24 @@ impl Held {
         Ok(())
     }
 
-    /// Reports that no manager has acknowledged yet.
-    pub(super) fn unsent(&self) -> Vec<TaskReport> {
+    /// Reports that no manager has acknowledged yet. A simulated host is prepared for any task.
+    pub(super) fn unsent(&self) -> Vec<Report> {
         let tasks = self.assignment.tasks.iter().map(|(id, task)| (*id, due(task)));
-        let unsent = tasks.filter(|(id, state)| self.acknowledged.get(id) != Some(state));
-        unsent
-            .take(BATCH)
-            .map(|(task, state)| TaskReport { task, state, message: String::new(), exit_code: None })
-            .collect()
+        let tasks = tasks.filter(|(id, state)| self.acknowledged.get(id) != Some(state));
+        let tasks = tasks.map(|(task, state)| TaskReport { task, state, message: String::new(), exit_code: None });
+        let preparations = self.assignment.preparations.keys().filter(|id| !self.prepared.contains(id));
+        let preparations = preparations.map(|id| PreparationReport { pull: *id, status: PreparationStatus::Done });
+        tasks.map(Report::Task).chain(preparations.map(Report::Preparation)).take(BATCH).collect()
     }
 
-    pub(super) fn acknowledge(&mut self, sent: &[TaskReport]) {
-        self.acknowledged.extend(sent.iter().map(|report| (report.task, report.state)));
+    pub(super) fn acknowledge(&mut self, sent: &[Report]) {
+        for report in sent {
+            match report {
+                Report::Task(report) => drop(self.acknowledged.insert(report.task, report.state)),
+                Report::Preparation(report) => drop(self.prepared.insert(report.pull)),
+                Report::Container(_) => {}
+            }
+        }
     }
 
     /// Marks reports for repetition if the managers' record lacks them. A manager that is behind ignores a report about
@@ -109,6 +118,7 @@ impl Held {
     pub(super) fn compare(&mut self) {
         let tasks = &self.assignment.tasks;
         self.acknowledged.retain(|task, state| tasks.get(task).is_some_and(|t| t.known >= *state));
+        self.prepared.clear();
     }
 }
 
@@ -221,7 +231,8 @@ mod tests {
         let (runs, ends) = (task(1, pb::DesiredState::Running), task(2, pb::DesiredState::Shutdown));
         take(&mut held, whole(5, &[], vec![runs, ends])).unwrap();
         let unsent = held.unsent();
-        assert_eq!(unsent.iter().map(|r| r.state).collect::<Vec<_>>(), [TaskState::Running, TaskState::Shutdown]);
+        let states = unsent.iter().filter_map(|r| if let Report::Task(r) = r { Some(r.state) } else { None });
+        assert_eq!(states.collect::<Vec<_>>(), [TaskState::Running, TaskState::Shutdown]);
         held.acknowledge(&unsent);
         assert_eq!((held.unsent().len(), held.shown().running), (0, 1));
         // In the managers' record, both tasks are still assigned.

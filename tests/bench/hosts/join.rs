@@ -60,6 +60,8 @@ async fn ask(
 /// Has no default bridge, because that would take a subnet for each host.
 fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
     NodeDescription {
+        boot_id: None,
+        unplugged: Vec::new(),
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

@@ -209,8 +209,7 @@ impl Host {
             }
             sleep(REPORT_WINDOW).await;
             let batch = self.held().unsent();
-            let reports = batch.iter().cloned().map(Into::into).collect();
-            let request = pb::ReportStatusRequest { reports, ..Default::default() };
+            let request: pb::ReportStatusRequest = batch.iter().cloned().collect();
             match client.report_status(request).await {
                 Ok(_) => {
                     self.held().acknowledge(&batch);
