@@ -40,8 +40,8 @@ fn an_update_that_could_not_start_leaves_the_old_task(lab: &Lab) -> anyhow::Resu
     for (change, why) in [
         ("--mount-add type=bind,source=/nowhere,target=/x", "/nowhere"),
         ("--device-add /dev/nosuch", "this host has no device /dev/nosuch"),
-        ("--publish-add mode=host,published=8099,target=81", "port 8099/tcp of this host is in use by"),
         (&format!("--mount-add {volume}"), "cannot mount none /etc/passwd for volume v"),
+        ("--publish-add mode=host,published=8099,target=81", "port 8099/tcp of this host is in use by"),
     ] {
         let failed = lab.shoal("m1", format!("service update {change} web").split(' '))?;
         ensure!(!failed.status.success() && failed.stderr.contains(why), "{failed}");
