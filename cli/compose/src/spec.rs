@@ -130,6 +130,7 @@ fn placement(service: &Service) -> Result<Placement, Diagnostic> {
         preferences: given.preferences.iter().map(|preference| spread(&preference.spread)).collect::<Result<_, _>>()?,
         rebalances: given.rebalances,
         platforms: Vec::new(),
+        replace_after: service.deploy.replace_after,
     })
 }
 

@@ -58,6 +58,7 @@ services:
         order: start-first
         parallelism: 2
       update_config: *policy
+      x-shoal-replace-after: 2m
       x-shoal-schedule: "0 3 * * *"
     develop: {watch: [{path: src, action: rebuild}]}
     device_cgroup_rules: ["c 1:3 mr"]
@@ -134,7 +135,7 @@ services:
         source: ./src
         target: /src
         consistency: cached
-        bind: {create_host_path: true, propagation: rslave, recursive: disabled, selinux: z}
+        bind: {create_host_path: true, propagation: rslave, recursive: disabled, selinux: z, x-shoal-data: shared}
       - {type: tmpfs, target: /tmp, tmpfs: {size: 10m, mode: 01777, x-shoal-exec: true, x-shoal-uid: 7, x-shoal-gid: 7}}
       - {type: volume, target: /image, image: {subpath: a}}
     volumes_from: [db]

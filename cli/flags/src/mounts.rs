@@ -83,6 +83,9 @@ fn mount(text: &str) -> Result<Mount, Usage> {
             "consistency" => {}
             "bind-propagation" => mount.bind.propagation = value.parse()?,
             "bind-create-src" => mount.bind.create_source = flag()?,
+            "bind-data" => {
+                mount.bind.data = Some(value.parse().map_err(|_| bad("bind-data must be local, shared or none"))?);
+            }
             "bind-nonrecursive" => mount.bind.not_recursive = flag()?,
             "bind-recursive" => match value {
                 "enabled" | "readonly" => {}
@@ -194,6 +197,7 @@ mod tests {
             ("target=/a,volume-driver=rexray", "volume plugins are not supported"),
             ("target=/a,readonly=maybe", "readonly must be true or false"),
             ("target=/a,tmpfs-mode=9", "octal"),
+            ("type=bind,source=/a,target=/b,bind-data", "bind-data must be local, shared or none"),
             ("target=/a,colour=red", "it has no colour"),
             ("target=/a,\"volume-opt=o=a", "not closed"),
         ] {

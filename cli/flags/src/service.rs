@@ -234,6 +234,7 @@ fn settle(spec: &mut Spec, s: &Settings) -> Result<(), Usage> {
     set(&mut spec.restart.window, s.restart_window);
     set(&mut spec.placement.max_replicas_per_node, s.replicas_max_per_node);
     set(&mut spec.placement.rebalances, s.rebalance.map(|how| how == Rebalancing::Auto));
+    set(&mut spec.placement.replace_after, s.replace_after.map(|after| after.0));
     let refused =
         |option: &str| Usage::new(format!("{option}: only a job has this setting: use --mode replicated-job"));
     if let Some(max_concurrent) = s.max_concurrent {

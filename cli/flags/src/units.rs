@@ -1,7 +1,7 @@
 //! Parses and formats the small values of the command line.
 
 pub use shoal_common::parse::{bytes, cpus, duration, ip, pids, subnet};
-use shoal_common::{Timestamp, port::Protocol};
+use shoal_common::{Timestamp, port::Protocol, service::ReplaceAfter};
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
     time::Duration,
@@ -38,6 +38,16 @@ pub fn ip4(s: &str) -> Result<Ipv4Addr, String> {
 
 pub fn ip6(s: &str) -> Result<Ipv6Addr, String> {
     s.parse().map_err(|_| "expected an IPv6 address such as fd00::3".to_owned())
+}
+
+/// The value of a flag that can also restore the default, which is `None`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OrDefault<T>(pub Option<T>);
+
+pub fn replace_after(s: &str) -> Result<OrDefault<ReplaceAfter>, String> {
+    let given = (!matches!(s, "" | "default")).then(|| s.parse()).transpose();
+    let max_hours = ReplaceAfter::MAX.as_secs() / 3600;
+    given.map(OrDefault).map_err(|_| format!("expected a time up to {max_hours}h such as 2m, never, or default"))
 }
 
 /// The value of a service's `--network`.

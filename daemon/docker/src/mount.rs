@@ -33,6 +33,9 @@ pub struct BindOptions {
     pub create_mountpoint: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub non_recursive: bool,
+    // Shoal's own fields.
+    #[serde(skip_serializing_if = "is_default")]
+    pub data: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -86,6 +89,7 @@ impl From<pb::Mount> for Mount {
                 propagation: m.propagation,
                 create_mountpoint: m.create_source,
                 non_recursive: m.not_recursive,
+                data: m.bind_data,
             },
             volume_options: VolumeOptions {
                 no_copy: m.no_copy,

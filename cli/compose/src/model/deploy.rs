@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use shoal_common::service::{EndpointMode, FailureAction, FailureRatio, RestartCondition, UpdateOrder};
+use shoal_common::service::{EndpointMode, FailureAction, FailureRatio, ReplaceAfter, RestartCondition, UpdateOrder};
 
 use crate::{
     Spanned,
@@ -24,6 +24,8 @@ keys! {
         pub rollback_config: Option<Spanned<UpdateConfig>>,
         /// When a job runs, in cron's form and in UTC.
         pub schedule: Option<Spanned<String>> as "x-shoal-schedule",
+        /// How long a host may be silent before its tasks are replaced.
+        pub replace_after: Option<ReplaceAfter> as "x-shoal-replace-after",
     }
 
     pub struct Placement {
@@ -88,6 +90,8 @@ keys! {
         pub order: UpdateOrder,
     }
 }
+
+crate::read::parsed!(ReplaceAfter, None);
 
 words! {
     pub enum Mode {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_common::{Invalid, file::OnChange};
+use shoal_common::{Invalid, directory::DataKind, file::OnChange};
 
 use crate::{
     Spanned,
@@ -38,6 +38,8 @@ keys! {
         pub create_host_path: Option<bool>,
         pub propagation: Option<Spanned<String>>,
         pub recursive: Option<Spanned<String>>,
+        /// What the path holds. The default is what each host finds there.
+        pub data: Option<DataKind> as "x-shoal-data",
     }
 
     pub struct VolumeOptions {
@@ -80,6 +82,7 @@ keys! {
     }
 }
 
+crate::read::parsed!(DataKind, None);
 crate::read::parsed!(OnChange, None);
 
 words! {

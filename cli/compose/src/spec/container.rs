@@ -187,6 +187,7 @@ fn mounted(mount: &Spanned<Mount>, project: &Project) -> Result<service::Mount, 
                         return Err(error(at, format!("`recursive: {other}` is not supported"), advice));
                     }
                 },
+                data: options.data,
             };
             service::Mount { bind, ..from(service::MountSource::Bind(path.value.clone())) }
         }

@@ -11,15 +11,17 @@ const OF_A_SERVICE: &str = "services.*.";
 const EXTENSION: &str = "x-shoal-";
 
 /// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
-const EXTENSIONS: [(&str, &str); 11] = [
+const EXTENSIONS: [(&str, &str); 13] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
+    ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
     ("docker-api", "[what a mount of Docker's socket gives the container](../docker-api.md#from-a-container)"),
     ("exec", "whether programs on the tmpfs may be executed"),
     ("gid", "the group of the tmpfs"),
     ("on-change", "[the signal that announces new content, in place of a new task](../stacks.md#secrets-and-configs)"),
     ("policy", "[the mode of the network's policy](../policy.md)"),
     ("rebalance", "[whether tasks move to hosts that become available](../services.md#rebalance)"),
+    ("replace-after", "[how long a host may be silent before its tasks are replaced](../services.md), or `never`"),
     ("resolve-early", "[whether tasks have names before they are healthy](../services.md#clustered-applications)"),
     ("schedule", "[when a job runs](../services.md#scheduled-jobs-cron)"),
     ("uid", "the owner of the tmpfs"),

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use shoal_common::{
     Name,
-    service::{Constraint, EndpointMode, Preference, RestartCondition, generic::Need},
+    service::{Constraint, EndpointMode, Preference, ReplaceAfter, RestartCondition, generic::Need},
 };
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -12,7 +12,10 @@ use crate::{
     health::Health,
     rolling::Rolling,
     tuning::{Changes, Tuning},
-    units::{Attachment, KeyValue, Port, Words, attachment, bytes, cpus, duration, ip, key_value, pids, port, words},
+    units::{
+        Attachment, KeyValue, OrDefault, Port, Words, attachment, bytes, cpus, duration, ip, key_value, pids, port,
+        replace_after, words,
+    },
 };
 
 #[derive(Debug, Subcommand)]
@@ -131,6 +134,9 @@ pub struct Settings {
     /// Whether tasks move to hosts that become available: auto, or manual (with 'service rebalance') (default: manual)
     #[arg(long)]
     pub rebalance: Option<Rebalancing>,
+    /// How long a host may be silent before its tasks are replaced, such as 2m; never; or default: once it is down
+    #[arg(long, value_name = "DURATION|never", value_parser = replace_after)]
+    pub replace_after: Option<OrDefault<ReplaceAfter>>,
     /// Tasks of a job that run at the same time; 0: all (default: 0)
     #[arg(long)]
     pub max_concurrent: Option<u32>,
@@ -192,8 +198,8 @@ pub struct Create {
     /// Config for the containers, written as for --secret; NAME is then the file /NAME; repeatable
     #[arg(long)]
     pub config: Vec<String>,
-    /// Mount a path of the tasks' hosts, a volume or a tmpfs: type=bind|volume|tmpfs,source=…,target=…[,readonly], and
-    /// Docker's other options; repeatable
+    /// Mount a path of the tasks' hosts, a volume or a tmpfs: type=bind|volume|tmpfs,source=…,target=…[,readonly],
+    /// Docker's other options, and bind-data=local|shared|none to say what a path holds; repeatable
     #[arg(long)]
     pub mount: Vec<String>,
     #[command(flatten)]

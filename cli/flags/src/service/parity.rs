@@ -20,6 +20,7 @@ const SETTINGS: &[(&str, &str, &str, &[&str])] = &[
     ("--constraint=$", "deploy.placement.constraints", r#"["$"]"#, CONSTRAINTS),
     ("--placement-pref=spread=$", "deploy.placement.preferences", r#"[{"spread":"$"}]"#, &["node.labels.zone"]),
     ("--replicas-max-per-node=$", "deploy.placement.max_replicas_per_node", "$", &["0", "2"]),
+    ("--replace-after=$", "deploy.x-shoal-replace-after", r#""$""#, &["never", "0s", "1m30s", "1.5s"]),
     ("--limit-memory=$", "deploy.resources.limits.memory", r#""$""#, &["1.5g", "512MiB", "0", "1k"]),
     ("--limit-cpu=$", "deploy.resources.limits.cpus", r#""$""#, &["0.25", "2"]),
     ("--limit-pids=$", "deploy.resources.limits.pids", "$", &["-1", "0", "100"]),
@@ -87,6 +88,28 @@ fn a_rule_that_names_a_service_of_the_file_gets_the_prefix_of_the_stack() {
     assert_eq!(Vec::from_iter(spec.allowed.from.iter().map(ToString::to_string)), ["apple", "s_app", "s_app:2380"]);
     for (key, wrong) in [("x-shoal-allow-from", "app:http"), ("x-shoal-allow-to", "example.org:443")] {
         assert_eq!(by_file(json!({"image": "bb", key: [wrong]})), None);
+    }
+}
+
+#[test]
+fn both_doors_say_what_a_path_holds_and_refuse_the_same() {
+    for (kind, source, data, is_valid) in [
+        ("bind", "/srv", "local", true),
+        ("bind", "/srv", "shared", true),
+        ("bind", "/srv", "none", true),
+        ("bind", "/srv", "nfs", false),
+        ("tmpfs", "", "none", false),
+    ] {
+        let flags = [&OF_STACK[..], &[&format!("--mount=type={kind},src={source},dst=/data,bind-data={data}"), "bb"]]
+            .concat()
+            .into_iter()
+            .map(str::to_owned)
+            .collect::<Vec<_>>();
+        let by_flags = create(&crate::parse(&flags).unwrap(), 0).ok();
+        let found = by_flags.as_ref().and_then(|spec| spec.container.mounts[0].bind.data);
+        assert_eq!(found.map(|data| data.to_string()).as_deref(), is_valid.then_some(data));
+        let mount = json!({"type": kind, "source": source, "target": "/data", "bind": {"x-shoal-data": data}});
+        assert_eq!(by_flags, by_file(json!({"image": "bb", "volumes": [mount]})), "{kind} {data}");
     }
 }
 

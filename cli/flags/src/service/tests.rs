@@ -113,6 +113,8 @@ fn each_flag_of_create_sets_its_field_alone() {
             c(s).health = Some(pb::HealthCheck { test: vec!["NONE".into()], ..Default::default() });
         }),
         ("--rebalance auto", |s| s.placement.as_mut().expect("some").rebalances = true),
+        ("--replace-after 2m", |s| s.placement.as_mut().expect("some").replace_after = "120s".into()),
+        ("--replace-after never", |s| s.placement.as_mut().expect("some").replace_after = "never".into()),
         ("--replicas-max-per-node 2", |s| s.placement.as_mut().expect("some").max_replicas_per_node = 2),
         ("--update-parallelism 0", |s| s.update.as_mut().expect("some").parallelism = 0),
         ("--update-delay 10s", |s| s.update.as_mut().expect("some").delay_ms = 10_000),
@@ -233,6 +235,19 @@ fn an_update_changes_what_it_names_and_nothing_else() {
     c.hostname = None;
     c.labels.clear();
     assert_eq!(new, want);
+}
+
+#[test]
+fn replace_after_stays_until_an_update_restores_its_default() {
+    let never = updated(web(), "--replace-after never").expect("accepted");
+    assert_ne!(never, web());
+    assert_eq!(updated(never.clone(), ""), Ok(never.clone()));
+    for flags in ["--replace-after default", "--replace-after ''"] {
+        assert_eq!(updated(never.clone(), flags), Ok(web()), "{flags}");
+    }
+    for wrong in ["soon", "169h", "-1s"] {
+        assert!(crate::parse::<Update>([&format!("--replace-after={wrong}"), "web"]).is_err(), "{wrong}");
+    }
 }
 
 #[test]

@@ -231,6 +231,9 @@ pub struct Placement {
     // Shoal's own fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<&'static str>,
+    /// `never`, or a time such as `90s`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub replace_after: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -434,6 +437,7 @@ impl From<pb::Placement> for Placement {
                 .map(|p| Platform { os: p.os().to_owned(), architecture: p.architecture().to_owned() })
                 .collect(),
             rebalance: p.rebalances.then_some("auto"),
+            replace_after: p.replace_after,
         }
     }
 }

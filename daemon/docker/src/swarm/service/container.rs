@@ -141,6 +141,7 @@ fn mount(sent: &Object, present: &[Mount], minor: u16) -> Result<Mount, Invalid>
             propagation: bind.parsed("Propagation")?.unwrap_or_default(),
             create_source: bind.optional("CreateMountpoint")?.unwrap_or(unless_sent.bind.create_source),
             not_recursive: bind.optional("NonRecursive")?.unwrap_or(minor < 40 && same.bind.not_recursive),
+            ..same.bind
         },
         volume: VolumeOptions {
             backing: Backing::of_options(&driver.get("Options")?).map_err(|e| e.at(driver.path_of("Options")))?,

@@ -89,7 +89,10 @@ fn an_update_keeps_what_its_client_cannot_express() {
         "TaskTemplate": { "ContainerSpec": {
             "Image": "web", "OomScoreAdj": 5, "CapabilityAdd": ["NET_ADMIN"],
             "Secrets": [{ "SecretName": "key", "File": {} }], "Configs": [{ "ConfigName": "motd", "File": {} }],
-            "Mounts": [{ "Type": "volume", "Source": "data", "Target": "/a", "VolumeOptions": { "Subpath": "db" } }],
+            "Mounts": [
+                { "Type": "volume", "Source": "data", "Target": "/a", "VolumeOptions": { "Subpath": "db" } },
+                { "Type": "bind", "Source": "/srv", "Target": "/b" },
+            ],
         } },
         "Mode": { "ReplicatedJob": { "TotalCompletions": 3, "MaxConcurrent": 3 } },
         "EndpointSpec": { "Ports": [{ "TargetPort": 80, "PublishedPort": 8080 }] },
@@ -100,11 +103,13 @@ fn an_update_keeps_what_its_client_cannot_express() {
     (container.apparmor, container.mounts[0].anywhere) = ("mine".into(), true);
     (container.files[0].version, container.files[0].on_change) = (2, "SIGHUP".into());
     container.files.reverse();
+    container.mounts[1].bind_data = "shared".into();
     container.ports.push(pb::NamedPort { name: "admin".into(), port: 81, protocol: "tcp".into() });
     let sidecar = Some(pb::ContainerSpec { image: "log".into(), ..Default::default() });
     own.sidecars.push(pb::Sidecar { name: "log".into(), container: sidecar, resources: None });
     (own.job.as_mut().unwrap().schedule, own.publish[0].host_ip) = ("0 3 * * *".into(), "127.0.0.1".into());
     own.placement.as_mut().unwrap().rebalances = true;
+    own.placement.as_mut().unwrap().replace_after = "never".into();
     let update = own.update.as_mut().unwrap();
     (update.timeout_ms, update.monitor_ms) = (Some(1), Some(0));
     let own = pb::ServiceSpec::from(ServiceSpec::<String>::try_from(own).unwrap());
@@ -121,6 +126,8 @@ fn an_update_keeps_what_its_client_cannot_express() {
         assert_eq!(parse_update(sent.to_string().as_bytes(), &own, minor).map(unspelled), Ok(own.clone()));
     }
     let mut edited = shown_spec(&own);
+    assert_eq!(edited["TaskTemplate"]["Placement"]["ReplaceAfter"], "never");
+    assert_eq!(edited["TaskTemplate"]["ContainerSpec"]["Mounts"][1]["BindOptions"]["Data"], "shared");
     edited["TaskTemplate"]["ContainerSpec"]["ShmSize"] = 1.into();
     let refused = parse_update(edited.to_string().as_bytes(), &own, LATEST_MINOR).unwrap_err();
     assert_eq!(refused.field, "TaskTemplate.ContainerSpec.ShmSize");
