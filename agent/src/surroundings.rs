@@ -26,6 +26,7 @@ const NETWORK_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Surroundings {
     pub(crate) underlay: Vec<IpNet>,
+    pub(crate) unplugged: Vec<IpNet>,
     pub(crate) routes: Vec<IpNet>,
     pub(crate) own: Vec<IpAddr>,
     /// The floating addresses that this host has. [`crate::failover`] keeps them up to date.
@@ -37,8 +38,8 @@ impl Surroundings {
     /// The state before the reconciler's first pass.
     pub(crate) fn first(host: &Host, description: &NodeDescription) -> Self {
         let conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &[]);
-        let NodeDescription { underlay, routes, own, floating, .. } = description.clone();
-        Self { underlay, routes, own, floating, conditions }
+        let NodeDescription { underlay, unplugged, routes, own, floating, .. } = description.clone();
+        Self { underlay, unplugged, routes, own, floating, conditions }
     }
 }
 
@@ -58,7 +59,7 @@ pub(crate) async fn follow(
             match host.kernel().host_facts(vtep).await {
                 Ok(facts) => {
                     (now.underlay, now.routes) = (Vec::from_iter(facts.subnets), Vec::from_iter(facts.routes));
-                    now.own = facts.own;
+                    (now.own, now.unplugged) = (facts.own, Vec::from_iter(facts.unplugged));
                 }
                 // The reconciler reports a host that has lost its address.
                 Err(error) => tracing::debug!(error = chain(&error), "cannot read the host's links and routes"),

@@ -31,6 +31,8 @@ pub struct HostFacts {
     pub own: Vec<IpAddr>,
     /// The subnets of the host's links, without loopback and our own links.
     pub subnets: BTreeSet<IpNet>,
+    /// The subnets in which no link has a carrier.
+    pub unplugged: BTreeSet<IpNet>,
     /// The other destinations that the host has routes to, in any table, such as a VPN. There are at most [`ROUTES`].
     pub routes: BTreeSet<IpNet>,
     /// The link of the default route, IPv4 first.
@@ -129,11 +131,13 @@ pub(crate) fn facts(
     own.sort_by_key(|ip| (*ip != advertise, *ip != local, *ip));
     own.dedup();
     own.truncate(NodeDescription::MAX_LOCAL);
-    let subnets = addresses
+    let subnets: BTreeSet<IpNet> = addresses
         .iter()
         .filter(|a| a.reaches_out && of(a).is_some_and(|l| !l.header.flags.contains(LinkFlags::Loopback)))
         .filter_map(|a| a.net)
         .collect();
+    let has_carrier = |a: &&Address| of(a).is_some_and(|l| l.header.flags.contains(LinkFlags::Running));
+    let plugged: BTreeSet<IpNet> = addresses.iter().filter(has_carrier).filter_map(|a| a.net).collect();
     let foreign = |index| links.iter().find(|link| link.header.index == index);
     let (mut destinations, mut way_out) = (Vec::new(), None);
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
@@ -149,6 +153,7 @@ pub(crate) fn facts(
         link: name.parse().map_err(|_| Error::NotHere(advertise, BTreeSet::new()))?,
         mtu: mtu_of(link)?,
         routes: reported(destinations, &subnets),
+        unplugged: &subnets - &plugged,
         own,
         subnets,
         way_out,

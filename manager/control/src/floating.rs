@@ -5,11 +5,12 @@
 
 use shoal_common::{
     NodeId,
+    finding::Code,
     node::{Availability, Liveness},
     service::Placement,
 };
 use shoal_state::{Command, Floating, Node, State};
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, fmt, net::IpAddr};
 
 use crate::meets_constraints;
 
@@ -21,19 +22,58 @@ pub fn decide(state: &State) -> Option<Command> {
     })
 }
 
-/// The hosts that could hold the address, whether they are up or not.
+/// The hosts that are in the subnet of the address and meet its constraints. Each may have an [`obstacle`].
 pub fn suitable<'s>(
     state: &'s State,
     address: IpAddr,
     floating: &Floating,
 ) -> impl Iterator<Item = &'s Node> + use<'s> {
     let placement = Placement { constraints: floating.spec.constraints.clone(), ..Placement::default() };
-    state.nodes.values().filter(move |node| {
-        !node.left
-            && node.availability != Availability::Drain
-            && node.is_on_link_of(address)
-            && meets_constraints(node, &placement)
-    })
+    state
+        .nodes
+        .values()
+        .filter(move |node| !node.left && node.is_on_link_of(address) && meets_constraints(node, &placement))
+}
+
+/// Why a suitable host could not take an address now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    Down,
+    Drained,
+    Paused,
+    /// It gets no assignments, so it would not learn of its duty.
+    Stalled,
+    ShuttingDown,
+    Unplugged,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Down => "is down",
+            Self::Drained => "is drained",
+            Self::Paused => "is paused",
+            Self::Stalled => "gets no assignments",
+            Self::ShuttingDown => "is shutting down",
+            Self::Unplugged => "has no carrier in that subnet",
+        })
+    }
+}
+
+/// [`Obstacle::Unplugged`] means that nothing else is in the way.
+pub fn obstacle(state: &State, node: &Node, address: IpAddr) -> Option<Obstacle> {
+    let description = &node.description;
+    let has = |code| description.conditions.iter().any(|condition| condition.is(code));
+    let mut subnets = description.underlay.iter().filter(|net| net.contains(&address));
+    let all = [
+        (node.liveness != Liveness::Ready, Obstacle::Down),
+        (node.availability == Availability::Drain, Obstacle::Drained),
+        (node.availability == Availability::Pause, Obstacle::Paused),
+        (has(Code::Stalled) || state.admits(description).is_err(), Obstacle::Stalled),
+        (has(Code::ShuttingDown), Obstacle::ShuttingDown),
+        (subnets.all(|net| description.unplugged.contains(net)), Obstacle::Unplugged),
+    ];
+    all.into_iter().find_map(|(holds, obstacle)| holds.then_some(obstacle))
 }
 
 fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
@@ -55,11 +95,16 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     let is_up = |node: &Node| node.liveness == Liveness::Ready;
     let has_task = |node: &Node| tasks.get(&node.id).is_some_and(|serves| *serves || position(node).is_some());
 
-    let all = suitable(state, address, floating);
+    let all = suitable(state, address, floating).filter(|node| node.availability != Availability::Drain);
     // A host must release the address before it is chosen again. Otherwise it might never notice that it was dropped,
     // and keep the address.
-    let is_free = |node: &Node| node.is_schedulable() && !node.description.floating.contains(&address);
-    let mut all: Vec<&Node> = all.filter(|node| is_free(node) || has_it(node)).collect();
+    let is_free =
+        |node: &Node| obstacle(state, node, address).is_none() && !node.description.floating.contains(&address);
+    // A host without carrier stays while no other can replace it. After a restart of their switch, the hosts then take
+    // the address without waiting for a manager.
+    let is_last_resort =
+        |node: &Node| position(node).is_some() && obstacle(state, node, address) == Some(Obstacle::Unplugged);
+    let mut all: Vec<&Node> = all.filter(|node| is_free(node) || has_it(node) || is_last_resort(node)).collect();
     let is_better = |node: &&Node| is_free(node) && tasks.get(&node.id) == Some(&true);
     let has_better = all.iter().any(is_better);
     // Drop a holder that has no task if a better host exists. It releases the address once the log no longer names it.
@@ -69,7 +114,15 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
         all.retain(|node| is_up(node));
     }
     all.sort_by_key(|node| {
-        (!has_it(node), !has_task(node), position(node).unwrap_or(usize::MAX), load.get(&node.id).copied(), node.id)
+        let cannot_take = !has_it(node) && !is_free(node);
+        (
+            !has_it(node),
+            cannot_take,
+            !has_task(node),
+            position(node).unwrap_or(usize::MAX),
+            load.get(&node.id).copied(),
+            node.id,
+        )
     });
     all.into_iter().take(2).map(|node| node.id).collect()
 }
@@ -78,7 +131,7 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
 mod tests {
     use super::*;
     use crate::lab::Lab;
-    use shoal_common::{Timestamp, floating::FloatingSpec};
+    use shoal_common::{Timestamp, condition::Condition, floating::FloatingSpec};
 
     const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 50));
 
@@ -125,6 +178,54 @@ mod tests {
         assert_eq!(settled(state), [2, 3]);
         change(state, 2, |node| node.availability = Availability::Drain);
         assert_eq!(settled(state), [3, 1]);
+    }
+
+    fn plug(state: &mut State, id: u64, has_carrier: bool) {
+        change(state, id, |node| {
+            node.description.unplugged = if has_carrier { Vec::new() } else { node.description.underlay.clone() };
+        });
+    }
+
+    #[test]
+    fn a_standby_that_could_not_take_the_address_is_replaced() {
+        type Cause = fn(&mut Node);
+        let causes: [(Obstacle, Cause); 6] = [
+            (Obstacle::Down, |node| node.liveness = Liveness::Down),
+            (Obstacle::Drained, |node| node.availability = Availability::Drain),
+            (Obstacle::Paused, |node| node.availability = Availability::Pause),
+            (Obstacle::Stalled, |node| node.description.conditions = vec![Condition::warning(Code::Stalled, "")]),
+            (Obstacle::ShuttingDown, |node| {
+                node.description.conditions = vec![Condition::warning(Code::ShuttingDown, "")]
+            }),
+            (Obstacle::Unplugged, |node| node.description.unplugged = node.description.underlay.clone()),
+        ];
+        for (expected, cause) in causes {
+            let mut lab = Lab::new(3);
+            floating(&mut lab, FloatingSpec::default());
+            let state = &mut lab.state;
+            assert_eq!(settled(state), [1, 2]);
+            has_it(state, 1, true);
+            change(state, 2, cause);
+            assert_eq!(obstacle(state, &state.nodes[&NodeId(2)], ADDRESS), Some(expected));
+            assert_eq!(settled(state), [1, 3], "{expected:?}");
+        }
+    }
+
+    #[test]
+    fn a_host_without_carrier_stays_only_while_no_other_can_replace_it() {
+        let mut lab = Lab::new(3);
+        floating(&mut lab, FloatingSpec::default());
+        let state = &mut lab.state;
+        assert_eq!(settled(state), [1, 2]);
+        plug(state, 1, false);
+        assert_eq!(settled(state), [2, 3]);
+        plug(state, 2, false);
+        assert_eq!(settled(state), [3, 2]);
+        plug(state, 3, false);
+        assert_eq!(settled(state), [3, 2]);
+        // A wider subnet on another link reaches the address too.
+        change(state, 1, |node| node.description.underlay.push("198.51.0.0/16".parse().unwrap()));
+        assert_eq!(settled(state), [1, 3]);
     }
 
     #[test]
