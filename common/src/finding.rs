@@ -70,8 +70,14 @@ codes! {
         "A manager does not take part in Raft. The message says how many more managers may fail.",
         "start its daemon, or replace it: 'shoal node demote HOST', then promote another host";
     HostDown: Error,
-        "A host sends no heartbeats. Its tasks are replaced elsewhere, unless their data is on it.",
-        "start the host and its daemon, or remove it: shoal node rm HOST";
+        "A host sends no heartbeats. Its tasks may still run. Those that are not replaced elsewhere have findings of \
+         their own.",
+        "start the host and its daemon; only if it is switched off for good, remove it: shoal node rm HOST";
+    MostHostsSilent: Error,
+        "More than half of the hosts send no heartbeats. The network is the likelier cause, so their tasks are not \
+         replaced.",
+        "check the network between these hosts and the managers, and start those that are off; 'shoal node rm' removes \
+         one that is switched off for good";
     HostOutdated: Error,
         "A host runs a version of Shoal that does not know the cluster's feature level, so it gets no changes.",
         "install the managers' version of Shoal on HOST";
@@ -138,11 +144,33 @@ codes! {
         "A task or a container has failed at least three times in a row.",
         "read its output: 'shoal service logs NAME' for a service, 'shoal logs NAME' for a container";
     TaskFailed: Warning,
-        "A task of a service's current version has failed in the last five minutes.",
+        "A task of a version that its service still uses has failed in the last five minutes.",
         "see 'shoal service ps NAME' and 'shoal service logs NAME'";
     TaskStuck: Error,
         "A task has had no host for 10 s, or has not started within five minutes.",
         "see 'shoal service ps NAME'; the task starts when the cause is gone";
+    TaskGivenUp: Error,
+        "A task has ended, and the restart policy of its service allows no further attempt. Its slot stays empty.",
+        "read 'shoal service logs NAME', remove the cause, then start again: shoal service update --force NAME";
+    TaskUnknown: Error,
+        "The host of a task is silent, and no other task takes its place. The message says why.",
+        "start HOST and its daemon, or repair its network; remove it with 'shoal node rm' only if it is switched off";
+    TaskBlocked: Warning,
+        "A drain, a constraint or an update wants a task replaced, and no other task can take its place. The task \
+         keeps running.",
+        "see 'shoal service ps NAME'; the task is replaced when the cause is gone";
+    DataUnavailable: Error,
+        "A task needs a volume or a directory of a host that is down or gone, takes no task, or no longer has it.",
+        "make HOST and its data available again, or take a volume off it with 'shoal volume move'; if the data is \
+         lost, first restore it on another host ('shoal volume import', or copy the directory), and only then run \
+         'shoal volume abandon' for the task";
+    LeaseMissing: Warning,
+        "The single writer of shared storage has no lease, because it started before an upgrade or a change of its \
+         service. It is not replaced if its host falls silent.",
+        "restart it at a convenient time: shoal service update --force NAME";
+    OnOneHost: Warning,
+        "All replicas of a service run on one host, although another host would take one. They would fail together.",
+        "shoal service rebalance NAME";
     Unhealthy: Warning,
         "A standalone container fails its health check, or a sidecar of a task keeps exiting.",
         "see 'shoal inspect NAME' for a container, 'shoal service logs --sidecar SIDECAR NAME' for a service";
@@ -178,6 +206,9 @@ codes! {
     AddressUnheld: Error,
         "No host holds a floating address, or no host has the address to which a service's port is bound.",
         "choose an unused address in a subnet of the hosts, and constraints that one of these hosts meets";
+    StandbyMissing: Warning,
+        "None of the other hosts that suit a floating address could take it from its holder. The message says why.",
+        "repair the link of one of these hosts, start it, or make it active: shoal node update --availability active";
     NoCommonNetwork: Error,
         "The destination exists, but shares no network with the source. Names and addresses are valid only within a \
          network.",

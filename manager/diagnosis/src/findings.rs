@@ -1,7 +1,7 @@
 //! The findings of `shoal doctor`: what is wrong in a cluster, or soon will be.
 
 use shoal_common::{
-    NodeId, ServiceId, Timestamp, WorkloadId,
+    Level, NodeId, ServiceId, Timestamp, WorkloadId,
     condition::Condition,
     container::{Phase, Wanted},
     finding::Code,
@@ -9,17 +9,19 @@ use shoal_common::{
     node::{Availability, Liveness},
     policy::PolicyMode,
     service::UpdateState,
-    task::{DesiredState, SIDECARS_RUN_AGAIN, Slot, TaskState},
+    task::SIDECARS_RUN_AGAIN,
 };
-use shoal_control::wanted_slots;
 use shoal_proto::pb;
 use shoal_state::{Node, Object, Rights, Service, State, Task};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
-use crate::{ClusterSnapshot, floating, policy::warnings::unmatched, show::host_name};
+pub use crate::slots::failing_slots;
+use crate::{
+    ClusterSnapshot, floating,
+    policy::warnings::unmatched,
+    show::host_name,
+    slots::{self, CRASH_LOOP_FAILURES, STEADY},
+};
 
 const DISK_PERCENT: u64 = 85;
 /// A disk with this much free space is not reported, whatever the percentage.
@@ -28,22 +30,16 @@ const ENOUGH_FREE_BYTES: u64 = 20 << 30;
 const MAX_SKEW: Duration = Duration::from_secs(10);
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 const ADDRESSES_PERCENT: u128 = 90;
-/// This many failures in a row are a crash loop.
-const CRASH_LOOP_FAILURES: u32 = 3;
-/// How long a failure is shown after its task was replaced.
-const RECENT: Duration = Duration::from_secs(300);
-/// A crash loop is over once the replacement has run for this long.
-const STEADY: Duration = Duration::from_secs(60);
-const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new floating address may lack a holder. A host first checks that no other machine uses the address.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
-const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns all findings, errors first. Every caller sees the findings about hosts, just as every caller may list the
 /// nodes.
 pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
-    let mut found = Findings { it, rights, all: Vec::new() };
+    let are_most_silent = it.state.level >= Level::KNOWS_SILENCE && it.state.are_most_silent();
+    let mut found = Findings { it, rights, are_most_silent, all: Vec::new() };
     found.managers();
+    found.outage();
     it.state.nodes.values().for_each(|node| found.host(node));
     found.networks();
     found.addresses();
@@ -88,36 +84,10 @@ fn with_hostnames(state: &State, message: &str, nodes: impl Iterator<Item = Node
     nodes.fold(format!("{message} "), rename).trim_end().to_owned()
 }
 
-/// Returns the last failed task of each failing slot, and whether that slot is in a crash loop.
-pub fn failing_slots<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<(&'a Task, bool)> {
-    let mut slots: BTreeMap<Slot, (Option<&Task>, Option<&Task>)> = BTreeMap::new();
-    for task in state.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version) {
-        let (failed, later) = slots.entry(task.slot).or_default();
-        match task.status.state {
-            TaskState::Failed | TaskState::Rejected => (*failed, *later) = (Some(task), None),
-            _ => *later = Some(task),
-        }
-    }
-    let failing = |(failed, later): (Option<&'a Task>, Option<&'a Task>)| {
-        let failed = failed?;
-        // The task that holds the slot now: the replacement, or the failed task if it has none. Skip the slot if the
-        // replacement is no longer wanted, as after a scale-down.
-        let holder =
-            Some(later.unwrap_or(failed)).filter(|task| task.desired == DesiredState::Running || later.is_none())?;
-        let is_recent = now.since(failed.status.since) < RECENT;
-        let is_mended = holder.is_serving() || holder.status.state == TaskState::Complete;
-        let is_open = holder.desired == DesiredState::Running && !is_mended;
-        let is_steady = is_mended && (now.since(holder.status.since) >= STEADY || !holder.is_serving());
-        (is_recent || is_open)
-            .then_some((failed, !is_steady && failed.failures.is_some_and(|n| n >= CRASH_LOOP_FAILURES)))
-    };
-    let is_wanted = |slots: &Vec<_>| !slots.is_empty() && wanted_slots(state, service) > 0;
-    Some(slots.into_values().filter_map(failing).collect()).filter(is_wanted).unwrap_or_default()
-}
-
 struct Findings<'a> {
     it: &'a ClusterSnapshot,
     rights: Rights<'a>,
+    are_most_silent: bool,
     all: Vec<pb::Finding>,
 }
 
@@ -159,12 +129,22 @@ impl Findings<'_> {
         }
     }
 
+    fn outage(&mut self) {
+        if self.are_most_silent {
+            let hosts = || self.it.state.nodes.values().filter(|node| !node.left);
+            let (silent, all) = (hosts().filter(|node| node.liveness == Liveness::Down).count(), hosts().count());
+            let message = format!("{silent} of {all} hosts send no heartbeats, so their tasks are not replaced");
+            self.add(Code::MostHostsSilent, None, "", message);
+        }
+    }
+
     fn host(&mut self, node: &Node) {
         let (state, here) = (&self.it.state, Some(node.id));
         if node.liveness == Liveness::Down {
             // A host that was drained or has left is expected to be down.
             if !node.left && node.availability != Availability::Drain {
-                self.add(Code::HostDown, here, "", "it sends no heartbeats".to_owned());
+                let since = if node.restarts.is_some() { " since its daemon has announced a restart" } else { "" };
+                self.add(Code::HostDown, here, "", format!("it sends no heartbeats{since}"));
             }
             return;
         }
@@ -260,7 +240,10 @@ impl Findings<'_> {
         let ClusterSnapshot { state, now, .. } = self.it;
         let mut unheld = floating::unheld(state);
         for (address, wanted) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HOLDER_TIMEOUT) {
-            if state.holders(*address).any(|node| self.it.is_up(node.id)) {
+            if let Some(holder) = state.holders(*address).find(|node| self.it.is_up(node.id)) {
+                if let Some(why) = floating::why_no_standby(state, *address, wanted, holder) {
+                    self.add(Code::StandbyMissing, Some(holder.id), &address.to_string(), why);
+                }
                 continue;
             }
             let meant = wanted.hosts.first().copied();
@@ -274,39 +257,20 @@ impl Findings<'_> {
     fn service(&mut self, service: &Service) {
         let ClusterSnapshot { state, now, .. } = self.it;
         let name = service.spec.name.as_str();
-        let others = |slots: usize| if slots > 1 { format!(" (and {} more slots)", slots - 1) } else { String::new() };
-        for port in
-            service.ingress.iter().filter(|port| port.host_ip().is_some_and(|ip| floating::is_nowhere(state, ip)))
-        {
+        let ports: BTreeSet<String> = service
+            .all_ingress()
+            .filter(|port| port.host_ip().is_some_and(|ip| floating::is_nowhere(state, ip)))
+            .map(ToString::to_string)
+            .collect();
+        for port in ports {
             self.add(Code::AddressUnheld, None, name, format!("no host has the address of its port {port}"));
         }
-        let failing = failing_slots(state, service, *now);
-        if let Some((task, is_loop)) = failing.iter().max_by_key(|(task, is_loop)| (*is_loop, task.id)) {
-            let times = task.failures.filter(|n| *n > 1).map(|n| format!(" {n} times in a row")).unwrap_or_default();
-            let message =
-                format!("{} has failed{times}: {}{}", task.name(), task.status.message, others(failing.len()));
-            self.add(if *is_loop { Code::CrashLoop } else { Code::TaskFailed }, task.node, name, message);
-        }
+        self.all.extend(slots::findings(state, service, *now, self.are_most_silent));
         let has_failing_sidecar = |task: &&Task| {
             task.is_serving() && !task.sidecars.is_empty() && !["", SIDECARS_RUN_AGAIN].contains(&&*task.status.message)
         };
         if let Some(task) = state.tasks_of_service(service.id).find(has_failing_sidecar) {
             self.add(Code::Unhealthy, task.node, name, format!("{}: {}", task.name(), task.status.message));
-        }
-        let is_stuck = |task: &&Task| {
-            let within = if task.status.state == TaskState::Pending { PLACEMENT_TIMEOUT } else { RUN_TIMEOUT };
-            task.is_live() && task.status.state < TaskState::Running && now.since(task.created) >= within
-        };
-        let stuck: Vec<&Task> = state.tasks_of_service(service.id).filter(is_stuck).collect();
-        if let Some(task) = stuck.first() {
-            let state = task.status.state.to_string().to_lowercase();
-            let message = format!("{} is {state}: {}", task.name(), task.status.message);
-            self.add(
-                Code::TaskStuck,
-                task.node,
-                name,
-                format!("{}{}", message.trim_end_matches([':', ' ']), others(stuck.len())),
-            );
         }
         if let Some(update) =
             service.update.as_ref().filter(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))

@@ -72,6 +72,8 @@ pub(crate) fn apply(state: &mut State, command: Command) -> Reply {
 
 fn description(hostname: &str) -> NodeDescription {
     NodeDescription {
+        boot_id: None,
+        unplugged: Vec::new(),
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

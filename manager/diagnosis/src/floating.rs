@@ -1,10 +1,13 @@
 //! Which host holds each floating address, or why none does.
 
 use shoal_common::node::{Liveness, NodeDescription};
-use shoal_control::floating::suitable;
+use shoal_control::floating::{Obstacle, obstacle, suitable};
 use shoal_proto::pb;
 use shoal_state::{Floating, Node, Rights, State};
 use std::{collections::BTreeMap, net::IpAddr};
+
+/// How many hosts a message names.
+const MAX_NAMED: usize = 5;
 
 pub fn addresses(state: &State, rights: Rights<'_>) -> Vec<pb::FloatingAddress> {
     let mut problems = unheld(state);
@@ -12,6 +15,8 @@ pub fn addresses(state: &State, rights: Rights<'_>) -> Vec<pb::FloatingAddress> 
     let addresses = state.floating.iter().map(|(address, floating)| {
         let holder = state.holders(*address).min_by_key(|node| node.liveness != Liveness::Ready);
         let mut others = floating.hosts.iter().filter(|id| holder.is_some_and(|holder| holder.id != **id));
+        let standby = others.next().or(floating.hosts.get(1)).and_then(|id| state.nodes.get(id));
+        let alone = || why_no_standby(state, *address, floating, holder?);
         let silent = holder.filter(|node| node.liveness == Liveness::Down);
         let silent = silent.map(|_| format!("{} is down, and may have lost it", name(holder)));
         let service = floating.spec.service.as_ref().map(ToString::to_string);
@@ -22,8 +27,8 @@ pub fn addresses(state: &State, rights: Rights<'_>) -> Vec<pb::FloatingAddress> 
             service: service.filter(|name| rights.sees(state.object_of_service(name))).unwrap_or_default(),
             constraints: floating.spec.constraints.iter().map(ToString::to_string).collect(),
             holder: name(holder),
-            standby: name(others.next().or(floating.hosts.get(1)).and_then(|id| state.nodes.get(id))),
-            problem: problems.remove(address).or(silent).or(orphan).unwrap_or_default(),
+            standby: name(standby.filter(|node| obstacle(state, node, *address).is_none())),
+            problem: problems.remove(address).or(silent).or_else(alone).or(orphan).unwrap_or_default(),
         }
     });
     addresses.collect()
@@ -41,6 +46,24 @@ pub(crate) fn is_nowhere(state: &State, ip: IpAddr) -> bool {
         && state.nodes.values().all(|node| node.left || lacks_it(node))
 }
 
+/// Says why no host could take the address from its holder. `None` if one could, or if the user's subnet and
+/// constraints leave no other host.
+pub(crate) fn why_no_standby(state: &State, address: IpAddr, floating: &Floating, holder: &Node) -> Option<String> {
+    let others = suitable(state, address, floating).filter(|node| node.id != holder.id);
+    let why = obstacles(state, address, others)?;
+    Some(format!("no host could take it from {}: {why}", holder.description.hostname))
+}
+
+/// Says what keeps each of these hosts from the address. `None` if there are none, or if one could take it.
+fn obstacles<'s>(state: &State, address: IpAddr, nodes: impl Iterator<Item = &'s Node>) -> Option<String> {
+    let each = nodes.map(|node| Some((&node.description.hostname, obstacle(state, node, address)?)));
+    let mut each: Vec<(&String, Obstacle)> = each.collect::<Option<Vec<_>>>().filter(|each| !each.is_empty())?;
+    each.sort_by_key(|(host, _)| *host);
+    let named: Vec<String> = each.iter().take(MAX_NAMED).map(|(host, why)| format!("{host} {why}")).collect();
+    let more = each.len() - named.len();
+    Some(named.join(", ") + &if more > 0 { format!(" (and {more} more hosts)") } else { String::new() })
+}
+
 /// Returns each floating address that has no holder, with the reason.
 pub(crate) fn unheld(state: &State) -> BTreeMap<IpAddr, String> {
     let all = state.floating.iter().filter(|(address, _)| state.holders(**address).next().is_none());
@@ -52,6 +75,9 @@ fn why_unheld(state: &State, address: IpAddr, floating: &Floating) -> String {
     if let Some(former) = present().find(|node| node.description.floating.contains(&address)) {
         return format!("{} had it last, and has not confirmed its release", former.description.hostname);
     }
+    if let Some(why) = obstacles(state, address, suitable(state, address, floating)) {
+        return format!("no host can take it: {why}");
+    }
     match floating.hosts.first().and_then(|id| state.nodes.get(id)) {
         Some(node) => format!(
             "{} has not taken it: another machine answers for it (try arping), or the host's link is down or not Ethernet",
@@ -59,8 +85,8 @@ fn why_unheld(state: &State, address: IpAddr, floating: &Floating) -> String {
         ),
         None if !present().any(|node| node.is_on_link_of(address)) => "no host has a link in its subnet".to_owned(),
         None if suitable(state, address, floating).next().is_none() => {
-            "each host in its subnet is drained, or does not meet the constraints".to_owned()
+            "no host in its subnet meets the constraints".to_owned()
         }
-        None => "each suitable host is down or paused".to_owned(),
+        None => "the leader has not chosen a host yet".to_owned(),
     }
 }

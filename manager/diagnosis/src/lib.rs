@@ -17,6 +17,7 @@ pub mod floating;
 pub mod overview;
 pub mod policy;
 mod show;
+mod slots;
 mod snapshot;
 #[cfg(test)]
 mod tests;

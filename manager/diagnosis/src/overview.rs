@@ -7,10 +7,10 @@ use shoal_common::{
     service::Mode,
     task::Endpoint,
 };
-use shoal_control::{completed_slots, wanted_slots};
+use shoal_control::{Reason, completed_slots, explain, wanted_slots};
 use shoal_proto::pb;
 use shoal_state::{Container, Network, Node, Object, Rights, Service, State, Task};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     ClusterSnapshot,
@@ -35,21 +35,32 @@ pub fn of_cluster(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overview {
 }
 
 /// Lists only the containers and tasks of one node, including those that have ended.
-pub fn of_node(state: &State, rights: Rights<'_>, node: NodeId) -> pb::Overview {
+pub fn of_node(it: &ClusterSnapshot, rights: Rights<'_>, node: NodeId) -> pb::Overview {
+    let state = &*it.state;
     let containers = state.containers_of_node(node).filter(|it| sees(rights, it)).map(|it| container(state, it));
-    let tasks = task_rows(state, state.tasks_of_node(node).filter(|task| rights.sees(*task)).collect());
+    let tasks = task_rows(it, state.tasks_of_node(node).filter(|task| rights.sees(*task)).collect());
     pb::Overview { tasks: containers.chain(tasks).take(MAX_ROWS).collect(), ..Default::default() }
 }
 
 /// Lists only the tasks of one service, including those that have ended.
-pub fn of_service(state: &State, service: ServiceId) -> pb::Overview {
-    let tasks = task_rows(state, state.tasks_of_service(service).collect());
+pub fn of_service(it: &ClusterSnapshot, service: ServiceId) -> pb::Overview {
+    let tasks = task_rows(it, it.state.tasks_of_service(service).collect());
     pb::Overview { tasks: tasks.take(MAX_ROWS).collect(), ..Default::default() }
 }
 
-fn task_rows(state: &State, mut tasks: Vec<&Task>) -> impl Iterator<Item = pb::TaskSummary> {
+/// Each row also says why its task stays, or why its slot is empty.
+fn task_rows(it: &ClusterSnapshot, mut tasks: Vec<&Task>) -> impl Iterator<Item = pb::TaskSummary> {
+    let state = &*it.state;
+    let services: BTreeSet<ServiceId> = tasks.iter().map(|task| task.service).collect();
+    let services = services.iter().filter_map(|id| state.services.get(id));
+    let reasons: BTreeMap<_, _> = services.flat_map(|service| explain(service, state, it.now)).collect();
     tasks.sort_by_key(|task| (!task.is_live(), &task.service_name, task.slot, std::cmp::Reverse(task.id)));
-    tasks.into_iter().map(|it| task(state, it))
+    tasks.into_iter().map(move |one| {
+        let row = task(state, one);
+        let Some(Reason { text, .. }) = reasons.get(&one.id) else { return row };
+        let is_news = !row.message.is_empty() && state.silent_node(one).is_none();
+        pb::TaskSummary { message: if is_news { format!("{}; {text}", row.message) } else { text.clone() }, ..row }
+    })
 }
 
 fn sees(rights: Rights<'_>, container: &Container) -> bool {
@@ -184,13 +195,20 @@ fn service(state: &State, service: &Service, stack: &str) -> pb::ServiceSummary 
         running: count(state.tasks_of_service(service.id).filter(|task| task.is_serving()).count()),
         wanted: wanted_slots(state, service),
         completed: completed_slots(state, service),
-        networks: network_names(state, service.spec.networks.iter().map(|it| it.network)),
-        ports: service.ingress.iter().map(ToString::to_string).collect(),
+        networks: once_each(network_names(state, service.specs().flat_map(|it| &it.networks).map(|it| it.network))),
+        ports: once_each(service.all_ingress().map(ToString::to_string).collect()),
         update: service.update.as_ref().map(|update| update.state.to_string()).unwrap_or_default(),
         allow_from: service.spec.allowed.from.iter().map(ToString::to_string).collect(),
         allow_to: service.spec.allowed.to.iter().map(ToString::to_string).collect(),
         resolve_early: service.spec.resolve_early,
     }
+}
+
+/// Keeps the first of equal items.
+fn once_each(mut items: Vec<String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    items.retain(|item| seen.insert(item.clone()));
+    items
 }
 
 fn placed(state: &State, node: Option<NodeId>, endpoints: &[Endpoint]) -> pb::TaskSummary {
@@ -203,13 +221,20 @@ fn placed(state: &State, node: Option<NodeId>, endpoints: &[Endpoint]) -> pb::Ta
 }
 
 fn task(state: &State, task: &Task) -> pb::TaskSummary {
+    let (shown, message, since) = match state.silent_node(task) {
+        Some(node) => {
+            let (host, last) = (&node.description.hostname, lower(task.status.state));
+            ("unknown".to_owned(), format!("{host} is silent; the task was {last}"), node.liveness_since)
+        }
+        None => (lower(task.status.state), task.status.message.clone(), task.status.since),
+    };
     pb::TaskSummary {
         id: task.id.to_string(),
         name: task.name(),
         service: task.service_name.to_string(),
-        state: lower(task.status.state),
-        message: task.status.message.clone(),
-        since_ms: task.status.since.0,
+        state: shown,
+        message,
+        since_ms: since.0,
         ..placed(state, task.node, &task.endpoints)
     }
 }

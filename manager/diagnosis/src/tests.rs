@@ -4,7 +4,7 @@ use shoal_common::{
     finding::Code,
     node::Liveness,
     policy::{AllowFrom, PolicyMode},
-    service::Mode,
+    service::{Mode, Publish, ServiceSpec},
     task::{Slot, TaskState},
     user::Principal,
 };
@@ -220,6 +220,53 @@ fn an_address_without_a_host_and_a_rule_without_a_service_are_findings() {
     let floating = shoal_state::Floating { spec: Default::default(), created: Timestamp(0), hosts: vec![NodeId(2)] };
     state.floating.insert("192.168.7.200".parse().unwrap(), floating.into());
     assert_eq!(codes(&snapshot(state, healthy())), ["AddressUnheld w2", "RuleUnmatched "]);
+}
+
+#[test]
+fn an_address_that_no_other_host_could_take_is_a_finding() {
+    let (address, subnet) = ("192.168.7.200".parse().unwrap(), "192.168.7.0/24".parse().unwrap());
+    let found = |change: &dyn Fn(&mut shoal_state::Node)| {
+        let mut state = cluster();
+        let hosts = vec![NodeId(1), NodeId(2)];
+        let (mut m1, mut w2) = (state.nodes[&NodeId(1)].clone(), state.nodes[&NodeId(2)].clone());
+        (m1.description.underlay, w2.description.underlay) = (vec![subnet], vec![subnet]);
+        m1.description.floating = vec![address];
+        change(&mut w2);
+        state.nodes.insert(m1.id, m1);
+        state.nodes.insert(w2.id, w2);
+        let floating = shoal_state::Floating { spec: Default::default(), created: Timestamp(0), hosts };
+        state.floating.insert(address, floating.into());
+        let it = snapshot(state, healthy());
+        let rights = it.state.rights(Principal::Root);
+        let standby = crate::floating::addresses(&it.state, rights).remove(0).standby;
+        (standby, Vec::from_iter(findings(&it, rights).into_iter().map(|it| format!("{} {}", it.code, it.message))))
+    };
+    assert_eq!(found(&|_| {}), ("w2".to_owned(), vec![]));
+    assert_eq!(found(&|w2| w2.description.underlay.clear()), (String::new(), vec![]), "no host was meant to");
+    let missing = "StandbyMissing no host could take it from m1: w2 has no carrier in that subnet".to_owned();
+    assert_eq!(found(&|w2| w2.description.unplugged = vec![subnet]), (String::new(), vec![missing]));
+}
+
+#[test]
+fn a_published_port_leads_to_the_target_that_the_version_of_a_task_names() {
+    let publishing = |published, target| {
+        let (protocol, mode, host_ip) = Default::default();
+        let publish = vec![Publish { published: Some(published), target, protocol, mode, host_ip }];
+        ServiceSpec { publish, ..spec(Mode::Replicated { replicas: 1 }) }
+    };
+    let after_update = |spec: ServiceSpec, port| {
+        let mut state = cluster_at(shoal_common::Level::KNOWN);
+        let service = create(&mut state, publishing(9405, 8000));
+        start(&mut state, service, Slot::Replica(1), 2);
+        let (version, spec) = (state.services[&service].version, Box::new(ServiceSpec { forced: 1, ..spec }));
+        apply(&mut state, Command::UpdateService { service, version, spec, rollback: false });
+        let (from, to) = (End::of_node(&state, NodeId(1)), state.nodes[&NodeId(2)].description.vtep);
+        let route = Route::to(&state, state.rights(Principal::Root), from, &[to], Some(port), false);
+        route.ok().map(|route| route.backends[0].port)
+    };
+    assert_eq!(after_update(publishing(9405, 8080), 9405), Some(8000));
+    assert_eq!(after_update(publishing(9406, 8080), 9405), Some(8000));
+    assert_eq!(after_update(publishing(9406, 8080), 9406), None);
 }
 
 #[test]

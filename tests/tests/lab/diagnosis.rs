@@ -2,6 +2,7 @@
 
 mod metrics;
 mod paths;
+mod slots;
 mod workloads;
 
 use anyhow::{Context as _, ensure};

@@ -104,6 +104,63 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
     })
 }
 
+#[test]
+fn a_host_without_carrier_is_replaced_and_doctor_says_when_no_standby_is_left() -> anyhow::Result<()> {
+    const ADDRESS: &str = "198.51.100.50";
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        let at_switch = |line: String| lab.at_switch(line.split(' '))?.success();
+        let plug = |host: &str, how: &str| at_switch(format!("ip link set lan-{host} {how}"));
+        at_switch("ip link add lan up type bridge".into())?;
+        at_switch("ip address add 198.51.100.1/24 dev lan".into())?;
+        for (n, host) in lab.hosts().enumerate() {
+            at_switch(format!("ip link add lan-{host} up master lan type veth peer eth1 netns {}", lab.init(host)?))?;
+            let script = format!("ip address add 198.51.100.1{n}/24 dev eth1; ip link set eth1 up");
+            lab.exec(host, ["sh", "-ec", &script])?.success()?;
+        }
+        let answers = |host: &str| {
+            eventually(&format!("{host} answers for the address"), SETTLE_TIMEOUT, || {
+                let mac = lab.exec(host, ["ip", "-brief", "link", "show", "eth1"])?.success()?;
+                let mac = mac.split_whitespace().nth(2).context("a MAC address")?;
+                let said = at_switch(format!("busybox arping -c 1 -w 1 -I lan {ADDRESS}"))?;
+                ensure!(said.contains(mac), "{said}");
+                Ok(())
+            })
+        };
+        let with_standby = |is_wanted: &dyn Fn(&str) -> bool| {
+            eventually("the address has a holder and this standby", SETTLE_TIMEOUT, || {
+                let row = row(lab, ADDRESS)?;
+                let [holder, standby] =
+                    ["Holder", "Standby"].map(|key| row[key].as_str().unwrap_or_default().to_owned());
+                ensure!(!holder.is_empty() && is_wanted(&standby), "{row}");
+                Ok((holder, standby))
+            })
+        };
+        let doctor = || anyhow::Ok(lab.shoal("m1", ["doctor", "--format", "{{.Code}} {{.Message}}"])?.stdout);
+        eventually("a host reports the subnet", SETTLE_TIMEOUT, || {
+            shoal(lab, &format!("address create -d {ADDRESS}"))
+        })?;
+        let (holder, standby) = with_standby(&|standby| !standby.is_empty())?;
+
+        plug(&standby, "down")?;
+        let (same, third) = with_standby(&|new| !new.is_empty() && new != standby)?;
+        ensure!(same == holder && !doctor()?.contains("Standby"));
+
+        plug(&holder, "down")?;
+        answers(&third)?;
+        eventually("doctor says that no standby is left", SETTLE_TIMEOUT, || {
+            let found = doctor()?;
+            ensure!(found.contains(&format!("StandbyMissing no host could take it from {third}")), "{found}");
+            ensure!(found.contains(&format!("{standby} has no carrier")), "{found}");
+            Ok(())
+        })?;
+        with_standby(&str::is_empty)?;
+
+        plug(&standby, "up")?;
+        ensure!(with_standby(&|new| new == standby)?.0 == third && !doctor()?.contains("Standby"));
+        Ok(())
+    })
+}
+
 fn refuses_what_cannot_float(lab: &Lab) -> anyhow::Result<()> {
     for (line, why) in [
         ("create 172.31.0.101", "belongs to w1"),

@@ -9,6 +9,7 @@ export const TONES = ['bad', 'warn', 'busy', 'good', 'idle'];
 const TASK_TONES = {
   running: 'good',
   pending: 'warn',
+  unknown: 'warn',
   unhealthy: 'bad',
   failed: 'bad',
   rejected: 'bad',

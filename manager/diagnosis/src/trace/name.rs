@@ -3,7 +3,7 @@
 use shoal_common::{NetworkId, finding::Code, network::Driver, task::Endpoint};
 use shoal_proto::pb;
 use shoal_state::{Object, Rights, Service, State, Task};
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
     end::End,
@@ -39,7 +39,14 @@ impl Expected {
 }
 
 fn is_named(task: &Task) -> bool {
-    task.is_serving() || (task.spec.resolve_early && task.is_live() && task.node.is_some())
+    task.gets_traffic() || (task.spec.resolve_early && task.is_live() && task.node.is_some())
+}
+
+/// The aliases and the name of a service. On each network, the newest version that is attached to it gives the aliases.
+fn names(service: &Service) -> impl Iterator<Item = &str> {
+    let mut seen = BTreeSet::new();
+    let attachments = service.specs().flat_map(|spec| &spec.networks).filter(move |it| seen.insert(it.network));
+    attachments.flat_map(|it| &it.aliases).map(|alias| alias.as_str()).chain([service.spec.name.as_str()])
 }
 
 pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Expected {
@@ -61,19 +68,16 @@ pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Ex
             None => format!("{name} is on {there}, and a host reaches it only through a published port"),
         })
     };
-    let shares = |service: &&Service| service.spec.networks.iter().any(|it| own.contains(&it.network));
+    let shares = |service: &&Service| service.networks().iter().any(|network| own.contains(network));
     let wanted = name.strip_prefix("tasks.").unwrap_or(name);
-    let is_called = |service: &&Service| {
-        let mut aliases = service.spec.networks.iter().flat_map(|it| &it.aliases);
-        service.spec.name.as_str() == wanted || aliases.any(|alias| alias.as_str() == wanted)
-    };
+    let is_called = |service: &&Service| names(service).any(|it| it == wanted);
     let visible = || state.services.values().filter(|service| rights.sees(*service));
     let services: Vec<&Service> = state.services.values().filter(is_called).filter(|it| rights.sees(*it)).collect();
     if let Some(service) = services.iter().copied().find(shares) {
         let vips = service.vips.iter().filter(|(network, _)| own.contains(network) && wanted == name);
         let mut addresses: Vec<IpAddr> =
             vips.flat_map(|(_, vip)| [vip.v4.map(IpAddr::from), vip.v6.map(IpAddr::from)]).flatten().collect();
-        let counts = if addresses.is_empty() { is_named } else { Task::is_serving };
+        let counts = if addresses.is_empty() { is_named } else { Task::gets_traffic };
         let serving = || state.tasks_of_service(service.id).filter(|task| counts(task));
         let what = format!("the {} of {}", if addresses.is_empty() { "tasks" } else { "VIP" }, service.spec.name);
         if addresses.is_empty() {
@@ -103,15 +107,12 @@ pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Ex
         return Expected::Here { object, what: format!("the address of {name}"), addresses: on_own(endpoints), idle };
     }
     match (services.first(), found.first()) {
-        (Some(service), _) => elsewhere(service.spec.networks.iter().map(|it| it.network).collect()),
+        (Some(service), _) => elsewhere(service.networks().into_iter().collect()),
         (None, Some((endpoints, _))) => elsewhere(endpoints.iter().map(|it| it.network).collect()),
         (None, None) if name.contains('.') || from.namespace.is_none() => Expected::Outside,
         (None, None) => {
-            let names = visible().flat_map(|service| {
-                let aliases = service.spec.networks.iter().flat_map(|it| &it.aliases).map(|alias| alias.as_str());
-                aliases.chain([service.spec.name.as_str()])
-            });
-            let alike = names.map(|other| (strsim::normalized_damerau_levenshtein(name, other), other));
+            let alike =
+                visible().flat_map(names).map(|other| (strsim::normalized_damerau_levenshtein(name, other), other));
             let best = alike.filter(|(likeness, _)| *likeness >= LIKENESS).max_by(|a, b| a.0.total_cmp(&b.0));
             Expected::Unknown(best.map(|(_, other)| other.to_owned()))
         }

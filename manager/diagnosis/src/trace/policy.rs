@@ -24,8 +24,10 @@ fn enforcing(state: &State, network: NetworkId) -> Option<&Network> {
     state.networks.get(&network).filter(|_| state.policy_of(network) == PolicyMode::Enforce)
 }
 
-fn rules<'a>(state: &'a State, of: &End) -> Option<&'a Allowed> {
-    Some(&state.find_service(of.service.as_ref()?.as_str())?.spec.allowed)
+/// The rules of each version that the service still has. Hosts enforce their union.
+fn rules<'a>(state: &'a State, of: &End) -> Vec<&'a Allowed> {
+    let service = of.service.as_ref().and_then(|name| state.find_service(name.as_str()));
+    service.into_iter().flat_map(|service| service.specs()).map(|spec| &spec.allowed).collect()
 }
 
 impl PolicyDecision {
@@ -45,7 +47,7 @@ impl PolicyDecision {
             service: service.clone(),
             rule: Rule::From(AllowFrom { service: client.clone(), port }),
         };
-        Some(Self::of(network, rules(state, to), needed(port), &needed(None)))
+        Some(Self::of(network, &rules(state, to), needed(port), &needed(None)))
     }
 
     /// Decides on a connection that leaves by the default route. That route is on the first network that is not
@@ -60,11 +62,11 @@ impl PolicyDecision {
         let network = enforcing(state, networks().find(leads_out)?.id)?;
         let Some(service) = &from.service else { return Some(Self::without_service(network, from)) };
         let needed = |port| ObservedFlow { service: service.clone(), rule: Rule::To(AllowTo { net: to.into(), port }) };
-        Some(Self::of(network, rules(state, from), needed(Some(port)), &needed(None)))
+        Some(Self::of(network, &rules(state, from), needed(Some(port)), &needed(None)))
     }
 
-    fn of(network: &Network, allowed: Option<&Allowed>, needed: ObservedFlow, for_pings: &ObservedFlow) -> Self {
-        let covers = |flow: &ObservedFlow| allowed.is_some_and(|allowed| flow.rule.is_covered_by(allowed));
+    fn of(network: &Network, allowed: &[&Allowed], needed: ObservedFlow, for_pings: &ObservedFlow) -> Self {
+        let covers = |flow: &ObservedFlow| allowed.iter().any(|allowed| flow.rule.is_covered_by(allowed));
         let rule = match covers(&needed) {
             true => Ok(format!("the rules of {} allow it", needed.service)),
             false => Err(format!("{} lacks a rule for it: shoal service update {needed}", needed.service)),
@@ -86,9 +88,10 @@ impl PolicyDecision {
 /// Returns a port that a rule opens to the source. A trace without a port uses it, because the policy would drop a
 /// probe to any other port.
 pub(crate) fn open_port(state: &State, network: NetworkId, from: &End, to: &End, protocol: Protocol) -> Option<u16> {
-    let (allowed, client) = (rules(state, to)?, from.service.as_ref()?);
-    enforcing(state, network).filter(|_| !allowed.admits(client, None))?;
-    let mut ports = allowed.from.iter().filter(|rule| rule.service == *client).filter_map(|rule| rule.port);
+    let (allowed, client) = (rules(state, to), from.service.as_ref()?);
+    enforcing(state, network).filter(|_| !allowed.iter().any(|it| it.admits(client, None)))?;
+    let mut ports =
+        allowed.iter().flat_map(|it| &it.from).filter(|rule| rule.service == *client).filter_map(|rule| rule.port);
     ports.find(|port| port.protocol == protocol).map(|port| port.number)
 }
 

@@ -6,10 +6,11 @@ use shoal_common::{
     network::Driver,
     node::Liveness,
     port::{ExposedPort, Protocol, PublishedPort},
+    service::IngressPort,
     task::Endpoint,
 };
 use shoal_proto::pb;
-use shoal_state::{Network, Node, Object, Rights, Service, State};
+use shoal_state::{Network, Node, Object, Rights, Service, State, Task};
 use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
@@ -103,7 +104,7 @@ pub fn through_own_host(
     to: &Destination,
 ) -> Option<(IpAddr, u16)> {
     let service = state.find_service(name).filter(|it| from.id.is_none() && rights.sees(*it))?;
-    let mut ports = service.ingress.iter().filter(|it| it.protocol == protocol(to.is_udp));
+    let mut ports = service.all_ingress().filter(|it| it.protocol == protocol(to.is_udp));
     let port = ports.find(|it| to.port.is_none_or(|port| [it.port, it.target].contains(&port)))?;
     Some((port.host_ip().unwrap_or(state.nodes.get(&from.node)?.description.vtep), port.port))
 }
@@ -112,6 +113,18 @@ pub(crate) fn no_backend(state: &State, service: &Service) -> String {
     let last = state.tasks_of_service(service.id).filter(|task| !task.status.message.is_empty()).last();
     let why = last.map(|task| format!("; {}: {}", task.name(), task.status.message)).unwrap_or_default();
     format!("no task of {} runs and is healthy{why}", service.spec.name)
+}
+
+/// The tasks to which the VIPs and the published ports of a service lead. There is at least one.
+fn with_traffic<'a>(state: &'a State, service: &Service) -> Result<Vec<(&'a Task, End)>, Verdict> {
+    let tasks = state.tasks_of_service(service.id).filter(|task| task.gets_traffic());
+    let ends: Vec<_> = tasks.filter_map(|task| Some((task, End::of_task(state, task)?))).collect();
+    if ends.is_empty() { Err(without_backend(service, no_backend(state, service))) } else { Ok(ends) }
+}
+
+fn without_backend(service: &Service, message: String) -> Verdict {
+    let should = format!("a task of {} takes the connection", service.spec.name);
+    Verdict::broken(hop("backend", "", should), Code::NoBackend, message).about(service.spec.name.as_str())
 }
 
 /// Lists the tasks and the serving containers of a network that the caller may see, and whose endpoints match.
@@ -237,7 +250,8 @@ impl Route {
         };
         let (kind, ends) = match state.services_of_network(network.id).find(has_vip).filter(|it| rights.sees(*it)) {
             Some(service) => {
-                (RouteKind::Vip(shared_network, service.spec.name.to_string()), self.serving(state, service)?)
+                let ends = with_traffic(state, service)?.into_iter().map(|(_, end)| end).collect();
+                (RouteKind::Vip(shared_network, service.spec.name.to_string()), ends)
             }
             None => (
                 RouteKind::Direct(shared_network),
@@ -265,18 +279,6 @@ impl Route {
         Ok(())
     }
 
-    fn serving(&self, state: &State, service: &Service) -> Result<Vec<End>, Verdict> {
-        let serving = state.tasks_of_service(service.id).filter(|task| task.is_serving());
-        let ends: Vec<End> = serving.filter_map(|task| End::of_task(state, task)).collect();
-        let should = format!("a task of {} takes the connection", service.spec.name);
-        if ends.is_empty() {
-            Err(Verdict::broken(hop("backend", "", should), Code::NoBackend, no_backend(state, service))
-                .about(service.spec.name.as_str()))
-        } else {
-            Ok(ends)
-        }
-    }
-
     fn at_host(&mut self, state: &State, rights: Rights<'_>, node: &Node) -> Result<(), Verdict> {
         let ingress = End::of_node(state, node.id);
         let (address, port, protocol) = (self.address, self.port, protocol(self.is_udp));
@@ -285,24 +287,32 @@ impl Route {
                 && it.host_ip.is_none_or(|ip| ip.is_unspecified() || ip == address)
         };
         let target = |ports: &[PublishedPort]| ports.iter().find(|it| fits(it)).map(|it| it.container_port);
-        let of_service = state.publishing().filter(|it| rights.sees(*it)).find_map(|service| {
-            Some((service, service.ingress.iter().find(|it| it.on_a_host().next().is_some_and(|it| fits(&it)))?.target))
-        });
-        let (service, ends, port) = if let Some((service, target)) = of_service {
-            let mut ends = self.serving(state, service)?;
+        let is_asked = |it: &IngressPort| it.on_a_host().next().is_some_and(|it| fits(&it));
+        let of_service = state.publishing().find(|it| rights.sees(*it) && it.all_ingress().any(is_asked));
+        let (service, ends) = if let Some(service) = of_service {
+            // Each task is reached at the target that its own version names.
+            let with_target = |(task, end): (&Task, End)| {
+                let ports = service.former.get(&task.spec_version).map_or(&service.ingress, |former| &former.ingress);
+                Some((end, ports.iter().find(|it| is_asked(it))?.target))
+            };
+            let mut ends: Vec<(End, u16)> = with_traffic(state, service)?.into_iter().filter_map(with_target).collect();
+            if ends.is_empty() {
+                let message = format!("the tasks of {} that run have a version without port {port}", service.spec.name);
+                return Err(without_backend(service, message));
+            }
             // A host that has tasks of the service does not forward to other hosts.
-            if ends.iter().any(|end| end.node == node.id) {
-                ends.retain(|end| end.node == node.id);
+            if ends.iter().any(|(end, _)| end.node == node.id) {
+                ends.retain(|(end, _)| end.node == node.id);
             }
             let is_in_mesh =
                 |id: &NodeId| node.index.and(state.nodes.get(id)).is_some_and(|other| other.index.is_some());
-            let networks = ends.iter().flat_map(|end| &end.endpoints).map(|it| it.network);
+            let networks = ends.iter().flat_map(|(end, _)| &end.endpoints).map(|it| it.network);
             let networks = networks.chain(service.spec.networks.iter().map(|it| it.network));
             self.mesh = Mesh {
-                peers: ends.iter().map(|end| end.node).filter(is_in_mesh).collect(),
+                peers: ends.iter().map(|(end, _)| end.node).filter(is_in_mesh).collect(),
                 is_encrypted: networks.filter_map(|id| state.networks.get(&id)).any(|it| it.spec.is_encrypted()),
             };
-            (Some(service.id), ends, target)
+            (Some(service.id), ends)
         } else {
             let tasks = state.tasks_of_node(node.id).filter(|it| rights.sees(*it));
             let tasks = tasks.filter_map(|it| Some((target(&it.ports)?, End::of_task(state, it)?)));
@@ -318,9 +328,9 @@ impl Route {
                 (self.kind, self.backends) = (RouteKind::Host, vec![host]);
                 return Ok(());
             };
-            (None, vec![end], target)
+            (None, vec![(end, target)])
         };
-        let backend = |end: End| {
+        let backend = |(end, port): (End, u16)| {
             let own =
                 end.endpoints.iter().flat_map(Endpoint::addresses).min_by_key(|ip| ip.is_ipv4() != address.is_ipv4());
             Backend { address: own.unwrap_or(address), port, decision: None, end }

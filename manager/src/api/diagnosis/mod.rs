@@ -92,9 +92,9 @@ impl diagnosis_server::Diagnosis for Diagnosis {
         let (state, rights, asked) = (&*it.state, caller.rights(&it.state), request.get_ref());
         Ok(Response::new(match (asked.service.as_str(), asked.node.as_str()) {
             ("", "") => overview::of_cluster(&it, rights),
-            ("", node) => overview::of_node(state, rights, find::node(state, node).map_err(refused)?.id),
+            ("", node) => overview::of_node(&it, rights, find::node(state, node).map_err(refused)?.id),
             (service, _) => {
-                overview::of_service(state, find::visible_service(state, rights, service).map_err(refused)?.id)
+                overview::of_service(&it, find::visible_service(state, rights, service).map_err(refused)?.id)
             }
         }))
     }

@@ -24,7 +24,7 @@ fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
         serve(lab, "api", "w1", "--network app -p 8081:81 page serve")?;
         serve(lab, "postgres", "w1", "--network back page serve")?;
         serve(lab, "nowhere", "w9", "--detach --network app page serve")?;
-        serve(lab, "crash", "w1", "--detach --restart-delay 0s --restart-max-attempts 3 page false")?;
+        serve(lab, "crash", "w1", "--detach --restart-delay 0s page false")?;
         serve(
             lab,
             "sick",
@@ -76,12 +76,12 @@ fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
             "ListensOnLoopback w1 shy.1",
             "NothingListens w1 api.1",
             "PortTaken m1 late",
+            "TaskGivenUp w1 sick",
             "TaskStuck nowhere",
             "UpstreamDnsDown m1",
             "AddressesLow tiny",
             "OutOfMemory w1 hungry.1",
             "Paused m1 frozen",
-            "TaskFailed w1 sick",
             "Unhealthy w1 pair",
         ];
         // Without a server in resolv.conf, none is down.

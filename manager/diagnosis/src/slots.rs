@@ -1,0 +1,211 @@
+//! What is wrong with the slots of one service. A slot has at most one fault, and slots with the same fault share a
+//! finding.
+
+use shoal_common::{
+    TaskId, Timestamp,
+    finding::{Code, Severity},
+    node::{Availability, Liveness},
+    service::Mode,
+    task::{DesiredState, Slot, TaskState},
+};
+use shoal_control::{Reason, explain, meets_constraints, uneven, wanted_slots};
+use shoal_proto::pb;
+use shoal_state::{Data, Service, State, Task};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use crate::show::host_name;
+
+/// This many failures in a row are a crash loop.
+pub(crate) const CRASH_LOOP_FAILURES: u32 = 3;
+/// A crash loop is over once the replacement has run for this long.
+pub(crate) const STEADY: Duration = Duration::from_secs(60);
+/// How long a failure is shown after its task was replaced.
+const RECENT: Duration = Duration::from_secs(300);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const RUN_TIMEOUT: Duration = Duration::from_secs(300);
+
+struct Fault {
+    code: Code,
+    host: String,
+    message: String,
+}
+
+impl Fault {
+    fn of(code: Code, task: &Task, state: &State, what: &str) -> Self {
+        let message = format!("{} {}", task.name(), what.trim_end_matches([':', ' ']));
+        Self { code, host: host_name(state, task.node), message }
+    }
+}
+
+/// `are_most_silent` says that one finding covers the tasks of all silent hosts.
+pub(crate) fn findings(state: &State, service: &Service, now: Timestamp, are_most_silent: bool) -> Vec<pb::Finding> {
+    let mut alike: BTreeMap<Code, Vec<Fault>> = BTreeMap::new();
+    for fault in faults(state, service, now, are_most_silent).into_values().chain(on_one_host(state, service)) {
+        alike.entry(fault.code).or_default().push(fault);
+    }
+    if alike.contains_key(&Code::CrashLoop) {
+        alike.remove(&Code::TaskFailed);
+    }
+    // Slots that do not serve use the budget up, and so hold the others back.
+    if alike.keys().any(|code| code.severity() == Severity::Error) {
+        alike.remove(&Code::TaskBlocked);
+    }
+    let finding = |faults: &Vec<Fault>| {
+        let (Fault { code, host, message }, others) = faults.split_first()?;
+        let others = if others.is_empty() { String::new() } else { format!(" (and {} more slots)", others.len()) };
+        Some(pb::Finding::new(code.as_str(), host, service.spec.name.as_str(), format!("{message}{others}")))
+    };
+    alike.values().filter_map(finding).collect()
+}
+
+/// The fault of each slot that has one. The first that is found counts, so the gravest come first.
+fn faults(state: &State, service: &Service, now: Timestamp, are_most_silent: bool) -> BTreeMap<Slot, Fault> {
+    let reasons: BTreeMap<TaskId, Reason> = explain(service, state, now);
+    let blocked = |task: &Task| reasons.get(&task.id).filter(|it| it.is_blocked).map(|it| it.text.as_str());
+    let (silent, known): (Vec<&Task>, Vec<&Task>) =
+        state.tasks_of_service(service.id).partition(|task| state.silent_node(task).is_some());
+    let mut found = BTreeMap::new();
+    let mut add = |task: &Task, fault: Option<Fault>| {
+        if let Some(fault) = fault {
+            found.entry(task.slot).or_insert(fault);
+        }
+    };
+    // The task of a global service belongs to its host, which has a finding of its own.
+    for task in silent.iter().filter(|it| !are_most_silent && it.is_live() && matches!(it.slot, Slot::Replica(_))) {
+        let unknown = |why| Fault::of(Code::TaskUnknown, task, state, &format!("is not replaced: {why}"));
+        add(task, without_data(state, service, task).or_else(|| blocked(task).map(unknown)));
+    }
+    for task in &known {
+        let is_given_up = task.status.state.is_terminal() && blocked(task).is_some();
+        add(task, if is_given_up { Some(given_up(state, task)) } else { waiting(state, service, task, now) });
+    }
+    // A paused update has a finding of its own, which covers the slots that are back at their last good version.
+    let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
+    let is_back = |task: &&&Task| is_paused && task.is_live() && task.spec_version != service.spec_version;
+    let back: BTreeSet<Slot> = known.iter().chain(&silent).filter(is_back).map(|task| task.slot).collect();
+    let mut failing = failing_slots(state, service, now);
+    failing.retain(|(task, _)| task.spec_version != service.spec_version || !back.contains(&task.slot));
+    let (loops, failures): (Vec<_>, Vec<_>) = failing.into_iter().partition(|(_, is_loop)| *is_loop);
+    let failed = |code, task: &Task| {
+        Fault::of(code, task, state, &format!("has failed{}: {}", in_a_row(task), task.status.message))
+    };
+    loops.iter().for_each(|(task, _)| add(task, Some(failed(Code::CrashLoop, task))));
+    for task in known.iter().filter(|task| task.is_live()) {
+        add(task, blocked(task).map(|why| Fault::of(Code::TaskBlocked, task, state, why)));
+    }
+    failures.iter().for_each(|(task, _)| add(task, Some(failed(Code::TaskFailed, task))));
+    known.iter().for_each(|task| add(task, without_lease(state, service, task)));
+    found
+}
+
+fn in_a_row(task: &Task) -> String {
+    task.failures.filter(|n| *n > 1).map(|n| format!(" {n} times in a row")).unwrap_or_default()
+}
+
+fn has_failed(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+}
+
+fn given_up(state: &State, task: &Task) -> Fault {
+    let end = if has_failed(task) { format!("has failed{}", in_a_row(task)) } else { "has ended".to_owned() };
+    Fault::of(Code::TaskGivenUp, task, state, &format!("{end}, and is not restarted: {}", task.status.message))
+}
+
+/// The fault of a task that does not run yet.
+fn waiting(state: &State, service: &Service, task: &Task, now: Timestamp) -> Option<Fault> {
+    if !task.is_live() || task.status.state >= TaskState::Running {
+        return None;
+    }
+    let is_pending = task.status.state == TaskState::Pending;
+    let is_stuck = now.since(task.created) >= if is_pending { PLACEMENT_TIMEOUT } else { RUN_TIMEOUT };
+    let stuck = || {
+        let what = format!("is {}: {}", task.status.state.to_string().to_lowercase(), task.status.message);
+        Fault::of(Code::TaskStuck, task, state, &what)
+    };
+    is_pending.then(|| without_data(state, service, task)).flatten().or_else(|| is_stuck.then(stuck))
+}
+
+/// The fault of a slot whose next task could not run where its data is.
+fn without_data(state: &State, service: &Service, task: &Task) -> Option<Fault> {
+    let spec = service.spec_at(task.spec_version).unwrap_or(&service.spec);
+    let obstacle = |data: &Data| match state.nodes.get(&data.node).filter(|node| !node.left) {
+        None => Some("is not in the cluster"),
+        Some(node) if node.liveness == Liveness::Down => Some("is down"),
+        Some(_) if !state.is_present(data) => Some("does not report it"),
+        Some(node) => match node.availability {
+            Availability::Drain => Some("is drained"),
+            Availability::Pause => Some("is paused"),
+            Availability::Active => {
+                (!meets_constraints(node, &spec.placement)).then_some("does not meet the constraints")
+            }
+        },
+    };
+    let mut resting = state.data_of(task.slot_name(), spec).filter(|data| data.lease.is_none());
+    let (data, why) = resting.find_map(|data| Some((data, obstacle(data)?)))?;
+    let message = format!("{} needs {} on {}, which {why}", task.name(), data.storage.described(), data.host);
+    Some(Fault { code: Code::DataUnavailable, host: data.host.clone(), message })
+}
+
+/// The fault of a single writer that has no lease, although the next task of its slot would get one.
+fn without_lease(state: &State, service: &Service, task: &Task) -> Option<Fault> {
+    let node = task.node.filter(|_| task.is_serving() && task.lease.is_none() && service.spec.job.is_none())?;
+    let gets_lease = service.unfinished_update().is_none() && state.lease_for(task, node).is_some();
+    // A path counts as shared until the host has checked it.
+    let is_checked = || state.local_directories(node, task.spec.mounts()).is_some();
+    let what = "writes to shared storage without a lease, so it is not replaced if its host falls silent";
+    (gets_lease && is_checked()).then(|| Fault::of(Code::LeaseMissing, task, state, what))
+}
+
+/// The fault of a service whose replicas all serve on one host, although a rebalance would move one.
+fn on_one_host(state: &State, service: &Service) -> Option<Fault> {
+    let Mode::Replicated { replicas: replicas @ 2.. } = service.spec.mode else { return None };
+    let is_at_rest = service.rebalances_after.is_none() && service.unfinished_update().is_none();
+    let live = || state.tasks_of_service(service.id).filter(|task| task.is_live());
+    let node = live().next().filter(|_| is_at_rest && service.spec.job.is_none())?.node?;
+    if live().count() != replicas as usize || !live().all(|task| task.is_serving() && task.node == Some(node)) {
+        return None;
+    }
+    let (host, other) = (state.hostname(node), state.hostname(uneven::steps(service, state).first()?.to));
+    let message = format!("all {replicas} replicas run on {host}, although {other} would take one");
+    Some(Fault { code: Code::OnOneHost, host, message })
+}
+
+/// Returns the last failed task of each failing slot, and whether that slot is in a crash loop.
+pub fn failing_slots<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<(&'a Task, bool)> {
+    let is_in_use =
+        |task: &&Task| task.spec_version == service.spec_version || service.former.contains_key(&task.spec_version);
+    let mut slots: BTreeMap<Slot, (&Task, Vec<&Task>)> = BTreeMap::new();
+    for task in state.tasks_of_service(service.id).filter(is_in_use) {
+        if has_failed(task) {
+            slots.insert(task.slot, (task, Vec::new()));
+        } else if let Some((_, later)) = slots.get_mut(&task.slot) {
+            later.push(task);
+        }
+    }
+    let failing = |(failed, later): (&'a Task, Vec<&'a Task>)| {
+        // The task that holds the slot now: the replacement, or the failed task if it has none. Skip the slot if the
+        // replacement is no longer wanted, as after a scale-down.
+        let holder = later.last().copied().unwrap_or(failed);
+        let is_replaced = holder.spec_version != failed.spec_version;
+        if (holder.desired != DesiredState::Running && !later.is_empty())
+            || (is_replaced && failed.spec_version != service.spec_version)
+        {
+            return None;
+        }
+        // An end that is no failure, as by a reboot, breaks the row of failures. So does another version.
+        let is_over = is_replaced || later.iter().any(|task| task.status.state.is_terminal() && task.has_run());
+        let runs = holder.status.state == TaskState::Running;
+        let is_open = holder.desired == DesiredState::Running && !runs && !is_over;
+        let is_steady = is_over || (runs && now.since(holder.status.since) >= STEADY);
+        (is_open || now.since(failed.status.since) < RECENT)
+            .then_some((failed, !is_steady && failed.failures.is_some_and(|n| n >= CRASH_LOOP_FAILURES)))
+    };
+    let is_wanted = |slots: &Vec<_>| !slots.is_empty() && wanted_slots(state, service) > 0;
+    Some(slots.into_values().filter_map(failing).collect()).filter(is_wanted).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;
