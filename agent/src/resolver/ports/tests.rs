@@ -142,3 +142,16 @@ async fn datagrams_are_proxied_to_the_current_server() {
     ports.listen_at(BTreeMap::new()).await;
     UdpSocket::bind(listener.at).await.unwrap();
 }
+
+#[test]
+fn a_preparation_fails_on_the_port_of_a_process_that_stays() {
+    let (run_dir, held) = (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let at = held.local_addr().unwrap();
+    let port =
+        PublishedPort { host_ip: Some(at.ip()), host_port: at.port(), container_port: 80, protocol: Protocol::Tcp };
+    let own = i32::try_from(std::process::id()).unwrap();
+    assert!(matches!(check(run_dir.path(), &[port], &[]), Err(PortError::Taken(..))));
+    assert_eq!(check(run_dir.path(), &[port], &[own]), Ok(()));
+    drop(held);
+    assert_eq!(check(run_dir.path(), &[port], &[]), Ok(()));
+}
