@@ -186,9 +186,14 @@ impl Lab {
 
     /// Runs a command in the network namespace of the switch, which is also the hosts' router. Its bridge is `br0`.
     pub fn at_switch(&self, command: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Output> {
-        let host = self.dir(self.hosts().next().context("a lab has a host")?)?;
-        let netns = format!("--net=/proc/{}/ns/net", pid(&host.join("../../switch/init.pid"))?);
+        let netns = format!("--net={}", self.switch_netns()?.display());
         run(None, Path::new("nsenter"), [netns.into()].into_iter().chain(own(command)))
+    }
+
+    /// The file of the switch's network namespace.
+    pub fn switch_netns(&self) -> anyhow::Result<PathBuf> {
+        let host = self.dir(self.hosts().next().context("a lab has a host")?)?;
+        Ok(format!("/proc/{}/ns/net", pid(&host.join("../../switch/init.pid"))?).into())
     }
 
     /// The directory that the lab has for a host.

@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# A bad year in half an hour: year.sh [SEED [STEPS]], by default a random seed and 200 steps. Needs root.
+# An operator does random things to a lab of three managers and three workers, which runs nginx and two PostgreSQL servers.
+# Fails if an acknowledged commit is lost, if a database has two servers, or if a request to nginx fails. A request may fail
+# through a host that is away, and for 8 s after the loss of another: tests/examples/year/outages.rs has the exact rules.
+# SHOAL=PROGRAM uses an existing build, with examples/year beside it. SHOAL_TEST_KEEP=1 keeps the lab of a failed run.
+set -euo pipefail
+repo=$(realpath "$(dirname "$0")/../..")
+if [ "$(id -u)" -ne 0 ]; then
+    echo "year: run as root" >&2
+    exit 1
+fi
+seed=${1:-$RANDOM}
+. "$repo/deploy/deps.sh"
+. "$repo/tests/scripts/vm/registry.sh"
+deps lab test
+build_images
+if [ -z "${SHOAL:-}" ]; then
+    deps build
+    cd "$repo"
+    cargo build --locked --quiet -p shoal -p shoal-tests --bin shoal --example year
+    SHOAL=${CARGO_TARGET_DIR:-target}/debug/shoal
+fi
+
+work=$(mktemp -d)
+# Daemons restart from this copy, so a build during the run changes nothing.
+cp "$SHOAL" "$work/shoal"
+operator=
+finish() {
+    if [ -n "$operator" ]; then
+        kill "$operator" 2>/dev/null || true
+        [ -z "${SHOAL_TEST_KEEP:-}" ] || return 0
+        "$work/shoal" lab --name "test-$operator-1" down &>/dev/null || true
+    fi
+    rm -rf "$work"
+}
+trap finish EXIT
+trap 'exit 130' INT TERM
+for name in nginx postgres; do skopeo copy --quiet "oci:$images:$name" "docker-archive:$work/$name.tar:$name:1"; done
+
+echo "year: seed $seed"
+TMPDIR=$work "$(dirname "$SHOAL")/examples/year" "$work/shoal" "$work" "$seed" "${2:-200}" &
+operator=$!
+wait "$operator"
+operator=
