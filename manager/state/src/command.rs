@@ -32,7 +32,7 @@ use shoal_common::{
 };
 
 pub use authority::{CaSecrets, CaStep};
-pub use change::TaskChange;
+pub use change::{Contact, TaskChange};
 pub use data::DataChange;
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
 pub use user::UserChange;

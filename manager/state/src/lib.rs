@@ -32,18 +32,18 @@ pub use assign::network_mtu;
 pub use check::violations;
 pub use checkpoint::Verdict;
 pub use command::{
-    CaSecrets, CaStep, Checkpoint, ClusterSettings, Command, ContainerReport, DataChange, Encryption, FileSpec,
-    LeaseSpec, PathsReport, PreparationReport, Proposal, RequestId, StackNetwork, StackService, StackSpec, TaskChange,
-    TaskReport, UserChange, VolumesReport,
+    CaSecrets, CaStep, Checkpoint, ClusterSettings, Command, Contact, ContainerReport, DataChange, Encryption,
+    FileSpec, LeaseSpec, PathsReport, PreparationReport, Proposal, RequestId, StackNetwork, StackService, StackSpec,
+    TaskChange, TaskReport, UserChange, VolumesReport,
 };
 pub use digest::digest;
 pub use first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{Object, Rights};
 pub use state::{
-    Claim, Cluster, Contact, Container, Data, Event, File, FileVersion, Floating, Former, Guest, Happened, Key,
-    Network, Node, Policy, Preparation, Record, Rotation, Service, Stack, State, Subject, Task, TaskSpec, UpdateStatus,
-    User, Workload, called,
+    Claim, Cluster, Container, Data, Event, File, FileVersion, Floating, Former, Guest, Happened, Key, Network, Node,
+    Policy, Preparation, Record, Rotation, Service, Stack, State, Subject, Task, TaskSpec, UpdateStatus, User,
+    Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

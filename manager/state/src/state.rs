@@ -66,11 +66,10 @@ pub use node::{Node, NodeKey};
 pub use preparation::Preparation;
 pub use reach::{Floating, Policy};
 pub use record::Record;
-pub use service::{Earlier, Run, Service, ServiceKey, UpdateStatus, Vip};
+pub use service::{Earlier, Former, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub(crate) use silence::lease_of;
-pub use task::{Contact, Task, TaskSpec};
+pub use task::{Task, TaskSpec};
 pub use user::{Key, User};
-pub use version::Former;
 
 /// Everything that the managers agree on. Cloning it is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -221,6 +221,12 @@ impl State {
     }
 }
 
+/// The ports that a task names by their number, whoever has them now.
+pub(super) fn fixed_ports(task: &Task) -> Vec<PublishedPort> {
+    let fixed = |publish: &Publish| Some(publish_at(publish, publish.host_ip, publish.published?));
+    task.spec.publish.iter().filter_map(fixed).collect()
+}
+
 fn publish_at(publish: &Publish, host_ip: Option<IpAddr>, host_port: u16) -> PublishedPort {
     PublishedPort { host_ip, host_port, container_port: publish.target, protocol: publish.protocol }
 }

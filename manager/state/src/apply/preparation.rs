@@ -6,7 +6,7 @@ use shoal_common::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::Entry;
+use super::{Entry, ports::fixed_ports};
 use crate::{
     assign::task_assignment,
     command::PreparationReport,
@@ -30,8 +30,8 @@ impl State {
         let Some((spec, host)) = service.spec_at(spec_version).zip(self.nodes.get(&node)) else { return false };
         let next = (self.level >= Level::PREPARES_TASKS && spec.needs_more_than_images()).then(|| {
             let mut next = self.pending_task(entry, service, (spec_version, spec), task.slot);
-            // The old task may hold ports and devices that the new one gets. The host cannot check those.
-            next.ports = self.task_ports(&next, node).unwrap_or_default();
+            next.ports = fixed_ports(&next);
+            // The old task may hold devices that the new one gets. The host cannot check those.
             next.given = self.choose(host, &spec.generic, &[]).unwrap_or_default();
             Arc::new(task_assignment(self.level, &next))
         });

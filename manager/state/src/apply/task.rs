@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use super::{Entry, not_found};
 use crate::{
-    command::TaskChange,
+    command::{Contact, TaskChange},
     reply::{Outcome, Rejection, Reply},
-    state::{Contact, Service, State, Task},
+    state::{Service, State, Task},
 };
 
 impl State {

@@ -8,7 +8,22 @@ use shoal_common::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::state::Contact;
+/// Whether the status of a task is up to date.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Contact {
+    #[default]
+    Known,
+    /// Its host is silent. The task may still run, but gets no traffic.
+    Unknown,
+    /// Its host is silent, but it keeps its traffic, because no other task of its service serves.
+    LastResort,
+}
+
+impl Contact {
+    pub fn is_known(&self) -> bool {
+        *self == Self::Known
+    }
+}
 
 /// One decision about one task. It names the state that it is based on, so that it can be skipped when that has
 /// changed.

@@ -13,8 +13,16 @@ use shoal_common::{
     service::{IngressPort, Milestone, ServiceSpec, UpdateState},
 };
 
-use super::Former;
 use crate::rows::{Row, Rows};
+
+/// A replaced version that tasks still have, or that a slot may return to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Former {
+    pub spec: ServiceSpec,
+    /// Its ports on every host, without those that a newer spec has taken for another use.
+    pub ingress: Vec<IngressPort>,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -14,6 +14,8 @@ use shoal_common::{
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use crate::command::Contact;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Task {
@@ -69,23 +71,6 @@ pub struct Task {
     /// The sources of the directories that the slot had claimed when the task got its node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub directories: BTreeSet<String>,
-}
-
-/// Whether the status of a task is up to date.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Contact {
-    #[default]
-    Known,
-    /// Its host is silent. The task may still run, but gets no traffic.
-    Unknown,
-    /// Its host is silent, but it keeps its traffic, because no other task of its service serves.
-    LastResort,
-}
-
-impl Contact {
-    pub fn is_known(&self) -> bool {
-        *self == Self::Known
-    }
 }
 
 impl Task {

@@ -3,7 +3,6 @@
 //! A slot keeps its *last good version* until an update proves another one in it. So a service may have tasks of
 //! several versions, and each of them needs its spec, ports, networks, rules, files and data.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::{
     LogIndex, NetworkId,
     policy::Allowed,
@@ -13,15 +12,6 @@ use shoal_common::{
 use std::collections::BTreeSet;
 
 use super::{Service, State, UpdateStatus};
-
-/// A replaced version that tasks still have, or that a slot may return to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Former {
-    pub spec: ServiceSpec,
-    /// Its ports on every host, without those that a newer spec has taken for another use.
-    pub ingress: Vec<IngressPort>,
-}
 
 impl Service {
     /// The spec for a new task of this version. Before level 6, a replaced version is only found while the new one
