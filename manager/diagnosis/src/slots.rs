@@ -79,7 +79,8 @@ fn faults(state: &State, service: &Service, now: Timestamp, are_most_silent: boo
         add(task, without_data(state, service, task).or_else(|| blocked(task).map(unknown)));
     }
     for task in &known {
-        let is_given_up = task.status.state.is_terminal() && blocked(task).is_some();
+        // A failed job leaves no slot empty that should serve, so it counts as any other failure.
+        let is_given_up = service.spec.job.is_none() && task.status.state.is_terminal() && blocked(task).is_some();
         add(task, if is_given_up { Some(given_up(state, task)) } else { waiting(state, service, task, now) });
     }
     // A paused update has a finding of its own, which covers the slots that are back at their last good version.
