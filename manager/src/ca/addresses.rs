@@ -80,6 +80,8 @@ mod tests {
 
     fn described(control: &str, vtep: &str, addresses: &[&str]) -> NodeDescription {
         NodeDescription {
+            boot_id: None,
+            unplugged: Vec::new(),
             keys: Default::default(),
             generic: Default::default(),
             routes: Vec::new(),

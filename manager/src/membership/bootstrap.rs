@@ -289,6 +289,8 @@ pub(crate) mod tests {
     fn founding() -> Founding {
         let control_addr: SocketAddr = "192.0.2.1:2377".parse().unwrap();
         let description = NodeDescription {
+            boot_id: None,
+            unplugged: Vec::new(),
             keys: Default::default(),
             generic: Default::default(),
             routes: Vec::new(),

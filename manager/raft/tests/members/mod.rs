@@ -282,6 +282,8 @@ pub(crate) fn describe(node: u64, hostname: &str) -> Proposal {
 
 fn description(hostname: &str) -> NodeDescription {
     NodeDescription {
+        boot_id: None,
+        unplugged: Vec::new(),
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

@@ -161,6 +161,8 @@ fn address(name: &str) -> SocketAddr {
 
 pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescription {
     NodeDescription {
+        boot_id: None,
+        unplugged: Vec::new(),
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),
