@@ -119,7 +119,7 @@ impl Survey {
             Some(service) => orchestrator::decide(service, &mut tasks, board, self.now, draft),
             None => {
                 orchestrator::claim::claim(&tasks, state, draft);
-                orchestrator::silence::follow(&tasks, state, draft);
+                orchestrator::silence::follow(None, &tasks, state, self.now, draft);
                 reaper::clear_removed_service(&tasks, draft);
                 Interest { waits: false, follows_starts: true }
             }

@@ -73,7 +73,7 @@ pub(crate) fn decide<'a>(
     draft: &mut Draft,
 ) -> Interest {
     let state = board.state;
-    silence::follow(tasks, state, draft);
+    silence::follow(Some(service), tasks, state, now, draft);
     if claim::claim(tasks, state, draft) {
         return Interest::default();
     }

@@ -3,7 +3,12 @@
 
 use std::time::Duration;
 
-use shoal_common::{Timestamp, node::Availability, service::ReplaceAfter};
+use shoal_common::{
+    Timestamp,
+    node::Availability,
+    service::{ReplaceAfter, UpdateOrder},
+    task::Slot,
+};
 use shoal_state::{Contact, Node, Service, State, Task, TaskChange};
 
 use crate::{
@@ -18,8 +23,15 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Takes the traffic from the tasks of silent hosts, and gives it back. A task keeps its traffic if no other serves,
-/// because it may well run. A task that was told to end is given up, unless it may still write.
-pub(crate) fn follow(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) {
+/// because it may well run. A task that was told to end is given up, unless its end is [awaited](awaits_end). `service`
+/// is `None` if it was removed.
+pub(crate) fn follow(
+    service: Option<&Service>,
+    tasks: &[TaskView<'_>],
+    state: &State,
+    now: Timestamp,
+    draft: &mut Draft,
+) {
     let concerned = |view: &&TaskView<'_>| view.silent || (!view.task.contact.is_known() && !view.lost);
     let mut concerned = tasks.iter().filter(concerned).peekable();
     let any_serves = concerned.peek().is_some() && tasks.iter().any(TaskView::serves);
@@ -29,7 +41,7 @@ pub(crate) fn follow(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) {
             true if view.is_live() && view.is_running() && !any_serves => Contact::LastResort,
             true => Contact::Unknown,
         };
-        if view.silent && view.task.is_stopping() && !state.may_still_write(view.task) {
+        if view.silent && view.task.is_stopping() && awaits_end(service, view.task, state, now, draft).is_none() {
             draft.push(TaskChange::Orphan { task: view.task.id });
         } else if contact != view.task.contact {
             draft.push(TaskChange::SetContact { task: view.task.id, contact });
@@ -47,26 +59,49 @@ pub(super) fn holds(
     draft: &mut Draft,
 ) -> Option<String> {
     let outage = board.state.outage.filter(|at| *at >= node.liveness_since);
-    let why = match service.spec.placement.replace_after {
-        _ if node.availability == Availability::Drain => return None,
-        Some(ReplaceAfter::Never) => format!("its service has --replace-after never; {}", if_off(node, board.state)),
-        _ if board.are_most_silent() => {
+    let why = match held_by_user(service, node, board.state, now, draft) {
+        Some(why) => why,
+        None if node.availability == Availability::Drain => return None,
+        None if board.are_most_silent() => {
             format!("so are most hosts, so no task is replaced; {}", if_off(node, board.state))
         }
-        _ if outage.is_some_and(|at| draft.waits(at, OUTAGE_TIMEOUT, now)) => {
+        None if outage.is_some_and(|at| draft.waits(at, OUTAGE_TIMEOUT, now)) => {
             format!("other hosts have just returned, so it gets {OUTAGE_TIMEOUT:?} to follow")
         }
-        _ if node.restarts.is_some_and(|at| draft.waits(at, RESTART_TIMEOUT, now)) => {
+        None if node.restarts.is_some_and(|at| draft.waits(at, RESTART_TIMEOUT, now)) => {
             format!("its daemon is restarting, and gets {RESTART_TIMEOUT:?} for that")
         }
-        Some(after @ ReplaceAfter::Silence(time))
-            if draft.waits(node.liveness_since, time.saturating_sub(TIMEOUT), now) =>
-        {
-            format!("its service has --replace-after {after}")
-        }
-        Some(ReplaceAfter::Silence(_)) | None => return None,
+        None => return None,
     };
     Some(why)
+}
+
+/// The part of [`holds`] that the service's `--replace-after` asks for.
+fn held_by_user(service: &Service, node: &Node, state: &State, now: Timestamp, draft: &mut Draft) -> Option<String> {
+    match service.spec.placement.replace_after.filter(|_| node.availability != Availability::Drain)? {
+        ReplaceAfter::Never => Some(format!("its service has --replace-after never; {}", if_off(node, state))),
+        after @ ReplaceAfter::Silence(time) => draft
+            .waits(node.liveness_since, time.saturating_sub(TIMEOUT), now)
+            .then(|| format!("its service has --replace-after {after}")),
+    }
+}
+
+/// Why a task that was told to end does not count as ended, although its host is silent. Only its storage or its user can
+/// ask for that: the task gets no traffic any more, so its slot does not serve meanwhile.
+pub(super) fn awaits_end(
+    service: Option<&Service>,
+    task: &Task,
+    state: &State,
+    now: Timestamp,
+    draft: &mut Draft,
+) -> Option<String> {
+    let has_next = |service: &&Service| {
+        service.id == task.service
+            && service.policy().order == UpdateOrder::StopFirst
+            && matches!(task.slot, Slot::Replica(_))
+    };
+    still_writes(task, state)
+        .or_else(|| held_by_user(service.filter(has_next)?, state.silent_node(task)?, state, now, draft))
 }
 
 /// Why no task may take the place of this one, if its host is silent and it may still write to shared storage.

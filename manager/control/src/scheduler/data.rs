@@ -230,7 +230,8 @@ impl<'v> Data<'v> {
         match refused.first().map(|(_, refusal)| refusal).filter(|_| self.state.level >= Level::KEEPS_DATA) {
             Some(Refusal::Down) => format!("{waits}; {abandon} the data up{}", copy_first(!names.is_empty())),
             Some(Refusal::Drained | Refusal::Constraint(_)) if names.is_empty() => format!(
-                "{waits}; {abandon} it up, and the mount option bind-data=shared or none says that it ties no task"
+                "{waits}; {abandon} it up once the task has stopped, and the mount option bind-data=shared or none says \
+                 that it ties no task"
             ),
             Some(Refusal::Drained | Refusal::Constraint(_)) => {
                 format!("{waits}; 'shoal volume move' moves the data, {abandon} it up")

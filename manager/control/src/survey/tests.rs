@@ -42,6 +42,7 @@ fn a_start_dirties_its_service_only_if_something_waits_for_it() {
                 let new = lab.live(web).last().unwrap().id;
                 lab.report(new, TaskState::Failed);
                 lab.lead_on();
+                lab.scale(web, 4);
                 assert!(lab.update_status(web).0.is_paused());
             },
             true,

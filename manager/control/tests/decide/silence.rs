@@ -102,6 +102,27 @@ fn a_replacement_waits_for_the_time_that_its_cause_gives() {
 }
 
 #[test]
+fn replace_after_also_holds_the_next_task_of_one_that_was_told_to_end() {
+    let minute = ReplaceAfter::Silence(Duration::from_secs(60));
+    for (after, seconds) in [(None, Some(0)), (Some(minute), Some(55)), (Some(ReplaceAfter::Never), None)] {
+        let (mut lab, web, first) = lab(1, |spec| spec.placement.replace_after = after);
+        lab.update(web, |spec| spec.container.image = "web:2".into());
+        lab.lead_on();
+        assert!(lab.state.tasks[&first.id].is_stopping());
+        let since = lab.now;
+        lab.liveness(node(&first), Liveness::Down);
+        lab.settle_in_time();
+        let next = lab.running(web).first().map(|task| task.status.since.since(since).as_secs());
+        assert_eq!(next, seconds, "{after:?}");
+        let waits = lab.live(web).iter().any(|task| task.status.message.contains("--replace-after never"));
+        assert_eq!(waits, seconds.is_none(), "{after:?}");
+        lab.liveness(node(&first), Liveness::Ready);
+        lab.settle_in_time();
+        assert_eq!(lab.running(web).len(), 1, "{after:?}");
+    }
+}
+
+#[test]
 fn a_single_writer_is_replaced_when_a_steady_clock_has_outlasted_its_lease() {
     let (mut lab, db, first) = lab(1, |spec| spec.container.mounts = vec![bind("/nfs", None)]);
     assert_eq!(first.lease, Some(Task::MIN_LEASE));

@@ -9,7 +9,7 @@ use shoal_common::{
     service::UpdateOrder,
     task::{Slot, TaskState},
 };
-use shoal_state::{Node, TaskChange};
+use shoal_state::{Node, Task, TaskChange};
 
 use super::{Replacer, Standing};
 use crate::{
@@ -122,8 +122,10 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         }
         // A task whose end cannot be known now gets a pending successor, which says why it waits.
         let ends_soon = |view: &&TaskView<'a>| view.task.is_stopping() && !view.lost && !view.silent;
-        let is_given_up = |view: &&TaskView<'a>| view.silent && !self.state.may_still_write(view.task);
-        let stopping = history.tasks().iter().find(|view| ends_soon(view) || is_given_up(view));
+        let stopping = history
+            .tasks()
+            .iter()
+            .find(|view| ends_soon(view) || (view.silent && self.awaits_end(view.task).is_none()));
         let may_overlap = self.service.policy().order == UpdateOrder::StartFirst && self.service.spec.job.is_none();
         if let Some(stopping) = stopping.filter(|_| !may_overlap) {
             self.draft.explain(stopping.task.id, false, || "the next task starts when this one has ended".to_owned());
@@ -136,10 +138,14 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         Some(Standing::Moving)
     }
 
-    fn check_predecessor(&self, slot: Slot) -> Result<(), String> {
+    fn awaits_end(&mut self, task: &Task) -> Option<String> {
+        silence::awaits_end(Some(self.service), task, self.state, self.now, &mut self.draft)
+    }
+
+    fn check_predecessor(&mut self, slot: Slot) -> Result<(), String> {
         let Some(task) = self.state.predecessor(self.service, slot) else { return Ok(()) };
         let host = task.node.map(|node| self.state.hostname(node)).unwrap_or_default();
-        Err(match silence::still_writes(task, self.state) {
+        Err(match self.awaits_end(task) {
             Some(why) => format!("waits for the end of {} on {host}, which is silent: {why}", task.id),
             None => format!("waits for the end of {} on {host}", task.id),
         })
