@@ -22,6 +22,8 @@ use crate::{
 
 /// The longest time for which a new task is watched. A service's monitor time may be hours.
 const MAX_WATCH: Duration = Duration::from_secs(60);
+/// A pending task's reason is not shown before this time. Until a host has reported a moved volume, it seems to be lost.
+const QUIET: Duration = Duration::from_secs(5);
 
 /// Why a replica does not serve, as a sentence that names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,7 +148,11 @@ impl Replica {
             _ => return Standing::Waiting(String::new()),
         };
         let since = *self.unplaced_since.insert(unplaced_since.unwrap_or(now));
-        if now.since(since) >= STUCK { Standing::Out(Outage::Unplaced(why)) } else { Standing::Waiting(why) }
+        match now.since(since) {
+            lasted if lasted >= STUCK => Standing::Out(Outage::Unplaced(why)),
+            lasted if lasted >= QUIET => Standing::Waiting(why),
+            _ => Standing::Waiting(String::new()),
+        }
     }
 }
 
@@ -193,7 +199,9 @@ mod tests {
         let failures: Vec<_> = (1..=4).map(|id| (id, task(id, S::Failed, 0))).collect();
         assert_eq!(after(1, &failures[..3]), Standing::Waiting("db.1 has failed: no".into()), "the first is old");
         assert_eq!(after(1, &failures), Standing::Out(Outage::Failing("db.1 keeps failing: no".into())));
-        let pending = [0, 10_000].map(|ms| (ms, task(1, S::Pending, 0)));
+        let pending = [0, 4_999, 5_000, 10_000].map(|ms| (ms, task(1, S::Pending, 0)));
+        assert_eq!(after(1, &pending[..2]), Standing::Waiting(String::new()));
+        assert_eq!(after(1, &pending[..3]), Standing::Waiting("db.1 is pending: no".into()));
         assert_eq!(after(1, &pending), Standing::Out(Outage::Unplaced("db.1 is pending: no".into())));
     }
 }

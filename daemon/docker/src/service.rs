@@ -231,7 +231,7 @@ fn update_status(update: &pb::UpdateStatus) -> UpdateStatus {
 pub fn update_note(s: &pb::Service) -> Option<String> {
     let name = s.spec.as_ref().map_or("", |spec| &spec.name);
     if !s.waits_for.is_empty() {
-        return Some(format!("the new version of {name} {}", s.waits_for));
+        return Some(format!("service {name}: {}", s.waits_for));
     }
     if s.next_run_ms > 0 {
         return Some(format!("{name} runs next at {}", time(s.next_run_ms)));

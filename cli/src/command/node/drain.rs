@@ -66,6 +66,7 @@ impl Prepared<'_> {
     pub(super) async fn wait(self, u: &Update) -> Result<(), Failure> {
         let (node, mut has_advised) = (&u.node, false);
         let progress = |event: Event<'_>| match event {
+            Event::Left(1) => out::note("1 task is left"),
             Event::Left(left) => out::note(format!("{left} tasks are left")),
             Event::Blocked { tasks, why } => {
                 out::note(format!("{}: {why}", and_more(tasks)));
