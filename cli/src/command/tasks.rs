@@ -1,7 +1,7 @@
 //! The task list of `service ps` and `node ps`: sorted by slot, each slot's newest task first, its earlier ones below.
 
 use shoal_client::state::TaskExt as _;
-use shoal_common::{NodeId, ServiceId};
+use shoal_common::{NodeId, ServiceId, task::TaskState};
 use shoal_docker::task::{Row, row};
 use shoal_flags::args::TaskRows;
 use shoal_proto::pb;
@@ -30,8 +30,9 @@ pub(super) fn print(mut tasks: Vec<pb::Task>, TaskRows { no_resolve, rows }: &Ta
 
 fn ordered(tasks: &[pb::Task]) -> Vec<Row> {
     let now = now().0;
-    let mut rows: Vec<(Row, bool)> = tasks.iter().map(|task| (row(task, now), task.is_wanted())).collect();
-    rows.sort_by_cached_key(|(row, is_wanted)| (row.service.clone(), row.order, !is_wanted, Reverse(row.number)));
+    let is_live = |task: &pb::Task| task.is_wanted() && !task.state().is_some_and(TaskState::is_terminal);
+    let mut rows: Vec<(Row, bool)> = tasks.iter().map(|task| (row(task, now), is_live(task))).collect();
+    rows.sort_by_cached_key(|(row, is_live)| (row.service.clone(), row.order, !is_live, Reverse(row.number)));
     rows.dedup_by_key(|(row, _)| row.number);
     rows.into_iter().map(|(row, _)| row).collect()
 }
@@ -80,7 +81,7 @@ mod tests {
         let why = "no address left in net app";
         let tasks = ordered(&[
             task(10, 10, pb::DesiredState::Running, pb::TaskState::Running, ""),
-            task(1, 2, pb::DesiredState::Shutdown, pb::TaskState::Failed, ""),
+            task(1, 2, pb::DesiredState::Running, pb::TaskState::Failed, ""),
             task(3, 2, pb::DesiredState::Running, pb::TaskState::Pending, why),
             task(2, 2, pb::DesiredState::Shutdown, pb::TaskState::Shutdown, ""),
         ]);

@@ -320,9 +320,9 @@ fn a_start_that_would_fail_stops_no_task_and_a_broken_stack_is_rolled_back() -> 
         for key in ["bad", "worse"] {
             deploy("'false'", "1m", key)?.failure(5)?;
         }
-        eventually("the failures are counted", EXIT_TIMEOUT, || {
-            let shown = run("service ps --no-trunc shop_web")?.success()?;
-            ensure!(shown.contains("(2 failures in a row)"), "{shown}");
+        eventually("the slot is back at its last good version", EXIT_TIMEOUT, || {
+            let key = run("exec shop_web.1 cat /run/secrets/key")?.success()?;
+            ensure!(key == "good", "{key}");
             Ok(())
         })?;
         run("stack rollback shop")?.success()?;
