@@ -164,15 +164,20 @@ fn tasks_of_a_host_without_a_daemon_are_replaced_and_stopped_when_it_is_back() -
         let named = lab.inside("w2", &other.id, dig)?.success()?;
         ensure!(!named.contains(&lost.endpoints[0].v4), "the lost address is still named: {named}");
 
+        eventually("the successor has proven itself", SETTLE_TIMEOUT, || {
+            let states = lab.shoal("m1", ["service", "ps", "--format", "{{.State}}", "web"])?.success()?;
+            ensure!(states.contains("orphaned"), "{states}");
+            Ok(())
+        })?;
         lab.lab(["start", "w1"])?.success()?;
-        eventually("the replaced tasks are stopped", SETTLE_TIMEOUT, || {
-            ensure!(pid(lab, &lost).is_none() && pid(lab, &client).is_none(), "still there");
+        eventually("the replaced task is stopped", SETTLE_TIMEOUT, || {
+            ensure!(pid(lab, &lost).is_none(), "still there");
             Ok(())
         })?;
         ensure!(running(lab, "m1", "web")? == after, "its return moved a task");
-        eventually("w1 has a new client task", SETTLE_TIMEOUT, || {
+        eventually("w1 keeps its task of the global service", SETTLE_TIMEOUT, || {
             let clients = running(lab, "m1", "client")?;
-            ensure!(clients.iter().any(|t| t.node == "w1" && t.id != client.id), "{clients:?}");
+            ensure!(clients.contains(&client) && pid(lab, &client).is_some(), "{clients:?}");
             Ok(())
         })?;
         Ok(())
