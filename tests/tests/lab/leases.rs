@@ -60,7 +60,7 @@ impl Stage<'_> {
             ensure!(self.lab.first_process("w1", &old).is_err());
             self.running("kept", "w1")
         })?;
-        // A task that is told to end keeps its lease, and gets its stop signal.
+        // A stopping task must not freeze, so that it can handle its stop signal.
         self.shoal("service scale db=0")?;
         eventually("there was one writer at a time", SETTLE_TIMEOUT, || {
             let writers = self.writers("db")?;
