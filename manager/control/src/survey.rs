@@ -92,15 +92,21 @@ impl Survey {
         self.lost.iter().take(BATCH_CHANGES).for_each(|task| draft.push(TaskChange::Orphan { task: *task }));
         let (mut queue, removed): (BTreeSet<_>, BTreeSet<_>) =
             self.dirty.iter().copied().partition(|id| state.services.contains_key(id));
+        let mut has_promised = false;
         while !draft.is_full()
             && let Some(service) = queue.pop_first()
         {
             self.look(service, &mut board, &mut draft);
             if board.take_capacity_changed() {
                 queue.extend(self.waiting.range((Bound::Excluded(service), Bound::Unbounded)));
+                has_promised = true;
             }
         }
         self.dirty.extend(queue);
+        if has_promised {
+            // The promised capacity stays free if the change that needs it is withdrawn or refused.
+            self.dirty.extend(&self.waiting);
+        }
         for service in removed {
             if draft.may_forget() {
                 self.look(service, &mut board, &mut draft);

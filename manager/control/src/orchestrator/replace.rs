@@ -204,6 +204,9 @@ fn stays(view: TaskView<'_>, cause: Option<Cause<'_>>, why: &str) -> String {
     match (view.node.filter(|_| view.silent), cause) {
         // The scheduler's sentence names the host already.
         (Some(_), _) if why.starts_with("waits for host") => why.to_owned(),
+        (Some(node), _) if view.task.frozen_after().is_some_and(|time| node.silent_for >= time) => {
+            format!("{} is silent, and the task is frozen since its lease ran out; {why}", node.description.hostname)
+        }
         (Some(node), _) => format!("{} is silent; {why}", node.description.hostname),
         (None, Some(cause)) => format!("stays although {cause}: {why}"),
         (None, None) => why.to_owned(),

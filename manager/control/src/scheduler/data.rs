@@ -128,7 +128,7 @@ impl<'v> Data<'v> {
         }
     }
 
-    /// A slot of a global service cannot follow its data to another host.
+    /// Checks a node that was chosen without regard to the slot's data, as that of a global service is.
     pub(crate) fn check_is_on(&self, slot: Slot, node: NodeId) -> Result<(), String> {
         let elsewhere = self.claimed(slot)?.filter(|has| *has != node).and_then(|has| self.state.nodes.get(&has));
         let Some(host) = elsewhere.map(|other| &other.description.hostname) else { return Ok(()) };

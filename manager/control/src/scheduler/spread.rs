@@ -36,15 +36,17 @@ pub(crate) struct Wish<'w> {
     pub(crate) slot: Slot,
     /// The live task that it replaces.
     pub(crate) old: Option<Replaced<'w>>,
-    /// The only node that it may have, wherever the slot's data is now.
+    /// The only node that it may have.
     pub(crate) only: Option<NodeId>,
+    /// Whether the slot's data is being moved to that node. Otherwise the data must be there already.
+    pub(crate) moves_data: bool,
     pub(crate) avoids: &'w BTreeSet<NodeId>,
 }
 
 impl Wish<'_> {
     pub(crate) fn of(slot: Slot) -> Self {
         static NONE: BTreeSet<NodeId> = BTreeSet::new();
-        Self { slot, old: None, only: None, avoids: &NONE }
+        Self { slot, old: None, only: None, moves_data: false, avoids: &NONE }
     }
 }
 
@@ -92,8 +94,8 @@ impl<'s> Spread<'s> {
         let own = wish.old.and_then(|old| board.state.nodes.get(&old.task.node?)).filter(takes_tasks);
         own.into_iter().for_each(|own| self.recount(own, -1));
         let found = match (wish.only, wish.slot) {
-            (Some(node), _) => self.only(board, node, wish),
-            (None, Slot::Node(node)) => {
+            (Some(node), _) if wish.moves_data => self.only(board, node, wish),
+            (Some(node), _) | (None, Slot::Node(node)) => {
                 self.data.check_is_on(wish.slot, node).and_then(|()| self.only(board, node, wish))
             }
             (None, Slot::Replica(_)) => self.data.hosts(wish.slot).and_then(|hosts| match hosts {

@@ -66,7 +66,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             self.draft.explain(old.task.id, false, || stays(old, Some(cause), "hosts are checking its mounts"));
             return Standing::Moving;
         }
-        let wish = Wish { old: Some(self.replaced(old, goal)), only: goal.node, ..Wish::of(old.task.slot) };
+        let (only, moves_data) = (goal.node, goal.moved.is_some());
+        let wish = Wish { old: Some(self.replaced(old, goal)), only, moves_data, ..Wish::of(old.task.slot) };
         match self.hosts.choose(goal.version, wish) {
             Ok(node) => self.prepare(old, cause, goal, node, BTreeSet::new()),
             Err(why) => self.block(old, Some(cause), why),

@@ -120,6 +120,11 @@ impl Host {
         self.has_power && self.has_daemon && self.has_link
     }
 
+    pub(super) fn uses_volume(&self) -> bool {
+        let mut processes = self.processes.values().filter(|process| !matches!(process.phase, Phase::Ended(_)));
+        processes.any(|process| process.task.spec.mounts().any(|mount| mount.claimed_source() == Some(VOLUME)))
+    }
+
     pub(super) fn power_off(&mut self) {
         (self.has_power, self.has_session, self.has_news) = (false, false, true);
         self.boots += 1;

@@ -261,6 +261,11 @@ impl World {
             self.moving = Some(moving);
             return;
         }
+        // A host refuses to export a volume that a container uses, also if the managers have given its task up.
+        if self.hosts[moving.from].uses_volume() {
+            self.note(|| "the export is refused".to_owned());
+            return;
+        }
         let instance = VolumeInstanceId(self.random.next());
         self.hosts[moving.to].volume = self.hosts[moving.from].volume.map(|(data, _)| (data, instance));
         self.hosts[moving.to].has_news = true;
