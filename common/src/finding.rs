@@ -161,8 +161,8 @@ codes! {
         "see 'shoal service ps NAME'; the task is replaced when the cause is gone";
     DataUnavailable: Error,
         "A task needs a volume or a directory of a host that is down or gone, takes no task, or no longer has it.",
-        "make HOST and its data available again, or take a volume off it with 'shoal volume move'; if the data is \
-         lost, first restore it on another host ('shoal volume import', or copy the directory), and only then run \
+        "make HOST and its data available again; while it answers, 'shoal volume move' takes a volume off it; otherwise \
+         first restore the data on another host ('shoal volume import', or copy the directory), and only then run \
          'shoal volume abandon' for the task";
     LeaseMissing: Warning,
         "The single writer of shared storage has no lease, because it started before an upgrade or a change of its \
@@ -205,7 +205,8 @@ codes! {
         "correct the name, or remove the rule: shoal service update --allow-from-rm RULE NAME";
     AddressUnheld: Error,
         "No host holds a floating address, or no host has the address to which a service's port is bound.",
-        "choose an unused address in a subnet of the hosts, and constraints that one of these hosts meets";
+        "if the holder is silent, start it or repair its link; otherwise choose an unused address in a subnet of the hosts, \
+         and constraints that one of these hosts meets";
     StandbyMissing: Warning,
         "None of the other hosts that suit a floating address could take it from its holder. The message says why.",
         "repair the link of one of these hosts, start it, or make it active: shoal node update --availability active";

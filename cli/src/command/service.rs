@@ -19,7 +19,12 @@ use shoal_proto::pb;
 use std::{cell::Cell, collections::BTreeSet};
 
 use super::{clear_ports, each, inspect_each, logs, pinned, show, tasks};
-use crate::{connection::Connection, failure::Failure, out, progress::follow::follow};
+use crate::{
+    connection::Connection,
+    failure::Failure,
+    out,
+    progress::follow::{follow, follow_moves},
+};
 
 pub(super) async fn run(daemon: &Connection, verb: &Service) -> Result<(), Failure> {
     match verb {
@@ -205,12 +210,12 @@ async fn rebalance(client: &Client, r: &Rebalance) -> Result<(), Failure> {
         out::line(format!("{} {verb} from {} to {}", one.task, one.from, one.to))?;
     }
     let names: BTreeSet<String> = moves.into_iter().map(|one| one.service).collect();
-    if r.dry_run || names.is_empty() {
+    if r.dry_run || r.wait.detach || names.is_empty() {
         return Ok(());
     }
     for service in list(client, &Vec::from_iter(names)).await? {
         let name = service.spec.as_ref().map_or("", |spec| &spec.name);
-        wait_for(client, name, service.id, service.version, &r.wait).await?;
+        follow_moves(client, name, &service, &r.wait).await?;
     }
     Ok(())
 }

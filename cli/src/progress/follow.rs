@@ -27,6 +27,16 @@ pub(crate) async fn follow_kept(
     watched(client, name, service.id, Watch::new(service.version, wait.timeout, now()).kept(), wait).await
 }
 
+/// Like [`follow`], for a service that is being rebalanced.
+pub(crate) async fn follow_moves(
+    client: &Client,
+    name: &str,
+    service: &pb::Service,
+    wait: &Wait,
+) -> Result<(), Failure> {
+    watched(client, name, service.id, Watch::new(service.version, wait.timeout, now()).moved(), wait).await
+}
+
 async fn watched(client: &Client, name: &str, id: u64, watch: Watch, wait: &Wait) -> Result<(), Failure> {
     let mut show = Show::new(wait.quiet);
     let progress = |summary: &Summary, warnings: &[String]| {

@@ -91,7 +91,7 @@ fn lines(s: &Summary, every_task: bool) -> Vec<String> {
     if s.wanted == 0 && s.tasks.is_empty() && s.leaving == 0 {
         return vec![format!("{}: {}", s.name, if s.update.is_empty() { "no task is wanted" } else { &s.update })];
     }
-    let leaving = if s.leaving == 0 { String::new() } else { format!(", {} old still ending", s.leaving) };
+    let leaving = if s.leaving == 0 { String::new() } else { format!(", {} old left", s.leaving) };
     let mut out = vec![format!("{}: {} of {} tasks done{leaving}", s.name, s.done, s.wanted)];
     if !s.update.is_empty() {
         out.push(format!("{}: {}", s.name, s.update));
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(
             lines(&waiting(2), true),
             [
-                "web: 0 of 2 tasks done, 1 old still ending",
+                "web: 0 of 2 tasks done, 1 old left",
                 "  web.1: pending: no address left in net app",
                 "  web.2: pending: no address left in net app"
             ]

@@ -107,6 +107,8 @@ pub struct Watch {
     rolls_back: bool,
     /// The deploy did not change the service, so the wait only checks that it runs.
     is_kept: bool,
+    /// The change only moves tasks, so their versions and the state of an update do not matter.
+    only_moves: bool,
     removed: bool,
     summary: Summary,
     waiting: Vec<String>,
@@ -152,6 +154,7 @@ impl Watch {
             update: None,
             rolls_back: false,
             is_kept: false,
+            only_moves: false,
             removed: false,
             summary: Summary::default(),
             waiting: vec![],
@@ -165,6 +168,11 @@ impl Watch {
     /// their failures.
     pub fn kept(self) -> Self {
         Self { is_kept: true, ..self }
+    }
+
+    /// Watches a service that is being rebalanced. A paused update does not stop that.
+    pub fn moved(self) -> Self {
+        Self { only_moves: true, ..self }
     }
 
     pub fn summary(&self) -> &Summary {
@@ -185,7 +193,8 @@ impl Watch {
         let tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).filter(counts).collect();
         self.note_failures(service, &tasks);
 
-        let current = |t: &&ParsedTask<'_>| t.task.spec_version == service.spec_version;
+        let only_moves = self.only_moves;
+        let current = |t: &&ParsedTask<'_>| only_moves || t.task.spec_version == service.spec_version;
         let mut latest: BTreeMap<Slot, &ParsedTask<'_>> = BTreeMap::new();
         for t in tasks.iter().filter(current).filter(|t| t.wanted || t.state == TaskState::Complete) {
             let newest = latest.entry(t.slot).or_insert(t);
@@ -269,7 +278,7 @@ impl Watch {
         // A state that this version does not know is ignored.
         let read =
             |update: &pb::UpdateStatus| Some(Update { state: update.state.parse().ok()?, why: update.message.clone() });
-        self.update = service.update.as_ref().and_then(read);
+        self.update = service.update.as_ref().filter(|_| !self.only_moves).and_then(read);
         if service.version == self.at_least {
             self.rolls_back = self.update.as_ref().is_some_and(|update| update.state.is_rollback());
         }
@@ -312,7 +321,7 @@ impl Watch {
             t.task.spec_version == service.spec_version && matches!(t.state, TaskState::Failed | TaskState::Rejected)
         });
         // Scaling creates no new spec version. Tasks of this version may have failed before the scaling, which is not its fault.
-        let is_fresh = service.spec_version == service.version;
+        let is_fresh = service.spec_version == service.version && !self.only_moves;
         let is_well = |t: &&ParsedTask<'_>| t.wanted && t.state == TaskState::Running || t.state == TaskState::Complete;
         let well: BTreeSet<Slot> = tasks.iter().filter(is_well).map(|t| t.slot).collect();
         let is_busy = |t: &&ParsedTask<'_>| t.wanted && !t.state.is_terminal() || t.state == TaskState::Complete;

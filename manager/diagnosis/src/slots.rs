@@ -55,7 +55,11 @@ pub(crate) fn findings(state: &State, service: &Service, now: Timestamp, are_mos
     }
     let finding = |faults: &Vec<Fault>| {
         let (Fault { code, host, message }, others) = faults.split_first()?;
-        let others = if others.is_empty() { String::new() } else { format!(" (and {} more slots)", others.len()) };
+        let others = match others.len() {
+            0 => String::new(),
+            1 => " (and 1 more slot)".to_owned(),
+            more => format!(" (and {more} more slots)"),
+        };
         Some(pb::Finding::new(code.as_str(), host, service.spec.name.as_str(), format!("{message}{others}")))
     };
     alike.values().filter_map(finding).collect()

@@ -268,3 +268,13 @@ fn a_task_of_a_silent_host_neither_counts_nor_holds_up_the_wait() {
     let global = pb::Task { slot: Some(pb::Slot { slot: Some(pb::slot::Slot::Node(2)) }), ..unknown(D::Running) };
     assert_eq!(verdict_after(5, &[(0, reply(5, 5, 0, "any", vec![blocked(global)]))], 1000), Verdict::Converged);
 }
+
+#[test]
+fn a_rebalance_converges_during_a_paused_update() {
+    let tasks = vec![task(1, 1, 7, D::Shutdown, S::Failed, "exit 1"), task(2, 1, 5, D::Running, S::Running, "")];
+    let paused = updating(reply(7, 7, 1, "none", tasks), "paused");
+    let mut watch = Watch::new(7, None, T0).moved();
+    watch.observe(&paused, T0);
+    assert_eq!(watch.verdict(after(10_000)), Verdict::Converged);
+    assert!(matches!(verdict_after(7, &[(0, paused)], 10_000), Verdict::Paused { .. }));
+}

@@ -182,7 +182,7 @@ fn a_drain_that_waits_is_one_finding_for_all_slots() {
     it.set(NodeId(1), Availability::Pause);
     it.set(W2, Availability::Drain);
     let message = it.finds(&["TaskBlocked w2"]).message;
-    assert!(message.contains("w2 is drained") && message.ends_with("(and 1 more slots)"), "{message}");
+    assert!(message.contains("w2 is drained") && message.ends_with("(and 1 more slot)"), "{message}");
     it.set(W2, Availability::Active);
     it.finds(&[]);
 }
