@@ -3,6 +3,7 @@
 //! An assignment consists of ordered maps. So a change is a difference of maps: if one task moves, one task and one
 //! endpoint cross the wire, not a network of thousands.
 
+mod ingress;
 mod tables;
 
 use imbl::OrdMap;
@@ -21,12 +22,12 @@ use crate::{
     data::{Claimed, VolumeInstances},
     floating::Duty,
     guest::GuestSpec,
-    mesh::{MeshBackend, MeshConfig, MeshPeer},
+    mesh::{MeshConfig, MeshPeer},
     name::Labels,
     network::{BridgeOptions, MacvlanMode},
     node::Role,
     policy::{Allowed, PolicyMode},
-    port::{ExposedPort, IngressPort, NamedPort, PublishedPort},
+    port::{ExposedPort, NamedPort, PublishedPort},
     service::{ContainerSpec, EndpointMode, Resources},
     task::{DesiredState, Endpoint, Slot, TaskState},
     trust::Trust,
@@ -35,6 +36,7 @@ use crate::{
 };
 
 pub use crate::delta::{MapDelta, Row, Table};
+pub use ingress::{FormerIngress, IngressAssignment, IngressHost};
 pub use tables::Store;
 
 /// The endpoints of one network. Clones share their common rows, so cloning and comparing cost only as much as they
@@ -262,83 +264,6 @@ pub struct PreparationAssignment {
     /// The new task without its addresses, if it has files, mounts, ports or devices that the host has to check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<Arc<TaskAssignment>>,
-}
-
-/// The ingress ports of a service, and the hosts to which they lead.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct IngressAssignment {
-    pub ports: Vec<IngressPort>,
-    /// The hosts with tasks that serve, or that are finishing existing connections.
-    pub hosts: BTreeMap<NodeId, IngressHost>,
-    /// All addresses of the `hosts` that take part in the routing mesh. Connections from these addresses cannot be
-    /// answered through another host.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub own: BTreeSet<IpAddr>,
-    /// Whether the routing mesh has to encrypt the service's connections.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub encrypted: bool,
-    /// The former versions of the service whose ports differ from `ports`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub former: BTreeMap<LogIndex, FormerIngress>,
-}
-
-/// The ports that lead to the tasks of a former version.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct FormerIngress {
-    pub ports: Vec<IngressPort>,
-    /// How many of each host's serving tasks have this version.
-    pub tasks: BTreeMap<NodeId, u32>,
-}
-
-impl IngressAssignment {
-    /// The published ports of all versions, each once.
-    pub fn all_ports(&self) -> Vec<&IngressPort> {
-        let mut all: Vec<&IngressPort> = self.ports.iter().collect();
-        for port in self.former.values().flat_map(|former| &former.ports) {
-            if !all.iter().any(|other| is_same_port(other, port)) {
-                all.push(port);
-            }
-        }
-        all
-    }
-
-    /// The port of the container to which a published port leads in this version, if the version has that port.
-    pub fn target(&self, port: &IngressPort, version: LogIndex) -> Option<u16> {
-        let ports = self.former.get(&version).map_or(&self.ports, |former| &former.ports);
-        ports.iter().find(|own| is_same_port(own, port)).map(|own| own.target)
-    }
-
-    /// How many tasks of a host serve a published port.
-    pub fn serving(&self, port: &IngressPort, node: NodeId) -> u32 {
-        let has_it = |ports: &[IngressPort]| ports.iter().any(|own| is_same_port(own, port));
-        let (mut newest, mut serving) = (self.hosts.get(&node).map_or(0, |host| host.tasks), 0);
-        for former in self.former.values() {
-            let tasks = former.tasks.get(&node).copied().unwrap_or(0);
-            newest = newest.saturating_sub(tasks);
-            serving += if has_it(&former.ports) { tasks } else { 0 };
-        }
-        serving + if has_it(&self.ports) { newest } else { 0 }
-    }
-}
-
-/// Whether clients see no difference between the two ports.
-fn is_same_port(a: &IngressPort, b: &IngressPort) -> bool {
-    (a.port, a.protocol, a.host_ip()) == (b.port, b.protocol, b.host_ip())
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct IngressHost {
-    pub v4: Option<Ipv4Addr>,
-    pub v6: Option<Ipv6Addr>,
-    /// How many tasks serve there.
-    pub tasks: u32,
-    /// How the routing mesh reaches the host. `None`: it has no node index, so it is reached at the published port
-    /// itself.
-    #[serde(rename = "relayed", default, skip_serializing_if = "Option::is_none")]
-    pub mesh: Option<MeshBackend>,
 }
 
 /// A standalone container: everything that its host needs to run and to describe it without a manager.
