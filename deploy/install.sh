@@ -30,10 +30,17 @@ preflight() {
     for module in overlay vxlan br_netfilter nf_tables; do
         if module $module; then
             ok "kernel module $module"
+        elif have dnf; then
+            broken "the kernel has no module $module: dnf install kernel-modules-extra-$kernel"
         else
             broken "the kernel has no module $module: install the distribution's own kernel, with all its modules"
         fi
     done
+    if [ -d /proc/sys/net/ipv6 ]; then
+        ok "IPv6"
+    else
+        warn "the kernel has no IPv6, so no container of a network with --ipv6 starts here: remove ipv6.disable=1 from its command line"
+    fi
     # In version 2 of cgroups, and in version 1.
     if grep -qsw memory /sys/fs/cgroup/cgroup.controllers || [ -d /sys/fs/cgroup/memory ]; then
         ok "cgroups"
@@ -49,9 +56,6 @@ preflight() {
     if [ ! -e /var/lib/shoal/cluster.json ] && have ss; then
         port TCP 2377 "$(ss -Hltn 'sport = :2377')" "choose another one with listen-addr in /etc/shoal/daemon.toml"
         port UDP 4789 "$(ss -Hlun 'sport = :4789')" "choose another one with shoal init --data-path-port"
-    fi
-    if systemctl -q is-active docker 2>/dev/null; then
-        warn "Docker runs, and may drop packets for containers: systemctl disable --now docker.socket docker"
     fi
     for firewall in firewalld ufw; do
         if systemctl -q is-active $firewall 2>/dev/null; then

@@ -24,9 +24,9 @@ if [ "$machine" != "$(uname -m)" ]; then
     target=aarch64-unknown-linux-gnu
     emulator=qemu-aarch64-static
     # The libraries that the program needs, as on the machines where it will run.
-    if ! dpkg-query --show libseccomp2:arm64 >/dev/null 2>&1 || ! have $emulator || ! have aarch64-linux-gnu-gcc; then
+    if ! dpkg-query --show libseccomp2:arm64 libc6-dev-arm64-cross >/dev/null 2>&1 || ! have $emulator || ! have aarch64-linux-gnu-gcc; then
         dpkg --add-architecture arm64
-        install_packages gcc-aarch64-linux-gnu qemu-user-static {libc6,libgcc-s1,libseccomp2}:arm64 >&2
+        install_packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static {libc6,libgcc-s1,libseccomp2}:arm64 >&2
     fi
     # Of libseccomp-dev, only one architecture can be installed.
     ln -s /usr/lib/aarch64-linux-gnu/libseccomp.so.2 "$work/libseccomp.so"
@@ -55,6 +55,8 @@ put 755 "$program" /usr/bin/shoal
 strip "$root/usr/bin/shoal" 2>/dev/null || true
 put 644 deploy/package/shoal.service /usr/lib/systemd/system/shoal.service
 put 644 deploy/package/shoal-shutdown.service /usr/lib/systemd/system/shoal-shutdown.service
+put 644 deploy/package/00-shoal.network /usr/lib/systemd/network/00-shoal.network
+put 644 deploy/package/90-shoal.conf /usr/lib/NetworkManager/conf.d/90-shoal.conf
 put 644 deploy/package/daemon.toml /etc/shoal/daemon.toml
 put 644 deploy/prometheus/alerts.yml /usr/share/shoal/alerts.yml
 put 644 deploy/prometheus/dashboard.json /usr/share/shoal/dashboard.json

@@ -107,6 +107,8 @@ impl Agent {
             is_unfiltered: false,
             keeps_idle: false,
             rewrites: false,
+            has_ipv6: std::path::Path::new("/proc/sys/net/ipv6").exists(),
+            routing: Default::default(),
             closed: BTreeSet::new(),
             answering: BTreeSet::new(),
         };

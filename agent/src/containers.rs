@@ -178,7 +178,8 @@ mod tests {
             Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(ending)).unwrap()).desired = DesiredState::Shutdown;
         }
         let running = ContainerState::Running { pid: 1, started_at_ms: 1 };
-        let exited = ContainerState::Exited(Exit { code: 0, oom: false, finished_at_ms: 1, reason: None });
+        let exited =
+            ContainerState::Exited(Exit { code: 0, signal: None, oom: false, finished_at_ms: 1, reason: None });
         let containers = [
             (WorkloadId(2), running.clone()),
             (WorkloadId(3), exited.clone()),

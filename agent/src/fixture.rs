@@ -50,6 +50,7 @@ pub(crate) fn task(id: u64) -> TaskAssignment {
 pub(crate) fn container(id: u64) -> ContainerAssignment {
     ContainerAssignment {
         spec: RunSpec {
+            ipc_of: None,
             name: "db".parse().unwrap(),
             container: ContainerSpec { image: "db:1".to_owned(), ..ContainerSpec::default() },
             resources: Resources::default(),

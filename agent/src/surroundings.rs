@@ -81,11 +81,20 @@ fn conditions(space: Option<Space>, shuts_down: bool, before: &[Condition]) -> V
     // The condition clears only with more free space than it starts at, so that it does not flap and fill the Raft log.
     let was_low = before.iter().any(|condition| condition.is(Code::DiskLow));
     let is_low = |space: &Space| space.is_exhausted() || (was_low && space.free_bytes < space.reserve_bytes() * 5 / 4);
+    let lacks_inodes =
+        |space: &Space| space.lacks_inodes() || (was_low && space.free_inodes < space.reserve_inodes() * 5 / 4);
     if let Some(space) = space.filter(is_low) {
         let message = format!(
             "the disk of the data directory has fallen below {} MiB of free space, so images cannot be pulled; see \
              'shoal system df' and 'shoal system prune' on this host",
             space.reserve_bytes() >> 20
+        );
+        found.push(Condition::of(Code::DiskLow, &message, Effect::Avoid));
+    } else if let Some(space) = space.filter(lacks_inodes) {
+        let message = format!(
+            "the disk of the data directory has fallen below {} free inodes, so files cannot be created; see 'df -i' and \
+             'shoal system prune' on this host",
+            space.reserve_inodes()
         );
         found.push(Condition::of(Code::DiskLow, &message, Effect::Avoid));
     }
@@ -104,9 +113,17 @@ mod tests {
     fn a_disk_is_low_from_its_reserve_until_it_has_a_quarter_more() {
         let mut known = Vec::new();
         for (free_mib, is_low) in [(600, false), (511, true), (600, true), (640, false), (600, false)] {
-            let space = Space { total_bytes: 100 << 30, free_bytes: free_mib << 20 };
+            let space = Space { total_bytes: 100 << 30, free_bytes: free_mib << 20, ..Space::default() };
             known = conditions(Some(space), false, &known);
             assert_eq!(known.iter().any(|c| c.is(Code::DiskLow) && c.effect() == Effect::Avoid), is_low, "{free_mib}");
         }
+    }
+
+    #[test]
+    fn a_disk_without_free_inodes_is_low_unless_it_counts_none() {
+        let roomy = Space { total_bytes: 100 << 30, free_bytes: 50 << 30, ..Space::default() };
+        assert_eq!(conditions(Some(roomy), false, &[]), []);
+        let found = conditions(Some(Space { total_inodes: 1 << 20, free_inodes: 9_999, ..roomy }), false, &[]);
+        assert!(matches!(&found[..], [low] if low.is(Code::DiskLow) && low.effect() == Effect::Avoid));
     }
 }

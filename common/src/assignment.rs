@@ -36,7 +36,7 @@ use crate::{
 };
 
 pub use crate::delta::{MapDelta, Row, Table};
-pub use ingress::{FormerIngress, IngressAssignment, IngressHost};
+pub use ingress::{FormerIngress, IngressAssignment, IngressHost, IngressIndex};
 pub use tables::Store;
 
 /// The endpoints of one network. Clones share their common rows, so cloning and comparing cost only as much as they

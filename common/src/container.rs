@@ -37,6 +37,9 @@ pub struct RunSpec {
     pub links: Vec<ContainerLink>,
     #[serde(default, skip_serializing_if = "Kind::is_container")]
     pub kind: Kind,
+    /// `--ipc container:NAME`: the container of the same host whose IPC namespace and `/dev/shm` this one shares.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipc_of: Option<WorkloadId>,
 }
 
 /// What a [`RunSpec`] describes.

@@ -94,8 +94,8 @@ codes! {
         "The disk of a host's data directory is at least 85 % full, and has less than 20 GiB left.",
         "see 'shoal system df --node HOST', then run 'shoal system prune' there or enlarge the disk";
     DiskLow: Error,
-        "The free space of a host's data directory has fallen to its reserve. The host pulls no images, and gets only \
-         tasks that fit nowhere else.",
+        "The free space or the free inodes of a host's data directory have fallen to the reserve. The host pulls no \
+         images, and gets only tasks that fit nowhere else.",
         "see 'shoal system df --node HOST', then run 'shoal system prune' there or enlarge the disk";
     ClockSkew: Warning,
         "The clocks of a host and of its manager differ by more than 10 s. Certificates, schedules and the order of \
@@ -122,6 +122,15 @@ codes! {
         "A firewall rule of another program drops packets of containers on a host. A drop in any table is final, so \
          Shoal cannot overrule it.",
         "accept these packets in that firewall: 'nft list ruleset' or 'iptables-save' shows its rules";
+    RoutingBlocks: Error,
+        "A routing rule or a reverse path filter of a host keeps its published ports from answering, and Shoal cannot \
+         work around it.",
+        "make the change that the message names; 'ip rule' on HOST shows the rules";
+    PortDark: Warning,
+        "A host passes connections to a published port on to another host, and gets no answer. Its probe takes the way \
+         of a client's packet from there on.",
+        "on the other host, look for a firewall, a reverse path filter or a routing rule that drops the packets of the \
+         link shxfff; a firewall that admits only some clients has to admit the cluster's hosts too";
     PathBroken: Error,
         "Packets of an overlay leave one host, and do not reach the other, or do not come back.",
         "let UDP pass between these hosts in every firewall and security group: port 4789, or the tunnels' ports if \
@@ -207,6 +216,10 @@ codes! {
         "No host holds a floating address, or no host has the address to which a service's port is bound.",
         "if the holder is silent, start it or repair its link; otherwise choose an unused address in a subnet of the hosts, \
          and constraints that one of these hosts meets";
+    AddressHeldTwice: Error,
+        "Two hosts have one floating address, because neither hears the other's ARP or NDP messages. Clients probably \
+         reach neither. For a second after a network has healed, this is normal.",
+        "use a network that passes ARP and NDP for any address; in a cloud, use the provider's load balancer instead";
     StandbyMissing: Warning,
         "None of the other hosts that suit a floating address could take it from its holder. The message says why.",
         "repair the link of one of these hosts, start it, or make it active: shoal node update --availability active";

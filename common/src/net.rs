@@ -90,6 +90,12 @@ impl Mtu {
         let carrier = if encrypted { self.inside_wireguard(underlay) } else { self };
         carrier.inside_vxlan(underlay)
     }
+
+    /// Like [`Self::inside_overlay`], but not raised to the least MTU of a link.
+    pub fn room_in_overlay(self, underlay: IpAddr, encrypted: bool) -> u32 {
+        let overhead = Self::ETHERNET.0 - Self::ETHERNET.inside_overlay(underlay, encrypted).0;
+        self.0 - overhead
+    }
 }
 
 impl TryFrom<u32> for Mtu {

@@ -105,6 +105,7 @@ impl Level {
     pub const PREPARES_TASKS: Self = Self(6);
     pub const KNOWS_SILENCE: Self = Self(6);
     pub const KNOWS_DIRECTORIES: Self = Self(6);
+    pub const SHARES_IPC: Self = Self(6);
 }
 
 impl fmt::Display for Level {

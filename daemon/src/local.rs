@@ -192,11 +192,11 @@ impl LocalNode for Local {
     }
 
     async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Result<Response<pb::ImageReply>, Status> {
-        let pb::PullImageRequest { reference, platform } = request.into_inner();
+        let pb::PullImageRequest { reference, platform, login } = request.into_inner();
         let platform =
             Some(platform).filter(|platform| !platform.is_empty()).map(|platform| platform.parse()).transpose();
         let platform = platform.map_err(|e: Invalid| Status::invalid_argument(e.to_string()))?;
-        let image = self.images().pull_for(&reference, platform).await.map_err(refused)?;
+        let image = with_login(login, |login| self.images().pull_as(&reference, platform.clone(), login)).await?;
         Ok(Response::new(pb::ImageReply { image: Some(shown(&image, vec![reference])) }))
     }
 
@@ -237,7 +237,8 @@ impl LocalNode for Local {
     }
 
     async fn pin_image(&self, request: Request<pb::PinImageRequest>) -> Result<Response<pb::PinImageReply>, Status> {
-        let pinned = self.images().pinned(&request.into_inner().reference).await.map_err(refused)?;
+        let pb::PinImageRequest { reference, login } = request.into_inner();
+        let pinned = with_login(login, |login| self.images().pinned_as(&reference, login)).await?;
         // An image without a digest was loaded, not pulled. Other hosts may have loaded it for their own platforms.
         let platforms = pinned.platforms.iter().filter(|_| pinned.reference.contains('@'));
         let platforms = platforms.take(Placement::MAX_PLATFORMS).map(ToString::to_string).collect();
@@ -263,6 +264,18 @@ impl LocalNode for Local {
         request: Request<pb::RemoveImageRequest>,
     ) -> Result<Response<pb::RemoveImageReply>, Status> {
         self.disk().remove_image(request).await
+    }
+}
+
+/// Asks a registry with the client's login. Without one, or after a refusal, it asks with the cluster's.
+async fn with_login<T, F>(login: Option<pb::ClientLogin>, ask: impl Fn(Option<Login>) -> F) -> Result<T, Status>
+where
+    F: Future<Output = Result<T, shoal_image::Error>>,
+{
+    let Some(pb::ClientLogin { username, password }) = login else { return ask(None).await.map_err(refused) };
+    match ask(Some(Login { username, password })).await {
+        Err(first) if !first.is_transient() => ask(None).await.map_err(|_| refused(first)),
+        answer => answer.map_err(refused),
     }
 }
 

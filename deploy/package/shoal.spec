@@ -5,6 +5,8 @@ Release: 1
 Summary: Containers and networks over many hosts
 License: Apache-2.0
 Requires: ca-certificates, kmod, systemd
+# Since RHEL 10, it has br_netfilter.
+Recommends: kernel-modules-extra
 
 # The files are packed as they are.
 %global __os_install_post %{nil}
@@ -35,6 +37,9 @@ find %{buildroot} -type f -printf '/%%P\n' | sed 's,^/etc/,%%config(noreplace) /
 if [ -d /run/systemd/system ]; then
     /usr/lib/shoal/install.sh --check || :
     systemctl daemon-reload || :
+    # They must know that Shoal's links are not theirs, before the daemon creates one.
+    ! systemctl --quiet is-active systemd-networkd || networkctl reload || :
+    ! systemctl --quiet is-active NetworkManager || systemctl reload NetworkManager || :
     # After an upgrade, the new daemon takes over the running containers.
     ! systemctl --quiet is-enabled shoal || systemctl restart shoal || :
 fi

@@ -74,6 +74,7 @@ pub(crate) fn put(to: &mut Assignment, task: u64, endpoint: EndpointAssignment) 
 pub(crate) fn linked(network: NetworkId, links: Vec<ContainerLink>) -> ContainerAssignment {
     ContainerAssignment {
         spec: RunSpec {
+            ipc_of: None,
             name: "c".parse().unwrap(),
             container: ContainerSpec::default(),
             resources: Resources::default(),

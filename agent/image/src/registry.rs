@@ -54,9 +54,19 @@ impl Images {
 
     /// Like [`Self::pull`], for a given platform, even one that this host cannot run.
     pub async fn pull_for(&self, reference: &str, platform: Option<Platform>) -> Result<Image, Error> {
+        self.pull_as(reference, platform, None).await
+    }
+
+    /// Like [`Self::pull_for`], with a login in place of the cluster's.
+    pub async fn pull_as(
+        &self,
+        reference: &str,
+        platform: Option<Platform>,
+        login: Option<Login>,
+    ) -> Result<Image, Error> {
         let image: Reference = reference.parse()?;
         let flight = flight(&image, platform.as_ref());
-        let start = |meter| pull(self.clone(), image.clone(), platform, meter);
+        let start = |meter| pull(self.clone(), image.clone(), platform, login, meter);
         let (_, pulled) = self.pulls().flights.join(&flight, Meter::default(), start);
         pulled.await.map_err(|failure| failed(image.to_string(), &failure))
     }
@@ -83,13 +93,18 @@ impl Images {
     /// was loaded into this host gets no digest. A reference that has a digest stays as it is, even if the registry is
     /// unreachable.
     pub async fn pinned(&self, reference: &str) -> Result<Pinned, Error> {
+        self.pinned_as(reference, None).await
+    }
+
+    /// Like [`Self::pinned`], with a login in place of the cluster's.
+    pub async fn pinned_as(&self, reference: &str, login: Option<Login>) -> Result<Pinned, Error> {
         let image: Reference = reference.parse()?;
         if let Some(loaded) = self.resolve(reference)?.filter(|image| !self.pulled_mark(&image.id).exists()) {
             let platform = Platform::new(&loaded.config.os, &loaded.config.architecture, "");
             return Ok(Pinned { reference: reference.to_owned(), platforms: platform.into_iter().collect() });
         }
         let failed = |failure| failed(reference.to_owned(), &failure);
-        let remote = match self.pulls().remote(&image).await {
+        let remote = match self.pulls().remote(&image, login).await {
             Ok(remote) => remote,
             Err(_) if image.digest().is_some() => {
                 return Ok(Pinned { reference: reference.to_owned(), platforms: vec![] });
@@ -118,9 +133,10 @@ async fn pull(
     images: Images,
     image: Reference,
     platform: Option<Platform>,
+    login: Option<Login>,
     meter: Arc<Meter>,
 ) -> Result<Image, Failure> {
-    let remote = Arc::new(images.pulls().remote(&image).await?);
+    let remote = Arc::new(images.pulls().remote(&image, login).await?);
     let catalog = Catalog { remote: &remote, cache: &images.pulls().cache };
     let digest = catalog.digest(&image).await?;
     let Chosen { config, layers } = catalog.choose(&digest, platform.as_ref()).await?;

@@ -209,6 +209,30 @@ impl Kernel {
         blocking(move || firewall::foreign(inner.host()).map_err(failed)).await
     }
 
+    /// The routing rules of other programs in the host's namespace.
+    pub async fn other_routing(&self) -> Result<shoal_plan::routing::others::OtherRouting, Error> {
+        let inner = self.inner.clone();
+        let failed = |source| Error::Observe { ns: Ns::Host, what: "routing rules", source };
+        let rules =
+            blocking(move || crate::netlink::routing::others(&mut inner.host().route()).map_err(failed)).await?;
+        Ok(shoal_plan::routing::others::OtherRouting::of(&rules))
+    }
+
+    /// Those of the host's links that have a strict reverse path filter.
+    pub async fn strict_links(
+        &self,
+        mut links: Vec<shoal_common::LinkName>,
+    ) -> Result<Vec<shoal_common::LinkName>, Error> {
+        let inner = self.inner.clone();
+        let filter = |link: &str| crate::sysctl::number(&format!("net/ipv4/conf/{link}/rp_filter"));
+        // The kernel takes the larger of the two values, and 2 means a loose filter.
+        let read = move || {
+            links.retain(|link| filter("all").max(filter(link.as_str())) == Some(1));
+            links
+        };
+        blocking(move || inner.host().enter(read).map_err(|source| Error::Sysctl { ns: Ns::Host, source })).await
+    }
+
     /// How full the kernel's tables are.
     pub async fn capacity(&self) -> Result<Capacity, Error> {
         let inner = self.inner.clone();

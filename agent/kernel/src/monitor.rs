@@ -168,6 +168,7 @@ const RTM_NEWROUTE: u16 = 24;
 const RTM_DELROUTE: u16 = 25;
 const RTM_NEWNEIGH: u16 = 28;
 const RTM_DELNEIGH: u16 = 29;
+const RTM_NEWRULE: u16 = 32;
 const RTM_DELRULE: u16 = 33;
 const RTM_NEWNETCONF: u16 = 80;
 const RTM_DELNETCONF: u16 = 81;
@@ -185,6 +186,8 @@ const CLONED: u32 = 0x200;
 fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
     match kind {
         RTM_NEWLINK | RTM_DELLINK | RTM_NEWNETCONF | RTM_DELNETCONF | RTM_DELRULE => true,
+        // Our own rules must come before a new one.
+        RTM_NEWRULE => ns == Ns::Host,
         RTM_NEWADDR if renews_floating(payload) => false,
         // The kernel adds its own link-local addresses some time after a link is up. They are not changes.
         RTM_NEWADDR | RTM_DELADDR => !v6_of(payload).is_some_and(|ip| is_kernels(ns, ip)),

@@ -84,10 +84,18 @@ pub(crate) fn wanted(of: &Namespace) -> BTreeSet<String> {
     // New connections to a container are accepted only through a published port, so only after DNAT.
     let there = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT";
     let of_links = links.iter().flat_map(|link| [format!("-i {link}"), format!("-o {link} {there}")]);
-    let mesh_ports = of
-        .mesh_ports
-        .iter()
-        .map(|(transport, port)| format!("-p {transport} -m conntrack --ctstate DNAT --ctorigdstport {port}"));
+    // A range of ports takes one rule.
+    let mut ranges: Vec<(Protocol, u16, u16)> = Vec::new();
+    for &(transport, port) in of.mesh_ports.iter() {
+        match ranges.last_mut() {
+            Some((same, _, last)) if *same == transport && *last + 1 == port => *last = port,
+            _ => ranges.push((transport, port, port)),
+        }
+    }
+    let mesh_ports = ranges.into_iter().map(|(transport, first, last)| {
+        let ports = if first == last { first.to_string() } else { format!("{first}:{last}") };
+        format!("-p {transport} -m conntrack --ctstate DNAT --ctorigdstport {ports}")
+    });
     of_links.chain(mesh_ports).collect()
 }
 

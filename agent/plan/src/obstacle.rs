@@ -10,11 +10,17 @@ pub enum Obstacle {
     NameTaken(LinkName),
     /// A link in mode passthru takes every frame that arrives at its parent, including the host's own.
     CutsOff { parent: LinkName, addresses: BTreeSet<IpAddr> },
+    /// The link's network has IPv6, and the kernel has none.
+    NoIpv6,
 }
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Obstacle::NoIpv6 => f.write_str(
+                "the network has IPv6, and this host's kernel has none: boot it without ipv6.disable=1, or use a network \
+                 without --ipv6",
+            ),
             Obstacle::NameTaken(link) => write!(
                 f,
                 "this host has a link {link} that is not shoal's: give the network's bridge another name, or remove \

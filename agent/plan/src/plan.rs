@@ -62,6 +62,7 @@ pub fn plan(desired: &World, actual: &World, observed: &BTreeSet<Ns>) -> Vec<Op>
     let nothing = Namespace::default();
     for (ns, want) in &wanted {
         let have = now.namespaces.get(ns).map_or(&nothing, |have| &**have);
+        steps.refused.extend(want.refused.clone().map(|(link, why)| Op::Impossible { ns: *ns, link, why }));
         settings(*ns, want, have, &mut steps);
         for (name, link) in &want.links {
             if let Some(have) = have.links.get(name) {
@@ -99,6 +100,7 @@ struct Steps {
     up: Vec<Op>,
     entries: Vec<Op>,
     add_routes: Vec<Op>,
+    del_rules: Vec<Op>,
     hand_over: Vec<Op>,
     add_tables: Vec<Op>,
     lead_there: Vec<Op>,
@@ -139,6 +141,8 @@ impl Steps {
             self.entries,
             // Routes come after `up`, because the kernel refuses a route over a link that is down.
             self.add_routes,
+            // A routing rule that moves to another priority must not be missing meanwhile.
+            self.del_rules,
             self.hand_over,
             // Tables come after the FDB and neighbour entries of their new backends.
             self.add_tables,
@@ -412,8 +416,10 @@ fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
     if have.routing != want.routing
         && let Some(link) = routing::link(ns)
     {
-        let gone = have.routing.difference(&want.routing);
-        steps.del_routes.extend(gone.map(|old| Op::DelRouting { ns, link: link.clone(), routing: *old }));
+        for old in have.routing.difference(&want.routing) {
+            let step = if old.via().is_some() { &mut steps.del_routes } else { &mut steps.del_rules };
+            step.push(Op::DelRouting { ns, link: link.clone(), routing: *old });
+        }
         let come = want.routing.difference(&have.routing);
         steps.add_routes.extend(come.map(|new| Op::AddRouting { ns, link: link.clone(), routing: *new }));
     }

@@ -1,5 +1,7 @@
-//! Policy routing by packet marks. It carries the answers of a serving host ([`crate::mesh`]), and fragments that leave
-//! a sandbox.
+//! Policy routing by packet marks. It carries the answers of a serving host ([`crate::mesh`]), fragments that leave a
+//! sandbox, and the answers of published ports on a host that routes by source address ([`others`]).
+
+pub mod others;
 
 use shoal_common::LinkName;
 use std::net::IpAddr;
@@ -8,9 +10,12 @@ use crate::{ip::Ip, mesh, names, ns::Ns};
 
 /// The bit of a packet's mark that routes it by [`TABLE`].
 pub const RETURNS: u32 = 0x1000_0000;
-/// The bit that is set together with [`RETURNS`] on the client's packets. They are routed as usual, and only the
-/// reverse path check uses [`TABLE`]. So a host needs no route to the client.
+/// The bit that exempts a lookup from [`TABLE`] if its packet comes from the mesh. The client's packets have it: they
+/// are routed as usual, and only their reverse path check uses [`TABLE`], so a host needs no route to the client. Answers
+/// have it for the opposite reason: their reverse path check looks from the mesh's side, and must find the container.
 pub const ARRIVES: u32 = 0x0800_0000;
+/// The bits of a packet's mark that hold the number of a [`others::SourceTable`].
+pub const SOURCE_TABLE: u32 = 0x0700_0000;
 /// The routing table of marked packets. The digits are "sh" in ASCII, hex.
 pub const TABLE: u32 = 7368;
 /// The MTU that every IPv6 path supports (RFC 8200 §5).
@@ -23,22 +28,31 @@ pub enum Routing {
     Gateway(IpAddr),
     /// The default route of [`TABLE`], limited to [`NARROW_MTU`].
     Narrow(IpAddr),
-    /// The rule for [`ARRIVES`].
-    Arriving(Ip),
-    /// The rule for [`RETURNS`].
-    Returning(Ip),
+    /// The rule for [`ARRIVES`], with its priority.
+    Arriving(Ip, u32),
+    /// The rule for [`RETURNS`], with its priority.
+    Returning(Ip, u32),
+    /// The rule that sends packets with this `mark` in [`SOURCE_TABLE`] to a table of the host's operator.
+    Answering { ip: Ip, priority: u32, mark: u32, table: u32 },
 }
 
 impl Routing {
-    /// The priorities of the rules. They come before the rules with which VPN clients capture all traffic.
+    /// The priorities of the rules, unless another program has an earlier rule ([`others::OtherRouting::priority`]).
     pub const ARRIVING: u32 = 73;
     pub const RETURNING: u32 = 74;
+
+    pub fn ip(self) -> Ip {
+        match self {
+            Self::Gateway(via) | Self::Narrow(via) => Ip::of(via),
+            Self::Arriving(ip, _) | Self::Returning(ip, _) | Self::Answering { ip, .. } => ip,
+        }
+    }
 
     /// The next hop, if this is a route.
     pub fn via(self) -> Option<IpAddr> {
         match self {
             Self::Gateway(via) | Self::Narrow(via) => Some(via),
-            Self::Arriving(_) | Self::Returning(_) => None,
+            Self::Arriving(..) | Self::Returning(..) | Self::Answering { .. } => None,
         }
     }
 }

@@ -9,9 +9,11 @@ use std::{
 };
 
 use crate::{
+    ip::Ip,
     link_record::LinkRecord,
     nft::{Family, Flow, Protocol, Table},
     ns::Ns,
+    obstacle::Obstacle,
     routing::Routing,
     shared::{Set, Shared},
 };
@@ -70,7 +72,9 @@ pub struct Namespace {
     /// The conntrack entries, without duplicates. Only observed in the host's namespace and in sandboxes.
     pub flows: BTreeSet<Flow>,
     /// Desired in the host's namespace: published ports whose connections may lead to other hosts.
-    pub mesh_ports: BTreeSet<(Protocol, u16)>,
+    pub mesh_ports: Shared<BTreeSet<(Protocol, u16)>>,
+    /// Desired: a link that this host cannot give the namespace, and why.
+    pub refused: Option<(LinkName, Obstacle)>,
     /// Set in a desired namespace whose containers may configure it.
     pub self_managed: Option<SelfManaged>,
     /// The address families that the host must forward. Only set in the host's desired namespace.
@@ -98,6 +102,19 @@ impl Namespace {
     /// The host's namespace, if nothing is wanted in it.
     pub(crate) fn empty_host() -> Self {
         Self { loopback_up: true, ..Self::default() }
+    }
+
+    /// Removes what a kernel without IPv6 refuses. Rules for IPv6 stay, and never match.
+    pub(crate) fn strip_ipv6(&mut self) {
+        self.sysctls.retain(|path, _| !path.starts_with("net/ipv6/"));
+        self.routes.retain(|route| route.to.addr().is_ipv4());
+        self.routing.retain(|part| part.ip() == Ip::V4);
+        for link in self.links.values_mut() {
+            if link.addresses.iter().any(|it| it.addr().is_ipv6()) || link.neighbours.iter().any(|it| it.ip.is_ipv6()) {
+                link.addresses.retain(|address| address.addr().is_ipv4());
+                link.neighbours = link.neighbours.iter().filter(|it| it.ip.is_ipv4()).copied().collect();
+            }
+        }
     }
 }
 

@@ -68,6 +68,9 @@ pub struct Options {
     pub stop_signal: Option<String>,
     /// Uses the supervisor's network namespace, which is the host's, instead of `netns`.
     pub host_network: bool,
+    /// The container whose IPC namespace and `/dev/shm` this one joins. It must run at each start of this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ipc_of: Option<String>,
     /// Whether data that the container syncs to its root file system survives a power cut. If not, syncs are ignored, which is
     /// faster and suits containers that are never restarted.
     pub durable: bool,
@@ -123,6 +126,9 @@ pub enum MountSource {
 pub struct Exit {
     /// The exit code as a shell reports it. For a killed container, it is 128 plus the signal.
     pub code: i32,
+    /// The signal that killed the first process. A process can also exit with a code above 128 by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<i32>,
     /// The kernel killed a process of the container because of its memory limit.
     pub oom: bool,
     pub finished_at_ms: u64,

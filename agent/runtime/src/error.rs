@@ -67,6 +67,8 @@ pub enum Error {
     },
     #[error("the exit code of {command:?} in container {container} is lost")]
     Lost { container: String, command: String },
+    #[error("the output of container {0} is incomplete: its supervisor closed the connection before the end")]
+    CutOff(String),
     #[error("cannot send signal {signal} to container {container}")]
     Signal {
         container: String,

@@ -35,6 +35,9 @@ pub struct LogLine {
     /// Whether no newline followed: the line continues, or the output has ended. Earlier releases did not record this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// This is no line of the container, but a notice that this reader has missed lines.
+    #[serde(skip)]
+    pub missed: bool,
 }
 
 /// The n-th file of a log. 0 is the one being written.
@@ -68,5 +71,11 @@ pub(crate) fn lost(lines: u64, why: &str) -> LogLine {
         if lines == 1 { "line" } else { "lines" },
         if lines == 1 { "is" } else { "are" }
     );
-    LogLine { time_ms: crate::container::record::now_ms(), stream: LogStream::Stderr, text, partial: false }
+    LogLine {
+        time_ms: crate::container::record::now_ms(),
+        stream: LogStream::Stderr,
+        text,
+        partial: false,
+        missed: false,
+    }
 }

@@ -51,12 +51,22 @@ pub(crate) fn send(process: &OwnedFd, signal: i32) -> rustix::io::Result<()> {
     pidfd_send_signal(process, unsafe { Signal::from_raw_nonzero_unchecked(signal) })
 }
 
-/// Reaps a child that has ended, and returns its pid and its exit code as a shell reports it. Returns `None` if all
-/// children still run, and ECHILD if there are none. nix is not used, because it loses the status of a child that a
-/// real-time signal has ended.
-pub(crate) fn reap() -> rustix::io::Result<Option<(i32, i32)>> {
-    let code = |status: WaitStatus| status.exit_status().unwrap_or(128 + status.terminating_signal().unwrap_or(0));
-    Ok(wait(WaitOptions::NOHANG)?.map(|(pid, status)| (pid.as_raw_pid(), code(status))))
+/// How a process ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ended {
+    /// The exit code as a shell reports it: after a signal, 128 plus its number.
+    pub(crate) code: i32,
+    pub(crate) signal: Option<i32>,
+}
+
+/// Reaps a child that has ended, and returns its pid. Returns `None` if all children still run, and ECHILD if there are
+/// none. nix is not used, because it loses the status of a child that a real-time signal has ended.
+pub(crate) fn reap() -> rustix::io::Result<Option<(i32, Ended)>> {
+    let ended = |status: WaitStatus| {
+        let signal = status.terminating_signal();
+        Ended { code: status.exit_status().unwrap_or(128 + signal.unwrap_or(0)), signal }
+    };
+    Ok(wait(WaitOptions::NOHANG)?.map(|(pid, status)| (pid.as_raw_pid(), ended(status))))
 }
 
 /// When a process started, in clock ticks since boot; `None` if there is no such process.

@@ -58,7 +58,10 @@ const MASKED: &[&str] = &[
 const READONLY: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// POSIX shared memory consists of files in this directory, so sharing an IPC namespace does not share it.
-const SHM: &str = "/dev/shm";
+pub(crate) const SHM: &str = "/dev/shm";
+/// Where the supervisor mounts the IPC namespace and the shared memory of another container, in this one's directory.
+pub(crate) const SHARED_IPC: &str = "shared-ipc";
+pub(crate) const SHARED_SHM: &str = "shared-shm";
 
 /// The group that owns terminals. It has this ID on every distribution.
 const TTY: u32 = 5;
@@ -127,9 +130,12 @@ pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
 pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, bounding: &[&str]) -> Value {
     let options = &record.options;
     let shared = options.tuning.host;
-    let own = [("pid", !shared.pid), ("ipc", !shared.ipc), ("uts", true), ("mount", true)];
+    let own = [("pid", !shared.pid), ("ipc", !shared.ipc && options.ipc_of.is_none()), ("uts", true), ("mount", true)];
     let mut namespaces: Vec<Value> =
         own.iter().filter(|(_, is_own)| *is_own).map(|(kind, _)| json!({ "type": kind })).collect();
+    if options.ipc_of.is_some() {
+        namespaces.push(json!({ "type": "ipc", "path": dir.at(SHARED_IPC) }));
+    }
     if !options.host_network {
         namespaces.push(json!({ "type": "network", "path": record.netns }));
     }
@@ -213,7 +219,10 @@ fn mounts(record: &Record, dir: &Dir, host: &HostSupport) -> Vec<Value> {
     if host.cgroups != Cgroups::None {
         out.push(mount("/sys/fs/cgroup", "cgroup", &["nosuid", "noexec", "nodev", "relatime", access]));
     }
-    if record.options.tuning.host.ipc && Path::new(SHM).is_dir() {
+    if record.options.ipc_of.is_some() {
+        out.retain(|usual| usual["destination"] != SHM);
+        out.push(file(SHM, SHARED_SHM));
+    } else if record.options.tuning.host.ipc && Path::new(SHM).is_dir() {
         out.retain(|usual| usual["destination"] != SHM);
         out.push(json!({ "destination": SHM, "type": "bind", "source": SHM, "options": ["rbind", "rprivate"] }));
     }

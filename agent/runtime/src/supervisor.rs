@@ -9,6 +9,7 @@
 pub(crate) mod exec;
 mod fence;
 mod init;
+mod ipc;
 mod payload;
 mod pump;
 mod stop;
@@ -58,7 +59,7 @@ use crate::{
 use fence::Fence;
 use init::Parent;
 use payload::{Confined, Payload, Streams};
-use pump::{Pump, Slow};
+use pump::{Owner, Pump};
 use stop::{Stop, Terminations};
 
 /// The exit code of a container that never ran. Docker uses the same one.
@@ -127,7 +128,7 @@ fn supervise_container(dir: &Path) -> ExitCode {
             if matches!(dir.exit(), Ok(None)) {
                 let reason = Some(reason.clone());
                 let code = if fault == Fault::Other { CODE_NOT_STARTED } else { fault.exit_code() };
-                let exit = Exit { code, oom: false, finished_at_ms: now_ms(), reason };
+                let exit = Exit { code, signal: None, oom: false, finished_at_ms: now_ms(), reason };
                 let _ = dir.write_exit(&exit);
             }
             if let Some(mut report) = output {
@@ -200,6 +201,9 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     shoal_image::paths::make_directory(&root, &record.cwd).map_err(os("create the working directory"))?;
     let socket = socket::Listeners::of(record).map_err(os("create the container's socket"))?;
     mounts::attach(record, dir)?;
+    if let Some(other) = &record.options.ipc_of {
+        ipc::borrow(other, dir)?;
+    }
     write_files(record, dir)?;
 
     // Save our own OOM score. libcontainer overwrites it with the container's, so that the container inherits it.
@@ -252,7 +256,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let grace = record.stop_grace.unwrap_or(ContainerSpec::DEFAULT_STOP_GRACE);
     let stop = Stop::when_terminated(terminations, record.stop_signal, grace);
     let listener = ends::listen(&record.attach).map_err(os("listen for attach connections"))?;
-    let pump = Pump::new(ends, Slow::Drop).log_to(log).with_stop(Some(stop));
+    let pump = Pump::new(ends, Owner::Nobody).log_to(log).with_stop(Some(stop));
     let mut pump = pump.listen(listener).map_err(os("listen for attach connections"))?;
     if let Some(client) = client {
         pump.add(client);
@@ -310,7 +314,8 @@ fn write_files(record: &Record, dir: &Dir) -> Result<(), Failure> {
 impl Running {
     /// Waits for the end of the first process, and records it. The caller must then notify the attached clients.
     fn wait(mut self, record: &Record, dir: &Dir) -> Result<(Pump, i32), Failure> {
-        let code = self.pump.run(self.started.pid, &self.pidfd).map_err(os("wait for the container"))?;
+        let process::Ended { code, signal } =
+            self.pump.run(self.started.pid, &self.pidfd).map_err(os("wait for the container"))?;
         let is_fenced = self.fence.take().is_some_and(|fence| fence.has_killed());
         let oom = cgroup::oom_killed(&record.cgroup);
         // Anything that remains here is removed with the container.
@@ -319,7 +324,7 @@ impl Running {
         let _ = fs::remove_file(&record.attach);
         let reason = self.pump.has_stopped_it().then_some(Exit::SHUTDOWN);
         let reason = reason.or(is_fenced.then_some(Exit::FENCED)).map(str::to_owned);
-        let exit = Exit { code, oom, finished_at_ms: now_ms(), reason };
+        let exit = Exit { code, signal, oom, finished_at_ms: now_ms(), reason };
         let mut tries = 0..EXIT_TRIES;
         while let Err(e) = dir.write_exit(&exit) {
             // Without the exit status, the container counts as lost, and a successful job would run again.

@@ -180,7 +180,7 @@ mod tests {
         let running = (DB, ContainerState::Running { pid: 7, started_at_ms: 3_000 });
         let reports = [report(Phase::Running, None)];
         assert_eq!(seen(only(&assignment, &reports, &[running])), ("running".to_owned(), None, 3_000, 1));
-        let exit = Exit { code: 3, oom: false, finished_at_ms: 4_000, reason: None };
+        let exit = Exit { code: 3, signal: None, oom: false, finished_at_ms: 4_000, reason: None };
         let (reports, there) = ([report(Phase::Exited, Some(3))], [(DB, ContainerState::Exited(exit))]);
         assert_eq!(seen(only(&assignment, &reports, &there)), ("exited".to_owned(), Some(3), 4_000, 0));
         let restarting = [report(Phase::Restarting, Some(3))];

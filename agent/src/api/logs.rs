@@ -89,6 +89,7 @@ fn read_now(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Status> {
             stderr: line.stream == LogStream::Stderr,
             line: line.text.into_bytes(),
             partial: line.partial,
+            missed: line.missed,
         }),
         Err(error) => Err(Status::internal(chain(&error))),
     });

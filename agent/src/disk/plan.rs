@@ -30,6 +30,8 @@ impl Marks {
         let used = space.total_bytes.saturating_sub(space.free_bytes);
         let above = |percent: u8| used.saturating_sub(space.total_bytes / 100 * u64::from(percent));
         let by_marks = if above(self.high_percent) > 0 { above(self.low_percent) } else { 0 };
+        // Images do not record their number of files. So each round frees a twentieth, until inodes are free again.
+        let by_marks = if space.lacks_inodes() { by_marks.max(used / 20) } else { by_marks };
         by_marks.max(incoming_bytes.saturating_add(space.reserve_bytes()).saturating_sub(space.free_bytes))
     }
 }
@@ -164,7 +166,7 @@ mod tests {
             (Marks { high_percent: 99, low_percent: 98 }, 30, 0, 20),
             (off, 0, 400, 0),
         ] {
-            let space = Space { total_bytes: 1000, free_bytes };
+            let space = Space { total_bytes: 1000, free_bytes, ..Space::default() };
             assert_eq!(marks.excess_bytes(space, incoming), excess, "{marks:?} {free_bytes} {incoming}");
         }
     }

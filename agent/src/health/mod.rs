@@ -1,6 +1,7 @@
 //! What a host has found out about its own health. [`crate::probes`] keeps it up to date.
 
 mod paths;
+mod ports;
 
 use shoal_common::{WorkloadId, condition::Condition, finding::Code};
 use shoal_plan::Publisher;
@@ -8,6 +9,7 @@ use shoal_proto::pb;
 use std::net::SocketAddr;
 
 pub(crate) use paths::Paths;
+pub(crate) use ports::Ports;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct HealthReport {

@@ -123,6 +123,11 @@ impl Paths {
         }
     }
 
+    /// Whether the last probe of a path to this host has failed.
+    pub(crate) fn fails_to(&self, node: NodeId) -> bool {
+        self.0.iter().any(|((_, peer), it)| *peer == node && it.failures > 0)
+    }
+
     /// Lists the paths whose result is known: they have passed, or count as broken.
     pub(crate) fn probed(&self) -> Vec<pb::ProbedPath> {
         let known = self.0.iter().filter(|(_, it)| it.has_passed || it.fault.is_some());

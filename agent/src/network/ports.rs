@@ -5,10 +5,12 @@
 //! and nothing else.
 
 use shoal_common::{ServiceId, WorkloadId, chain};
-use shoal_plan::{Listener, Listeners, Publisher};
+use shoal_plan::{Listener, Listeners, Publisher, Shared};
+use shoal_rt::mutex::lock;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
+    sync::Mutex,
     time::Duration,
 };
 use tokio::{sync::watch, time::sleep};
@@ -23,6 +25,7 @@ const EXPECT_AGAIN: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
 type Wanted = BTreeMap<Listener, Vec<SocketAddr>>;
+type Open = Shared<BTreeSet<Listener>>;
 
 /// The answer to the last request for ports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +33,7 @@ pub(crate) struct PortStatus {
     /// Whether this daemon has no answer yet. The resolver still listens at the ports that an earlier daemon asked for.
     pub(crate) unasked: bool,
     /// The ports at which the resolver listens, or fails to for a harmless reason, such as a host without IPv6.
-    open: BTreeSet<Listener>,
+    open: Open,
     /// Ports that cannot be published, and why: mostly, another program of this host has them.
     closed: BTreeMap<Listener, PortError>,
 }
@@ -53,8 +56,9 @@ pub(crate) struct Ports {
     resolver: Client,
     /// `None` until the reconciler has an assignment.
     wanted: watch::Sender<Option<Wanted>>,
-    /// The container or service that publishes each port.
-    publishers: BTreeMap<Listener, Publisher>,
+    listeners: Shared<Listeners>,
+    /// The last result of [`Self::not_open`], after the open ports from which it was computed.
+    not_open: Mutex<Option<(Open, Vec<Listener>)>>,
     status: watch::Sender<PortStatus>,
 }
 
@@ -69,7 +73,13 @@ pub(crate) struct Requester {
 impl Ports {
     pub(crate) fn new(resolver: Client) -> Self {
         let status = watch::Sender::new(PortStatus { unasked: true, ..PortStatus::default() });
-        Self { resolver, wanted: watch::Sender::default(), publishers: BTreeMap::new(), status }
+        Self {
+            resolver,
+            wanted: watch::Sender::default(),
+            listeners: Shared::default(),
+            not_open: Mutex::default(),
+            status,
+        }
     }
 
     /// Returns the loop that sends the requests. The caller must run it.
@@ -82,9 +92,13 @@ impl Ports {
         self.status.subscribe()
     }
 
-    pub(crate) fn want(&mut self, listeners: &Listeners) {
-        self.publishers = listeners.iter().map(|(listener, behind)| (*listener, behind.publisher)).collect();
-        let wanted: Wanted = listeners.iter().map(|(listener, behind)| (*listener, behind.to.clone())).collect();
+    pub(crate) fn want(&mut self, listeners: Shared<Listeners>) {
+        if listeners == self.listeners && self.wanted.borrow().is_some() {
+            self.listeners = listeners;
+            return;
+        }
+        (self.listeners, self.not_open) = (listeners, Mutex::default());
+        let wanted: Wanted = self.listeners.iter().map(|(listener, behind)| (*listener, behind.to.clone())).collect();
         self.wanted.send_if_modified(|before| {
             let news = before.as_ref() != Some(&wanted);
             *before = Some(wanted);
@@ -92,17 +106,32 @@ impl Ports {
         });
     }
 
+    fn publisher(&self, listener: &Listener) -> Option<Publisher> {
+        self.listeners.get(listener).map(|behind| behind.publisher)
+    }
+
+    /// The wanted ports at which the resolver does not listen. Each pass asks, so the result is kept.
+    fn not_open(&self, status: &PortStatus) -> Vec<Listener> {
+        let mut known = lock(&self.not_open);
+        known.take_if(|(open, _)| *open != status.open);
+        let (open, rest) = known.get_or_insert_with(|| {
+            (status.open.clone(), self.listeners.keys().filter(|it| !status.open.contains(it)).copied().collect())
+        });
+        open.clone_from(&status.open);
+        rest.clone()
+    }
+
     /// Published ports that the firewall must not forward.
     pub(crate) fn shut(&self) -> BTreeSet<Listener> {
         let status = self.status.borrow();
-        self.publishers.keys().filter(|listener| status.is_shut(listener)).copied().collect()
+        self.not_open(&status).into_iter().filter(|listener| status.is_shut(listener)).collect()
     }
 
     /// Containers that cannot have one of their ports, and why.
     pub(crate) fn closed(&self) -> BTreeMap<WorkloadId, String> {
         let status = self.status.borrow();
-        let closed = status.closed.iter().filter_map(|(listener, why)| match self.publishers.get(listener)? {
-            Publisher::Container(id) => Some((*id, why.to_string())),
+        let closed = status.closed.iter().filter_map(|(listener, why)| match self.publisher(listener)? {
+            Publisher::Container(id) => Some((id, why.to_string())),
             Publisher::Service(_) => None,
         });
         closed.collect()
@@ -113,7 +142,7 @@ impl Ports {
     pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Publisher, String)> {
         let status = self.status.borrow();
         let mut once = BTreeSet::new();
-        let is_of_service = |listener| matches!(self.publishers.get(listener), Some(Publisher::Service(_)));
+        let is_of_service = |listener| matches!(self.publisher(listener), Some(Publisher::Service(_)));
         let is_translated = |why: &PortError| *why == PortError::Elsewhere(advertised);
         let faults = status
             .closed
@@ -125,17 +154,18 @@ impl Ports {
                 if is_translated(why) { "; a router translates it, so bind the port to the private one" } else { "" };
             format!("port {} is not published here: {why}{hint}", listener.at.port())
         };
-        closed.filter_map(|(listener, why)| Some((*self.publishers.get(listener)?, sentence(listener, why)))).collect()
+        closed.filter_map(|(listener, why)| Some((self.publisher(listener)?, sentence(listener, why)))).collect()
     }
 
     /// Containers and services with a port that the resolver has not answered for yet.
     pub(crate) fn pending(&self) -> Pending {
         let status = self.status.borrow();
         let mut pending = Pending::default();
-        for (_, publisher) in self.publishers.iter().filter(|(listener, _)| status.is_pending(listener)) {
+        let unanswered = self.not_open(&status).into_iter().filter(|listener| status.is_pending(listener));
+        for publisher in unanswered.filter_map(|listener| self.publisher(&listener)) {
             match publisher {
-                Publisher::Container(id) => drop(pending.containers.insert(*id)),
-                Publisher::Service(id) => drop(pending.services.insert(*id)),
+                Publisher::Container(id) => drop(pending.containers.insert(id)),
+                Publisher::Service(id) => drop(pending.services.insert(id)),
             }
         }
         pending
@@ -163,6 +193,9 @@ impl Requester {
                 // The answer counts only if the resolver process has not ended meanwhile.
                 Ok(closed) if *ended.borrow() == number => {
                     let pause = if closed.values().any(PortError::is_elsewhere) { EXPECT_AGAIN } else { TRY_AGAIN };
+                    // A request costs time for each port, so a large one is repeated less often, unless a port waits for it.
+                    let pause =
+                        if closed.is_empty() { pause.mul_f64((wanted.len() as f64 / 1000.0).max(1.0)) } else { pause };
                     let again = (!wanted.is_empty()).then_some(pause);
                     self.note(wanted, closed);
                     again
@@ -188,7 +221,7 @@ impl Requester {
     }
 
     fn note(&self, wanted: Wanted, closed: BTreeMap<Listener, PortError>) {
-        let open = wanted.into_keys().filter(|listener| !closed.contains_key(listener)).collect();
+        let open = BTreeSet::from_iter(wanted.into_keys().filter(|listener| !closed.contains_key(listener))).into();
         self.status.send_if_modified(|before| {
             for (listener, why) in closed.iter().filter(|(listener, _)| !before.closed.contains_key(listener)) {
                 match why {
@@ -219,7 +252,7 @@ mod tests {
             .map(|port| Listener { transport: Protocol::Tcp, at: SocketAddr::new([0, 0, 0, 0].into(), port) });
         let status = PortStatus {
             unasked: false,
-            open: [open].into(),
+            open: BTreeSet::from([open]).into(),
             closed: [(closed, PortError::Elsewhere(closed.at.ip()))].into(),
         };
         assert_eq!([open, closed, new].map(|l| status.is_shut(&l)), [false, true, true]);

@@ -17,7 +17,7 @@ use shoal_common::{
 };
 use shoal_kernel::{Kernel, OpError};
 use shoal_plan::{
-    Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network, listeners, lost_leads, plan, recognise,
+    Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network, lost_leads, plan, recognise,
 };
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;
@@ -228,13 +228,17 @@ impl Reconciler {
         let mut changed = BTreeSet::new();
         let mut assumed = World::default();
         let mut other_underlay = due.concerns(Ns::Host) && self.observe_underlay().await;
+        // Any pass that observes the host's namespace clears its notification, so none may miss a new rule.
+        if self.first || due.concerns(Ns::Host) || self.dirty.contains(&Ns::Host) {
+            other_underlay |= self.observe_other_routing().await;
+        }
         if self.first || due == Due::Everything {
             other_underlay |= self.observe_input_rules().await;
         }
         let is_new = !Arc::ptr_eq(&assignment, &self.planned);
         let is_other = namespaces != self.namespaces || (is_new && !is_same_network(&self.planned, &assignment));
         if is_other || self.first {
-            self.ports.want(&listeners(&assignment, &self.facts, &namespaces.wanted));
+            self.ports.want(self.worlds.listeners(&assignment, &self.facts, &namespaces.wanted));
         }
         if self.first {
             // Until the resolver's first answer, every port counts as free, so that rules of an earlier daemon stay.

@@ -73,6 +73,8 @@ mod tests {
             underlay_mtu: Mtu::ETHERNET,
             keeps_idle: true,
             rewrites: true,
+            has_ipv6: true,
+            routing: Default::default(),
             closed: BTreeSet::new(),
             is_unfiltered: false,
             translated: None,

@@ -12,8 +12,10 @@ use shoal_common::{
 };
 use shoal_dns::{Counts, OwnWay, lookup, upstream_servers};
 use shoal_runtime::ContainerState;
-use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+use socket2::SockRef;
+use std::{collections::BTreeSet, io, net::SocketAddr, time::Duration};
 use tokio::{
+    net::TcpSocket,
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -21,7 +23,7 @@ use tokio::{
 use super::{listening, namespace, send::Probe};
 use crate::{
     Host, containers,
-    health::{HealthReport, Paths, WorkloadCondition},
+    health::{HealthReport, Paths, Ports, WorkloadCondition},
     network::progress::Converged,
 };
 
@@ -32,6 +34,8 @@ const CONTAINERS_EVERY: u32 = 3;
 const START: Duration = Duration::from_secs(10);
 /// A port at which nothing listens, so that the kernel answers and no program notices.
 pub(crate) const CLOSED_PORT: u16 = 1;
+/// Long enough for one lost packet to be sent again.
+const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this many rounds in a row without an answer, the upstream name servers count as down.
 const UPSTREAM_FAILURES: u32 = 3;
@@ -40,6 +44,7 @@ const MAX_CONDITIONS: usize = 64;
 /// Keeps the host's health report up to date. Never returns.
 pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
     let (mut paths, mut upstream_failures, mut of_containers) = (Paths::default(), 0, Vec::new());
+    let mut ports = Ports::default();
     // The random delay keeps hosts that start together from probing at the same moment.
     sleep(ROUND.mul_f64(rand::random())).await;
     for round in (0..CONTAINERS_EVERY).cycle() {
@@ -53,18 +58,38 @@ pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
             let probe = Probe { to: (path.to, CLOSED_PORT).into(), is_udp: false, source_port: 0, tries_sizes: true };
             Some((path, probe.send(&namespace(host, Some(path.from)).ok()?).await))
         });
-        let (results, silent) = tokio::join!(join_all(probes), silent_upstream(host, &assignment));
+        let ways = ports.choose(&assignment).into_iter().map(|way| async move { is_dark(way.to).await.then_some(way) });
+        let (results, dark, silent) =
+            tokio::join!(join_all(probes), join_all(ways), silent_upstream(host, &assignment));
+        ports.note(dark.into_iter().flatten());
         paths.note(results.into_iter().flatten());
         upstream_failures = if silent.is_some() { upstream_failures + 1 } else { 0 };
         if round == 0 {
             of_containers = examine_containers(host, &assignment).await;
         }
         let mut conditions = of_network(&converged.borrow());
+        conditions.extend(ports.conditions(|node| paths.fails_to(node)));
         conditions.extend(of_containers.iter().cloned());
         conditions.truncate(MAX_CONDITIONS);
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
         host.health_report().send_replace(HealthReport { paths: paths.clone(), silent_upstream, conditions });
         sleep_until(next).await;
+    }
+}
+
+/// Whether a connection from this host gets no answer. A refusal is one. The handshake is broken off before its last step,
+/// so the server's program sees no connection.
+async fn is_dark(to: SocketAddr) -> bool {
+    let open = || {
+        let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        SockRef::from(&socket).set_tcp_quickack(false)?;
+        SockRef::from(&socket).set_linger(Some(Duration::ZERO)).map(|()| socket)
+    };
+    let Ok(socket) = open() else { return false };
+    match timeout(PORT_TIMEOUT, socket.connect(to)).await {
+        // Other errors are this host's own: it lacks the address family, or its link to the mesh.
+        Ok(answer) => answer.is_err_and(|error| error.kind() == io::ErrorKind::HostUnreachable),
+        Err(_) => true,
     }
 }
 
@@ -124,7 +149,10 @@ async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<Workloa
             let Ok(sockets) = listening(&ns, protocol == Protocol::Udp).await else { continue };
             // Some programs publish a range of ports and open them on demand, so only the first closed port is
             // reported.
-            let deaf = ports.iter().find_map(|port| unheard(*port, protocol, &sockets));
+            let heard: BTreeSet<u16> =
+                sockets.iter().filter(|at| !at.ip().is_loopback()).map(SocketAddr::port).collect();
+            let deaf =
+                ports.iter().find(|port| !heard.contains(port)).and_then(|port| unheard(*port, protocol, &sockets));
             found.extend(deaf.map(|condition| WorkloadCondition::of_container(id, condition)));
         }
     }

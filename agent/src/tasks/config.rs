@@ -106,6 +106,7 @@ pub(crate) fn standalone(
         hostname,
         options: Options {
             durable: true,
+            ipc_of: container.spec.ipc_of.map(containers::id),
             host_network: container.spec.networking == Networking::Host,
             ..options(&spec, container.spec.kind == Kind::Sidecar)
         },

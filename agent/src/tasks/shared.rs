@@ -139,7 +139,7 @@ mod tests {
     const RUNNING: ContainerState = ContainerState::Running { pid: 1, started_at_ms: 1 };
 
     fn exited() -> ContainerState {
-        ContainerState::Exited(Exit { code: 0, oom: false, finished_at_ms: 1, reason: None })
+        ContainerState::Exited(Exit { code: 0, signal: None, oom: false, finished_at_ms: 1, reason: None })
     }
 
     /// The task `web.1`, and a container of this kind with its network.

@@ -52,10 +52,10 @@ impl Status<TaskState> {
 
 /// Why a container ended, for users.
 fn cause(exit: &Exit) -> String {
-    let how = match exit.code {
-        0 => return exit.reason.clone().unwrap_or_default(),
-        code if code > 128 => format!("ended by signal {}", code - 128),
-        code => format!("exit code {code}"),
+    let how = match (exit.code, exit.signal) {
+        (0, _) => return exit.reason.clone().unwrap_or_default(),
+        (_, Some(signal)) => format!("ended by signal {signal}"),
+        (code, None) => format!("exit code {code}"),
     };
     let why = match (&exit.reason, exit.oom) {
         (Some(reason), false) => format!(": {reason}"),
@@ -195,7 +195,7 @@ mod tests {
     use shoal_common::container::RestartMode;
     use shoal_runtime::Fault;
 
-    const EXIT: Exit = Exit { code: 0, oom: false, finished_at_ms: 1, reason: None };
+    const EXIT: Exit = Exit { code: 0, signal: None, oom: false, finished_at_ms: 1, reason: None };
     const RUNNING: ContainerState = ContainerState::Running { pid: 1, started_at_ms: 1 };
     const NOTHING: Observation<'static> = Observation {
         container: None,
@@ -240,7 +240,8 @@ mod tests {
     fn a_reboot_is_no_failure_but_the_death_of_a_supervisor_is() {
         let of = |seen: Observation<'_>| of_task(DesiredState::Running, TaskState::Running, &seen).map(|it| it.state);
         for (reason, state) in [(Exit::REBOOTED, TaskState::Shutdown), (Exit::LOST, TaskState::Failed)] {
-            let ended = ContainerState::Exited(Exit { code: 137, reason: Some(reason.to_owned()), ..EXIT });
+            let ended =
+                ContainerState::Exited(Exit { code: 137, signal: Some(9), reason: Some(reason.to_owned()), ..EXIT });
             assert_eq!(of(Observation { container: Some((&ended, 0)), has_booted: true, ..NOTHING }), Some(state));
         }
         assert_eq!(of(Observation { has_booted: true, ..NOTHING }), Some(TaskState::Shutdown));
@@ -269,15 +270,16 @@ mod tests {
 
     #[test]
     fn the_end_of_a_task_is_reported_with_its_code_and_cause() {
-        let by_oom = Exit { code: 137, oom: true, ..EXIT };
+        let by_oom = Exit { code: 137, signal: Some(9), oom: true, ..EXIT };
         for (desired, known, exit, state, message) in [
             (DesiredState::Running, TaskState::Running, EXIT, TaskState::Complete, ""),
             (DesiredState::Running, TaskState::Unhealthy, EXIT, TaskState::Failed, ""),
             (DesiredState::Running, TaskState::Running, Exit { code: 3, ..EXIT }, TaskState::Failed, "exit code 3"),
+            (DesiredState::Running, TaskState::Running, Exit { code: 255, ..EXIT }, TaskState::Failed, "exit code 255"),
             (
                 DesiredState::Running,
                 TaskState::Running,
-                Exit { code: 143, ..EXIT },
+                Exit { code: 143, signal: Some(15), ..EXIT },
                 TaskState::Failed,
                 "ended by signal 15",
             ),
@@ -291,7 +293,7 @@ mod tests {
             (
                 DesiredState::Running,
                 TaskState::Running,
-                Exit { code: 137, reason: Some("lost".to_owned()), ..EXIT },
+                Exit { code: 137, signal: Some(9), reason: Some("lost".to_owned()), ..EXIT },
                 TaskState::Failed,
                 "ended by signal 9: lost",
             ),

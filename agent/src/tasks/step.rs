@@ -183,7 +183,7 @@ mod tests {
     const CREATED: ContainerState = ContainerState::Created;
 
     fn exited(code: i32) -> ContainerState {
-        ContainerState::Exited(Exit { code, oom: false, finished_at_ms: 1, reason: None })
+        ContainerState::Exited(Exit { code, signal: None, oom: false, finished_at_ms: 1, reason: None })
     }
 
     fn view<'a>(goal: Goal<()>, container: Option<(&'a ContainerState, u64)>) -> View<'a, (), ()> {
@@ -258,7 +258,7 @@ mod tests {
     fn the_restart_policy_decides_about_a_restart() {
         let (failed, fine) = (exited(1), exited(0));
         let reason = Some(Exit::SHUTDOWN.to_owned());
-        let shut_down = ContainerState::Exited(Exit { code: 0, oom: false, finished_at_ms: 1, reason });
+        let shut_down = ContainerState::Exited(Exit { code: 0, signal: None, oom: false, finished_at_ms: 1, reason });
         for (mode, count, exit, step) in [
             (RestartMode::No, 0, &failed, Step::Wait),
             (RestartMode::Always, 7, &fine, Step::Start(())),

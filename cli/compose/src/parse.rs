@@ -15,7 +15,8 @@ use crate::{
 pub(crate) fn documents(source: &Source, budget: &mut Budget) -> Result<Vec<Node>, Diagnostic> {
     let file: Arc<str> = source.name.as_str().into();
     let text = indent::mended(source.text.trim_start_matches('\u{feff}'));
-    let mut reader = Reader { file, events: Parser::new_from_str(&text), anchors: BTreeMap::new(), budget };
+    let mut reader =
+        Reader { file, text: &text, events: Parser::new_from_str(&text), anchors: BTreeMap::new(), budget };
     let mut documents = Vec::new();
     loop {
         match reader.next()? {
@@ -28,6 +29,7 @@ pub(crate) fn documents(source: &Source, budget: &mut Budget) -> Result<Vec<Node
 
 struct Reader<'a> {
     file: Arc<str>,
+    text: &'a str,
     events: Parser<'a, StrInput<'a>>,
     anchors: BTreeMap<usize, Node>,
     budget: &'a mut Budget,
@@ -43,6 +45,14 @@ impl<'a> Reader<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Position), Diagnostic> {
         match self.events.next_event() {
             Some(Ok((event, span))) => Ok((event, self.at(span.start))),
+            Some(Err(wrong)) if wrong.info().ends_with("unknown anchor") => {
+                let mark = *wrong.marker();
+                let line = self.text.lines().nth(mark.line().saturating_sub(1)).unwrap_or_default();
+                let is_name = |letter: &char| !letter.is_whitespace() && !",[]{}".contains(*letter);
+                let name: String = line.chars().skip(mark.col() + 1).take_while(is_name).collect();
+                let advice = format!("define it with `&{name}` further up in this file");
+                Err(error(&self.at(mark), format!("there is no anchor `{name}`"), advice))
+            }
             Some(Err(wrong)) => {
                 Err(error(&self.at(*wrong.marker()), "this is not YAML", wrong.info().trim_start_matches("while ")))
             }
@@ -202,7 +212,10 @@ mod tests {
     fn what_is_not_accepted_names_its_line() {
         for (text, said) in [
             ("a: 1\nb: 2\na: 3\n", "f:3:1: `a` is there twice: line 1 has it too; remove one of them"),
-            ("a:\n  b: *nowhere\n", "f:2:6: this is not YAML: parsing node, found unknown anchor"),
+            (
+                "a:\n  b: *nowhere\n",
+                "f:2:6: there is no anchor `nowhere`: define it with `&nowhere` further up in this file",
+            ),
             ("a: &a [1, *a]", "f:1:11: this alias is inside of the value that it names"),
             ("a: !secret b", "f:1:4: the tag !secret has no meaning: expected !reset or !override"),
             ("<<: text", "f:1:1: `<<` merges text"),

@@ -38,7 +38,7 @@ impl Project {
         let (volume_names, volumes) = renamed(project.volumes, stack, as_it_is, &mut report);
         let (secret_names, secrets) = renamed(project.secrets, stack, as_it_is, &mut report);
         let (config_names, configs) = renamed(project.configs, stack, as_it_is, &mut report);
-        let service_name = |key: &str| format!("{stack}_{key}").to_lowercase();
+        let service_name = |key: &str| as_label(&format!("{stack}_{key}"));
 
         let keys: BTreeSet<String> = project.services.keys().map(|key| key.to_lowercase()).collect();
 
@@ -73,16 +73,17 @@ impl Project {
                 .map(|(key, dependency)| (service_name(&key), dependency))
                 .collect();
             for rule in this.allow_from.iter_mut().filter(|rule| keys.contains(&client_of(rule))) {
-                rule.value = service_name(rule);
+                let (client, ports) = rule.split_at(rule.find(':').unwrap_or(rule.len()));
+                rule.value = service_name(client) + &ports.to_lowercase();
             }
             this.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
             this.deploy.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
             this.deploy.labels.insert(IMAGE_LABEL.to_owned(), this.image.value.clone());
-            if services.insert(name, service).is_some() {
+            if services.insert(name.clone(), service).is_some() {
                 report.error(
                     &at,
-                    format!("another service is named {key} too"),
-                    "names must differ in more than their case",
+                    format!("{key} and another service would both be named {name}"),
+                    "names must differ in more than their case, and in more than a dot for a dash",
                 );
             }
         }
@@ -101,16 +102,25 @@ pub(crate) fn client_of(rule: &str) -> String {
     rule.split_once(':').map_or(rule, |(service, _)| service).to_lowercase()
 }
 
-/// Checks the name of a service or a network, which must be a DNS label in lower case.
+/// The name of a service or a network in the cluster. It must be one DNS label in lower case.
+fn as_label(name: &str) -> String {
+    name.to_lowercase().replace('.', "-")
+}
+
+/// Checks the name of a service or a network, and notes if it changes.
 fn named(name: String, at: &Position, report: &mut Report) -> String {
-    let lower = name.to_lowercase();
-    if lower != name {
-        report.note(at, format!("{name} is named {lower}"), "names of services and networks are in lower case");
+    let label = as_label(&name);
+    if label != name {
+        let why = match name.contains('.') {
+            true => "names of services and networks have no dots; a service's key still resolves as it is written",
+            false => "names of services and networks are in lower case",
+        };
+        report.note(at, format!("{name} is named {label}"), why);
     }
-    if let Err(invalid) = lower.parse::<Name>() {
+    if let Err(invalid) = label.parse::<Name>() {
         report.invalid(at, invalid);
     }
-    lower
+    label
 }
 
 fn as_it_is(name: String, _: &Position, _: &mut Report) -> String {

@@ -72,6 +72,7 @@ pub fn run(c: &Create, exposed: &[String], random: u64) -> Result<Asked, Usage> 
         }),
         stack: stack.to_owned(),
         stack_of: of,
+        ipc_of: c.tuning.single.ipc_of().unwrap_or_default().to_owned(),
         kind: Kind::Container.to_string(),
         networks,
         ports,

@@ -42,7 +42,7 @@ pub fn create(c: &Create, random: u64) -> Result<Spec, Usage> {
             dns: Dns { servers: c.dns.clone(), search: c.dns_search.clone(), options: c.dns_option.clone() },
             extra_hosts: c.add_host.iter().map(|text| extra_host(text)).collect::<Result<_, _>>()?,
             mounts: mounts::all(&[], &c.mount, &[])?,
-            tuning: c.tuning.spec(&c.group)?,
+            tuning: c.tuning.single.refuse_shared_ipc().and_then(|()| c.tuning.spec(&c.group))?,
             ..usual.container
         },
         placement: Placement {

@@ -51,9 +51,9 @@ pub struct Single {
     /// Whose processes the container sees: private, or host
     #[arg(long, value_name = "NAMESPACE", value_parser = is_hosts)]
     pub pid: Option<bool>,
-    /// Whose shared memory and message queues the container uses: private, or host
-    #[arg(long, value_name = "NAMESPACE", value_parser = is_hosts)]
-    pub ipc: Option<bool>,
+    /// Whose shared memory and message queues the container uses: private, host, or for 'run' and 'create' container:NAME
+    #[arg(long, value_name = "NAMESPACE", value_parser = ipc)]
+    pub ipc: Option<Ipc>,
     /// Weight of the container while the cores are busy; 'run' and 'create' also take -c [default: 1024]
     // Docker's short form `-c` is not declared: clap would mistake the `-c` in `run --entrypoint sh IMAGE -c …` for it.
     #[arg(long, value_name = "WEIGHT")]
@@ -101,6 +101,21 @@ fn is_hosts(value: &str) -> Result<bool, String> {
     HostNamespaces::is_hosts(value).map_err(|invalid| invalid.reason)
 }
 
+/// The value of `--ipc`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Ipc {
+    Own,
+    Host,
+    Of(String),
+}
+
+fn ipc(value: &str) -> Result<Ipc, String> {
+    match value.strip_prefix("container:").filter(|other| !other.is_empty()) {
+        Some(other) => Ok(Ipc::Of(other.to_owned())),
+        None => Ok(if is_hosts(value)? { Ipc::Host } else { Ipc::Own }),
+    }
+}
+
 impl Tuning {
     pub(crate) fn spec(&self, groups: &[String]) -> Result<service::Tuning, Usage> {
         let mut tuning = service::Tuning {
@@ -142,11 +157,23 @@ impl Changes {
             to.groups.retain(|old| old != group);
             to.groups.push(group.clone());
         }
+        self.single.refuse_shared_ipc()?;
         self.single.apply(to)
     }
 }
 
 impl Single {
+    /// The container of `--ipc container:NAME`.
+    pub(crate) fn ipc_of(&self) -> Option<&str> {
+        if let Some(Ipc::Of(other)) = &self.ipc { Some(other) } else { None }
+    }
+
+    pub(crate) fn refuse_shared_ipc(&self) -> Result<(), Usage> {
+        let why =
+            |other| format!("ipc: a service's tasks may run anywhere, so they cannot share with container {other}");
+        self.ipc_of().map_or(Ok(()), |other| Err(Usage::new(why(other))))
+    }
+
     /// An empty value, or 0, restores the default.
     fn apply(&self, to: &mut service::Tuning) -> Result<(), Usage> {
         set(&mut to.init, self.init);
@@ -156,7 +183,7 @@ impl Single {
         set(&mut to.cpu_shares, self.cpu_shares.map(|shares| Some(shares).filter(|shares| *shares > 0)));
         set(&mut to.memory_swap_bytes, self.memory_swap.map(|bytes| Some(bytes).filter(|bytes| *bytes > 0)));
         set(&mut to.host.pid, self.pid);
-        set(&mut to.host.ipc, self.ipc);
+        set(&mut to.host.ipc, self.ipc.as_ref().map(|ipc| *ipc == Ipc::Host));
         self.security_opt.iter().try_for_each(|option| to.secure(option))?;
         let (driver, mut options) = match &self.log_driver {
             Some(driver) => (driver.as_str(), Default::default()),

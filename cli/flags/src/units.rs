@@ -135,15 +135,24 @@ pub fn seconds(s: &str) -> Result<u64, String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Since {
     Ago(Duration),
-    At { epoch_ms: u64 },
+    /// The time since 1970.
+    At(Duration),
 }
 
 impl Since {
+    /// The last millisecond that is not after this time: for an upper bound.
     pub fn epoch_ms(self, now: Timestamp) -> u64 {
+        let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         match self {
-            Self::At { epoch_ms } => epoch_ms,
-            Self::Ago(d) => now.0.saturating_sub(u64::try_from(d.as_millis()).unwrap_or(u64::MAX)),
+            Self::At(time) => ms(time),
+            Self::Ago(span) => now.0.saturating_sub(ms(span)),
         }
+    }
+
+    /// The first millisecond that is not before this time: for a lower bound.
+    pub fn first_ms(self, now: Timestamp) -> u64 {
+        let is_between = matches!(self, Self::At(time) if time.subsec_nanos() % 1_000_000 != 0);
+        self.epoch_ms(now).saturating_add(is_between.into())
     }
 }
 
@@ -159,16 +168,15 @@ pub fn since(s: &str) -> Result<Since, String> {
     let (seconds, fraction) = s.split_once('.').unwrap_or((s, ""));
     if let Ok(seconds) = seconds.parse::<u64>()
         && fraction.bytes().all(|b| b.is_ascii_digit())
-        && let Ok(ms) = format!("{fraction:0<3.3}").parse()
+        && let Ok(nanos) = format!("{fraction:0<9.9}").parse()
     {
-        return Ok(Since::At { epoch_ms: seconds.saturating_mul(1000).saturating_add(ms) });
+        return Ok(Since::At(Duration::new(seconds, nanos)));
     }
     let expected = "expected a duration such as 10m, a time such as 2026-01-31T13:00:00Z, or seconds since 1970";
     let at = humantime::parse_rfc3339_weak(s)
         .or_else(|_| humantime::parse_rfc3339_weak(&format!("{s} 00:00:00")))
         .map_err(|_| expected.to_owned())?;
-    let since_epoch = at.duration_since(std::time::UNIX_EPOCH).map_err(|_| expected.to_owned())?;
-    Ok(Since::At { epoch_ms: u64::try_from(since_epoch.as_millis()).map_err(|_| expected.to_owned())? })
+    at.duration_since(std::time::UNIX_EPOCH).map(Since::At).map_err(|_| expected.to_owned())
 }
 
 #[cfg(test)]
@@ -207,9 +215,12 @@ mod tests {
 
     #[test]
     fn a_time_is_a_date_or_a_duration_ago() {
-        assert_eq!(since("1970-01-01T00:00:01Z"), Ok(Since::At { epoch_ms: 1000 }));
-        assert_eq!(since("12.544977210"), Ok(Since::At { epoch_ms: 12_544 }));
-        assert_eq!(since("12.5"), Ok(Since::At { epoch_ms: 12_500 }));
+        for (text, bounds) in
+            [("1970-01-01T00:00:01Z", (1000, 1000)), ("12.544000001", (12_545, 12_544)), ("12.5", (12_500, 12_500))]
+        {
+            let time = since(text).unwrap();
+            assert_eq!((time.first_ms(Timestamp(0)), time.epoch_ms(Timestamp(0))), bounds, "{text}");
+        }
         assert_eq!(since("10m"), Ok(Since::Ago(Duration::from_secs(600))));
         assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
     }

@@ -25,7 +25,7 @@ struct Row {
 
 pub(super) async fn run(client: &Client, a: &Audit) -> Result<(), Failure> {
     let request = pb::ListAuditRequest {
-        since_ms: a.since.map_or(0, |since| since.epoch_ms(now())),
+        since_ms: a.since.map_or(0, |since| since.first_ms(now())),
         until_ms: a.until.map_or(0, |until| until.epoch_ms(now()).max(1)),
         user: a.user.clone().unwrap_or_default(),
         refused: a.refused,

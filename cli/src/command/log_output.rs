@@ -1,6 +1,9 @@
 //! Prints the lines of containers. A line that had no newline gets one only if another container's line follows it.
 
-use crate::{failure::Failure, out};
+use crate::{
+    failure::{Exit, Failure},
+    out,
+};
 
 /// A line of a container, or a part of one.
 #[derive(Debug, Clone, Copy)]
@@ -19,12 +22,22 @@ pub(super) struct Line<'a> {
 pub(super) struct LogOutput {
     /// For stdout and for stderr, the container whose last line lacks its newline.
     unfinished: [Option<u64>; 2],
+    /// Lines are missing, and a notice has said which.
+    pub(super) is_incomplete: bool,
 }
 
 impl LogOutput {
     pub(super) fn print(&mut self, line: Line<'_>) -> Result<(), Failure> {
         let bytes = self.bytes(line);
         if line.stderr { out::log_aside(&bytes) } else { out::log(&bytes) }
+    }
+
+    /// The result of the command, once the last line is printed.
+    pub(super) fn finish(self) -> Result<(), Failure> {
+        match self.is_incomplete {
+            true => Err(Failure::new(Exit::General, "the log is incomplete: the notes above say what is missing")),
+            false => Ok(()),
+        }
     }
 
     fn bytes(&mut self, line: Line<'_>) -> Vec<u8> {

@@ -16,7 +16,7 @@ use crate::{connection::Connection, failure::Failure, out};
 const SILENCE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {
-    let since_ms = a.lines.since.map_or(0, |since| since.epoch_ms(now()));
+    let since_ms = a.lines.since.map_or(0, |since| since.first_ms(now()));
     let request = pb::ServiceLogsRequest {
         service: a.service.clone(),
         follow: a.lines.follow,
@@ -44,9 +44,11 @@ pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {
             if silent {
                 note_waiting(&client, &a.service).await;
             }
-            return Ok(());
+            return output.finish();
         };
         silent = false;
+        // A followed host that returns sends the lines of its gap.
+        output.is_incomplete |= reply.missed || !(reply.gap.is_empty() || a.lines.follow);
         if !reply.gap.is_empty() {
             out::note(format!("shoal: lines of node {} are missing: {}", reply.node, reply.gap));
             continue;

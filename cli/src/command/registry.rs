@@ -1,6 +1,6 @@
 //! `registry …`. The managers keep the settings, and give them to hosts that pull an image.
 
-use shoal_client::{Client, request_id};
+use shoal_client::{Client, logins::registry_name as name, request_id};
 use shoal_common::registry::RegistrySettings;
 use shoal_flags::args::registry::{Registry, Set};
 use shoal_proto::pb;
@@ -41,15 +41,6 @@ pub(super) async fn run(client: &Client, verb: &Registry) -> Result<(), Failure>
             })
             .await
         }
-    }
-}
-
-/// The registry's name, as it appears at the start of image names. `server` may also be a URL, as in Docker.
-pub(super) fn name(server: &str) -> &str {
-    let server = server.split_once("://").map_or(server, |(_, rest)| rest);
-    match server.split('/').next().unwrap_or_default() {
-        "index.docker.io" | "registry-1.docker.io" => "docker.io",
-        host => host,
     }
 }
 

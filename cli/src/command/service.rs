@@ -6,6 +6,7 @@ use shoal_client::{
     request_id,
     services::{self, list},
 };
+use shoal_common::service::UpdateState;
 use shoal_common::{NetworkId, ServiceId, service::HOST_NETWORK};
 use shoal_docker::service::{Row, inspected, row, update_note};
 use shoal_flags::{
@@ -224,16 +225,24 @@ async fn scale(client: &Client, s: &Scale) -> Result<(), Failure> {
     // Scale all services before waiting for any.
     let mut changed = Vec::new();
     for (service, replicas) in &s.services {
-        let scale = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
+        let is_paused = Cell::new(false);
+        let scale = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
+            let state = found.update.as_ref().and_then(|update| update.state.parse::<UpdateState>().ok());
+            is_paused.set(state.is_some_and(|state| state.is_paused()));
             *spec = shoal_flags::service::scale(spec.clone().try_into()?, *replicas)?.into();
             Ok(())
         };
         let (name, r) = change(client, service, false, scale).await?;
         out::line(format!("{name} scaled to {replicas}"))?;
-        changed.push((name, r));
+        changed.push((name, r, is_paused.get()));
     }
-    for (name, r) in changed {
-        wait_for(client, &name, r.id, r.version, &s.wait).await?;
+    for (name, pb::UpdateServiceReply { id, version, .. }, is_paused) in changed {
+        if is_paused && !s.wait.detach {
+            out::note(format!("the update of {name} stays paused, so new replicas get its last good version"));
+            follow_moves(client, &name, &pb::Service { id, version, ..Default::default() }, &s.wait).await?;
+        } else {
+            wait_for(client, &name, id, version, &s.wait).await?;
+        }
     }
     Ok(())
 }

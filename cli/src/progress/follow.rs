@@ -27,7 +27,7 @@ pub(crate) async fn follow_kept(
     watched(client, name, service.id, Watch::new(service.version, wait.timeout, now()).kept(), wait).await
 }
 
-/// Like [`follow`], for a service that is being rebalanced.
+/// Like [`follow`], for a change that gives no task a new version, such as a rebalance.
 pub(crate) async fn follow_moves(
     client: &Client,
     name: &str,

@@ -44,7 +44,7 @@ pub(crate) async fn pull(
         (shown == PullDisplay::InPlace && stderr().is_terminal()).then(|| ProgressBar::new_spinner().with_style(style));
     let (begun, period) = (Instant::now(), if bar.is_some() { REDRAW_EVERY } else { NOTE_EVERY });
     let (mut ticks, mut progress) = (interval_at(begun + period, period), pb::PullProgress::default());
-    let mut steps = pin!(images::pull(client, reference, &platform.map(ToString::to_string).unwrap_or_default()));
+    let mut steps = pin!(images::pull(client, reference, &platform.map(ToString::to_string).unwrap_or_default(), None));
     loop {
         tokio::select! {
             step = steps.try_next() => match step? {

@@ -128,6 +128,8 @@ where
     let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(|source| Error::Connect { addr, source })?;
     endpoint
         .connect_timeout(limits.connect)
+        // Each call has its own window. So calls whose readers pause cannot hold up the others of this connection.
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keep_alive_interval(limits.keepalive)
         .keep_alive_timeout(limits.keepalive)
         .keep_alive_while_idle(true)
@@ -135,6 +137,9 @@ where
         .await
         .map_err(|source| Error::Connect { addr, source })
 }
+
+/// The largest flow-control window that HTTP/2 allows.
+const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 /// The innermost cause of an error, for people: tonic's own text is "transport error".
 pub fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {

@@ -6,7 +6,11 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use crate::{LogIndex, NodeId, mesh::MeshBackend, port::IngressPort};
+use crate::{
+    LogIndex, NodeId,
+    mesh::MeshBackend,
+    port::{IngressPort, Protocol},
+};
 
 /// The ingress ports of a service, and the hosts to which they lead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,40 +40,56 @@ pub struct FormerIngress {
     pub tasks: BTreeMap<NodeId, u32>,
 }
 
+/// What clients see of a port.
+type Outside = (u16, Protocol, Option<IpAddr>);
+
+fn outside(port: &IngressPort) -> Outside {
+    (port.port, port.protocol, port.host_ip())
+}
+
 impl IngressAssignment {
     /// The published ports of all versions, each once.
     pub fn all_ports(&self) -> Vec<&IngressPort> {
         let mut all: Vec<&IngressPort> = self.ports.iter().collect();
-        for port in self.former.values().flat_map(|former| &former.ports) {
-            if !all.iter().any(|other| is_same_port(other, port)) {
-                all.push(port);
-            }
+        if !self.former.is_empty() {
+            let mut seen: BTreeSet<Outside> = self.ports.iter().map(outside).collect();
+            all.extend(self.former.values().flat_map(|former| &former.ports).filter(|port| seen.insert(outside(port))));
         }
         all
     }
 
+    /// Prepares lookups by port. A service may publish thousands.
+    pub fn index(&self) -> IngressIndex<'_> {
+        let targets = |ports: &[IngressPort]| ports.iter().rev().map(|port| (outside(port), port.target)).collect();
+        let former = self.former.iter().map(|(version, former)| (*version, targets(&former.ports))).collect();
+        IngressIndex { row: self, newest: targets(&self.ports), former }
+    }
+}
+
+/// The targets of a service's ports in each of its versions.
+#[derive(Debug)]
+pub struct IngressIndex<'a> {
+    pub row: &'a IngressAssignment,
+    newest: BTreeMap<Outside, u16>,
+    former: BTreeMap<LogIndex, BTreeMap<Outside, u16>>,
+}
+
+impl IngressIndex<'_> {
     /// The port of the container to which a published port leads in this version, if the version has that port.
     pub fn target(&self, port: &IngressPort, version: LogIndex) -> Option<u16> {
-        let ports = self.former.get(&version).map_or(&self.ports, |former| &former.ports);
-        ports.iter().find(|own| is_same_port(own, port)).map(|own| own.target)
+        self.former.get(&version).unwrap_or(&self.newest).get(&outside(port)).copied()
     }
 
     /// How many tasks of a host serve a published port.
     pub fn serving(&self, port: &IngressPort, node: NodeId) -> u32 {
-        let has_it = |ports: &[IngressPort]| ports.iter().any(|own| is_same_port(own, port));
-        let (mut newest, mut serving) = (self.hosts.get(&node).map_or(0, |host| host.tasks), 0);
-        for former in self.former.values() {
+        let (mut newest, mut serving) = (self.row.hosts.get(&node).map_or(0, |host| host.tasks), 0);
+        for (version, former) in &self.row.former {
             let tasks = former.tasks.get(&node).copied().unwrap_or(0);
             newest = newest.saturating_sub(tasks);
-            serving += if has_it(&former.ports) { tasks } else { 0 };
+            serving += if self.target(port, *version).is_some() { tasks } else { 0 };
         }
-        serving + if has_it(&self.ports) { newest } else { 0 }
+        serving + if self.newest.contains_key(&outside(port)) { newest } else { 0 }
     }
-}
-
-/// Whether clients see no difference between the two ports.
-fn is_same_port(a: &IngressPort, b: &IngressPort) -> bool {
-    (a.port, a.protocol, a.host_ip()) == (b.port, b.protocol, b.host_ip())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

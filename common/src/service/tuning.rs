@@ -64,7 +64,7 @@ impl HostNamespaces {
             _ => Err(Invalid::new(
                 "namespace",
                 value,
-                "host or private; containers cannot share this namespace with each other",
+                "host or private; only 'run' and 'create' also take --ipc container:NAME",
             )),
         }
     }

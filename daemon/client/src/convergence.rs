@@ -27,6 +27,9 @@ pub const STUCK: Duration = Duration::from_secs(10);
 /// The service counts as failing after this many tasks of one slot have failed.
 pub const FAILURES: usize = 3;
 
+const REPEATS: &str = "its command ends with 0 and is started again and again; to run it once, make the service a job \
+                       (mode replicated-job), or set its restart condition to on-failure";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// Ask again after the next message, or after this time.
@@ -204,6 +207,9 @@ impl Watch {
         }
         let ends_well = restart(service) != RestartCondition::Any;
         let is_job = service.spec.as_ref().is_some_and(|spec| spec.job.is_some());
+        let has_ended_well =
+            |t: &ParsedTask<'_>| t.state == TaskState::Complete && t.task.created_ms >= service.updated_ms;
+        let repeats = !ends_well && !is_job && tasks.iter().filter(current).any(has_ended_well);
         let done = latest.values().filter(|t| match t.state {
             TaskState::Running => !is_job && !t.task.is_unknown,
             TaskState::Complete => ends_well,
@@ -264,6 +270,7 @@ impl Watch {
                 _ if service.has_completed_before => {
                     "the job had completed with this version, and is not run again".to_owned()
                 }
+                _ if repeats => REPEATS.to_owned(),
                 why if !why.is_empty() && !has_pending && blocked.is_empty() => why.to_owned(),
                 _ => self.update_line(leaving > 0 || done < service.wanted),
             },

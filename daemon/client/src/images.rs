@@ -38,12 +38,13 @@ pub fn pull(
     client: &Client,
     reference: &str,
     platform: &str,
+    login: Option<pb::ClientLogin>,
 ) -> impl Stream<Item = Result<Pull, Status>> + Send + use<> {
-    let request = pb::PullImageRequest { reference: reference.to_owned(), platform: platform.to_owned() };
+    let request = pb::PullImageRequest { reference: reference.to_owned(), platform: platform.to_owned(), login: None };
     let pulled = {
         let (client, request) = (client.clone(), request.clone());
         async move {
-            client.local().pull_image(request.clone()).await?;
+            client.local().pull_image(pb::PullImageRequest { login, ..request.clone() }).await?;
             settings(&client, &request.reference).await.map(|image| Pull::Done(Box::new(image)))
         }
     };

@@ -9,6 +9,7 @@ pub mod endpoint;
 pub mod engine;
 pub mod events;
 pub mod images;
+pub mod logins;
 pub mod networks;
 pub mod nodes;
 pub mod pin;

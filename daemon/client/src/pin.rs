@@ -46,7 +46,7 @@ impl Pinned {
 /// Returns the image with its digest, or without one if it was loaded on hosts. Otherwise it fails, because hosts might
 /// run different versions.
 pub async fn pinned(client: &Client, image: &str) -> Result<Pinned, NoDigest> {
-    let request = pb::PinImageRequest { reference: image.to_owned() };
+    let request = pb::PinImageRequest { reference: image.to_owned(), login: None };
     let why = match timeout(REGISTRY_TIMEOUT, client.local().pin_image(request)).await {
         Ok(Ok(reply)) => {
             let pb::PinImageReply { reference, platforms } = reply.into_inner();

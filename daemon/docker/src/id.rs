@@ -5,7 +5,7 @@
 //! its six higher digits, and zeros up to Docker's length. The mapping is computed, so nothing is stored. The higher
 //! digits stay 0 for 200 years of epochs (`shoal_common::version`), so the first 12 characters are unique.
 
-use shoal_common::file::FileKind;
+use shoal_common::{Name, file::FileKind};
 
 /// The length to which Docker's clients cut an id.
 pub const SHORT_LETTERS: usize = 12;
@@ -64,6 +64,20 @@ pub fn may_begin_file(text: &str) -> bool {
 /// The hash FNV-1a. It must never change, because clients store the ids that are derived from it.
 pub(crate) fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+}
+
+/// The name in Shoal of a container that a client of the API has named. A name that is too long for DNS, and has at most
+/// 255 bytes, is cut, and
+/// ends with a hash of the whole.
+pub fn stored_name(name: &str) -> String {
+    const HASH_LETTERS: usize = 16;
+    const MAX_BYTES: usize = 255;
+    match name.get(..Name::MAX_BYTES - HASH_LETTERS - 1) {
+        Some(beginning) if (Name::MAX_BYTES + 1..=MAX_BYTES).contains(&name.len()) => {
+            format!("{beginning}-{:016x}", hash(name))
+        }
+        _ => name.to_owned(),
+    }
 }
 
 /// Extracts the name from the full id of a secret or a config. Any other text stays as it is.

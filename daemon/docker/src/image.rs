@@ -72,6 +72,11 @@ fn split(reference: &str) -> (&str, &str, &str) {
     }
 }
 
+/// An image's name without its tag and its digest.
+pub fn repository(reference: &str) -> &str {
+    split(split(reference).0).0
+}
+
 /// An image with all of its names.
 #[derive(Debug, Clone)]
 pub struct Named {
@@ -147,6 +152,9 @@ pub struct Image {
     pub os: &'static str,
     pub architecture: String,
     pub config: Config,
+    /// Only in Docker's API.
+    #[serde(flatten)]
+    pub unset: Option<crate::unset::Image>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -162,6 +170,27 @@ pub struct Config {
     pub labels: Labels,
     pub stop_signal: String,
     pub healthcheck: Option<HealthConfig>,
+    /// Only in Docker's API.
+    #[serde(flatten)]
+    pub unset: Option<crate::unset::ImageConfig>,
+}
+
+/// A step in the history of an image.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct History {
+    pub id: String,
+    pub created: u64,
+    pub created_by: String,
+    pub tags: Vec<String>,
+    pub size: u64,
+    pub comment: String,
+}
+
+/// The whole image as one step. A host does not keep the commands that built it.
+pub fn history(image: &Named, settings: &pb::InspectImageReply) -> History {
+    let Summary { id, created, repo_tags: tags, size, .. } = summary(image, settings);
+    History { id, created, tags, size, ..History::default() }
 }
 
 pub fn summary(image: &Named, settings: &pb::InspectImageReply) -> Summary {
@@ -200,8 +229,17 @@ pub fn inspected(image: &Named, settings: pb::InspectImageReply) -> Image {
             working_dir: settings.workdir,
             labels: settings.labels,
             stop_signal: settings.stop_signal,
+            unset: None,
         },
+        unset: None,
     }
+}
+
+/// Shows an image as the API does.
+pub fn for_api(image: &Named, settings: pb::InspectImageReply) -> Image {
+    let mut shown = inspected(image, settings);
+    (shown.unset, shown.config.unset) = (Some(Default::default()), Some(Default::default()));
+    shown
 }
 
 #[cfg(test)]

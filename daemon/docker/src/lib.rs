@@ -26,6 +26,7 @@ pub mod system;
 pub mod task;
 pub mod text;
 pub mod tuning;
+pub mod unset;
 pub mod volume;
 
 use serde::Serialize;

@@ -9,7 +9,7 @@ use crate::cluster::SystemInfo;
 pub struct SystemVersion {
     pub platform: Named,
     pub components: Vec<Component>,
-    pub version: &'static str,
+    pub version: String,
     #[serde(flatten)]
     pub details: Details,
 }
@@ -24,7 +24,7 @@ pub struct Named {
 #[serde(rename_all = "PascalCase")]
 pub struct Component {
     pub name: &'static str,
-    pub version: &'static str,
+    pub version: String,
     pub details: Details,
 }
 
@@ -39,6 +39,8 @@ pub struct Details {
     pub kernel_version: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub experimental: Option<&'static str>,
+    #[serde(flatten)]
+    pub unset: crate::unset::Version,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -57,8 +59,11 @@ pub struct HostInfo {
     pub system_time: String,
     pub driver: &'static str,
     pub plugins: Plugins,
+    pub cgroup_version: &'static str,
     pub live_restore_enabled: bool,
     pub warnings: Vec<String>,
+    #[serde(flatten)]
+    pub unset: crate::unset::Info,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -68,6 +73,13 @@ pub struct Plugins {
     pub network: &'static [&'static str],
     pub log: &'static [&'static str],
     pub authorization: &'static [&'static str],
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LoginResult {
+    pub status: &'static str,
+    pub identity_token: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -102,6 +102,11 @@ pub fn rfc3339(epoch_ms: u64) -> String {
     humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + shown).to_string()
 }
 
+/// A time before a log line. Docker always writes nine digits, and clients cut the line at a fixed length.
+pub fn rfc3339_nanos(epoch_ms: u64) -> String {
+    rfc3339(epoch_ms).replace('Z', "000000Z")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -75,9 +75,10 @@ async fn serve_one(
         .serve_with_incoming_shutdown(incoming, ended.cancelled());
     let api = async {
         let client = Client::over(dial).await?;
+        let owner = http::docker::Owner { id: socket.container.clone(), hostname: socket.hostname.clone() };
         let router = match socket.access {
-            Access::Read => http::docker::router(client, false).layer(middleware::map_response(hide::contents)),
-            Access::Write => http::docker::router(client, true),
+            Access::Read => http::docker::router(client, false, owner).layer(middleware::map_response(hide::contents)),
+            Access::Write => http::docker::router(client, true, owner),
         };
         http::serve("a container's clients of Docker's API", listener, router).await;
         Ok(())

@@ -241,7 +241,9 @@ impl Findings<'_> {
         let mut unheld = floating::unheld(state);
         for (address, wanted) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HOLDER_TIMEOUT) {
             if let Some(holder) = state.holders(*address).find(|node| self.it.is_up(node.id)) {
-                if let Some(why) = floating::why_no_standby(state, *address, wanted, holder) {
+                if let Some(why) = floating::held_twice(state, *address) {
+                    self.add(Code::AddressHeldTwice, Some(holder.id), &address.to_string(), why);
+                } else if let Some(why) = floating::why_no_standby(state, *address, wanted, holder) {
                     self.add(Code::StandbyMissing, Some(holder.id), &address.to_string(), why);
                 }
                 continue;

@@ -28,10 +28,24 @@ pub fn addresses(state: &State, rights: Rights<'_>) -> Vec<pb::FloatingAddress> 
             constraints: floating.spec.constraints.iter().map(ToString::to_string).collect(),
             holder: name(holder),
             standby: name(standby.filter(|node| obstacle(state, node, *address).is_none())),
-            problem: problems.remove(address).or(silent).or_else(alone).or(orphan).unwrap_or_default(),
+            problem: problems
+                .remove(address)
+                .or(silent)
+                .or_else(|| held_twice(state, *address))
+                .or_else(alone)
+                .or(orphan)
+                .unwrap_or_default(),
         }
     });
     addresses.collect()
+}
+
+/// Says so if two hosts that both send heartbeats have the address.
+pub(crate) fn held_twice(state: &State, address: IpAddr) -> Option<String> {
+    let holders = Vec::from_iter(state.holders(address).filter(|node| node.liveness == Liveness::Ready));
+    let [one, other] = holders[..] else { return None };
+    let [one, other] = [one, other].map(|node| &node.description.hostname);
+    Some(format!("{one} and {other} both have it: the network between them passes no ARP or NDP for it"))
 }
 
 /// Whether it is certain that no host has this address, or is meant to take it.

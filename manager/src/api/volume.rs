@@ -47,7 +47,8 @@ fn difference(has: &Backing, wanted: &Backing) -> String {
     let keys: BTreeSet<&String> = has.keys().chain(wanted.keys()).collect();
     let shown = |key: &String| match has.get(key) {
         Some(value) if key != "o" => format!("{key}={value}"),
-        Some(_) | None => format!("another {key}"),
+        Some(_) => format!("another value of the option {key}"),
+        None => format!("no option {key}"),
     };
     let others: Vec<String> = keys.into_iter().filter(|key| has.get(*key) != wanted.get(*key)).map(shown).collect();
     format!("it has {}", others.join(" and "))

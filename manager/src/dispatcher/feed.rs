@@ -155,9 +155,10 @@ fn some(rows: impl Iterator<Item = Rows>) -> Vec<Bytes> {
 fn loses_hosts(before: &Assignment, now: &Assignment) -> bool {
     before.ingress.iter().any(|(service, old)| {
         let new = now.ingress.get(service);
-        let loses = |port| {
-            old.hosts.keys().any(|node| new.map_or(0, |new| new.serving(port, *node)) < old.serving(port, *node))
-        };
-        new.is_none_or(|new| !Arc::ptr_eq(old, new)) && old.all_ports().into_iter().any(loses)
+        new.is_none_or(|new| !Arc::ptr_eq(old, new)) && {
+            let (had, has) = (old.index(), new.map(|new| new.index()));
+            let is_less = |port, node| has.as_ref().map_or(0, |has| has.serving(port, node)) < had.serving(port, node);
+            old.all_ports().into_iter().any(|port| old.hosts.keys().any(|node| is_less(port, *node)))
+        }
     })
 }

@@ -120,6 +120,7 @@ pub(crate) fn sidecar_assignment(task: &Task, sidecar: &Sidecar) -> ContainerAss
             unstarted: false,
         },
         spec: RunSpec {
+            ipc_of: None,
             name,
             container,
             resources,

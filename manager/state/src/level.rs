@@ -102,6 +102,7 @@ impl Command {
             Command::ChangeUser { .. } | Command::Note { .. } => Level::HAS_USERS,
             Command::LimitHistory { .. } => Level::LIMITS_HISTORY,
             Command::RollBackStack { .. } => Level::KNOWS_FAILURES,
+            Command::CreateContainer { spec, .. } if spec.ipc_of.is_some() => Level::SHARES_IPC,
             Command::CreateContainer { spec, .. }
                 if spec.kind != Kind::Container || spec.networking.shared().is_some() =>
             {

@@ -113,6 +113,7 @@ async fn every_call_to_a_host_reaches_only_the_containers_and_volumes_of_granted
     let ana = &stage.as_user(&stage.user("ana", &["deploy:shop"], KeyKind::Token, HOUR).await).await;
     for (name, is_hers) in [("shop_db", true), ("bank_db", false)] {
         let spec = Box::new(RunSpec {
+            ipc_of: None,
             name: name.parse().unwrap(),
             container: ContainerSpec::new("page".to_owned()),
             resources: Default::default(),

@@ -98,6 +98,7 @@ pub(super) fn recorded<E: From<Invalid>>(
         exposed: exposed(&r.exposed)?,
         links,
         kind,
+        ipc_of: (!r.ipc_of.is_empty()).then(|| container(&r.ipc_of)).transpose()?,
     })
 }
 
@@ -196,6 +197,7 @@ impl From<RunSpec> for pb::RunSpec {
             exposed: r.exposed.iter().map(ToString::to_string).collect(),
             kind: r.kind.to_string(),
             stack_of,
+            ipc_of: text(r.ipc_of),
         }
     }
 }

@@ -68,6 +68,7 @@ fn with(programs: Option<&Path>) -> anyhow::Result<()> {
         containers::run_in_the_foreground(docker)?;
         containers::live_in_the_background(docker)?;
         containers::have_terminals(docker)?;
+        containers::share_their_ipc_and_fail_if_nobody_reads(docker)?;
         files::are_copied(docker)?;
         files::volumes_are_created_and_pruned(docker)?;
         files::images_come_and_go(docker)?;

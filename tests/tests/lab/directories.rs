@@ -80,7 +80,7 @@ fn the_task_of_a_lost_host_is_unknown_and_waits_for_its_data_after_the_hosts_rem
         says(lab, "db", "Unknown, was running")?;
         says(lab, "db", "waits for host w1, which has volume data and is down")?;
         has(&shoal(lab, "exec db.1 true")?.failure(7)?, &["w1, which is silent"])?;
-        has(&notes(lab, "service logs db")?, &["lines of node w1 are missing: it is down"])?;
+        has(&shoal(lab, "service logs db")?.failure(1)?, &["lines of node w1 are missing: it is down"])?;
 
         let removed = notes(lab, "node rm w1")?;
         has(&removed, &["db.1 waits for volume data of w1", "volume import", "writer.1 may still run on w1"])?;

@@ -36,6 +36,7 @@ mod registries;
 mod remote;
 mod rootless;
 mod scripts;
+mod shapes;
 mod shutdown;
 mod sockets;
 mod stacks;

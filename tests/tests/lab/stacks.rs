@@ -314,7 +314,7 @@ fn a_start_that_would_fail_stops_no_task_and_a_broken_stack_is_rolled_back() -> 
         deploy("idle", "1m", "good")?.success()?;
         let tasks = run("service ps -q shop_web")?.success()?;
         let refused = deploy("idle", "2m", "good")?.failure(2)?;
-        ensure!(refused.contains("it has another o"), "{refused}");
+        ensure!(refused.contains("it has another value of the option o"), "{refused}");
         ensure!(run("service ps -q shop_web")?.success()? == tasks);
 
         for key in ["bad", "worse"] {

@@ -6,12 +6,16 @@ use std::{io, path::Path};
 /// reserve is its size divided by [`RESERVE_PART`].
 const RESERVE_BYTES: u64 = 512 << 20;
 const RESERVE_PART: u64 = 20;
+/// The same for inodes. A file system without a fixed number of them, such as Btrfs, reports 0 and has no reserve.
+const RESERVE_INODES: u64 = 10_000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
     /// The sum of used and free space, as `df` counts them. It excludes the blocks that the file system reserves.
     pub total_bytes: u64,
     pub free_bytes: u64,
+    pub total_inodes: u64,
+    pub free_inodes: u64,
 }
 
 impl Space {
@@ -20,12 +24,27 @@ impl Space {
         let disk = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         let usable = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
-        Ok(Self { total_bytes: bytes(usable), free_bytes: bytes(disk.f_bavail) })
+        Ok(Self {
+            total_bytes: bytes(usable),
+            free_bytes: bytes(disk.f_bavail),
+            total_inodes: disk.f_files,
+            free_inodes: disk.f_favail,
+        })
     }
 
     /// The space that images must leave free.
     pub fn reserve_bytes(self) -> u64 {
         RESERVE_BYTES.min(self.total_bytes / RESERVE_PART)
+    }
+
+    /// The inodes that images must leave free.
+    pub fn reserve_inodes(self) -> u64 {
+        RESERVE_INODES.min(self.total_inodes / RESERVE_PART)
+    }
+
+    /// Whether fewer inodes than the reserve are free. That has the same effects as [`Self::is_exhausted`].
+    pub fn lacks_inodes(self) -> bool {
+        self.free_inodes < self.reserve_inodes()
     }
 
     /// Whether less than the reserve is free. Then no layer is pulled, loaded or imported. A container whose image is
@@ -44,7 +63,7 @@ mod tests {
         for (total_mib, free_mib, is_exhausted) in
             [(100, 5, false), (100, 4, true), (100_000, 512, false), (100_000, 511, true), (0, 0, false)]
         {
-            let space = Space { total_bytes: total_mib << 20, free_bytes: free_mib << 20 };
+            let space = Space { total_bytes: total_mib << 20, free_bytes: free_mib << 20, ..Space::default() };
             assert_eq!(space.is_exhausted(), is_exhausted, "{space:?}");
         }
     }

@@ -46,12 +46,14 @@ pub(crate) enum Excess {
          space (shoal system df, shoal system prune)"
     )]
     Disk { path: PathBuf, free: u64, reserve: u64 },
+    #[error("only {free} inodes are free in {path}: remove files that are not needed (df -i, shoal system prune)")]
+    Inodes { path: PathBuf, free: u64 },
 }
 
 impl From<Excess> for io::Error {
     fn from(excess: Excess) -> Self {
         let kind = match excess {
-            Excess::Disk { .. } => io::ErrorKind::StorageFull,
+            Excess::Disk { .. } | Excess::Inodes { .. } => io::ErrorKind::StorageFull,
             Excess::Bytes | Excess::Files | Excess::Ratio => io::ErrorKind::FileTooLarge,
         };
         io::Error::new(kind, excess)
@@ -64,6 +66,9 @@ pub(crate) fn check_disk(path: &Path) -> io::Result<()> {
     if space.is_exhausted() {
         let (free, reserve) = (space.free_bytes >> 20, space.reserve_bytes() >> 20);
         return Err(Excess::Disk { path: path.to_owned(), free, reserve }.into());
+    }
+    if space.lacks_inodes() {
+        return Err(Excess::Inodes { path: path.to_owned(), free: space.free_inodes }.into());
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use super::{
     challenge::Bearer,
     failure::{Failure, Kind},
     login::{Access, Login},
-    retry::{Account, Backoffs, retry_after},
+    retry::{Account, Backoffs, WAIT_MAX, retry_after},
     tls::{CERTS_D, Certificates},
     transport::{Transport, is_loopback, server, whole},
 };
@@ -131,13 +131,13 @@ impl Endpoint {
     pub(super) async fn request(&self, method: Method, path: &str, headers: HeaderMap) -> Result<Response, Failure> {
         self.backoffs.wait(&self.account()).await?;
         let url = self.url(path).await;
-        let send = |authorization: Option<HeaderValue>| {
+        let send = |method: Method, authorization: Option<HeaderValue>| {
             let mut headers = headers.clone();
             headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
-            self.transport.send(method.clone(), url.clone(), headers)
+            self.transport.send(method, url.clone(), headers)
         };
         let sent = self.authorization.lock().await.clone();
-        let mut answer = send(sent.clone()).await?;
+        let mut answer = send(method.clone(), sent.clone()).await?;
         self.has_answered.store(true, Ordering::Relaxed);
         // The login must not be sent to a server that a redirect has led to.
         let is_own = |answer: &Response| answer.url().origin() == url.origin();
@@ -147,7 +147,15 @@ impl Endpoint {
             && is_own(&answer)
             && let Some(renewed) = self.authorize(Bearer::find(answer.headers()), sent).await?
         {
-            answer = send(Some(renewed)).await?;
+            answer = send(method.clone(), Some(renewed)).await?;
+        }
+        // An answer to HEAD has no reason, and after a long pause has begun nobody could ask for it.
+        if method == Method::HEAD
+            && !answer.status().is_success()
+            && asked_pause(&answer).is_some_and(|pause| pause > WAIT_MAX)
+        {
+            let authorization = self.authorization.lock().await.clone();
+            answer = send(Method::GET, authorization).await?;
         }
         match answer.status() {
             StatusCode::OK | StatusCode::PARTIAL_CONTENT => Ok(answer),
@@ -199,8 +207,13 @@ impl Endpoint {
         let url = challenge.token_url(self.repository.as_deref());
         let url =
             url.ok_or_else(|| Failure::permanent(format!("{} needs a token but names no URL for it", self.name())))?;
-        let headers = self.basic().map(|login| (AUTHORIZATION, login)).into_iter().collect();
-        let answer = self.transport.send(Method::GET, url.clone(), headers).await?;
+        let answer = match self.login.as_ref().and_then(Login::identity_token) {
+            Some(token) => self.transport.post_form(refresh_request(url.clone(), token)).await?,
+            None => {
+                let headers = self.basic().map(|login| (AUTHORIZATION, login)).into_iter().collect();
+                self.transport.send(Method::GET, url.clone(), headers).await?
+            }
+        };
         if answer.status() != StatusCode::OK {
             return Err(self.refusal(answer).await);
         }
@@ -249,6 +262,16 @@ impl Endpoint {
     fn account(&self) -> Account {
         (self.name().to_owned(), self.login.as_ref().map(|login| login.username.clone()))
     }
+}
+
+/// Adds the fields with which OAuth 2 exchanges a refresh token (the distribution project's `oauth.md`).
+fn refresh_request(mut url: Url, token: &str) -> Url {
+    url.query_pairs_mut().extend_pairs([
+        ("grant_type", "refresh_token"),
+        ("refresh_token", token),
+        ("client_id", "shoal"),
+    ]);
+    url
 }
 
 fn asked_pause(answer: &Response) -> Option<Duration> {

@@ -16,6 +16,13 @@ pub struct Login {
     pub password: String,
 }
 
+impl Login {
+    /// The refresh token of OAuth 2, if this login is one. Credential helpers mark it with this user name.
+    pub(super) fn identity_token(&self) -> Option<&str> {
+        (self.username == "<token>").then_some(&self.password)
+    }
+}
+
 impl fmt::Debug for Login {
     /// Leaves out the password, because the output may get into a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,10 +81,7 @@ async fn ask(program: &str, registry: &str) -> Result<Login, String> {
         return Err(String::from_utf8_lossy(&done.stdout).trim().to_owned());
     }
     let answer: Answer = serde_json::from_slice(&done.stdout).map_err(|_| "it gave no login".to_owned())?;
-    match &*answer.username {
-        "<token>" => Err("it gave an identity token; a user name and a password are needed".to_owned()),
-        _ => Ok(Login { username: answer.username, password: answer.secret }),
-    }
+    Ok(Login { username: answer.username, password: answer.secret })
 }
 
 /// What the cluster knows about one registry.
@@ -113,6 +117,15 @@ impl Default for Registries {
 impl Registries {
     pub fn new(find: impl Fn(String) -> BoxFuture<'static, Result<Access, String>> + Send + Sync + 'static) -> Self {
         Self(Arc::new(find))
+    }
+
+    /// The same registries, with another login for one of them.
+    pub(crate) fn with_login(self, registry: &str, login: Login) -> Self {
+        let registry = registry.to_owned();
+        Self::new(move |name| {
+            let (own, found) = ((name == registry).then(|| login.clone()), (self.0)(name));
+            Box::pin(async move { found.await.map(|access| Access { login: own.or(access.login), ..access }) })
+        })
     }
 
     pub(crate) async fn find(&self, registry: &str) -> Result<Access, String> {

@@ -20,7 +20,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// The longest `Retry-After` that a pull waits for. With a longer one it fails, so that the user sees the reason.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest `Retry-After` that is obeyed. One wrong header must not lock a host out for days.
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper_util::client::proxy::matcher::Matcher;
 use reqwest::{
     Client, Method, Response, Url,
-    header::{AUTHORIZATION, HeaderMap, LOCATION},
+    header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, LOCATION},
     redirect::Policy,
 };
 use rustls::{ClientConfig, ClientConnection};
@@ -77,6 +77,16 @@ impl Transport {
             })?;
         }
         Err(Failure::permanent(format!("{} redirects more than {REDIRECTS_MAX} times", server(&first))))
+    }
+
+    /// Sends the query of `url` as the body of a POST. It follows no redirect, because the form holds a secret.
+    pub(super) async fn post_form(&self, mut url: Url) -> Result<Response, Failure> {
+        let form = url.query().unwrap_or_default().to_owned();
+        url.set_query(None);
+        let proxy = self.proxy(&url);
+        let client = if proxy.is_some() { &self.proxied } else { &self.direct };
+        let sent = client.post(url.clone()).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form).send();
+        sent.await.map_err(|e| Failure::unanswered(&server(&url), &self.registry, proxy.as_deref(), e))
     }
 
     /// The address of the proxy for a URL, without its password. Loopback is never proxied: the proxy would connect to itself.

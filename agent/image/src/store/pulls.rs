@@ -13,7 +13,10 @@ use std::{
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{Image, cache::Cache, flights::Flights};
-use crate::remote::{Backoffs, Failure, Remote, Spool, login::Registries};
+use crate::remote::{
+    Backoffs, Failure, Remote, Spool,
+    login::{Login, Registries},
+};
 
 /// How many layers this host unpacks at once. Each takes a thread, and CPU time that containers could use.
 const UNPACKS_AT_ONCE: usize = 4;
@@ -93,7 +96,12 @@ impl Pulls {
         lock(&self.registries).clone()
     }
 
-    pub(crate) async fn remote(&self, image: &Reference) -> Result<Remote, Failure> {
-        Remote::open(image, &self.registries(), &self.backoffs).await
+    /// `login` replaces the cluster's login for the image's registry.
+    pub(crate) async fn remote(&self, image: &Reference, login: Option<Login>) -> Result<Remote, Failure> {
+        let registries = match login {
+            Some(login) => self.registries().with_login(image.host(), login),
+            None => self.registries(),
+        };
+        Remote::open(image, &registries, &self.backoffs).await
     }
 }

@@ -1,17 +1,21 @@
 //! Routing by marks ([`shoal_plan::routing`]; `linux/fib_rules.h`).
 
+use ipnet::IpNet;
 use nix::errno::Errno;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use shoal_plan::{
     mesh,
     nft::Ip,
-    routing::{ARRIVES, NARROW_MTU, RETURNS, Routing, TABLE},
+    routing::{
+        ARRIVES, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE,
+        others::{OtherRule, Selects},
+    },
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
     Refusal, Socket,
-    attr::{attribute, push, request},
+    attr::{attribute, attributes as all_attributes, push, request},
 };
 
 const RTM_NEWROUTE: u16 = 24;
@@ -29,9 +33,11 @@ const RTA_METRICS: u16 = 8;
 const RTAX_MTU: u16 = 2;
 /// `FRA_TABLE` has the same number.
 const RTA_TABLE: u16 = 15;
+const FRA_SRC: u16 = 2;
 const FRA_IIFNAME: u16 = 3;
 const FRA_PRIORITY: u16 = 6;
 const FRA_FWMARK: u16 = 10;
+const FRA_SUPPRESS_PREFIXLEN: u16 = 14;
 const FRA_FWMASK: u16 = 16;
 const FRA_PROTOCOL: u16 = 21;
 
@@ -46,13 +52,66 @@ fn header(ip: Ip, protocol: u8, kind: u8) -> Vec<u8> {
 
 /// The attributes by which we recognise a rule as ours.
 fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
-    let (priority, bit, table, link) = match routing {
-        Routing::Arriving(_) => (Routing::ARRIVING, ARRIVES, RT_TABLE_MAIN, Some(mesh::link())),
-        Routing::Returning(_) | Routing::Gateway(_) | Routing::Narrow(_) => (Routing::RETURNING, RETURNS, TABLE, None),
+    let (priority, mark, mask, table, link) = match routing {
+        Routing::Arriving(_, priority) => (priority, ARRIVES, ARRIVES, RT_TABLE_MAIN, Some(mesh::link())),
+        Routing::Returning(_, priority) => (priority, RETURNS, RETURNS, TABLE, None),
+        Routing::Answering { priority, mark, table, .. } => (priority, mark, SOURCE_TABLE, table, None),
+        Routing::Gateway(_) | Routing::Narrow(_) => return Vec::new(),
     };
-    let numbers = [(FRA_PRIORITY, priority), (FRA_FWMARK, bit), (FRA_FWMASK, bit), (RTA_TABLE, table)];
+    let numbers = [(FRA_PRIORITY, priority), (FRA_FWMARK, mark), (FRA_FWMASK, mask), (RTA_TABLE, table)];
     let link = link.map(|link| (FRA_IIFNAME, format!("{link}\0").into_bytes()));
     numbers.into_iter().map(|(kind, value)| (kind, value.to_ne_bytes().into())).chain(link).collect()
+}
+
+fn number(attributes: &[u8], kind: u16) -> Option<u32> {
+    Some(u32::from_ne_bytes(attribute(attributes, kind)?.try_into().ok()?))
+}
+
+/// The rule with these attributes, if it is ours.
+fn our_rule(ip: Ip, attributes: &[u8]) -> Option<Routing> {
+    let [priority, mark, table] =
+        [FRA_PRIORITY, FRA_FWMARK, RTA_TABLE].map(|kind| number(attributes, kind).unwrap_or(0));
+    let is_it = |it: &Routing| rule(*it).iter().all(|(kind, value)| attribute(attributes, *kind) == Some(value));
+    let is_marked_ours = attribute(attributes, FRA_PROTOCOL) == Some(&[RTPROT_KERNEL]);
+    let answering = is_marked_ours.then_some(Routing::Answering { ip, priority, mark, table });
+    [Routing::Arriving(ip, priority), Routing::Returning(ip, priority)].into_iter().chain(answering).find(is_it)
+}
+
+/// Reads the rules of other programs.
+pub(crate) fn others(socket: &mut Socket) -> Result<Vec<OtherRule>, Refusal> {
+    let mut found = Vec::new();
+    for ip in Ip::BOTH {
+        dump(socket, RTM_GETRULE, &header(ip, 0, 0), |head, attributes| {
+            // The kernel's first rule, for local addresses, has no priority.
+            if let Some(priority) = number(attributes, FRA_PRIORITY).filter(|_| our_rule(ip, attributes).is_none()) {
+                let table = number(attributes, RTA_TABLE).unwrap_or(0);
+                found.push(OtherRule { priority, selects: selects(head, attributes), table });
+            }
+        })?;
+    }
+    Ok(found)
+}
+
+fn selects(head: &[u8], attributes: &[u8]) -> Selects {
+    const FR_ACT_TO_TBL: u8 = 1;
+    const FIB_RULE_INVERT: u32 = 2;
+    let &[_, 0, source_bits, 0, _, _, _, FR_ACT_TO_TBL, a, b, c, d] = head else { return Selects::Some };
+    let is_inverted = u32::from_ne_bytes([a, b, c, d]) & FIB_RULE_INVERT != 0;
+    let has_only = |selectors: &[u16]| {
+        let always = [FRA_PRIORITY, RTA_TABLE, FRA_PROTOCOL, FRA_SUPPRESS_PREFIXLEN];
+        all_attributes(attributes).all(|(kind, _)| always.contains(&kind) || selectors.contains(&kind))
+    };
+    let source = attribute(attributes, FRA_SRC).and_then(address).and_then(|ip| IpNet::new(ip, source_bits).ok());
+    let suppresses = number(attributes, FRA_SUPPRESS_PREFIXLEN).is_some_and(|length| length != u32::MAX);
+    match source {
+        Some(block) if !is_inverted && !suppresses && has_only(&[FRA_SRC]) => Selects::From(block.trunc()),
+        None if has_only(if is_inverted { &[FRA_FWMARK, FRA_FWMASK] } else { &[] }) => Selects::All,
+        Some(_) | None => Selects::Some,
+    }
+}
+
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// The request that adds a rule or route over the link with this index, or deletes it if there is no index.
@@ -74,7 +133,7 @@ pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
             }
             request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &body)
         }
-        Routing::Arriving(ip) | Routing::Returning(ip) => {
+        Routing::Arriving(ip, _) | Routing::Returning(ip, _) | Routing::Answering { ip, .. } => {
             let mut body = header(ip, 0, 1);
             rule(routing).into_iter().for_each(|(kind, value)| push(&mut body, kind, &value));
             push(&mut body, FRA_PROTOCOL, &[RTPROT_KERNEL]);
@@ -91,29 +150,31 @@ pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
 pub(crate) fn observe(socket: &mut Socket, is_host: bool) -> Result<BTreeSet<Routing>, Refusal> {
     let mut found = BTreeSet::new();
     for ip in Ip::BOTH.into_iter().filter(|ip| is_host || *ip == Ip::V6) {
-        dump(socket, RTM_GETRULE, &header(ip, 0, 0), |attributes| {
-            let is_it =
-                |it: &Routing| rule(*it).iter().all(|(kind, value)| attribute(attributes, *kind) == Some(value));
-            found.extend([Routing::Arriving(ip), Routing::Returning(ip)].into_iter().filter(is_it));
-        })?;
+        dump(socket, RTM_GETRULE, &header(ip, 0, 0), |_, attributes| found.extend(our_rule(ip, attributes)))?;
         let mut of_table = header(ip, 0, 0);
         push(&mut of_table, RTA_TABLE, &TABLE.to_ne_bytes());
-        dump(socket, RTM_GETROUTE, &of_table, |attributes| {
+        dump(socket, RTM_GETROUTE, &of_table, |_, attributes| {
             let is_ours = attribute(attributes, RTA_TABLE) == Some(&TABLE.to_ne_bytes());
-            let via = attribute(attributes, RTA_GATEWAY).filter(|_| is_ours).unwrap_or_default();
-            let via =
-                <[u8; 4]>::try_from(via).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(via).map(IpAddr::from));
+            let via = attribute(attributes, RTA_GATEWAY).filter(|_| is_ours).and_then(address);
             let mtu = attribute(attributes, RTA_METRICS).and_then(|metrics| attribute(metrics, RTAX_MTU));
             let route = if mtu == Some(&NARROW_MTU.to_ne_bytes()) { Routing::Narrow } else { Routing::Gateway };
-            found.extend(via.ok().filter(|via| !is_host || mesh::contains(*via)).map(route));
+            found.extend(via.filter(|via| !is_host || mesh::contains(*via)).map(route));
         })?;
     }
     Ok(found)
 }
 
 /// Runs a dump that may fail harmlessly: an unused table does not exist, and a kernel may lack IPv6 or policy routing.
-fn dump(socket: &mut Socket, kind: u16, body: &[u8], mut each: impl FnMut(&[u8])) -> Result<(), Refusal> {
-    match socket.dump(&request(kind, 0, body), |message| each(message.payload.get(HEADER..).unwrap_or_default())) {
+fn dump(socket: &mut Socket, kind: u16, body: &[u8], mut each: impl FnMut(&[u8], &[u8])) -> Result<(), Refusal> {
+    let dumped = socket.dump(&request(kind, 0, body), |message| {
+        // Asked for a family that it lacks, the kernel may answer with the others.
+        if let Some((head, attributes)) =
+            message.payload.split_at_checked(HEADER).filter(|(head, _)| head[0] == body[0])
+        {
+            each(head, attributes);
+        }
+    });
+    match dumped {
         Err(refusal) if matches!(refusal.errno, Errno::ENOENT | Errno::EAFNOSUPPORT | Errno::EOPNOTSUPP) => Ok(()),
         dumped => dumped,
     }

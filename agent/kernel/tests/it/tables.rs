@@ -1,7 +1,8 @@
 //! Compares our tables in the kernel with those that `nft` writes from the same text: `nft` lists both alike.
 
 use crate::fixture::Host;
-use shoal_common::{MacAddr, Mtu, Vni};
+use shoal_common::{MacAddr, Vni};
+use shoal_plan::routing::others::{OtherRouting, OtherRule, Selects};
 use shoal_plan::{
     Backend, Namespace, Ns, Op, Set, Table, World, mesh,
     nft::{self, Family, Protocol, Vip},
@@ -150,33 +151,40 @@ async fn nft_lists_our_tables_like_its_own() {
         access: nft::Access::Mesh(mesh::block(ip, true)),
         ..balanced(Protocol::Tcp, 83, to, false)
     };
+    let both = |to: [&str; 2]| to.map(|to| to.parse().unwrap()).into();
     let theirs = ["192.0.2.2", "192.0.2.3", "2001:db8::2"].map(|ip| ip.parse().unwrap()).into();
     let tables = [
         nft::host(&nft::HostRules {
-            ingress: vec![meshed(&["10.0.9.11:80"], nft::Ip::V4), meshed(&["[fd00:9::b]:80"], nft::Ip::V6)],
-            mesh: Some(nft::Mesh { vtep: [192, 0, 2, 1].into(), mtu: Mtu::ETHERNET, theirs, serves: true }),
+            ingress: vec![meshed(&["10.0.9.11:80"], nft::Ip::V4), meshed(&["[fd00:9::b]:80"], nft::Ip::V6)].into(),
+            mesh: Some(nft::Mesh { vtep: [192, 0, 2, 1].into(), room: 1450, theirs, serves: true }),
             vxlan: Some(nft::Vxlan { untracked: Some([192, 0, 2, 1].into()), ..vxlan(&["192.0.2.2"], 4789) }),
             ..bridges(&[("shoal0", open.clone())])
         }),
-        nft::host(&nft::HostRules { ingress: ingress.clone(), ..Default::default() }),
+        nft::host(&nft::HostRules { ingress: ingress.clone().into(), ..Default::default() }),
         nft::host(&nft::HostRules {
-            ports: ports.clone(),
-            ingress,
-            detours: [
-                ("172.20.9.0/24".parse().unwrap(), Protocol::Tcp, "10.0.9.11:80".parse().unwrap()),
-                ("fd00:72::/64".parse().unwrap(), Protocol::Udp, "[fd00:9::b]:5353".parse().unwrap()),
-            ]
+            ports: ports.clone().into(),
+            ingress: ingress.into(),
+            detours: nft::Detours::from([
+                ("172.20.9.0/24".parse().unwrap(), both(["10.0.9.11:80", "10.0.9.12:81"])),
+                ("fd00:72::/64".parse().unwrap(), both(["[fd00:9::b]:5353", "[fd00:9::c]:53"])),
+            ])
             .into(),
+            source_tables: OtherRouting::of(&[OtherRule {
+                priority: 100,
+                selects: Selects::From("192.0.2.13/32".parse().unwrap()),
+                table: 100,
+            }])
+            .source_tables,
             vxlan: Some(vxlan(&["192.0.2.1"], 4789)),
             ..bridges(&[("shoal0", open.clone())])
         }),
         nft::host(&nft::HostRules {
-            ports: ports.clone(),
+            ports: ports.clone().into(),
             loopback: loopback(&["shoal0"]),
             ..bridges(&[("shoal0", open.clone()), ("shb2", shut.clone())])
         }),
         nft::host(&nft::HostRules {
-            ports: ports[..1].to_vec(),
+            ports: ports[..1].to_vec().into(),
             vxlan: Some(vxlan(&["192.0.2.1"], 4789)),
             loopback: loopback(&["shoal0", "shx1005"]),
             ..bridges(&[("shoal0", open.clone())])
@@ -190,7 +198,7 @@ async fn nft_lists_our_tables_like_its_own() {
         host(&[], 4789, &[]),
         nft::host(&nft::HostRules {
             keeps_idle: true,
-            ports: ports.clone(),
+            ports: ports.clone().into(),
             vxlan: Some(nft::Vxlan { overlays: false, ..vxlan(&[], 4789) }),
             ..bridges(&[("shoal0", open.clone()), ("shb3", quiet.clone())])
         }),

@@ -3,9 +3,9 @@
 use shoal_common::{
     LinkName, NetworkId, WorkloadId, assignment::NetworkAssignment, network::BridgeOptions, task::Endpoint,
 };
-use std::{collections::BTreeSet, net::IpAddr};
+use std::collections::BTreeSet;
 
-use super::{Context, gateway_mac, gateways, guarded_port, has_v6, on_host::HostBuilder};
+use super::{Context, gateway_mac, gateways, guarded_port, has_v6, on_host::HostBuilder, ports::Ports};
 use crate::{
     names,
     nft::{self, Backend},
@@ -62,10 +62,10 @@ pub(super) fn on_host(
     for (task, endpoint) in cx.on(id) {
         // Other programs may forward connections to a container too, so do not delete its tracked connections.
         let ips = endpoint.addresses();
-        host.table.alive.extend(ips.map(|ip| Backend { ip, port: None }));
+        host.alive.extend(ips.map(|ip| Backend { ip, port: None }));
         let port = host.containers.get(&task).and_then(|container| container.host_ports.get(&endpoint.link));
         let Some((port, link)) = port else { continue };
-        let published = if options.icc { published(&host.table, endpoint) } else { BTreeSet::new() };
+        let published = if options.icc { published(host.ports, endpoint) } else { BTreeSet::new() };
         let guard = guarded_port(port, endpoint, network);
         host.guarded.push(nft::Port { alone: !options.icc, published, ..guard });
         host.add(port.clone(), link.clone());
@@ -75,10 +75,8 @@ pub(super) fn on_host(
 }
 
 /// The ports of a container that are published on this host.
-fn published(table: &nft::HostRules, endpoint: &Endpoint) -> BTreeSet<(nft::Protocol, u16)> {
-    let own = [endpoint.v4.map(IpAddr::V4), endpoint.v6.map(IpAddr::V6)];
-    let to_it = table.here().filter(|(_, to)| own.contains(&Some(to.ip())));
-    to_it.map(|(transport, to)| (transport, to.port())).collect()
+fn published(ports: &Ports, endpoint: &Endpoint) -> BTreeSet<(nft::Protocol, u16)> {
+    endpoint.addresses().filter_map(|ip| ports.targets.get(&ip)).flatten().copied().collect()
 }
 
 fn link(cx: &Context<'_>, network: &NetworkAssignment, options: &BridgeOptions) -> Link {

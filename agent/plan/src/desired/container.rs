@@ -12,6 +12,7 @@ use super::{Context, Settings, address, bridge, default_route, macvlan, on_host:
 use crate::{
     names, nft,
     ns::Ns,
+    obstacle::Obstacle,
     shared::Shared,
     world::{Link, LinkKind, Namespace, SelfManaged},
 };
@@ -45,7 +46,11 @@ pub(super) fn wired(cx: &Context<'_>, id: WorkloadId, endpoints: &[Endpoint], ow
     if *own != Settings::default() {
         give_way(&mut namespace, own);
     }
-    ContainerParts { namespace: namespace.into(), host_ports: host_ports.into() }
+    if !cx.host.has_ipv6 {
+        let needs_it = namespace.links.iter().find(|(_, link)| link.addresses.iter().any(|it| it.addr().is_ipv6()));
+        namespace.refused = needs_it.map(|(name, _)| (name.clone(), Obstacle::NoIpv6));
+    }
+    ContainerParts { namespace: cx.fitted(namespace), host_ports: host_ports.into() }
 }
 
 /// Leaves out of a desired namespace whatever would undo the user's own settings.

@@ -8,6 +8,7 @@ use super::{
     on_host::{ContainerParts, HostBuilder},
     overlay,
     ports::Ports,
+    transit::Transit,
 };
 use crate::{names, nft, ns::Ns, world::Namespace};
 
@@ -21,14 +22,13 @@ pub(super) fn namespace(
         ports: ports.host.clone(),
         detours: ports.detours.clone(),
         ingress: ports.ingress.clone(),
-        alive: ports.alive.clone(),
         loopback: ports.loopback.iter().map(ToString::to_string).collect(),
         ..nft::HostRules::default()
     };
     let namespace = Namespace { loopback_up: true, ..Namespace::default() };
     let (guarded, peers, has_overlays) = Default::default();
-    let members = &parts.members;
-    let mut host = HostBuilder { ports, containers, members, table, guarded, peers, has_overlays, namespace };
+    let (members, alive) = (&parts.members, ports.alive.clone());
+    let mut host = HostBuilder { ports, containers, members, table, alive, guarded, peers, has_overlays, namespace };
     for (id, network) in &cx.assignment.networks {
         let is_used = cx.on(*id).next().is_some();
         let is_routed = match &network.kind {
@@ -46,24 +46,20 @@ pub(super) fn namespace(
     if let Some(mesh) = &cx.mesh {
         mesh.on_host(cx, &mut host);
     }
-    for to in ports.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to) {
-        host.namespace.forwards.v4 |= to.is_ipv4();
-        host.namespace.forwards.v6 |= to.is_ipv6();
+    host.namespace.forwards.v4 |= ports.forwards.v4;
+    host.namespace.forwards.v6 |= ports.forwards.v6;
+    host.namespace.mesh_ports = ports.forwarded.clone();
+    if !ports.host.is_empty() || !ports.ingress.is_empty() {
+        follow_source_tables(cx, &mut host);
     }
-    // Keep forwarding while other hosts are listed, even if they get no new connections: earlier ones may still go
-    // there.
-    let elsewhere = cx.assignment.ingress.values().filter(|ingress| ingress.hosts.keys().any(|on| *on != cx.node.id));
-    let forwarded =
-        elsewhere.flat_map(|ingress| ingress.all_ports()).filter(|p| !p.host_ip().is_some_and(|ip| ip.is_loopback()));
-    host.namespace.mesh_ports = forwarded.map(|port| (port.protocol, port.port)).collect();
     if !host.namespace.mesh_ports.is_empty() {
         let others = cx.assignment.ingress.values().flat_map(|row| &row.hosts).filter(|(on, _)| **on != cx.node.id);
         host.namespace.forwards.v6 |= cx.mesh.is_some() && others.filter_map(|(_, it)| it.mesh).any(|it| it.has_v6);
         host.namespace.forwards.v4 |= cx.host.vtep.is_ipv4();
         host.namespace.forwards.v6 |= cx.host.vtep.is_ipv6();
     }
-    let HostBuilder { mut table, guarded, peers, has_overlays, mut namespace, .. } = host;
-    if has_overlays || table != nft::HostRules::default() {
+    let HostBuilder { mut table, alive, guarded, peers, has_overlays, mut namespace, .. } = host;
+    if has_overlays || table != nft::HostRules::default() || !alive.is_empty() {
         table.keeps_idle = cx.host.keeps_idle;
         if table.keeps_idle {
             namespace.tables.insert(nft::Family::Idle, nft::idle().into());
@@ -71,9 +67,24 @@ pub(super) fn namespace(
         let untracked = (has_overlays && cx.host.is_unfiltered).then(|| cx.local_address());
         table.vxlan = Some(nft::Vxlan { port: cx.node.data_path_port, peers, overlays: has_overlays, untracked });
         parts.host.evict_unused();
-        let table = parts.host.get((), table, |table| nft::host(table).into());
+        let mut table = parts.host.get((), table, |table| nft::host(table).into());
+        table.flows.alive = alive;
         namespace.tables.insert(nft::Family::Inet, table);
     }
     namespace.tables.extend(parts.guards.table(Ns::Host, &guarded).map(|table| (nft::Family::Bridge, table.into())));
     namespace
+}
+
+/// Routes the answers of published ports as the host routes its own ([`crate::routing::others`]).
+fn follow_source_tables(cx: &Context<'_>, host: &mut HostBuilder<'_>) {
+    if cx.host.routing.source_tables.is_empty() {
+        return;
+    }
+    host.table.source_tables.clone_from(&cx.host.routing.source_tables);
+    host.table.transits.extend(Transit::pools());
+    host.namespace.routing.extend(cx.host.routing.rules());
+    // Such a table has no route back to a container, so a strict check would drop the marked answers.
+    for link in &host.ports.loopback {
+        host.set(format!("net/ipv4/conf/{link}/rp_filter"), "2");
+    }
 }

@@ -24,6 +24,8 @@ pub(super) struct Inputs {
     node: NodeId,
     index: NodeIndex,
     mtu: Mtu,
+    /// The largest packet that crosses the mesh whole. On a narrow underlay, it is less than any link's MTU can be.
+    room: u32,
     /// The other hosts with tasks, each with whether the path to it is encrypted. A host with an encrypted path is also
     /// listed with an unencrypted one, for connections that began before their service got an encrypted network.
     servers: BTreeSet<(MeshPeer, bool)>,
@@ -47,10 +49,12 @@ impl Inputs {
         }
         let is_encrypted = |service| cx.assignment.ingress.get(service).is_some_and(|row| row.encrypted);
         let underlay = own.underlay.min(cx.host.underlay_mtu);
+        let encrypts = rows().any(|row| row.encrypted);
         let inputs = Self {
             node,
             index: own.index,
-            mtu: underlay.inside_overlay(cx.host.vtep, rows().any(|row| row.encrypted)),
+            mtu: underlay.inside_overlay(cx.host.vtep, encrypts),
+            room: underlay.room_in_overlay(cx.host.vtep, encrypts),
             servers,
             ingress_nodes: cx.assignment.ingress_nodes.clone(),
             serves_encrypted: has_tunnels && cx.assignment.tasks.values().any(|task| is_encrypted(&task.service)),
@@ -120,8 +124,8 @@ impl Inputs {
                 link.neighbours.insert(Neighbour { ip: gateway, mac: mesh::gateway_mac() });
                 host.namespace.routing.extend([
                     Routing::Gateway(gateway),
-                    Routing::Arriving(ip),
-                    Routing::Returning(ip),
+                    Routing::Arriving(ip, cx.host.routing.priority),
+                    Routing::Returning(ip, cx.host.routing.priority + 1),
                 ]);
             }
         }
@@ -136,6 +140,6 @@ impl Inputs {
         host.peers.extend(self.hosts(false));
         host.table.transits.extend(Transit::pools());
         let theirs = cx.assignment.ingress.values().flat_map(|row| &row.own).copied().collect();
-        host.table.mesh = Some(nft::Mesh { vtep: cx.host.vtep, mtu: self.mtu, theirs, serves: self.serves() });
+        host.table.mesh = Some(nft::Mesh { vtep: cx.host.vtep, room: self.room, theirs, serves: self.serves() });
     }
 }

@@ -29,6 +29,7 @@ use std::{
     net::IpAddr,
 };
 
+pub use ports::mesh_port;
 pub use same::is_same_network;
 
 use crate::{
@@ -36,6 +37,7 @@ use crate::{
     names,
     nft::{self, Table},
     ns::Ns,
+    routing::others::OtherRouting,
     shared::Shared,
     world::{LinkKind, Namespace, Route, World},
 };
@@ -56,6 +58,9 @@ pub struct HostFacts {
     pub keeps_idle: bool,
     /// Whether rules may change the headers of a packet.
     pub rewrites: bool,
+    /// Whether the kernel has IPv6 at all. It has none after a boot with `ipv6.disable=1`.
+    pub has_ipv6: bool,
+    pub routing: OtherRouting,
     /// Published ports at which the resolver process cannot listen, usually because another program uses them.
     pub closed: BTreeSet<Listener>,
     /// The keys of other hosts that answer through this host's WireGuard links.
@@ -84,6 +89,7 @@ struct CacheKey {
 #[derive(Debug, Default)]
 struct Parts {
     containers: Cache<WorkloadId, (Vec<Endpoint>, bool, Settings), on_host::ContainerParts>,
+    ports: Cache<(), ports::Inputs, Shared<ports::Ports>>,
     members: BTreeMap<NetworkId, Members>,
     sandboxes: Cache<NetworkId, overlay::Inputs, Shared<Namespace>>,
     tunnel: Cache<(), tunnel::Inputs, Shared<Namespace>>,
@@ -109,12 +115,28 @@ impl Desired {
         let Some(cx) = Context::of(assignment, host, tasks) else {
             return World { namespaces: [(Ns::Host, Namespace::empty_host().into())].into() };
         };
-        if !self.key.as_ref().is_some_and(|key| key.is_of(&cx)) {
-            *self = Self { key: Some(CacheKey::of(&cx)), ..Self::default() };
-        }
-        let world = world(&cx, &mut self.parts);
+        let ports = self.ports(&cx);
+        let world = world(&cx, &ports, &mut self.parts);
         self.parts.guards.0.retain(|ns, _| world.namespaces.contains_key(ns));
         world
+    }
+
+    /// The ports at which the host must listen for `tasks`, including those in [`HostFacts::closed`].
+    pub fn listeners(
+        &mut self,
+        assignment: &Assignment,
+        host: &HostFacts,
+        tasks: &BTreeSet<WorkloadId>,
+    ) -> Shared<Listeners> {
+        Context::of(assignment, host, tasks).map(|cx| self.ports(&cx).listeners.clone()).unwrap_or_default()
+    }
+
+    /// The published ports. It first empties the caches if their common inputs have changed.
+    fn ports(&mut self, cx: &Context<'_>) -> Shared<ports::Ports> {
+        if !self.key.as_ref().is_some_and(|key| key.is_of(cx)) {
+            *self = Self { key: Some(CacheKey::of(cx)), ..Self::default() };
+        }
+        self.parts.ports.get((), ports::Inputs::of(cx), |_| ports::of(cx).into())
     }
 }
 
@@ -142,29 +164,28 @@ impl Guards {
     }
 }
 
-fn world(cx: &Context<'_>, parts: &mut Parts) -> World {
+fn world(cx: &Context<'_>, ports: &ports::Ports, parts: &mut Parts) -> World {
     let mut world = World::default();
-    let ports = ports::of(cx);
     parts.sandboxes.evict_unused();
     for (id, network) in &cx.assignment.networks {
         if let NetworkKind::Overlay { vni, .. } = network.kind
             && cx.on(*id).next().is_some()
         {
             let Parts { members, sandboxes, guards, .. } = &mut *parts;
-            let (inputs, members) = (overlay::Inputs::of(cx, *id, &ports), members.entry(*id).or_default());
+            let (inputs, members) = (overlay::Inputs::of(cx, *id, ports), members.entry(*id).or_default());
             inputs.follow(members, cx.node.id);
-            let namespace = |inputs: &_| overlay::namespace(cx, network, vni, inputs, members, guards).into();
+            let namespace = |inputs: &_| cx.fitted(overlay::namespace(cx, network, vni, inputs, members, guards));
             world.namespaces.insert(Ns::Sandbox(*id), sandboxes.get(*id, inputs, namespace));
         }
     }
     parts.members.retain(|id, _| world.namespaces.contains_key(&Ns::Sandbox(*id)));
     parts.mesh.evict_unused();
     if let Some(inputs) = cx.mesh.clone() {
-        world.namespaces.insert(Ns::Mesh, parts.mesh.get((), inputs, |inputs| inputs.namespace(cx).into()));
+        world.namespaces.insert(Ns::Mesh, parts.mesh.get((), inputs, |inputs| cx.fitted(inputs.namespace(cx))));
     }
     parts.tunnel.evict_unused();
     if let Some(inputs) = tunnel::Inputs::of(cx, &parts.members) {
-        world.namespaces.insert(Ns::Tunnel, parts.tunnel.get((), inputs, |inputs| inputs.namespace().into()));
+        world.namespaces.insert(Ns::Tunnel, parts.tunnel.get((), inputs, |inputs| cx.fitted(inputs.namespace())));
     }
     parts.containers.evict_unused();
     let (mut wired, mut settings) = (BTreeMap::new(), Settings::of(cx.assignment));
@@ -176,13 +197,8 @@ fn world(cx: &Context<'_>, parts: &mut Parts) -> World {
         }
         wired.insert(*id, container);
     }
-    world.namespaces.insert(Ns::Host, host::namespace(cx, &ports, &wired, parts).into());
+    world.namespaces.insert(Ns::Host, cx.fitted(host::namespace(cx, ports, &wired, parts)));
     world
-}
-
-/// The ports at which the host must listen for `tasks`, including those in [`HostFacts::closed`].
-pub fn listeners(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> Listeners {
-    Context::of(assignment, host, tasks).map(|cx| ports::of(&cx).listeners).unwrap_or_default()
 }
 
 /// The link of the host's namespace that belongs to a network.
@@ -218,6 +234,14 @@ impl<'a> Context<'a> {
         let node = assignment.node.as_ref()?;
         let cx = Self { assignment, node, host, local: local(assignment, tasks), mesh: None };
         Some(Self { mesh: mesh::Inputs::of(&cx), ..cx })
+    }
+
+    /// The namespace without what this host's kernel lacks.
+    fn fitted(&self, mut namespace: Namespace) -> Shared<Namespace> {
+        if !self.host.has_ipv6 {
+            namespace.strip_ipv6();
+        }
+        namespace.into()
     }
 
     /// The address from which this host sends unencrypted VXLAN packets.
@@ -292,10 +316,12 @@ impl<'a> Context<'a> {
 }
 
 impl Context<'_> {
-    /// The subnets of one address family on a container's other networks, which do not have its default route.
-    fn beside_way_out(&self, id: WorkloadId, is_v4: bool) -> impl Iterator<Item = IpNet> {
+    /// The subnets of one address family in which a container would answer a client directly, unseen by this host: all of its
+    /// own, except that of a bridge with its default route.
+    fn unseen_subnets(&self, id: WorkloadId, is_v4: bool) -> impl Iterator<Item = IpNet> {
         let endpoints = self.local.get(&id).copied().unwrap_or_default();
-        let way = self.way_out(endpoints, is_v4).map(|way| way.endpoint.network);
+        let way = self.way_out(endpoints, is_v4).filter(|way| matches!(way.network.kind, NetworkKind::Bridge(_)));
+        let way = way.map(|way| way.endpoint.network);
         let others = endpoints.iter().map(|e| e.network).filter(move |network| Some(*network) != way);
         let subnets = others.filter_map(|network| self.network(network)).flat_map(|network| &network.subnets);
         subnets.map(|subnet| subnet.net).filter(move |net| net.addr().is_ipv4() == is_v4)

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{members::Members, ports::Ports};
 use crate::{
     nft,
-    shared::Shared,
+    shared::{Set, Shared},
     world::{Link, Namespace},
 };
 
@@ -24,6 +24,9 @@ pub(super) struct HostBuilder<'a> {
     /// The endpoints of each overlay.
     pub(super) members: &'a BTreeMap<NetworkId, Members>,
     pub(super) table: nft::HostRules,
+    /// Backends whose established connections to published ports may go on. That includes containers that are ending,
+    /// and hosts with such containers.
+    pub(super) alive: Set<nft::Backend>,
     /// The bridge ports that get anti-spoofing rules.
     pub(super) guarded: Vec<nft::Port>,
     /// The other hosts of each overlay.

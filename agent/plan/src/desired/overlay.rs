@@ -32,7 +32,7 @@ pub(super) struct Inputs {
     /// The network's endpoints on this host.
     here: Vec<(WorkloadId, Endpoint)>,
     vips: Vec<(ServiceId, Option<Ipv4Addr>, Option<Ipv6Addr>)>,
-    ports: Vec<nft::Publication>,
+    ports: Shared<Vec<nft::Publication>>,
     /// The policy's rules. `None` unless the network enforces them.
     rules: Option<Rules>,
 }
@@ -190,7 +190,7 @@ pub(super) fn namespace(
         vips,
         leads: members.leads.clone(),
         here: inputs.here.iter().flat_map(|(_, endpoint)| endpoint.addresses()).collect(),
-        ports: inputs.ports.clone(),
+        ports: inputs.ports.to_vec(),
         masquerade: !network.internal,
         pools: network.subnets.iter().map(|s| s.net).collect(),
         alive: members.alive.clone(),
@@ -210,7 +210,9 @@ pub(super) fn namespace(
     }
     if let Some(gateway) = gateway_mac(network).filter(|_| is_tracked && has_v6(network) && !network.internal) {
         ports = ports.map(|ports| nft::narrowing(&ports, gateway, &sandbox.pools));
-        ns.routing = [Routing::Narrow(Transit::of(vni).host6.into()), Routing::Returning(nft::Ip::V6)].into();
+        ns.routing =
+            [Routing::Narrow(Transit::of(vni).host6.into()), Routing::Returning(nft::Ip::V6, Routing::RETURNING)]
+                .into();
     }
     ns.tables.extend(ports.map(|table| (nft::Family::Bridge, table.into())));
     ns

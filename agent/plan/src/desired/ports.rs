@@ -2,42 +2,91 @@
 
 mod ingress;
 
-use ipnet::IpNet;
 use shoal_common::{
-    LinkName, NetworkId, WorkloadId,
-    assignment::{NetworkKind, TaskAssignment},
+    LinkName, NetworkId, ServiceId, WorkloadId,
+    assignment::{ContainerAssignment, GuestAssignment, IngressAssignment, NetworkKind, TaskAssignment},
     container::Wanted,
+    mesh::NodeIndex,
     port::{Protocol, PublishedPort},
     task::{DesiredState, TaskState},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
 };
 
 use super::{Context, transit::Transit};
 use crate::{
     listen::{Listener, ListenerTargets, Listeners, Publisher},
     names,
-    nft::{Backend, Balanced, Publication, backend},
-    shared::Set,
+    nft::{Backend, Balanced, Detours, Publication, backend, targets_here},
+    shared::{Set, Shared},
+    world::Forwards,
 };
 
-#[derive(Debug, Default)]
+pub use ingress::mesh_port;
+
+#[derive(Debug, Clone, Default)]
 pub(super) struct Ports {
-    pub(super) host: Vec<Publication>,
-    /// Connections whose answers would bypass the host, because the client and the container share another network.
-    pub(super) detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
+    pub(super) host: Shared<Vec<Publication>>,
+    pub(super) detours: Shared<Detours>,
     /// Published ports of services.
-    pub(super) ingress: Vec<Balanced>,
+    pub(super) ingress: Shared<Vec<Balanced>>,
+    /// The ports of services whose connections may lead to other hosts.
+    pub(super) forwarded: Shared<BTreeSet<(Protocol, u16)>>,
+    /// The address families in which new connections go to other hosts.
+    pub(super) forwards: Forwards,
     /// The DNAT rules of each overlay's sandbox, from its end of the uplink to a container. They exist for as long as
     /// the container does, so they are in place before a rule of the host sends connections there.
-    pub(super) sandboxes: BTreeMap<NetworkId, Vec<Publication>>,
+    pub(super) sandboxes: BTreeMap<NetworkId, Shared<Vec<Publication>>>,
+    /// The same rules, by their target: the port at the sandbox's end of the uplink.
+    entrances: BTreeMap<(NetworkId, Protocol, SocketAddr), u16>,
+    taken: BTreeSet<(Protocol, SocketAddr)>,
+    /// The ports at each address on this host to which the host's own rules lead.
+    pub(super) targets: BTreeMap<IpAddr, BTreeSet<(Protocol, u16)>>,
     /// The host's links over which connections from the host to 127.0.0.1 reach a container.
     pub(super) loopback: BTreeSet<LinkName>,
-    pub(super) listeners: Listeners,
+    pub(super) listeners: Shared<Listeners>,
     /// Backends whose established connections may go on.
     pub(super) alive: Set<Backend>,
+}
+
+/// What the ports are computed from, besides the networks. A workload without ports is not among it, so its start costs
+/// the same on a host with thousands of ports.
+#[derive(Debug, PartialEq)]
+pub(super) struct Inputs {
+    ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
+    /// Each workload comes with whether it has its namespace here.
+    containers: Vec<(WorkloadId, bool, Arc<ContainerAssignment>)>,
+    tasks: Vec<(WorkloadId, bool, Arc<TaskAssignment>)>,
+    guests: Vec<(WorkloadId, bool, Arc<GuestAssignment>)>,
+    closed: BTreeSet<Listener>,
+    index: Option<NodeIndex>,
+    serves: bool,
+}
+
+impl Inputs {
+    pub(super) fn of(cx: &Context<'_>) -> Self {
+        fn rows<T>(
+            cx: &Context<'_>,
+            all: &BTreeMap<WorkloadId, Arc<T>>,
+            has_ports: impl Fn(&T) -> bool,
+        ) -> Vec<(WorkloadId, bool, Arc<T>)> {
+            let publishing = all.iter().filter(|(_, row)| has_ports(row));
+            publishing.map(|(id, row)| (*id, cx.local.contains_key(id), Arc::clone(row))).collect()
+        }
+        let ingress = &cx.assignment.ingress;
+        Self {
+            ingress: ingress.clone(),
+            containers: rows(cx, &cx.assignment.containers, |it| !it.ports.is_empty()),
+            tasks: rows(cx, &cx.assignment.tasks, |it| !it.ports.is_empty() || ingress.contains_key(&it.service)),
+            guests: rows(cx, &cx.assignment.guests, |it| !it.ports.is_empty()),
+            closed: cx.host.closed.clone(),
+            index: cx.node.mesh.map(|own| own.index),
+            serves: cx.mesh.as_ref().is_some_and(|mesh| mesh.serves()),
+        }
+    }
 }
 
 pub(super) fn of(cx: &Context<'_>) -> Ports {
@@ -57,9 +106,14 @@ pub(super) fn of(cx: &Context<'_>) -> Ports {
         }
     }
     for (service, ingress) in &cx.assignment.ingress {
-        for port in ingress.all_ports() {
-            ports.balance(cx, *service, ingress, port);
-        }
+        ports.balance_all(cx, *service, ingress);
+    }
+    for to in ports.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to) {
+        ports.forwards.v4 |= to.is_ipv4();
+        ports.forwards.v6 |= to.is_ipv6();
+    }
+    for (transport, to) in targets_here(&ports.host, &ports.ingress) {
+        ports.targets.entry(to.ip()).or_default().insert((transport, to.port()));
     }
     ports
 }
@@ -100,7 +154,6 @@ impl Ports {
         let is_led = !(cx.host.closed.contains(&listener) || (at.is_ipv6() && at.ip().is_loopback()));
         if let Some(LocalTarget { to, link }) = inwards.filter(|_| is_led) {
             self.host.push(Publication { host_ip, transport: entry.transport, port: entry.port, to });
-            self.detours.extend(cx.beside_way_out(id, is_v4).map(|neighbours| (neighbours, entry.transport, to)));
             self.by_loopback(link, is_v4);
         }
     }
@@ -128,6 +181,9 @@ impl Ports {
             NetworkKind::Macvlan { .. } => return None,
         };
         self.alive.insert(backend(inwards.to));
+        for subnet in cx.unseen_subnets(id, is_v4) {
+            self.detours.entry(subnet).or_default().insert(inwards.to);
+        }
         Some(inwards)
     }
 
@@ -147,17 +203,16 @@ impl Ports {
         transport: Protocol,
         to: SocketAddr,
     ) -> Option<SocketAddr> {
-        let inside = self.sandboxes.entry(network).or_default();
-        let here = |p: &&Publication| p.host_ip == Some(transit) && p.transport == transport;
-        if let Some(same) = inside.iter().filter(here).find(|p| p.to == to) {
-            return Some(SocketAddr::new(transit, same.port));
+        if let Some(port) = self.entrances.get(&(network, transport, to)) {
+            return Some(SocketAddr::new(transit, *port));
         }
         // The port depends only on the container and its port. So connections keep their way when another container is
         // removed. Two containers collide about once in 65,000 times; then the second takes the next port.
         let first = to.port().wrapping_add((id.0 as u16).wrapping_mul(PORT_STRIDE)).max(1);
         let mut candidates = (first..=u16::MAX).chain(1..first);
-        let port = candidates.find(|port| !inside.iter().filter(here).any(|p| p.port == *port))?;
-        inside.push(Publication { host_ip: Some(transit), transport, port, to });
+        let port = candidates.find(|port| self.taken.insert((transport, SocketAddr::new(transit, *port))))?;
+        self.entrances.insert((network, transport, to), port);
+        self.sandboxes.entry(network).or_default().push(Publication { host_ip: Some(transit), transport, port, to });
         Some(SocketAddr::new(transit, port))
     }
 }

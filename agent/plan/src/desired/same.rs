@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::ports::serves;
 
-/// Whether [`super::desired`] and [`super::listeners`] are the same for both assignments.
+/// Whether [`super::desired`] and [`super::Desired::listeners`] are the same for both assignments.
 pub fn is_same_network(before: &Assignment, after: &Assignment) -> bool {
     before.node.as_ref().map(of_node) == after.node.as_ref().map(of_node)
         && before.networks == after.networks

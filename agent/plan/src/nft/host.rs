@@ -9,10 +9,14 @@ use std::{
 };
 
 use super::{
-    Access, Action, Addresses, Backend, Balanced, Flows, Hook, Interface, Match, Mesh, Protocol, Publication, Rule,
-    Table, at, backend, balance, mesh, publish, rule, table,
+    Access, Action, Addresses, Balanced, End, Flows, Hook, Interface, Match, Mesh, Protocol, Publication, Rule, Table,
+    at, backend, balance, mesh, publish, rule, table,
 };
-use crate::{names, shared::Set};
+use crate::{
+    names,
+    routing::others::SourceTable,
+    shared::{Set, Shared},
+};
 
 /// What the host's table is made from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,12 +24,12 @@ pub struct HostRules {
     pub vxlan: Option<Vxlan>,
     /// The bridges, by the name of their link.
     pub bridges: BTreeMap<String, Bridge>,
-    pub ports: Vec<Publication>,
-    /// Connections to published ports whose answers would bypass this host, because the client and the container share
-    /// another network: the client's subnet, and the container's address and port.
-    pub detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
+    pub ports: Shared<Vec<Publication>>,
+    pub detours: Shared<Detours>,
+    /// The routing tables that the host chooses by a packet's source address.
+    pub source_tables: Vec<SourceTable>,
     /// Published ports of services.
-    pub ingress: Vec<Balanced>,
+    pub ingress: Shared<Vec<Balanced>>,
     /// `None` if this host sends nothing through the routing mesh, and receives nothing.
     pub mesh: Option<Mesh>,
     /// Links over which connections from the host to 127.0.0.1 reach a container.
@@ -34,10 +38,11 @@ pub struct HostRules {
     pub transits: BTreeSet<IpNet>,
     /// Whether this kernel supports our own timeout for idle connections ([`super::idle`]).
     pub keeps_idle: bool,
-    /// Backends whose established connections to published ports may go on. That includes containers that are ending,
-    /// and hosts with such containers.
-    pub alive: Set<Backend>,
 }
+
+/// Connections to published ports whose answers would bypass this host, because the container takes the client for a
+/// neighbour. For each of the container's subnets, it has the targets on this host.
+pub type Detours = BTreeMap<IpNet, BTreeSet<SocketAddr>>;
 
 /// Who may send VXLAN to the cluster's port, and for which network.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +69,7 @@ pub struct Bridge {
     pub masquerade: bool,
 }
 
+/// The table. The caller adds the backends that are alive, which change more often than the rules.
 pub fn host(of: &HostRules) -> Table {
     let mut chains = Vec::new();
     if of.publishes() {
@@ -82,6 +88,11 @@ pub fn host(of: &HostRules) -> Table {
         at(Hook::FilterInput, "in", input(of)),
     ]);
     chains.extend(of.mesh.iter().flat_map(Mesh::marks));
+    let pools: BTreeSet<IpNet> =
+        of.bridges.values().flat_map(|bridge| &bridge.subnets).chain(&of.transits).copied().collect();
+    if of.publishes() && !of.source_tables.is_empty() {
+        chains.push(at(Hook::LatePrerouting, "answers", answers(&of.source_tables, &pools)));
+    }
     if let Some((vxlan, own)) = of.vxlan.as_ref().and_then(|vxlan| Some((vxlan, vxlan.untracked?))) {
         let untrack = |own| vec![rule([vxlan.port(), own], Action::Untrack)];
         chains.push(at(Hook::RawPrerouting, "outer_in", untrack(Match::To([own].into()))));
@@ -97,11 +108,23 @@ pub fn host(of: &HostRules) -> Table {
     if !sent.is_empty() {
         chains.push(at(Hook::FilterOutput, "send", sent));
     }
-    let pools = of.bridges.values().flat_map(|bridge| &bridge.subnets).chain(&of.transits).copied().collect();
     let backends = of.ports.iter().map(|p| p.to).chain(of.ingress.iter().flat_map(|p| p.to.iter().copied()));
     let asked_here = of.ingress.iter().filter(|p| !matches!(p.access, Access::Mesh(_)));
     let open = of.ports.iter().map(|p| (p.transport, p.port)).chain(asked_here.map(|p| (p.transport, p.port)));
-    table(chains, backends.map(backend).collect(), Flows { alive: of.alive.clone(), pools, open: open.collect() })
+    table(chains, backends.map(backend).collect(), Flows { alive: Set::new(), pools, open: open.collect() })
+}
+
+/// Marks the answers of published ports for the table of the address that the client has asked. Such a table has no route
+/// to a container, so answers to `pools` keep their way.
+fn answers(tables: &[SourceTable], pools: &BTreeSet<IpNet>) -> Vec<Rule> {
+    let mut rules = Vec::from_iter(pools.iter().map(|pool| rule([Match::ToNet(*pool)], Action::Accept)));
+    for table in tables {
+        for block in &table.sources {
+            let matches = [Match::AskedAt(*block), Match::SentBy(End::Server), Match::Translated];
+            rules.extend([Action::Mark(table.mark), Action::Accept].map(|action| rule(matches.clone(), action)));
+        }
+    }
+    rules
 }
 
 fn uplinks() -> Interface {
@@ -123,17 +146,20 @@ impl HostRules {
         !self.ports.is_empty() || !self.ingress.is_empty() || self.mesh.is_some()
     }
 
-    /// The targets of published ports that are on this host.
-    pub fn here(&self) -> impl Iterator<Item = (Protocol, SocketAddr)> {
-        let balanced = self.ingress.iter().filter(|port| !port.elsewhere);
-        let balanced = balanced.flat_map(|port| port.to.iter().map(|to| (port.transport, *to)));
-        self.ports.iter().map(|port| (port.transport, port.to)).chain(balanced)
-    }
-
     /// The names of the bridges that satisfy the predicate `holds`.
     fn which(&self, holds: impl Fn(&Bridge) -> bool) -> BTreeSet<String> {
         self.bridges.iter().filter(|(_, bridge)| holds(bridge)).map(|(name, _)| name.clone()).collect()
     }
+}
+
+/// The targets of published ports that are on this host.
+pub(crate) fn targets_here(
+    ports: &[Publication],
+    ingress: &[Balanced],
+) -> impl Iterator<Item = (Protocol, SocketAddr)> {
+    let balanced = ingress.iter().filter(|port| !port.elsewhere);
+    let balanced = balanced.flat_map(|port| port.to.iter().map(|to| (port.transport, *to)));
+    ports.iter().map(|port| (port.transport, port.to)).chain(balanced)
 }
 
 /// The rule for these bridges, unless there are none.
@@ -172,6 +198,10 @@ fn forward(of: &HostRules) -> Vec<Rule> {
     rules.extend(is_stateful.then(|| rule([Match::UnderWay, Match::Tcp], Action::Accept)));
     rules.extend([tags(of, Direction::In), tags(of, Direction::Out)].concat());
     rules.extend(about(of.which(|b| b.icc), |these| rule([Match::Within(these)], Action::Accept)));
+    // An invalid packet is not translated, so it would leave with the address of a container.
+    let invalid = |from| rule([Match::In(from), Match::Invalid], Action::Drop);
+    rules.extend(about(of.which(|b| b.masquerade), |these| invalid(Interface::OneOf(these))));
+    rules.extend(of.has_overlays().then(|| invalid(uplinks())));
     // Only kernels may encapsulate. VXLAN that a container sends through this host is masqueraded to the host's
     // address, which the other hosts trust (CVE-2023-28840). This rule must come before the one for established
     // connections, because such a flow soon counts as one.
@@ -208,20 +238,20 @@ fn post(of: &HostRules) -> Vec<Rule> {
         elsewhere.filter(|ip| !crate::mesh::contains(*ip)).partition(IpAddr::is_ipv4);
     let hosts = [v4, v6].into_iter().filter(|hosts| !hosts.is_empty());
     rules.extend(hosts.map(|hosts| rule([Match::Translated, Match::To(hosts)], Action::Masquerade)));
+    rules.extend(of.detours.iter().map(|(subnet, to)| {
+        rule([Match::Translated, Match::FromNet(*subnet), Match::ToOneOf(to.clone())], Action::Masquerade)
+    }));
     if let Some(mesh) = &of.mesh {
         let bridges = Some(of.which(|_| true)).filter(|these| !these.is_empty()).map(Interface::OneOf);
         rules.extend(mesh.sources(bridges.into_iter().chain([uplinks()])));
     }
-    rules.extend(of.detours.iter().map(|(asker, transport, to)| {
-        let to = [Match::To([to.ip()].into()), Match::Port(*transport, to.port())];
-        rule([vec![Match::Translated, Match::FromNet(*asker)], to.into()].concat(), Action::Masquerade)
-    }));
     // Hairpin NAT: if a container connects to itself or to a neighbour through the host's address, the answers would
     // bypass the translation. So a connection to itself, or to a neighbour that it may not reach directly, is
     // masqueraded. The answers of other neighbours are sent to the host (`nft::ports`). The rules match addresses,
     // because with br_netfilter such a packet does not show through which link it came in.
     if of.publishes() {
-        let (v4, v6): (Addresses, Addresses) = of.here().map(|(_, to)| to.ip()).partition(IpAddr::is_ipv4);
+        let (v4, v6): (Addresses, Addresses) =
+            targets_here(&of.ports, &of.ingress).map(|(_, to)| to.ip()).partition(IpAddr::is_ipv4);
         let themselves = [v4, v6].into_iter().filter(|these| !these.is_empty());
         rules.extend(themselves.map(|all| rule([Match::Translated, Match::ToItself(all)], Action::Masquerade)));
         let within = of.bridges.iter().filter(|(_, bridge)| !bridge.internal);

@@ -1,6 +1,6 @@
 //! The rules for the routing mesh ([`crate::mesh`]): in the host's table, and on the mesh's bridge.
 
-use shoal_common::{LinkName, MacAddr, Mtu, Vtep};
+use shoal_common::{LinkName, MacAddr, Vtep};
 
 use super::{Action, Addresses, Chain, End, Hook, Interface, Ip, Match, Rule, Table, at, guard, rule};
 use crate::{
@@ -17,7 +17,8 @@ pub(super) const CLASS: u16 = 0x7368;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mesh {
     pub vtep: Vtep,
-    pub mtu: Mtu,
+    /// The largest packet that crosses the mesh without fragments.
+    pub room: u32,
     /// The addresses of the serving hosts. A client with one of these addresses needs SNAT, or the serving host would
     /// deliver the answer to itself.
     pub theirs: Addresses,
@@ -32,14 +33,24 @@ pub(super) fn link() -> Interface {
 impl Mesh {
     /// The chains that mark the packets of connections from other hosts, for their routing. ICMP errors of this host count
     /// as answers.
+    ///
+    /// A firewall's own reverse path check, such as firewalld's, uses the mark but not the link towards the client. So the
+    /// client's packets are marked before it, and the answers after it.
     pub(super) fn marks(&self) -> Vec<Chain> {
-        let both = |end, bits| {
+        let both = |end, only: &[Match], bits| {
             let of = |ip| [Match::AskedAt(mesh::block(ip, false)), Match::SentBy(end), Match::Translated];
-            Ip::BOTH.map(|ip| rule(of(ip), Action::Mark(bits))).to_vec()
+            Ip::BOTH.map(|ip| rule([&of(ip), only].concat(), Action::Mark(bits))).to_vec()
         };
-        let answers = || both(End::Server, RETURNS);
-        let passing = [answers(), both(End::Client, RETURNS | ARRIVES)].concat();
-        let chains = [at(Hook::AfterNatPrerouting, "hop", passing), at(Hook::RouteOutput, "hop_errors", answers())];
+        let answers = || both(End::Server, &[], RETURNS);
+        let chains = [
+            at(Hook::AfterNatPrerouting, "hop", both(End::Client, &[], RETURNS | ARRIVES)),
+            at(
+                Hook::LatePrerouting,
+                "hop_answers",
+                [answers(), both(End::Server, &[Match::NotIn(link())], ARRIVES)].concat(),
+            ),
+            at(Hook::RouteOutput, "hop_errors", answers()),
+        ];
         chains.into_iter().filter(|_| self.serves).collect()
     }
 
@@ -47,7 +58,7 @@ impl Mesh {
     /// ICMP errors.
     pub(super) fn clamps(&self) -> [Rule; 2] {
         [(Ip::V4, 40), (Ip::V6, 60)].map(|(ip, headers)| {
-            let bytes = u16::try_from(self.mtu.get() - headers).unwrap_or(u16::MAX);
+            let bytes = u16::try_from(self.room - headers).unwrap_or(u16::MAX);
             rule([Match::Out(link()), Match::Of(ip), Match::Opens], Action::ClampSegments(bytes))
         })
     }

@@ -26,7 +26,8 @@ pub use crate::ip::Ip;
 pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
-pub use host::{Bridge, HostRules, Vxlan, host};
+pub(crate) use host::targets_here;
+pub use host::{Bridge, Detours, HostRules, Vxlan, host};
 pub use mesh::{Mesh, mesh};
 pub use policy::{Peers, Permits, only_ip, permitted, policy};
 pub use rule::{
@@ -220,6 +221,7 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 Match::Of(_)
                 | Match::From(_)
                 | Match::To(_)
+                | Match::ToOneOf(_)
                 | Match::FromNet(_)
                 | Match::ToNet(_)
                 | Match::NotToNet(_)
@@ -228,6 +230,7 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::Translated
                 | Match::UnderWay
                 | Match::Fresh
+                | Match::Invalid
                 | Match::Tcp
                 | Match::Port(..)
                 | Match::HasPorts
@@ -301,7 +304,7 @@ pub struct Balanced {
 }
 
 /// Which connections to a port of a service are translated.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
     /// Connections to any address of this host.
     Open,
@@ -319,36 +322,39 @@ fn to_own(ip: IpAddr) -> Vec<Match> {
 
 /// The rules that balance the ports of services. `local` is as in [`publish`].
 fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
+    // Ports with a single target share a map, so a range of them takes one rule.
+    let mut single: BTreeMap<_, BTreeMap<(Protocol, u16), SocketAddr>> = BTreeMap::new();
     let mut rules = Vec::new();
     for of in ports {
         let is_v4 = of.to.iter().all(SocketAddr::is_ipv4);
-        let port = || Match::Port(of.transport, of.port);
-        let action = || match of.to[..] {
-            [to] => Action::TranslateTo(to.ip(), to.port()),
-            _ => Action::TranslateToEither(of.to.clone()),
-        };
-        match &of.access {
-            Access::At(ip) => {
-                rules
-                    .extend((local || !ip.is_loopback()).then(|| rule([to_own(*ip), vec![port()]].concat(), action())));
-                continue;
-            }
-            Access::Mesh(block) => {
-                rules.extend((!local).then(|| rule([Match::In(mesh::link()), Match::ToNet(*block), port()], action())));
-                continue;
-            }
-            Access::Open => {}
+        if let [to] = of.to[..] {
+            single.entry((&of.access, is_v4, of.elsewhere)).or_default().entry((of.transport, of.port)).or_insert(to);
+            continue;
         }
-        // A packet to another host cannot have the source address 127.0.0.1.
-        if local && is_v4 && !of.elsewhere {
-            rules.push(rule([Match::To([Ipv4Addr::LOCALHOST.into()].into()), port()], action()));
+        for way in ways_in(&of.access, is_v4, of.elsewhere, local) {
+            let matches = [way, vec![Match::Port(of.transport, of.port)]].concat();
+            rules.push(rule(matches, Action::TranslateToEither(of.to.clone())));
         }
-        let loopback = if is_v4 { "127.0.0.0/8" } else { "::1/128" };
-        let not_loopback = loopback.parse().map(Match::NotToNet);
-        let matches: Vec<Match> = not_loopback.into_iter().chain([Match::ToHere, port()]).collect();
-        rules.push(rule(matches, action()));
+    }
+    for ((access, is_v4, elsewhere), to) in single {
+        let ways = ways_in(access, is_v4, elsewhere, local);
+        rules.extend(ways.into_iter().map(|way| rule(way, Action::TranslateByPort(to.clone()))));
     }
     rules
+}
+
+/// The matches of each kind of packet that may use a service's port.
+fn ways_in(access: &Access, is_v4: bool, elsewhere: bool, local: bool) -> Vec<Vec<Match>> {
+    match access {
+        Access::At(ip) => Vec::from_iter((local || !ip.is_loopback()).then(|| to_own(*ip))),
+        Access::Mesh(block) => Vec::from_iter((!local).then(|| vec![Match::In(mesh::link()), Match::ToNet(*block)])),
+        Access::Open => {
+            // A packet to another host cannot have the source address 127.0.0.1.
+            let itself = (local && is_v4 && !elsewhere).then(|| vec![Match::To([Ipv4Addr::LOCALHOST.into()].into())]);
+            let not_loopback = if is_v4 { "127.0.0.0/8" } else { "::1/128" }.parse().map(Match::NotToNet);
+            itself.into_iter().chain([not_loopback.into_iter().chain([Match::ToHere]).collect()]).collect()
+        }
+    }
 }
 
 /// The rules for the ports of containers. `local` selects the rules for this namespace's own processes. Only they may

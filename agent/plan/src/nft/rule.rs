@@ -163,6 +163,8 @@ pub enum Hook {
     FilterOutput,
     /// `type filter hook prerouting priority dstnat + 1`: after translation, and before routing.
     AfterNatPrerouting,
+    /// `type filter hook prerouting priority 150`: after the filters of other programs, and before routing.
+    LatePrerouting,
     /// `type filter hook output priority dstnat + 1`
     AfterNatOutput,
     /// `type filter hook postrouting priority srcnat + 1`
@@ -190,6 +192,8 @@ pub enum Match {
     Of(Ip),
     From(Addresses),
     To(Addresses),
+    /// The destination's address and port are one of these. There is at least one, and all are of one family.
+    ToOneOf(BTreeSet<SocketAddr>),
     FromNet(IpNet),
     ToNet(IpNet),
     NotToNet(IpNet),
@@ -203,6 +207,8 @@ pub enum Match {
     UnderWay,
     /// The packet's conntrack state is new, invalid or untracked.
     Fresh,
+    /// The packet fits no tracked connection and opens none, so it is not translated.
+    Invalid,
     In(Interface),
     NotIn(Interface),
     Out(Interface),

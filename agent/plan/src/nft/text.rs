@@ -62,6 +62,7 @@ impl fmt::Display for Hook {
             Hook::FilterForward => "type filter hook forward priority filter",
             Hook::FilterOutput => "type filter hook output priority filter",
             Hook::AfterNatPrerouting => "type filter hook prerouting priority -99",
+            Hook::LatePrerouting => "type filter hook prerouting priority 150",
             Hook::AfterNatOutput => "type filter hook output priority -99",
             Hook::AfterNatPostrouting => "type filter hook postrouting priority 101",
             Hook::RawPrerouting => "type filter hook prerouting priority raw",
@@ -99,6 +100,14 @@ impl fmt::Display for Match {
             Match::Of(Ip::V6) => f.write_str("meta nfproto ipv6"),
             Match::From(these) => write!(f, "{} saddr {{ {} }}", family(these.iter()), all(these)),
             Match::To(these) => write!(f, "{} daddr {{ {} }}", family(these.iter()), all(these)),
+            Match::ToOneOf(these) => {
+                let ip = family(these.first().map(SocketAddr::ip).iter());
+                write!(
+                    f,
+                    "{ip} daddr . th dport {{ {} }}",
+                    join(these.iter(), |to| format!("{} . {}", to.ip(), to.port()))
+                )
+            }
             Match::FromNet(net) => write!(f, "{} saddr {}", family_of(net), net_text(net)),
             Match::ToNet(net) => write!(f, "{} daddr {}", family_of(net), net_text(net)),
             Match::NotToNet(net) => write!(f, "{} daddr != {}", family_of(net), net_text(net)),
@@ -117,6 +126,7 @@ impl fmt::Display for Match {
             }
             Match::UnderWay => f.write_str("ct state established,related"),
             Match::Fresh => f.write_str("ct state invalid,new,untracked"),
+            Match::Invalid => f.write_str("ct state invalid"),
             Match::Tcp => f.write_str("meta l4proto tcp"),
             Match::NotOwnMac(own) => write!(f, "ether saddr != {own}"),
             Match::NotOwnV4(own) => neither(f, "ip saddr", [Some(Ipv4Addr::UNSPECIFIED), *own]),

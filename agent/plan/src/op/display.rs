@@ -7,7 +7,7 @@ use crate::{
     names,
     nft::{self, Edit, Flow, Ip},
     ns::Ns,
-    routing::{ARRIVES, NARROW_MTU, RETURNS, Routing, TABLE},
+    routing::{ARRIVES, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE},
     world::{Firewall, Peer},
 };
 
@@ -132,11 +132,14 @@ impl fmt::Display for Op {
                     Routing::Narrow(via) => {
                         write!(f, "ip -n {ns} route {verb} default via {via} dev {link} table {TABLE} mtu {NARROW_MTU}")
                     }
-                    Routing::Arriving(ip) => {
-                        write!(f, "{} {} iif {link} {} table main", rule(ip), Routing::ARRIVING, marked(ARRIVES))
+                    Routing::Arriving(ip, priority) => {
+                        write!(f, "{} {} iif {link} {} table main", rule(ip), priority, marked(ARRIVES))
                     }
-                    Routing::Returning(ip) => {
-                        write!(f, "{} {} {} table {TABLE}", rule(ip), Routing::RETURNING, marked(RETURNS))
+                    Routing::Returning(ip, priority) => {
+                        write!(f, "{} {} {} table {TABLE}", rule(ip), priority, marked(RETURNS))
+                    }
+                    Routing::Answering { ip, priority, mark, table } => {
+                        write!(f, "{} {priority} fwmark {mark:#x}/{SOURCE_TABLE:#x} table {table}", rule(ip))
                     }
                 }
             }

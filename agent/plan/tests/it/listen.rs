@@ -6,7 +6,7 @@ use shoal_common::{
     assignment::{Assignment, FormerIngress, IngressAssignment, IngressHost},
     port::{IngressPort, Protocol},
 };
-use shoal_plan::{HostFacts, Listener, ListenerTargets, Ns, Publisher, desired, listeners, nft::Family};
+use shoal_plan::{Desired, HostFacts, Listener, ListenerTargets, Listeners, Ns, Publisher, desired, nft::Family};
 use std::{collections::BTreeSet, sync::Arc};
 
 fn local(assignment: &Assignment) -> BTreeSet<WorkloadId> {
@@ -23,7 +23,10 @@ fn lines(assignment: &Assignment) -> Vec<String> {
         let to: Vec<String> = behind.to.iter().map(ToString::to_string).collect();
         format!("{} {}: {publisher} at {}", listener.transport, listener.at, to.join(" "))
     };
-    listeners(assignment, &facts(1), &local(assignment)).into_iter().map(line).collect()
+    Listeners::clone(&Desired::default().listeners(assignment, &facts(1), &local(assignment)))
+        .into_iter()
+        .map(line)
+        .collect()
 }
 
 fn table_of(assignment: &Assignment, facts: &HostFacts) -> String {
@@ -196,7 +199,7 @@ fn a_port_of_another_program_gets_no_rules() {
     assert!(!text.contains("8080 : 172.20.7.31"), "{text}");
     assert!(text.contains("8081 : 172.20.7.31") && text.contains("8080 : fd00:70::1f"), "{text}");
     // The host still asks for the port, because the program that has it may end.
-    assert!(listeners(&assignment, &facts, &local(&assignment)).contains_key(&closed[0]));
+    assert!(Desired::default().listeners(&assignment, &facts, &local(&assignment)).contains_key(&closed[0]));
 }
 
 #[test]

@@ -1,21 +1,24 @@
 //! Sends a container's lines to journald or syslog, besides its log. A thread does that, so a slow or dead receiver loses
 //! lines and never blocks the container.
 
+use chrono::{DateTime, Local, TimeZone, Utc};
+use rustix::net::{RecvFlags, recv};
 use shoal_common::{
     port::Protocol,
     service::log::{Forward, Server, Sink, Syslog},
 };
 use std::{
+    fmt::Display,
     io::{self, Write as _},
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket},
     os::unix::net::UnixDatagram,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
-        mpsc::{Receiver, SyncSender, sync_channel},
+        mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
     },
     thread,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use super::{LogLine, LogStream};
@@ -28,7 +31,7 @@ const WAITING: usize = 8192;
 const WAITING_BYTES: usize = 8 << 20;
 /// The timeout of a connect, of one write, and of sending the last lines after the container has ended.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two attempts to connect. Lines are lost meanwhile.
+/// The pause after a failed attempt to connect. Lines are lost meanwhile.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// What each message says about its container.
@@ -98,6 +101,14 @@ impl Forwarder {
 impl Drop for Forwarder {
     fn drop(&mut self) {
         if let Some((queue, ended)) = self.running.take() {
+            // No later line will carry the number of the last lost ones.
+            let deadline = Instant::now() + TIMEOUT;
+            while self.lost > 0
+                && matches!(queue.try_send((self.lost, Vec::new())), Err(TrySendError::Full(_)))
+                && Instant::now() < deadline
+            {
+                thread::sleep(TIMEOUT / 100);
+            }
             drop(queue);
             let _ = ended.recv_timeout(TIMEOUT);
         }
@@ -108,23 +119,26 @@ fn deliver(origin: &Origin, pieces: impl Iterator<Item = Piece>) {
     let (mut connection, mut next_attempt, mut lost) = (None::<Connection>, Instant::now(), 0);
     let mut send = |line: &LogLine| {
         let message = origin.message(line);
-        // Only a failed write shows that the receiver has restarted.
         if connection.as_mut().is_some_and(|open| open.send(&message).is_ok()) {
             return true;
         }
         connection = None;
         if Instant::now() >= next_attempt {
             connection = Connection::open(&origin.to).and_then(|mut new| new.send(&message).map(|()| new)).ok();
-            next_attempt = Instant::now() + PAUSE;
+            if connection.is_none() {
+                next_attempt = Instant::now() + PAUSE;
+            }
         }
         connection.is_some()
     };
     for (before, piece) in pieces {
         lost += before;
-        for line in piece.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()) {
+        let mut lines = piece.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
+        loop {
             if lost > 0 && send(&super::lost(lost, "the receiver was slow or absent; 'shoal logs' may have them")) {
                 lost = 0;
             }
+            let Some(line) = lines.next() else { break };
             lost += u64::from(!send(&line));
         }
     }
@@ -161,10 +175,25 @@ impl Connection {
         match self {
             Self::Local(socket) => socket.send(message.as_bytes()).map(drop),
             Self::Udp(socket) => socket.send(message.as_bytes()).map(drop),
+            // The first write to a connection that the receiver has closed succeeds, and is lost.
+            Self::Tcp(stream) if is_closed(stream) => Err(io::ErrorKind::NotConnected.into()),
             // The newline ends the message (RFC 6587 §3.4.2).
             Self::Tcp(stream) => stream.write_all(message.as_bytes()),
         }
     }
+}
+
+/// Whether the receiver has closed the connection. It has no reason to send anything, so what it sends is discarded.
+fn is_closed(stream: &TcpStream) -> bool {
+    match recv(stream, &mut [0; 512][..], RecvFlags::DONTWAIT) {
+        Ok((length, _)) => length == 0,
+        Err(error) => error != rustix::io::Errno::AGAIN,
+    }
+}
+
+/// A time as RFC 3164 §4.1.2 writes it. The format has no zone, and means the sender's.
+fn local_time<Zone: TimeZone<Offset: Display>>(time: SystemTime, zone: &Zone) -> String {
+    DateTime::<Utc>::from(time).with_timezone(zone).format("%b %e %H:%M:%S").to_string()
 }
 
 impl Origin {
@@ -185,12 +214,7 @@ impl Origin {
             return format!("<{priority}>1 {} {host} {tag:.48} - - - {text}\n", humantime::format_rfc3339_millis(time));
         }
         match &syslog.server {
-            Some(_) => {
-                // The date has the form `Sun, 06 Nov 1994 08:49:37 GMT`.
-                let date = httpdate::fmt_http_date(time);
-                let (day, month, clock) = (date[5..7].trim_start_matches('0'), &date[8..11], &date[17..25]);
-                format!("<{priority}>{month} {day:>2} {clock} {host} {tag}: {text}\n")
-            }
+            Some(_) => format!("<{priority}>{} {host} {tag}: {text}\n", local_time(time, &Local)),
             // The host's syslog daemon adds the time and the host name itself.
             None => format!("<{priority}>{tag}: {text}\n"),
         }
@@ -202,7 +226,10 @@ mod tests {
     use super::*;
     use crate::log::writer::Lines;
     use shoal_common::service::LogPolicy;
-    use std::{io::Read as _, net::TcpListener};
+    use std::{
+        io::{BufRead as _, Read as _},
+        net::TcpListener,
+    };
 
     fn forwarder(driver: &str, options: &[(&str, &str)]) -> Forwarder {
         let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
@@ -223,12 +250,29 @@ mod tests {
         forwarder.send(&encoded);
         drop(forwarder);
         server.accept().unwrap().0.read_to_string(&mut got).unwrap();
-        assert_eq!(got, "<27>Jan  2 00:00:00 w1 shop/web.1: one\n<27>Jan  2 00:00:00 w1 shop/web.1: two\n");
+        let day = SystemTime::UNIX_EPOCH + Duration::from_secs(86_400);
+        let time = local_time(day, &Local);
+        assert_eq!(got, format!("<27>{time} w1 shop/web.1: one\n<27>{time} w1 shop/web.1: two\n"));
+        assert_eq!(local_time(day, &chrono::FixedOffset::east_opt(7200).unwrap()), "Jan  2 02:00:00");
+    }
+
+    #[test]
+    fn no_line_is_lost_to_a_server_that_closes_idle_connections() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("tcp://{}", server.local_addr().unwrap());
+        let mut forwarder = forwarder("syslog", &[("syslog-address", &address)]);
+        for word in ["one", "two", "three"] {
+            let (mut encoded, mut got) = (Vec::new(), String::new());
+            Lines::new(LogStream::Stdout).push(format!("{word}\n").as_bytes(), 0, &mut encoded);
+            forwarder.send(&encoded);
+            io::BufReader::new(server.accept().unwrap().0).read_line(&mut got).unwrap();
+            assert!(got.ends_with(&format!(": {word}\n")), "{got}");
+        }
     }
 
     #[test]
     fn each_format_has_the_name_and_the_priority() {
-        let line = LogLine { time_ms: 5, stream: LogStream::Stdout, text: "up".into(), partial: false };
+        let line = LogLine { time_ms: 5, stream: LogStream::Stdout, text: "up".into(), partial: false, missed: false };
         let modern = forwarder("syslog", &[("syslog-format", "rfc5424"), ("syslog-facility", "local0")]);
         assert_eq!(modern.origin.message(&line), "<134>1 1970-01-01T00:00:00.005Z w1 web.1 - - - up\n");
         let fields = forwarder("journald", &[]).origin.message(&line);

@@ -286,7 +286,7 @@ impl Reader {
         let missed = lines_before.saturating_sub(self.lines);
         self.lines = lines_before;
         let why = "the log was rotated before they were read";
-        (missed > 0).then(|| lost(missed, why))
+        (missed > 0).then(|| LogLine { missed: true, ..lost(missed, why) })
     }
 }
 

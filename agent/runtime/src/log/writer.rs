@@ -206,7 +206,7 @@ impl Lines {
 
     fn encode(&self, line: &[u8], partial: bool, time_ms: u64, out: &mut Vec<u8>) {
         let text = String::from_utf8_lossy(line).into_owned();
-        encode(&LogLine { time_ms, stream: self.stream, text, partial }, out);
+        encode(&LogLine { time_ms, stream: self.stream, text, partial, missed: false }, out);
     }
 }
 

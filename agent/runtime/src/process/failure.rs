@@ -26,6 +26,8 @@ pub(crate) enum Failure {
     Program(Unrunnable),
     #[error("cannot set sysctl {name} to {value:?}: {why}")]
     Sysctl { name: String, value: String, why: String },
+    #[error("container {0}, whose IPC namespace it shares, does not run: start that one first")]
+    NoIpc(String),
     #[error("the container has ended")]
     Ended,
     #[error("there is no container in {0}")]
@@ -42,6 +44,7 @@ impl Failure {
             | Failure::AbsentUser(_)
             | Failure::Container(_)
             | Failure::Sysctl { .. }
+            | Failure::NoIpc(_)
             | Failure::Ended
             | Failure::NoRecord(_) => Fault::Other,
         }

@@ -83,7 +83,13 @@ pub(super) fn make_files(record: &Record, dir: &Dir) -> Result<(), Error> {
         make_directory(&dir.at("rootfs"), &record.cwd).map(drop)
     };
     inside(rootfs::leave_host_mounts, complete).map_err(Error::file("create the root file system in", dir.path()))?;
-    dir.write_exit(&Exit { code: 0, oom: false, finished_at_ms: now_ms(), reason: Some(Exit::UNSTARTED.to_owned()) })
+    dir.write_exit(&Exit {
+        code: 0,
+        signal: None,
+        oom: false,
+        finished_at_ms: now_ms(),
+        reason: Some(Exit::UNSTARTED.to_owned()),
+    })
 }
 
 /// Runs `enter` and then `work` on a new thread. The thread's mounts disappear when it ends.

@@ -167,7 +167,7 @@ fn bury(record: &Record, dir: &Dir, lock: &Path) -> Result<Exit, Error> {
     }
     let oom = cgroup::oom_killed(&record.cgroup);
     let reason = Some(if has_rebooted { Exit::REBOOTED } else { Exit::LOST }.to_owned());
-    let exit = Exit { code: 128 + SIGKILL, oom, finished_at_ms: now_ms(), reason };
+    let exit = Exit { code: 128 + SIGKILL, signal: Some(SIGKILL), oom, finished_at_ms: now_ms(), reason };
     // The container has ended, even if that cannot be recorded or cleaned up.
     if let Err(e) = cgroup::remove(&record.cgroup).and_then(|()| dir.write_exit(&exit)) {
         tracing::warn!(container = record.id, error = %e, "cannot clean up after a container that lost its supervisor");

@@ -41,19 +41,17 @@ impl Runtime {
     }
 
     fn session(&self, id: String, socket: UnixStream) -> Session {
-        let this = self.clone();
         // Subscribe now to the end of this run, because the container may have been restarted by the time the session
         // ends.
         let ended = self.containers().get(&id).map(|entry| entry.ended.subscribe());
         Session::over(socket, BytesMut::new(), async move |told| {
+            // The exit code is the last frame. Without it, output may be missing too.
+            let code = told.ok_or(Error::CutOff(id))?;
             // Wait for the container's end first, because the caller may start it again at once.
             if let Some(mut ended) = ended {
                 let _ = ended.wait_for(|ended| *ended).await;
             }
-            match told {
-                Some(code) => Ok(code),
-                None => this.wait(&id).await.map(|exit| exit.code),
-            }
+            Ok(code)
         })
     }
 

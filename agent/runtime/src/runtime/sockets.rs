@@ -10,6 +10,7 @@ use crate::{ContainerState, Error, socket};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Socket {
     pub container: String,
+    pub hostname: String,
     pub access: Access,
     started_at_ms: u64,
 }
@@ -22,6 +23,7 @@ impl Runtime {
             ContainerState::Running { started_at_ms, .. } => Some(Socket {
                 access: socket::access(&entry.record)?,
                 container: entry.record.id.clone(),
+                hostname: entry.record.hostname.clone(),
                 started_at_ms,
             }),
             ContainerState::Created | ContainerState::Exited(_) => None,

@@ -5,12 +5,11 @@ use rustix::event::PollFlags;
 use std::{
     io::{self, Read, Write},
     os::unix::net::UnixStream,
-    time::Instant,
 };
 
 use super::frame::Frame;
 
-/// The limit of output that is buffered for one client. Beyond it, the client counts as slow.
+/// The limit of output that is buffered for one client. Beyond it, the client is behind.
 pub(crate) const BUFFER_BYTES: usize = 256 << 10;
 
 const READ_BYTES: usize = 16 << 10;
@@ -22,7 +21,6 @@ pub(crate) struct Client {
     output: BytesMut,
     /// Whether the client can still send. It may close its sending half and still read.
     speaks: bool,
-    pub(crate) slow_since: Option<Instant>,
     pub(crate) gone: bool,
 }
 
@@ -30,7 +28,7 @@ impl Client {
     pub(crate) fn new(socket: UnixStream) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let (input, output) = (BytesMut::new(), BytesMut::new());
-        Ok(Self { socket, input, output, speaks: true, slow_since: None, gone: false })
+        Ok(Self { socket, input, output, speaks: true, gone: false })
     }
 
     /// The events to wait for. `poll` reports a hang-up in any case.
@@ -55,11 +53,10 @@ impl Client {
                 Err(_) => self.gone = true,
             }
         }
-        if self.output.len() <= BUFFER_BYTES {
-            self.slow_since = None;
-        } else if self.slow_since.is_none() {
-            self.slow_since = Some(Instant::now());
-        }
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.output.len() > BUFFER_BYTES
     }
 
     pub(crate) fn has_all(&self) -> bool {

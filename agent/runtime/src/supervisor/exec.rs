@@ -32,7 +32,7 @@ use std::{
 use super::{
     init::{self, Parent},
     payload::{Confined, Payload, Streams},
-    pump::{Pump, Slow},
+    pump::{Owner, Pump},
     stop::Stop,
 };
 use crate::{
@@ -101,8 +101,8 @@ pub(crate) fn supervise(dir: &Path) -> ExitCode {
                 pump.add(client);
             }
             match watch(pid).and_then(|pidfd| pump.run(pid, &pidfd)) {
-                Ok(code) => {
-                    pump.end(code);
+                Ok(ended) => {
+                    pump.end(ended.code);
                     ExitCode::SUCCESS
                 }
                 Err(_) => ExitCode::FAILURE,
@@ -224,7 +224,7 @@ fn start(dir: &Path) -> Result<Running, Failure> {
     let payload = Payload::new(confined, config.size, config.time_limit.map(|_| Parent::Check));
     let (pid, ends) = streams.give(dir, builder, payload, build)?;
     let stop = config.time_limit.and_then(|limit| Stop::after(limit, init::TIME_IS_UP, CHECK_GRACE));
-    let pump = Pump::new(ends, Slow::Wait).with_stop(stop);
+    let pump = Pump::new(ends, Owner::Client).with_stop(stop);
     Ok(Running { pid: pid.as_raw(), pump, detached: request.detached })
 }
 

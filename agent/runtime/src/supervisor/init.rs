@@ -122,8 +122,8 @@ impl Parent {
             match (signal, self) {
                 (libc::SIGCHLD, _) => {
                     let ended = std::iter::from_fn(|| process::reap().ok().flatten());
-                    if let Some((_, code)) = ended.filter(|(pid, _)| *pid == program.as_raw()).last() {
-                        exit(code);
+                    if let Some((_, ended)) = ended.filter(|(pid, _)| *pid == program.as_raw()).last() {
+                        exit(ended.code);
                     }
                 }
                 (TIME_IS_UP, Self::Check) => kill_descendants(),

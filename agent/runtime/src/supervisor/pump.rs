@@ -1,5 +1,7 @@
 //! The main loop of a supervisor. Until its process ends, it copies the output to the log and to all attached clients,
 //! and the clients' input to the process. It has one thread, and nothing in it blocks.
+//!
+//! No output is dropped. While a client is behind, the output is not read, so the process waits as it would on a pipe.
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -19,7 +21,7 @@ use crate::{
         LogStream,
         writer::{Lines, Log},
     },
-    process::{self, ends::Ends},
+    process::{self, Ended, ends::Ends},
     session::{
         client::{self, Client},
         frame::Frame,
@@ -39,12 +41,6 @@ const INPUT_MAX_BYTES: usize = 64 << 10;
 /// The limit of clients that are attached to one process. Further ones are rejected.
 const CLIENTS_MAX: usize = 64;
 
-/// How long a slow client may block output before it is disconnected.
-pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long clients may take to read the last output.
-const FAREWELL: Duration = Duration::from_secs(5);
-
 #[derive(Debug)]
 pub(crate) struct Pump {
     ends: Ends,
@@ -54,17 +50,17 @@ pub(crate) struct Pump {
     clients: Vec<Client>,
     input: VecDeque<u8>,
     end_of_input: bool,
-    on_slow: Slow,
+    owner: Owner,
     stop: Option<Stop>,
 }
 
-/// What to do if a client does not read the output.
+/// Whom the process runs for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Slow {
-    /// Disconnect it, so that it does not stall the container.
-    Drop,
-    /// Wait as long as it takes, because the process runs for this client alone.
-    Wait,
+pub(crate) enum Owner {
+    /// Clients come and go.
+    Nobody,
+    /// One client. When it is gone, the input ends and a terminal hangs up.
+    Client,
 }
 
 /// The source of an event.
@@ -79,7 +75,7 @@ enum Who {
 }
 
 impl Pump {
-    pub(crate) fn new(ends: Ends, on_slow: Slow) -> Self {
+    pub(crate) fn new(ends: Ends, owner: Owner) -> Self {
         Self {
             ends,
             log: None,
@@ -88,7 +84,7 @@ impl Pump {
             clients: Vec::new(),
             input: VecDeque::new(),
             end_of_input: false,
-            on_slow,
+            owner,
             stop: None,
         }
     }
@@ -121,8 +117,8 @@ impl Pump {
         }
     }
 
-    /// Runs until the process, which is our child, ends. Returns its exit code.
-    pub(crate) fn run(&mut self, pid: i32, pidfd: &OwnedFd) -> io::Result<i32> {
+    /// Runs until the process, which is our child, ends. Returns how it ended.
+    pub(crate) fn run(&mut self, pid: i32, pidfd: &OwnedFd) -> io::Result<Ended> {
         let mut buffer = vec![0_u8; READ_BYTES];
         loop {
             let ready = self.poll(pidfd)?;
@@ -134,31 +130,31 @@ impl Pump {
                 match who {
                     // These events were handled above.
                     Who::Process | Who::Stop => {}
-                    Who::Listener => self.accept(),
+                    Who::Listener => drop(self.accept()),
                     Who::Output(n) => drop(self.copy(n, &mut buffer)),
                     Who::Input => self.feed(),
                     Who::Client(n) => self.attend(n, flags),
                 }
             }
             self.dismiss();
-            if let Some(code) = ended {
+            if let Some(ended) = ended {
                 self.take_the_rest(&mut buffer);
-                return Ok(code);
+                return Ok(ended);
             }
         }
     }
 
-    /// Sends the exit code to all clients, and gives them time to read it.
+    /// Sends the exit code to all clients, and waits until each has read everything or is gone.
     pub(crate) fn end(mut self, code: i32) {
-        let deadline = Instant::now() + FAREWELL;
+        while self.accept() {}
+        self.listener = None;
         for client in &mut self.clients {
             client.tell(&Frame::Exit(code));
         }
-        self.listener = None;
-        while self.clients.iter().any(|c| !c.has_all()) {
-            let left = deadline.saturating_duration_since(Instant::now());
+        self.clients.retain(|c| !c.has_all());
+        while !self.clients.is_empty() {
             let mut fds: Vec<_> = self.clients.iter().map(|c| PollFd::new(&c.socket, c.interest(false))).collect();
-            if left.is_zero() || poll(&mut fds, Some(&timespec(left))).is_err() {
+            if poll(&mut fds, None).is_err_and(|error| error != Errno::INTR) {
                 return;
             }
             let hung_up: Vec<bool> = fds.iter().map(|fd| hung_up(fd.revents())).collect();
@@ -171,7 +167,7 @@ impl Pump {
     }
 
     fn poll(&self, pidfd: &OwnedFd) -> io::Result<Vec<(Who, PollFlags)>> {
-        let slow = self.clients.iter().filter_map(|c| c.slow_since).min();
+        let waits = self.clients.iter().any(Client::is_behind);
         let hear = self.input.len() < INPUT_MAX_BYTES;
         let mut who = vec![Who::Process];
         let mut fds = vec![PollFd::new(pidfd, PollFlags::IN)];
@@ -184,7 +180,7 @@ impl Pump {
             fds.push(PollFd::new(listener, PollFlags::IN));
         }
         for (n, output) in self.ends.outputs.iter().enumerate() {
-            if let Some(output) = output.as_ref().filter(|_| slow.is_none()) {
+            if let Some(output) = output.as_ref().filter(|_| !waits) {
                 who.push(Who::Output(n));
                 fds.push(PollFd::new(output, PollFlags::IN));
             }
@@ -197,12 +193,8 @@ impl Pump {
             who.push(Who::Client(n));
             fds.push(PollFd::new(&client.socket, client.interest(hear)));
         }
-        let patience = match (slow, self.on_slow) {
-            (Some(since), Slow::Drop) => Some(CLIENT_TIMEOUT.saturating_sub(since.elapsed())),
-            (Some(_), Slow::Wait) | (None, _) => None,
-        };
         let life = self.stop.as_ref().and_then(Stop::due).map(|at| at.saturating_duration_since(Instant::now()));
-        let timeout = patience.into_iter().chain(life).min().map(timespec);
+        let timeout = life.map(timespec);
         match poll(&mut fds, timeout.as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(e) => return Err(e.into()),
@@ -211,13 +203,13 @@ impl Pump {
         Ok(ready.filter(|(_, flags)| !flags.is_empty()).collect())
     }
 
-    fn accept(&mut self) {
-        if let Some(listener) = &self.listener
-            && let Ok((socket, _)) = listener.accept()
-            && let Ok(client) = Client::new(socket)
-        {
+    /// Returns whether a client was waiting.
+    fn accept(&mut self) -> bool {
+        let Some(Ok((socket, _))) = self.listener.as_ref().map(UnixListener::accept) else { return false };
+        if let Ok(client) = Client::new(socket) {
             self.add(client);
         }
+        true
     }
 
     /// Copies one piece of output and returns its length. 0 if there is no more at the moment.
@@ -281,8 +273,7 @@ impl Pump {
                 // On a terminal, the client types the end of input itself.
                 Frame::EndOfInput => self.end_of_input = !self.ends.is_terminal,
                 Frame::Resize { rows, columns } => self.ends.resize(rows, columns),
-                // From now on, the process belongs to no client.
-                Frame::Leave => self.on_slow = Slow::Drop,
+                Frame::Leave => self.owner = Owner::Nobody,
                 // The process has no open input, or the frame is not for a supervisor.
                 Frame::Input(_) | Frame::Output(..) | Frame::Running | Frame::Failed(..) | Frame::Exit(_) => {}
             }
@@ -310,12 +301,11 @@ impl Pump {
         }
     }
 
-    /// Removes clients that are gone or too slow.
+    /// Removes clients that are gone.
     fn dismiss(&mut self) {
         let before = self.clients.len();
-        let too_slow = |c: &Client| c.slow_since.is_some_and(|since| since.elapsed() >= CLIENT_TIMEOUT);
-        self.clients.retain(|c| !(c.gone || self.on_slow == Slow::Drop && too_slow(c)));
-        if self.on_slow == Slow::Wait && self.clients.len() < before {
+        self.clients.retain(|c| !c.gone);
+        if self.owner == Owner::Client && self.clients.len() < before {
             // No client is left to write input. A terminal without a client hangs up.
             self.ends.stdin = None;
             self.input.clear();
@@ -334,13 +324,13 @@ fn timespec(duration: Duration) -> Timespec {
     Timespec { tv_sec: duration.as_secs().try_into().unwrap_or(i64::MAX), tv_nsec: duration.subsec_nanos().into() }
 }
 
-/// Reaps all children that have ended. Returns the exit code of `process` if it is one of them.
-fn reap(process: i32) -> io::Result<Option<i32>> {
-    let mut code = None;
+/// Reaps all children that have ended. Returns how `process` ended if it is one of them.
+fn reap(process: i32) -> io::Result<Option<Ended>> {
+    let mut ended = None;
     loop {
         match process::reap() {
-            Ok(Some((pid, status))) if pid == process => code = Some(status),
-            Ok(None) | Err(Errno::CHILD) => return Ok(code),
+            Ok(Some((pid, status))) if pid == process => ended = Some(status),
+            Ok(None) | Err(Errno::CHILD) => return Ok(ended),
             Ok(Some(_)) | Err(Errno::INTR) => {}
             Err(e) => return Err(e.into()),
         }

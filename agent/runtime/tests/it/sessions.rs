@@ -245,25 +245,34 @@ async fn a_container_may_have_a_terminal() {
 }
 
 #[tokio::test]
-async fn a_client_that_reads_nothing_cannot_stall_a_container() {
+async fn a_container_waits_for_a_client_that_pauses_and_the_client_loses_nothing() {
     let host = Host::new();
     let runtime = host.open_with_busybox().await;
-    let script = "read line; dd if=/dev/zero bs=64k count=160 2>/dev/null; echo done > /done; sleep 1000";
+    let script = "read line; dd if=/dev/zero bs=64k count=160 2>/dev/null; exit 3";
     runtime.start(interactive(host.container("t1", script), false)).await.unwrap();
-    // Nobody reads from the first client.
-    let deaf = runtime.attach("t1").await.unwrap();
-    let mut listening = runtime.attach("t1").await.unwrap();
-    listening.stdin.write_all(b"go\n").await.unwrap();
-    let mut bytes = 0;
-    within(async {
-        while bytes < 160 * (64 << 10) {
-            bytes += listening.output.next().await.unwrap().1.len();
-        }
-    })
-    .await;
-    within(async { while said(&runtime, command("test -e /done")).await.2 != 0 {} }).await;
-    drop(deaf);
+    let (leaving, mut pausing) = (runtime.attach("t1").await.unwrap(), runtime.attach("t1").await.unwrap());
+    pausing.stdin.write_all(b"go\n").await.unwrap();
+    // The pause is the stimulus: the container must still run after it.
+    tokio::time::sleep(Duration::from_millis(1500)).await;
+    assert_eq!(said(&runtime, command("true")).await.2, 0);
+    drop(leaving);
+    let (out, _, code) = whole(pausing).await;
+    assert_eq!((out.len(), code), (160 * (64 << 10), 3));
+}
+
+#[tokio::test]
+async fn the_last_output_waits_for_its_client_also_after_the_container_is_removed() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let script = "read line; dd if=/dev/zero bs=64k count=4 2>/dev/null; exit 200";
+    runtime.start(interactive(host.container("t1", script), false)).await.unwrap();
+    let mut session = runtime.attach("t1").await.unwrap();
+    session.stdin.write_all(b"go\n").await.unwrap();
+    let exit = within(runtime.wait("t1")).await.unwrap();
+    assert_eq!((exit.code, exit.signal), (200, None));
     within(runtime.remove("t1")).await.unwrap();
+    let (out, _, code) = whole(session).await;
+    assert_eq!((out.len(), code), (4 * (64 << 10), 200));
 }
 
 #[tokio::test]

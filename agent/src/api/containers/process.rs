@@ -8,7 +8,7 @@ use tokio::{io::AsyncWriteExt, sync::mpsc};
 use tonic::Status;
 
 /// Messages that the client has not taken yet. While the queue is full, the output of the process is not read, and the
-/// runtime decides what happens to the slow client.
+/// process waits.
 const UNREAD: usize = 16;
 
 /// The client's input. It is the same for exec and attach.

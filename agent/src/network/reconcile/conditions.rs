@@ -1,7 +1,12 @@
 //! Finds the faults of the host's own network that only its operator can repair.
 
 use shoal_common::{chain, condition::Condition};
-use shoal_plan::firewall::{Hook, Outside, cutting_off};
+use shoal_plan::{
+    Ns,
+    firewall::{Hook, Outside, cutting_off},
+    nft::Family,
+};
+use std::collections::BTreeMap;
 
 use super::Reconciler;
 
@@ -28,6 +33,29 @@ impl Reconciler {
         std::mem::replace(&mut self.facts.is_unfiltered, now) != now
     }
 
+    /// Updates [`shoal_plan::HostFacts::routing`], and returns whether it has changed.
+    pub(super) async fn observe_other_routing(&mut self) -> bool {
+        let Ok(now) = self.kernel.other_routing().await else { return false };
+        std::mem::replace(&mut self.facts.routing, now) != self.facts.routing
+    }
+
+    /// What in the host's own routing keeps its published ports from working.
+    async fn routing_condition(&self) -> Result<Option<Condition>, shoal_kernel::Error> {
+        let table = self.desired.namespaces.get(&Ns::Host).and_then(|host| host.tables.get(&Family::Inet));
+        if table.is_none_or(|table| table.leads.as_ref().is_none_or(|leads| leads.is_empty())) {
+            return Ok(None);
+        }
+        let mut strict = BTreeMap::new();
+        if !self.facts.routing.source_tables.is_empty() {
+            let way_out = self.kernel.host_facts(self.facts.vtep).await?.way_out;
+            let seen = self.kernel.observe(&[Ns::Host].into()).await?;
+            strict = seen.namespaces.get(&Ns::Host).map(|host| host.foreign.clone()).unwrap_or_default();
+            let links = self.kernel.strict_links(strict.keys().cloned().collect()).await?;
+            strict.retain(|link, _| links.contains(link) && Some(link) != way_out.as_ref() && link.as_str() != "lo");
+        }
+        Ok(self.facts.routing.condition(&strict))
+    }
+
     pub(super) async fn conditions_now(&self) -> Result<Vec<Condition>, shoal_kernel::Error> {
         let capacity = self.kernel.capacity().await?;
         for (_, error) in self.kernel.apply_all(&capacity.raise()).await {
@@ -41,6 +69,10 @@ impl Reconciler {
             let outside = Outside { way_out: host.way_out.as_ref().unwrap_or(&host.link), underlay: &host.link };
             firewall = cutting_off(&tables, &self.desired, outside);
         }
-        Ok(firewall.into_iter().chain(capacity.conditions(&self.conditions)).collect())
+        Ok(firewall
+            .into_iter()
+            .chain(self.routing_condition().await?)
+            .chain(capacity.conditions(&self.conditions))
+            .collect())
     }
 }

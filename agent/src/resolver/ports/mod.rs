@@ -1,6 +1,7 @@
 //! Listens at the host's published ports. That keeps other programs from taking them, and accepts the connections that
 //! the kernel cannot translate ([`shoal_plan::listen`]).
 
+mod datagram;
 mod owner;
 mod proxy;
 
@@ -47,6 +48,8 @@ pub(super) struct Ports {
     open: Mutex<BTreeMap<Listener, Open>>,
     /// The run directory, which lists the floating addresses that this host holds or stands by for.
     run_dir: Option<PathBuf>,
+    /// The most sockets to keep open. `None`: half of the limit of open files.
+    most: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -83,20 +86,34 @@ impl Ports {
         }
         // A listener ends only if it panics. It is opened again below.
         open.retain(|_, open| !open.listening.is_finished());
-        let (mut closed, mut taken) = (BTreeMap::new(), Vec::new());
+        let (mut closed, mut taken, mut unheld) = (BTreeMap::new(), Vec::new(), 0);
+        let most = self.most.unwrap_or_else(half_of_the_open_files);
         for (listener, to) in wanted {
             if let Some(open) = open.get(&listener) {
                 open.to.send_replace(to);
                 continue;
             }
-            match listen(listener, floats(&listener), to) {
-                Ok(opened) => drop(open.insert(listener, opened)),
+            let opened = match open.len() < most {
+                true => listen(listener, floats(&listener), to).map(Some),
+                // The port is only checked. The kernel still translates it, but nothing reserves or proxies it.
+                false => socket(listener, floats(&listener)).map(|_| None),
+            };
+            match opened {
+                Ok(Some(opened)) => drop(open.insert(listener, opened)),
+                Ok(None) => unheld += 1,
                 Err(error) => match Refusal::of(listener, &error) {
                     Refusal::Taken => taken.push(listener),
                     Refusal::Elsewhere => drop(closed.insert(listener, PortError::Elsewhere(listener.at.ip()))),
                     Refusal::None => tracing::debug!(%listener, %error, "cannot listen at a published port"),
                 },
             }
+        }
+        if unheld > 0 {
+            tracing::warn!(
+                unheld,
+                most,
+                "some published ports are not reserved or proxied: raise the limit of open files"
+            );
         }
         if !taken.is_empty() {
             let owners = tokio::task::spawn_blocking(move || owner::of(&taken)).await.unwrap_or_default();
@@ -106,6 +123,12 @@ impl Ports {
         }
         closed
     }
+}
+
+/// The other half is for the name servers of containers. Without them, no container of this host would start.
+fn half_of_the_open_files() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    limit.and_then(|files| usize::try_from(files / 2).ok()).unwrap_or(usize::MAX)
 }
 
 /// Fails if the resolver could not listen at one of these ports once the `ending` processes are gone. It binds none of
@@ -140,6 +163,7 @@ fn listen(listener: Listener, floats: bool, to: Vec<SocketAddr>) -> io::Result<O
         }
         Protocol::Udp => {
             let socket = UdpSocket::from_std(StdUdpSocket::from(socket))?;
+            datagram::report_destinations(&socket)?;
             tokio::spawn(proxy::udp(socket, leads))
         }
         // SCTP ports are only reserved, not proxied.

@@ -1,6 +1,6 @@
 //! Proxies what reaches a published port's socket, because the kernel cannot translate it ([`shoal_plan::listen`]).
 
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use std::{
     collections::BTreeMap,
     io,
@@ -15,6 +15,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::datagram::{self, Client};
+
 /// The most connections of one port that are proxied at a time. Further ones wait.
 const MAX_CONNECTIONS: usize = 4096;
 /// The most clients of one UDP port at a time. Datagrams from others are dropped.
@@ -26,6 +28,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(30);
 /// The pause after an accept that failed, for example because too many files are open.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The proxy answers the keepalive probes of both ends, so it must notice by itself that one has vanished.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(15)).with_retries(4);
 /// The largest datagram.
 const DATAGRAM: usize = 65_535;
 
@@ -76,6 +81,10 @@ async fn pass(mut client: TcpStream, to: &[SocketAddr]) {
     for to in to {
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await {
             Ok(Ok(mut server)) => {
+                for end in [&client, &server] {
+                    // Without it, the connection still works.
+                    let _ = SockRef::from(end).set_tcp_keepalive(&KEEPALIVE);
+                }
                 let passed = copy_bidirectional(&mut client, &mut server).await;
                 tracing::trace!(%to, ?passed, "a connection was passed on");
                 return;
@@ -88,15 +97,19 @@ async fn pass(mut client: TcpStream, to: &[SocketAddr]) {
     let _ = SockRef::from(&client).set_linger(Some(Duration::ZERO));
 }
 
-type Clients = Arc<Mutex<BTreeMap<SocketAddr, Arc<UdpSocket>>>>;
+type Clients = Arc<Mutex<BTreeMap<Client, Arc<UdpSocket>>>>;
 
 pub(super) async fn udp(socket: UdpSocket, to: watch::Receiver<Vec<SocketAddr>>) {
     let socket = Arc::new(socket);
     let clients = Clients::default();
     let mut turns = RoundRobin { to, taken: 0 };
-    let mut datagram = vec![0; DATAGRAM];
+    // A host may publish thousands of ports that never get a datagram here, so the buffer comes with the first one.
+    let mut datagram = Vec::new();
     loop {
-        let (length, client) = match socket.recv_from(&mut datagram).await {
+        if datagram.is_empty() && socket.readable().await.is_ok() {
+            datagram = vec![0; DATAGRAM];
+        }
+        let (length, client) = match datagram::receive(&socket, &mut datagram).await {
             Ok(received) => received,
             // The error refers to an earlier datagram that could not be delivered.
             Err(error) => {
@@ -142,12 +155,12 @@ async fn connected(to: SocketAddr) -> io::Result<UdpSocket> {
 
 /// Proxies what the server answers, until it has been silent for a while. Does not keep the socket open, because the
 /// next listener may need the port.
-async fn answers(socket: Weak<UdpSocket>, server: Arc<UdpSocket>, client: SocketAddr, clients: Clients) {
+async fn answers(socket: Weak<UdpSocket>, server: Arc<UdpSocket>, client: Client, clients: Clients) {
     let mut datagram = vec![0; DATAGRAM];
     while let Ok(Ok(length)) = timeout(IDLE, server.recv(&mut datagram)).await {
         let Some(socket) = socket.upgrade() else { return };
-        if let Err(error) = socket.send_to(&datagram[..length], client).await {
-            tracing::trace!(%client, %error, "cannot pass an answer on");
+        if let Err(error) = datagram::answer(&socket, &datagram[..length], client).await {
+            tracing::trace!(?client, %error, "cannot pass an answer on");
         }
     }
     let mut clients = lock(&clients);

@@ -155,3 +155,14 @@ fn a_preparation_fails_on_the_port_of_a_process_that_stays() {
     drop(held);
     assert_eq!(check(run_dir.path(), &[port], &[]), Ok(()));
 }
+
+#[tokio::test]
+async fn ports_beyond_the_limit_of_sockets_are_checked_and_not_held() {
+    let ports = Ports { most: Some(0), ..Ports::default() };
+    let other = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let listener = Listener { transport: Protocol::Udp, at: other.local_addr().unwrap() };
+    let wanted = || BTreeMap::from([(listener, Vec::new())]);
+    assert!(matches!(ports.listen_at(wanted()).await[&listener], PortError::Taken(..)));
+    drop(other);
+    assert!(ports.listen_at(wanted()).await.is_empty() && ports.is_empty().await);
+}

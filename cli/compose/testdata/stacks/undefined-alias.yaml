@@ -1,4 +1,4 @@
 x-common: &common {restart: always}
 services:
   web:
-    <<: *commom  #~ 9: this is not YAML: parsing node, found unknown anchor
+    <<: *commom  #~ 9: there is no anchor `commom`: define it with `&commom` further up in this file

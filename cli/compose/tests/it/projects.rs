@@ -170,8 +170,15 @@ fn names_in_a_stack_are_those_of_swarm() {
     assert!(stack.networks["edge"].labels.is_empty() && !stack.networks["app_default"].labels.is_empty());
     assert_eq!(stack.services["app_db"].deploy.mode.value, Mode::Global);
 
-    let wrong = project("services:\n  my.web: {image: nginx}").in_stack("app").unwrap_err();
-    assert!(wrong[0].to_string().starts_with("compose.yaml:2:3: name: \"app_my.web\" is invalid"), "{}", wrong[0]);
+    let dotted = "services:\n  my.web: {image: nginx, networks: [in.side]}\n  a: {image: nginx, depends_on: [my.web]}\nnetworks: {in.side: {}}";
+    let dotted = project(dotted).in_stack("app").unwrap();
+    let services = &dotted.project.services;
+    assert_eq!(services["app_my-web"].networks["app_in-side"].aliases[0].value, "my.web");
+    assert!(services["app_a"].depends_on.contains_key("app_my-web"));
+    assert!(dotted.notes.iter().any(|note| note.problem == "app_my.web is named app_my-web"), "{:?}", dotted.notes);
+    assert!(project("services:\n  a.b: {image: nginx}\n  a-b: {image: nginx}").in_stack("app").is_err());
+    let wrong = project("services:\n  web_: {image: nginx}").in_stack("app").unwrap_err();
+    assert!(wrong[0].to_string().starts_with("compose.yaml:2:3: name: \"app_web_\" is invalid"), "{}", wrong[0]);
 }
 
 #[test]

@@ -30,7 +30,7 @@ type Lines = BoxStream<'static, Result<(u64, pb::TaskLogsReply), Status>>;
 
 impl LogOptions {
     pub(in crate::command) fn new(follow: bool, tail: Option<u32>, since: Option<Since>, timestamps: bool) -> Self {
-        let since_ms = since.map_or(0, |since| since.epoch_ms(now()));
+        let since_ms = since.map_or(0, |since| since.first_ms(now()));
         Self { follow, tail, since_ms, timestamps }
     }
 
@@ -53,6 +53,7 @@ impl LogOptions {
 
     fn show(&self, output: &mut LogOutput, source: u64, who: &str, line: &pb::TaskLogsReply) -> Result<(), Failure> {
         let prefix = if self.timestamps { &format!("{} {who}", rfc3339(line.time_ms)) } else { who };
+        output.is_incomplete |= line.missed;
         output.print(Line { source, prefix, text: &line.line, stderr: line.stderr, partial: line.partial })
     }
 }
@@ -76,7 +77,7 @@ pub(super) async fn run(client: &Client, a: &Logs) -> Result<(), Failure> {
     while let Some((id, line)) = unless_interrupted(lines.try_next()).await? {
         wanted.show(&mut output, id, "", &line)?;
     }
-    Ok(())
+    output.finish()
 }
 
 /// Prints the lines of several containers in the order in which they were written, each with the name of its container.
@@ -101,7 +102,7 @@ pub(in crate::command) async fn merged(
         let name = of.iter().find(|c| c.id == id).and_then(|c| c.spec.as_ref()).map_or("", |spec| &spec.name);
         wanted.show(&mut output, id, &format!("{name:<width$} | "), &line)?;
     }
-    Ok(())
+    output.finish()
 }
 
 /// Returns `None` after Ctrl-C.

@@ -16,7 +16,7 @@ use tokio::{
     io::AsyncReadExt as _,
     signal::unix::{Signal, SignalKind, signal},
     sync::mpsc,
-    task::JoinHandle,
+    task::{JoinHandle, block_in_place},
     time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;
@@ -107,7 +107,10 @@ impl Session {
             let message = tokio::select! {
                 // When the user detaches, the stream ends too. Check for the detach first.
                 biased;
-                Some(()) = leaves.recv() => {
+                Some(left) = leaves.recv() => {
+                    if let Err(error) = left {
+                        break Err(Failure::new(Exit::General, format!("cannot read the input: {error}")));
+                    }
                     // The daemon closes the stream once it has registered that we detach.
                     let heard = async { while let Ok(Some(_)) = output.message().await {} };
                     let _ = timeout(LEAVE_TIMEOUT, heard).await;
@@ -121,9 +124,10 @@ impl Session {
             };
             match message {
                 Ok(Some(message)) => {
-                    match out::both(&message.stdout, &message.stderr) {
-                        // Nobody reads the output any more (`| head`).
-                        Err(e) if e.kind() == io::ErrorKind::BrokenPipe => break left_alone(ExitCode::SUCCESS),
+                    // A slow reader blocks this call, and the connection must stay alive meanwhile.
+                    match block_in_place(|| out::both(&message.stdout, &message.stderr)) {
+                        // Nobody reads the output any more (`| head`). The status is that of a program that SIGPIPE has ended.
+                        Err(e) if e.kind() == io::ErrorKind::BrokenPipe => break left_alone(ExitCode::from(141)),
                         Err(e) => break Err(e.into()),
                         Ok(()) => {}
                     }
@@ -255,11 +259,17 @@ async fn resize(to: mpsc::Sender<pb::AttachInput>, redraw: bool) {
     }
 }
 
-async fn type_in(to: mpsc::Sender<pb::AttachInput>, mut keys: Option<Keys>, left: mpsc::Sender<()>) {
+/// Sends the input. `left` learns that the user has detached, or that the input has broken off.
+async fn type_in(to: mpsc::Sender<pb::AttachInput>, mut keys: Option<Keys>, left: mpsc::Sender<io::Result<()>>) {
     let mut stdin = tokio::io::stdin();
     let mut piece = vec![0; PIECE_BYTES];
     loop {
-        let read = stdin.read(&mut piece).await.unwrap_or(0);
+        let read = match stdin.read(&mut piece).await {
+            Ok(read) => read,
+            // A terminal that has hung up reports an error instead of an end.
+            Err(_) if keys.is_some() => 0,
+            Err(error) => return drop(left.send(Err(error)).await),
+        };
         let mut message = pb::AttachInput { stdin_closed: read == 0, ..Default::default() };
         let pressed = match &mut keys {
             Some(keys) => keys.press(&piece[..read]),
@@ -270,7 +280,7 @@ async fn type_in(to: mpsc::Sender<pb::AttachInput>, mut keys: Option<Keys>, left
         message.leave = matches!(pressed, Pressed::Leave(_));
         let leaves = message.leave;
         if leaves {
-            let _ = left.send(()).await;
+            let _ = left.send(Ok(())).await;
         }
         let sent = to.send(message).await;
         if leaves {

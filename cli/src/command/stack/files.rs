@@ -8,6 +8,7 @@ use shoal_flags::{
 };
 use shoal_proto::pb;
 use std::{
+    cell::RefCell,
     collections::BTreeMap,
     env, fs,
     io::{self, stdin},
@@ -68,10 +69,13 @@ impl StackFiles {
         shoal_compose::merge(&self.sources, &self.around, &read).map_err(failed)
     }
 
-    /// Merges the files into one, and fails if a deploy would refuse it. The files of secrets and configs need not
-    /// exist yet.
+    /// Merges the files into one, and fails if a deploy would refuse it. A secret or config whose file does not
+    /// exist yet is only a note.
     pub(super) fn checked(&self) -> Result<String, Failure> {
-        let (loaded, _) = self.load(ANY_STACK, &|file| Ok(self.content(file).unwrap_or_default()))?;
+        let missing = RefCell::new(Vec::new());
+        let note = |why: Diagnostic| missing.borrow_mut().push(Diagnostic { severity: Severity::Note, ..why });
+        let (loaded, _) = self.load(ANY_STACK, &|file| Ok(self.content(file).map_err(note).unwrap_or_default()))?;
+        self.note(&missing.into_inner())?;
         Ok(loaded.to_yaml())
     }
 

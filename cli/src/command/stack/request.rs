@@ -20,7 +20,7 @@ pub(super) fn deployment(
     let mut request =
         pb::DeployStackRequest { name: stack.name.clone(), revision: shoal_proto::SPEC_REVISION, ..Default::default() };
     for (name, network) in project.networks.iter().filter(|(_, network)| !network.external) {
-        match network_spec(name, network) {
+        match network_spec(name, network, &mut notes) {
             Ok(spec) => request.networks.push(spec),
             Err(why) => wrong.push(why),
         }
@@ -102,15 +102,26 @@ fn values(map: &BTreeMap<String, Spanned<String>>) -> BTreeMap<String, String> {
     map.iter().map(|(key, value)| (key.clone(), value.value.clone())).collect()
 }
 
-fn network_spec(name: &str, network: &Spanned<Network>) -> Result<pb::NetworkSpec, Diagnostic> {
-    let driver = network.driver.as_ref().map_or("overlay", |driver| driver.value.as_str());
-    if driver == "bridge" {
-        let advice = "leave out `driver`, or write `overlay`: then the services reach each other on all hosts";
-        let at = network.driver.as_ref().map_or(&network.at, |driver| &driver.at);
-        return Err(refused(at, "a bridge network exists on one host only", advice));
-    }
-    let given: Vec<KeyValue> =
+fn network_spec(
+    name: &str,
+    network: &Spanned<Network>,
+    notes: &mut Vec<Diagnostic>,
+) -> Result<pb::NetworkSpec, Diagnostic> {
+    let mut driver = network.driver.as_ref().map_or("overlay", |driver| driver.value.as_str());
+    let mut given: Vec<KeyValue> =
         values(&network.driver_opts).into_iter().map(|(key, value)| KeyValue { key, value }).collect();
+    if let Some(bridge) = network.driver.as_ref().filter(|_| driver == "bridge") {
+        // In Compose, `bridge` only names the default. Other options of a bridge change who reaches whom, so they stay errors.
+        let is_cosmetic = |option: &KeyValue| option.key == "com.docker.network.bridge.name";
+        let advice = match given.iter().any(is_cosmetic) {
+            true => "a bridge exists on one host only; the option com.docker.network.bridge.name has no effect",
+            false => "a bridge exists on one host only; leave out `driver` to say so",
+        };
+        given.retain(|option| !is_cosmetic(option));
+        let problem = "a bridge network becomes an overlay";
+        notes.push(Diagnostic { severity: Severity::Note, ..refused(&bridge.at, problem, advice) });
+        driver = "overlay";
+    }
     let options = options(driver, "", &given).map_err(|why| refused(&network.at, why.message, "see `driver_opts`"))?;
     let pool = |pool: &Spanned<shoal_compose::Pool>| pb::SubnetSpec {
         subnet: text(&pool.subnet),

@@ -30,9 +30,13 @@ const LINE_MAX_BYTES: u64 = 4096;
 /// How long to read ssh's stderr after its end. A process that it has left, such as a proxy, may keep the pipe open.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
 
-const OPTIONS: [&str; 4] = [
-    // A host that is off must not delay the attempt at the next host, or keep `logs -f` waiting forever.
-    "ConnectTimeout=10",
+/// A host that is off must not delay the attempt at the next host for long. The user's own setting takes precedence.
+const CONNECT_TIMEOUT: &str = "-oConnectTimeout=10";
+/// How long ssh may take to print its settings.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
+
+const OPTIONS: [&str; 3] = [
+    // A host that is gone must not keep `logs -f` waiting forever.
     "ServerAliveInterval=15",
     // These override settings that the user may have for interactive logins.
     "ClearAllForwardings=yes",
@@ -112,6 +116,7 @@ impl Destination {
     async fn open(&self, attendance: Attendance) -> Result<Stream, Error> {
         let mut ssh = Command::new("/bin/sh")
             .args(["-c", WITHOUT_SIGNALS, "ssh"])
+            .args((!self.has_own_timeout(attendance).await).then_some(CONNECT_TIMEOUT))
             .args(self.arguments(attendance))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -134,6 +139,15 @@ impl Destination {
         drop(stdin);
         let status = ended.await.map_err(io::Error::other).flatten().map_err(Error::Run)?;
         Err(Error::of(status))
+    }
+
+    /// Whether the user's configuration has a `ConnectTimeout` for this host. An option would override it.
+    async fn has_own_timeout(&self, attendance: Attendance) -> bool {
+        let mut ssh = Command::new("ssh");
+        ssh.arg("-G").args(self.arguments(attendance)).stdin(Stdio::null()).kill_on_drop(true);
+        let Ok(Ok(settings)) = timeout(SETTINGS_TIMEOUT, ssh.output()).await else { return false };
+        let settings = String::from_utf8_lossy(&settings.stdout);
+        settings.lines().any(|line| line.strip_prefix("connecttimeout ").is_some_and(|seconds| seconds != "none"))
     }
 
     fn arguments(&self, attendance: Attendance) -> Vec<String> {

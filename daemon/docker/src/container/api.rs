@@ -3,8 +3,8 @@
 use shoal_common::WorkloadId;
 use shoal_proto::pb;
 
-use super::{Container, PortBinding, inspected};
-use crate::{Labels, id};
+use super::{Container, HealthConfig, PortBinding, client_config::ClientConfig, inspected};
+use crate::{Labels, id, unset};
 
 /// The labels of a task's container whose values are ids.
 const ID_LABELS: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
@@ -19,6 +19,13 @@ pub fn lengthen_ids(labels: &mut Labels) {
     labels.iter_mut().filter(|(key, _)| ID_LABELS.contains(&key.as_str())).for_each(|(_, id)| *id = id::long(id));
 }
 
+/// The name that a client has given to a container, if its name in Shoal is a shortened one.
+pub fn long_name(c: &pb::Container) -> Option<String> {
+    let spec = c.spec.as_ref()?;
+    Some(ClientConfig::of(spec.container.as_ref()?).long_name)
+        .filter(|long| !long.is_empty() && id::stored_name(long) == spec.name)
+}
+
 /// Shows a container as the API does. It takes the same arguments as [`inspected`].
 pub fn for_api(
     c: &pb::Container,
@@ -30,8 +37,10 @@ pub fn for_api(
     let sidecars = shown.sidecars.iter_mut().map(|sidecar| &mut sidecar.id);
     networks.chain(sidecars).chain([&mut shown.id, &mut shown.node.id]).for_each(|id| *id = id::long(id));
     lengthen_ids(&mut shown.config.labels);
-    if let Some(other) = shown.host_config.network_mode.strip_prefix("container:") {
-        shown.host_config.network_mode = format!("container:{}", id::long(other));
+    for mode in [&mut shown.host_config.network_mode, &mut shown.host_config.tuning.ipc_mode] {
+        if let Some(other) = mode.strip_prefix("container:") {
+            *mode = format!("container:{}", id::long(other));
+        }
     }
     // Docker shows the image's id here, and its reference in `Config`.
     if let Some(image) = described.and_then(|described| described.image.as_ref()?.image.as_ref()) {
@@ -39,6 +48,18 @@ pub fn for_api(
     }
     // Traefik drops a container that has any health but "healthy".
     shown.state.health.take_if(|health| health.status == "none");
+    (shown.unset, shown.state.unset) = (Some(unset::Container::new()), Some(unset::State::default()));
+    (shown.config.unset, shown.host_config.unset) = (Some(Default::default()), Some(Default::default()));
+    shown.network_settings.unset = Some(Default::default());
+    // Compose takes the presence of this field for a health check.
+    shown.config.healthcheck.take_if(|check| *check == HealthConfig::default());
+    // Docker has an error only for a container that could not start.
+    if c.status.as_ref().is_some_and(|status| !status.unstarted) {
+        shown.state.error.clear();
+    }
+    if let Some(long) = long_name(c) {
+        shown.name = format!("/{long}");
+    }
     for bindings in shown.network_settings.ports.values_mut() {
         *bindings = bindings.iter().flat_map(addressed).collect();
     }

@@ -42,6 +42,8 @@ pub struct ClientConfig {
     pub(crate) cgroupns_mode: String,
     pub(crate) isolation: String,
     pub(crate) runtime: String,
+    /// The container's name, if it is too long to be its name in Shoal.
+    pub(crate) long_name: String,
 }
 
 impl ClientConfig {

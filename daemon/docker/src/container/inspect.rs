@@ -16,6 +16,7 @@ use crate::{
     set_of,
     text::{NEVER, nanos, some_id, time},
     tuning::HostTuning,
+    unset,
 };
 
 /// Every field is always present. If the host is down, the fields that only it knows are empty.
@@ -37,6 +38,9 @@ pub struct Container {
     pub network_settings: NetworkSettings,
     // Shoal's own fields.
     pub sidecars: Vec<SidecarRef>,
+    /// Only in Docker's API.
+    #[serde(flatten)]
+    pub unset: Option<unset::Container>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -73,6 +77,9 @@ pub struct State {
     pub health: Option<Health>,
     // Shoal's own fields.
     pub since: String,
+    /// Only in Docker's API.
+    #[serde(flatten)]
+    pub unset: Option<unset::State>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -108,9 +115,14 @@ pub struct Config {
     pub volumes: BTreeMap<String, Empty>,
     pub working_dir: String,
     pub labels: Labels,
-    pub healthcheck: HealthConfig,
+    /// `None` only in Docker's API, for a container without a health check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthcheck: Option<HealthConfig>,
     pub stop_signal: String,
     pub stop_timeout: u64,
+    /// Only in Docker's API.
+    #[serde(flatten)]
+    pub unset: Option<unset::Config>,
 }
 
 /// Durations are nanoseconds. 0 means the image's own value.
@@ -156,6 +168,9 @@ pub struct HostConfig {
     pub runtime: String,
     #[serde(flatten)]
     pub tuning: HostTuning,
+    /// Only in Docker's API.
+    #[serde(flatten)]
+    pub unset: Option<unset::HostConfig>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -183,6 +198,10 @@ pub struct MountPoint {
     pub name: String,
     pub source: String,
     pub destination: String,
+    /// `local` for a volume.
+    pub driver: &'static str,
+    /// `ro`, or empty.
+    pub mode: &'static str,
     /// Only a bind mount has a propagation.
     pub propagation: String,
     #[serde(rename = "RW")]
@@ -196,14 +215,23 @@ pub struct NetworkSettings {
     /// A port without bindings is exposed, and not published.
     #[serde(serialize_with = "null_if_unpublished")]
     pub ports: PortMap,
-    /// This field and the next three describe the endpoint on the default bridge.
+    /// This field and the next six describe the endpoint on the default bridge.
     #[serde(rename = "IPAddress")]
     pub ip_address: String,
     pub gateway: String,
     pub mac_address: String,
     #[serde(rename = "GlobalIPv6Address")]
     pub global_ipv6_address: String,
+    #[serde(rename = "IPPrefixLen")]
+    pub ip_prefix_len: u8,
+    #[serde(rename = "GlobalIPv6PrefixLen")]
+    pub global_ipv6_prefix_len: u8,
+    #[serde(rename = "IPv6Gateway")]
+    pub ipv6_gateway: String,
     pub networks: BTreeMap<String, EndpointSettings>,
+    /// Only in Docker's API.
+    #[serde(flatten)]
+    pub unset: Option<unset::NetworkSettings>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -264,6 +292,8 @@ pub fn inspected(
             (_, given) => given.to_owned(),
         },
         destination: m.target.clone(),
+        driver: if m.r#type == "volume" { "local" } else { "" },
+        mode: if m.read_only { "ro" } else { "" },
         rw: !m.read_only,
     };
     let published = port_map(&c.ports, |p| p.host_port.to_string());
@@ -289,7 +319,7 @@ pub fn inspected(
         host_config: host_config(c, &spec, &container),
         mounts: container.mounts.iter().map(mount).collect(),
         config: Config {
-            hostname: container.hostname.clone().unwrap_or(spec.name),
+            hostname: container.hostname.clone().unwrap_or_else(|| hostname(c, &spec.name)),
             user: merged.user,
             tty: container.tty,
             open_stdin: container.stdin,
@@ -301,7 +331,7 @@ pub fn inspected(
             volumes: image_volumes.unwrap_or_default(),
             working_dir: merged.workdir,
             labels: merged.labels,
-            healthcheck: (&merged.health).into(),
+            healthcheck: Some((&merged.health).into()),
             stop_signal: merged.stop_signal,
             stop_timeout: container.stop_grace_ms / 1000,
             ..Config::default()
@@ -313,12 +343,28 @@ pub fn inspected(
             gateway: default.gateway,
             mac_address: default.mac_address,
             global_ipv6_address: default.global_ipv6_address,
+            ip_prefix_len: default.ip_prefix_len,
+            global_ipv6_prefix_len: default.global_ipv6_prefix_len,
+            ipv6_gateway: default.ipv6_gateway,
             networks,
+            unset: None,
         },
+        unset: None,
         sidecars: c.sidecars.iter().map(|s| SidecarRef { id: some_id("task", s.id), name: s.name.clone() }).collect(),
     };
     ClientConfig::of(&container).show(&container, &mut shown);
+    if !spec.ipc_of.is_empty() {
+        shown.host_config.tuning.ipc_mode = format!("container:{}", spec.ipc_of);
+    }
     shown
+}
+
+/// The host name of a container that was given none. The name of a task's container is that of its slot, and its id.
+fn hostname(c: &pb::Container, name: &str) -> String {
+    match name.rsplit_once('.').filter(|_| c.service != 0) {
+        Some((slot, _)) => shoal_common::task::default_hostname(slot),
+        None => name.to_owned(),
+    }
 }
 
 fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: Option<&pb::ContainerStats>) -> State {
@@ -348,6 +394,7 @@ fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: O
         finished_at,
         health: Some(Health { status: health(status).to_owned(), log: log.into_iter().collect() }),
         since: time(status.since_ms),
+        unset: None,
     }
 }
 

@@ -55,12 +55,19 @@ pub fn summary(c: &pb::Container, described: Option<&pb::Description>, now_ms: u
     let row = row(c, described, now_ms);
     let whole = for_api(c, described, None);
     let image = described.and_then(|described| described.image.as_ref()?.image.as_ref());
+    // As in Docker, an argument with a space is quoted.
+    let quoted = |word: &String| if word.contains(' ') { format!(" '{word}'") } else { format!(" {word}") };
+    let command = if whole.path.is_empty() {
+        row.command
+    } else {
+        whole.path + &String::from_iter(whole.args.iter().map(quoted))
+    };
     Summary {
         id: whole.id,
         names: vec![whole.name],
         image: row.image,
         image_id: image.map(|image| image.id.clone()).unwrap_or_default(),
-        command: row.command,
+        command,
         created: c.created_ms / 1000,
         ports: whole.network_settings.ports.into_iter().flat_map(ports).collect(),
         labels: whole.config.labels,

@@ -4,7 +4,10 @@ use shoal_common::Invalid;
 use shoal_proto::pb;
 
 use super::Filters;
-use crate::event::{long_id, scope};
+use crate::{
+    event::{long_id, scope},
+    image::repository,
+};
 
 /// Docker's filter keys that apply to Shoal's events, and Shoal's own keys `pod` and `task`.
 const KEYS: [&str; 13] = [
@@ -40,7 +43,7 @@ pub fn is_wanted(filters: &Filters, event: &pb::Event) -> bool {
     filters.is("type", &[&event.kind])
         && filters.is("scope", &[scope(event)])
         && filters.any("event", |action| event.action == action || event.action.starts_with(&format!("{action}: ")))
-        && filters.is("image", &[image, image.split([':', '@']).next().unwrap_or(image)])
+        && filters.is("image", &[image, repository(image)])
         && filters.labels("label", &event.attributes)
         && ["config", "container", "network", "node", "pod", "secret", "service", "task"].into_iter().all(is_object)
 }

@@ -24,7 +24,7 @@ pub struct Creation {
     keeps_command: bool,
 }
 
-/// The spec without a name, and warnings for the client.
+/// The spec, and warnings for the client.
 #[derive(Debug)]
 pub struct Completed {
     pub spec: pb::RunSpec,
@@ -49,6 +49,7 @@ impl Creation {
             restart: restart(&host.object("RestartPolicy")?)?.to_string(),
             auto_remove: host.get("AutoRemove")?,
             kind: Kind::Container.to_string(),
+            ipc_of: sent.ipc_mode.strip_prefix("container:").map(crate::id::own).unwrap_or_default(),
             ..network::read(&config, &host, &mut sent)?
         };
         if spec.auto_remove && spec.restart != RestartMode::No.to_string() {
@@ -92,6 +93,13 @@ impl Creation {
         mounts::share(&mut self.spec.container.get_or_insert_default().mounts, other, image, read_only)
     }
 
+    pub fn name_it(&mut self, name: &str) {
+        self.spec.name = crate::id::stored_name(name);
+        if self.spec.name != name {
+            name.clone_into(&mut self.sent.long_name);
+        }
+    }
+
     /// Completes the spec with the settings of its image. The names of anonymous volumes are derived from `random`.
     pub fn complete(self, image: &pb::InspectImageReply, random: u64) -> Result<Completed, Invalid> {
         let Self { mut spec, sent, keeps_command } = self;
@@ -104,6 +112,8 @@ impl Creation {
             return Err(Invalid::because("Cmd", "", "no command specified, and the image has none"));
         }
         refuse_unset(&sent.unset_env, &image.env)?;
+        // Compose finds the volumes of an image in `Mounts`, and hands them to the container that replaces this one.
+        mounts::add_anonymous(&mut container.mounts, &image.volumes);
         for (n, mount) in container.mounts.iter_mut().filter(|mount| mount.anonymous).enumerate() {
             mount.source = format!("{random:016x}{n:04x}");
         }

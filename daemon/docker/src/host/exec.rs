@@ -43,6 +43,8 @@ pub struct Inspected {
     pub open_stdout: bool,
     pub open_stderr: bool,
     pub process_config: ProcessConfig,
+    #[serde(flatten)]
+    pub unset: crate::unset::Exec,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -89,6 +91,7 @@ impl Exec {
         let mut words = args.into_iter();
         let (entrypoint, arguments) = (words.next().unwrap_or_default(), words.collect());
         Inspected {
+            unset: Default::default(),
             id: id.to_owned(),
             container_id: crate::container::long_id(container),
             running,

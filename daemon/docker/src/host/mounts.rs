@@ -24,12 +24,17 @@ pub(super) fn read(config: &Object, host: &Object, sent: &mut ClientConfig) -> R
     for (target, options) in &sent.tmpfs {
         all.push(tmpfs(target, options)?);
     }
-    for target in &sent.volumes {
-        if !is_mounted(&all, target) {
-            all.push(new("volume", String::new(), target.clone()));
+    add_anonymous(&mut all, &sent.volumes);
+    Ok(all)
+}
+
+/// Adds a new volume for each of these paths that has no mount.
+pub(super) fn add_anonymous(mounts: &mut Vec<pb::Mount>, targets: &[String]) {
+    for target in targets {
+        if !is_mounted(mounts, target) {
+            mounts.push(new("volume", String::new(), Path::new("/").join(target).display().to_string()));
         }
     }
-    Ok(all)
 }
 
 /// Adds the volumes and binds of another container to `own`. They replace only anonymous volumes at the same path.

@@ -42,7 +42,8 @@ pub(super) fn read(host: &Object, to: &mut pb::ContainerSpec, sent: &mut ClientC
     (to.log_driver, to.log_options) = (sent.log_driver.clone(), sent.log_options.clone());
 
     sent.ipc_mode = host.get("IpcMode")?;
-    to.host_ipc = HostNamespaces::is_hosts(&sent.ipc_mode).map_err(|e| e.at("HostConfig.IpcMode"))?;
+    to.host_ipc = !sent.ipc_mode.starts_with("container:")
+        && HostNamespaces::is_hosts(&sent.ipc_mode).map_err(|e| e.at("HostConfig.IpcMode"))?;
     to.host_pid = HostNamespaces::is_hosts(&host.get::<String>("PidMode")?).map_err(|e| e.at("HostConfig.PidMode"))?;
     sent.cgroupns_mode = host.one_of("CgroupnsMode", &["private"])?;
     sent.isolation = host.one_of("Isolation", &["default"])?;

@@ -1,6 +1,6 @@
 //! Registries.
 
-use data_encoding::BASE64URL_NOPAD;
+use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::Value;
 use shoal_common::Platform;
 use shoal_proto::pb;
@@ -18,15 +18,32 @@ pub fn distribution(pinned: &pb::PinImageReply) -> Option<Distribution> {
     })
 }
 
-/// Whether the header `X-Registry-Auth` has a password or a token. Clients also send it without one.
-pub fn is_login(header: &[u8]) -> bool {
-    let unpadded: Vec<u8> = header.iter().copied().filter(|letter| *letter != b'=').collect();
-    let fields = BASE64URL_NOPAD.decode(&unpadded).ok().and_then(|json| serde_json::from_slice(&json).ok());
-    let Some(Value::Object(fields)) = fields else { return false };
-    let secrets = ["password", "auth", "identitytoken", "registrytoken"];
-    fields
-        .iter()
-        .any(|(key, value)| secrets.contains(&&*key.to_lowercase()) && value.as_str().is_some_and(|it| !it.is_empty()))
+/// The login in the header `X-Registry-Auth`. Clients also send the header without one.
+pub fn login_of_header(header: &[u8]) -> Option<pb::ClientLogin> {
+    // Some clients use the standard alphabet.
+    let url_safe = |letter: &u8| match letter {
+        b'=' => None,
+        b'+' => Some(b'-'),
+        b'/' => Some(b'_'),
+        other => Some(*other),
+    };
+    let json = BASE64URL_NOPAD.decode(&Vec::from_iter(header.iter().filter_map(url_safe))).ok()?;
+    login(&json).map(|(login, _)| login)
+}
+
+/// The login in Docker's `AuthConfig`, and the address of its registry, which may be empty.
+pub fn login(json: &[u8]) -> Option<(pb::ClientLogin, String)> {
+    let Ok(Value::Object(fields)) = serde_json::from_slice(json) else { return None };
+    let text = |name: &str| {
+        let found = fields.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        found.and_then(|(_, value)| value.as_str()).filter(|text| !text.is_empty())
+    };
+    let joined = text("auth").and_then(|auth| String::from_utf8(BASE64.decode(auth.as_bytes()).ok()?).ok());
+    let token = text("identitytoken").map(|token| ("<token>", token));
+    let pair = token.or(text("username").zip(text("password"))).or(joined.as_deref().and_then(|it| it.split_once(':')));
+    let (username, password) = pair?;
+    let login = pb::ClientLogin { username: username.to_owned(), password: password.to_owned() };
+    Some((login, text("serveraddress").unwrap_or_default().to_owned()))
 }
 
 #[cfg(test)]
@@ -34,10 +51,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_without_a_secret_is_no_login() {
-        for (json, is_it) in [(r#"{"username":"a","Password":"b"}"#, true), (r#"{"password":""}"#, false), ("", false)]
-        {
-            assert_eq!(is_login(data_encoding::BASE64URL.encode(json.as_bytes()).as_bytes()), is_it, "{json}");
+    fn a_header_has_a_password_a_token_or_no_login() {
+        let of = |json: &str| {
+            login_of_header(BASE64.encode(json.as_bytes()).as_bytes()).map(|it| [it.username, it.password])
+        };
+        assert_eq!(of(r#"{"Username": "me", "password": "p???>"}"#).unwrap(), ["me", "p???>"]);
+        assert_eq!(of(r#"{"auth": "bWU6cDp3"}"#).unwrap(), ["me", "p:w"]);
+        assert_eq!(of(r#"{"username": "0", "identitytoken": "t"}"#).unwrap(), ["<token>", "t"]);
+        for none in ["{}", "null", r#"{"username": "me", "password": ""}"#] {
+            assert_eq!(of(none), None);
         }
     }
 }

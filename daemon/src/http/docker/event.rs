@@ -9,26 +9,28 @@ use shoal_docker::{
         Filters,
         event::{check, is_wanted},
     },
+    id,
 };
 use shoal_proto::pb;
 use tonic::codegen::Bytes;
 
-use super::{Answer, Engine, log::time, query::Query};
+use super::{Answer, Engine, log::bounds, query::Query};
 use crate::http;
 
 impl Engine {
     pub(super) async fn events(&self, query: &Query) -> Answer<Response> {
         let filters = Filters::parse(query.text("filters"))?;
         check(&filters)?;
-        let asked = pb::WatchEventsRequest {
-            after: 0,
-            since_ms: time("since", query.text("since"))?,
-            until_ms: time("until", query.text("until"))?,
-        };
+        let (since_ms, until_ms) = bounds(query)?;
+        let asked = pb::WatchEventsRequest { after: 0, since_ms, until_ms };
         let host = self.status().await?.node;
         let messages = follow(&self.client, asked).await?;
-        // An error ends the stream, and clients connect again.
-        let events = messages.filter_map(|message| ready(message.ok())).flat_map(|m| stream::iter(m.events));
+        // An error or a gap ends the stream, and clients connect again and list everything. The first message may lack
+        // events from before the call, as in Docker.
+        let unbroken = messages
+            .enumerate()
+            .scan((), |(), (n, message)| ready(message.ok().filter(|message| n == 0 || !message.incomplete)));
+        let events = unbroken.flat_map(|message| stream::iter(message.events));
         let lines = events.filter_map(move |event| {
             let is_wanted = belongs(&event, host) && is_wanted(&filters, &event);
             ready(
@@ -40,7 +42,15 @@ impl Engine {
 }
 
 fn with_long_id(event: &pb::Event) -> Event {
-    shown(&pb::Event { id: long_id(event), ..event.clone() })
+    let mut event = pb::Event { id: long_id(event), ..event.clone() };
+    for (key, value) in &mut event.attributes {
+        match (event.action.as_str(), key.as_str()) {
+            ("connect" | "disconnect", "container") => *value = id::long(value),
+            ("rename", "oldName") => value.insert(0, '/'),
+            _ => {}
+        }
+    }
+    shown(&event)
 }
 
 /// Docker's clients expect the containers and local networks of one host, and all objects of the cluster.

@@ -5,13 +5,17 @@ use shoal_client::state::Membership;
 use shoal_docker::{
     system::{Component, Details, HostInfo, Named, Plugins, SystemVersion, architecture},
     text::rfc3339,
+    unset,
 };
 use shoal_proto::pb;
 use shoal_rt::clock::now;
-use std::{fs, thread};
+use std::{fs, path::Path, thread};
 use tonic::Code;
 
 use super::{Answer, Engine, version::Version};
+
+/// The release of Docker whose API this is. Clients refuse a server by its version, and Shoal's own would look ancient.
+const DOCKER_RELEASE: &str = "25.0.0";
 
 impl Engine {
     pub(super) async fn status(&self) -> Answer<pb::StatusReply> {
@@ -32,10 +36,14 @@ impl Engine {
             arch: architecture(),
             kernel_version: kernel(),
             experimental: None,
+            unset: unset::Version::default(),
         };
-        let version = shoal_common::VERSION;
-        let engine =
-            Component { name: "Engine", version, details: Details { experimental: Some("false"), ..details.clone() } };
+        let version = format!("{DOCKER_RELEASE}+shoal.{}", shoal_common::VERSION);
+        let engine = Component {
+            name: "Engine",
+            version: version.clone(),
+            details: Details { experimental: Some("false"), ..details.clone() },
+        };
         SystemVersion { platform: Named { name: "Shoal" }, components: vec![engine], version, details }
     }
 
@@ -56,15 +64,17 @@ impl Engine {
             os_type: "linux",
             architecture: std::env::consts::ARCH,
             system_time: rfc3339(now().0),
-            driver: "overlayfs",
+            driver: unset::STORAGE,
             plugins: Plugins {
                 volume: &["local"],
                 network: &["bridge", "host", "macvlan", "null", "overlay"],
-                log: &[],
+                log: &["journald", "json-file", "local", "syslog"],
                 authorization: &[],
             },
+            cgroup_version: if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() { "2" } else { "1" },
             live_restore_enabled: true,
             warnings: Vec::new(),
+            unset: unset::Info::of_shoal(),
         })
     }
 }

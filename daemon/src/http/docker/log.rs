@@ -4,8 +4,11 @@ use axum::{http::StatusCode, response::Response};
 use futures::{Stream, StreamExt as _, future::ready, stream, stream::BoxStream};
 use shoal_client::state::ContainerExt as _;
 use shoal_common::{Invalid, NodeId, ServiceId, WorkloadId, container::Phase};
-use shoal_docker::{id, text::rfc3339};
+use shoal_docker::{id, text::rfc3339_nanos};
 use shoal_proto::pb;
+use shoal_rt::clock::now;
+use std::time::Duration;
+use tokio::time::sleep;
 use tonic::{Status, codegen::Bytes};
 
 use super::{Answer, Engine, query::Query, refusal::Refusal, version::Version};
@@ -35,17 +38,20 @@ struct Line {
     partial: bool,
     /// `KEY=VALUE,…`
     details: String,
+    /// The line is a notice that says which lines are missing.
+    is_loss: bool,
 }
 
 impl LogOptions {
     fn of(query: &Query, tty: bool) -> Answer<Self> {
+        let bounds = bounds(query)?;
         let wanted = Self {
             stdout: query.is_set("stdout"),
             stderr: query.is_set("stderr"),
-            follow: query.is_set("follow"),
+            follow: query.is_set("follow") && (bounds.1 == 0 || bounds.1 > now().0),
             tail: query.text("tail").parse().ok(),
-            since_ms: time("since", query.text("since"))?,
-            until_ms: time("until", query.text("until"))?,
+            since_ms: bounds.0,
+            until_ms: bounds.1,
             timestamps: query.is_set("timestamps"),
             details: query.is_set("details"),
             tty,
@@ -57,9 +63,32 @@ impl LogOptions {
         Ok(wanted)
     }
 
-    fn reply(self, lines: impl Stream<Item = Line> + Send + 'static, version: Version) -> Response {
+    fn reply(self, lines: BoxStream<'static, Line>, version: Version) -> Response {
+        let lines = match self.until_ms {
+            0 => lines,
+            until_ms if self.follow => {
+                lines.take_until(sleep(Duration::from_millis(until_ms.saturating_sub(now().0)))).boxed()
+            }
+            _ => lines,
+        };
         let lines = lines.take_while(move |line| ready(self.until_ms == 0 || line.time_ms <= self.until_ms));
-        http::streamed(content_type(self.tty, version), lines.filter_map(move |line| ready(self.framed(&line))))
+        http::streamed(content_type(self.tty, version), self.encoded(lines))
+    }
+
+    /// Encodes the lines. If some are missing, an error follows the last one, so that Docker's command fails.
+    fn encoded(self, lines: impl Stream<Item = Line>) -> impl Stream<Item = Bytes> {
+        let lines = lines.map(Some).chain(stream::iter([None]));
+        let pieces = lines.scan(None, move |loss, line| {
+            ready(Some(match line {
+                Some(line) if line.is_loss => {
+                    *loss = Some(format!("Error grabbing logs: {}\n", String::from_utf8_lossy(&line.text)));
+                    self.framed(&line)
+                }
+                Some(line) => self.framed(&line),
+                None => loss.take().filter(|_| !self.tty).map(|why| error_frame(&why).into()),
+            }))
+        });
+        pieces.filter_map(ready)
     }
 
     /// Encodes a line. Returns `None` if the client has not asked for the line's stream.
@@ -70,7 +99,7 @@ impl LogOptions {
         }
         let mut text = Vec::new();
         if self.timestamps {
-            text.extend_from_slice(format!("{} ", rfc3339(line.time_ms)).as_bytes());
+            text.extend_from_slice(format!("{} ", rfc3339_nanos(line.time_ms)).as_bytes());
         }
         if self.details {
             text.extend_from_slice(format!("{} ", line.details).as_bytes());
@@ -94,30 +123,45 @@ pub(super) fn content_type(raw: bool, version: Version) -> &'static str {
 /// Puts Docker's frame header, with the stream and the length, before a piece of output. A host's message is always short enough
 /// for the 32-bit length.
 pub(super) fn frame(stderr: bool, bytes: &[u8]) -> Vec<u8> {
+    frame_of(if stderr { 2 } else { 1 }, bytes)
+}
+
+/// A frame that Docker's clients report as an error of the daemon. They read nothing after it.
+pub(super) fn error_frame(why: &str) -> Vec<u8> {
+    frame_of(3, why.as_bytes())
+}
+
+fn frame_of(stream: u8, bytes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes();
-    [&[if stderr { 2 } else { 1 }, 0, 0, 0], &length, bytes].concat()
+    [&[stream, 0, 0, 0], &length, bytes].concat()
+}
+
+/// The first and the last millisecond from `since` to `until`. 0 means no bound.
+pub(super) fn bounds(query: &Query) -> Result<(u64, u64), Invalid> {
+    let (since, until) = (time("since", query.text("since"))?, time("until", query.text("until"))?);
+    let ms = |ms: u128| u64::try_from(ms).unwrap_or(u64::MAX);
+    Ok((ms(since.as_nanos().div_ceil(1_000_000)), ms(until.as_millis())))
 }
 
 /// Docker's clients send seconds since 1970, with a fraction.
-pub(super) fn time(name: &str, text: &str) -> Result<u64, Invalid> {
-    let refused = || Invalid::new(name, text, "seconds since 1970, such as 1767225600.5");
+fn time(name: &str, text: &str) -> Result<Duration, Invalid> {
+    let refused = |_| Invalid::new(name, text, "seconds since 1970, such as 1767225600.5");
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     if text.is_empty() {
-        return Ok(0);
+        return Ok(Duration::ZERO);
     }
-    let seconds: u64 = seconds.parse().map_err(|_| refused())?;
-    let millis: u64 = format!("{fraction:0<3}").get(..3).and_then(|millis| millis.parse().ok()).ok_or_else(refused)?;
-    Ok(seconds.saturating_mul(1000).saturating_add(millis))
+    Ok(Duration::new(seconds.parse().map_err(refused)?, format!("{fraction:0<9.9}").parse().map_err(refused)?))
 }
 
-/// Converts a host's messages to lines. As in Docker, an error in the middle of the stream becomes a line too.
+/// Converts a host's messages to lines. An error in the middle of the stream becomes a notice.
 fn lines<T: Send + 'static>(
     of: impl Stream<Item = Result<T, Status>> + Send + 'static,
     line: impl Fn(T) -> Line + Send + 'static,
 ) -> BoxStream<'static, Line> {
     let failed = |status: Status| Line {
         stderr: true,
-        text: format!("Error grabbing logs: {}", status.message()).into_bytes(),
+        text: format!("shoal: {}", status.message()).into_bytes(),
+        is_loss: true,
         ..Line::default()
     };
     of.map(move |next| next.map_or_else(failed, &line)).boxed()
@@ -130,7 +174,7 @@ impl Engine {
         let wanted = LogOptions::of(query, tty)?;
         let has_run = found.phase() != Some(Phase::Created);
         if !has_run && !wanted.follow {
-            return Ok(wanted.reply(stream::empty(), version));
+            return Ok(wanted.reply(stream::empty().boxed(), version));
         }
         let LogOptions { follow, tail, since_ms, .. } = wanted;
         let request = pb::TaskLogsRequest { task: found.id, follow, tail, since_ms };
@@ -141,6 +185,7 @@ impl Engine {
             text: reply.line,
             partial: reply.partial,
             details: String::new(),
+            is_loss: reply.missed,
         };
         Ok(wanted.reply(lines(replies, line), version))
     }
@@ -177,6 +222,8 @@ impl Engine {
                 time_ms: reply.time_ms,
                 stderr: reply.stderr || is_gap,
                 partial: reply.partial,
+                // A followed host that returns sends the lines of its gap.
+                is_loss: reply.missed || is_gap && !follow,
                 text: if is_gap { gap() } else { reply.line },
             }
         };
@@ -194,15 +241,25 @@ mod tests {
 
     #[test]
     fn lines_are_framed_as_dockers_clients_read_them() {
-        let line =
-            |stderr, text: &str| Line { stderr, text: text.into(), details: "a=1".into(), time_ms: 1, partial: false };
+        let line = |stderr, text: &str| Line {
+            stderr,
+            text: text.into(),
+            details: "a=1".into(),
+            time_ms: 1,
+            ..Line::default()
+        };
         for (query, tty, line, frame) in [
             ("stdout=1", false, line(false, "hi\n"), Some("\x01\0\0\0\0\0\0\x03hi\n")),
             ("stdout=1&stderr=1", false, line(true, "hi"), Some("\x02\0\0\0\0\0\0\x03hi\n")),
             ("stdout=1", false, Line { partial: true, ..line(false, "hi") }, Some("\x01\0\0\0\0\0\0\x02hi")),
             ("stdout=1", false, line(true, "hi"), None),
             ("stdout=1", true, line(true, "hi"), Some("hi\n")),
-            ("stdout=1&timestamps=1&details=true", true, line(false, "hi"), Some("1970-01-01T00:00:00.001Z a=1 hi\n")),
+            (
+                "stdout=1&timestamps=1&details=true",
+                true,
+                line(false, "hi"),
+                Some("1970-01-01T00:00:00.001000000Z a=1 hi\n"),
+            ),
         ] {
             assert_eq!(wanted(query, tty).unwrap().framed(&line).as_deref(), frame.map(str::as_bytes), "{query}");
         }
@@ -212,12 +269,28 @@ mod tests {
     }
 
     #[test]
-    fn times_are_seconds_with_a_fraction() {
-        for (text, ms) in [("", 0), ("12", 12_000), ("12.5", 12_500), ("1767225600.000000001", 1_767_225_600_000)] {
-            assert_eq!(time("since", text), Ok(ms), "{text}");
+    fn a_lower_bound_is_rounded_up_and_an_upper_bound_down() {
+        let of = |text| bounds(&Query::of(&format!("/x?since={text}&until={text}").parse().unwrap()));
+        for (text, ms) in
+            [("", (0, 0)), ("12", (12_000, 12_000)), ("12.5", (12_500, 12_500)), ("1.000000001", (1001, 1000))]
+        {
+            assert_eq!(of(text), Ok(ms), "{text}");
         }
         for bad in ["yesterday", "-1", "1.x"] {
-            assert!(time("since", bad).is_err(), "{bad}");
+            assert!(of(bad).is_err(), "{bad}");
         }
+        assert!(!wanted("stdout=1&follow=1&until=1", false).unwrap().follow);
+    }
+
+    #[tokio::test]
+    async fn an_error_follows_the_last_line_if_lines_are_missing() {
+        let lines = [(true, "lost"), (false, "hi")].map(|(is_loss, text)| Line {
+            text: text.into(),
+            stderr: is_loss,
+            is_loss,
+            ..Line::default()
+        });
+        let pieces: Vec<Bytes> = wanted("stdout=1", false).unwrap().encoded(stream::iter(lines)).collect().await;
+        assert_eq!(pieces, [frame(false, b"hi\n"), error_frame("Error grabbing logs: lost\n")]);
     }
 }

@@ -38,11 +38,20 @@ type Answer<T> = Result<T, Refusal>;
 pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool, group: Option<Group>) {
     let listener = http::listen(CLIENTS, || open(&at)).await;
     socket_group::admit(group.as_ref(), &at);
-    http::serve(CLIENTS, listener, router(client, writes)).await;
+    http::serve(CLIENTS, listener, route::router(Engine::new(client, writes))).await;
 }
 
-pub(crate) fn router(client: Client, writes: bool) -> axum::Router {
-    route::router(Engine::new(client, writes))
+/// A container that has a socket of its own.
+#[derive(Clone)]
+pub(crate) struct Owner {
+    pub(crate) id: String,
+    /// In Docker, a container's host name is its short id, so programs inspect themselves by it.
+    pub(crate) hostname: String,
+}
+
+/// The routes of a container's socket.
+pub(crate) fn router(client: Client, writes: bool, owner: Owner) -> axum::Router {
+    route::router(Engine { owner: Some(owner), ..Engine::new(client, writes) })
 }
 
 /// Opens the socket, unless another program, such as a Docker Engine, answers there.
@@ -60,10 +69,13 @@ struct Engine {
     /// Whether the routes that change something are served.
     writes: bool,
     networks: network::Cache,
+    idle_updates: service::IdleUpdates,
+    /// The container whose socket this is.
+    owner: Option<Owner>,
 }
 
 impl Engine {
     fn new(client: Client, writes: bool) -> Self {
-        Self { client, writes, networks: network::Cache::default() }
+        Self { client, writes, networks: network::Cache::default(), idle_updates: Default::default(), owner: None }
     }
 }

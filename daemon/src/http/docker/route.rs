@@ -69,7 +69,11 @@ pub(super) fn router(engine: Engine) -> Router {
 fn writes() -> Router<Engine> {
     let (ok, gone) = (|answer| done(StatusCode::OK, answer), |answer| done(StatusCode::NO_CONTENT, answer));
     let mut routes = Router::new()
-        .route("/distribution/{*rest}", get(async |e: Of, rest: Name| json(e.distribution(&rest).await)))
+        .route(
+            "/distribution/{*rest}",
+            get(async |e: Of, rest: Name, headers: HeaderMap| json(e.distribution(&rest, &headers).await)),
+        )
+        .route("/auth", post(async |e: Of, body: Bytes| json(e.auth(&body).await)))
         .route("/networks/{name}", delete(async move |e: Of, name: Name| gone(e.remove_network(&name).await)))
         .route(
             "/networks/{name}/connect",
@@ -199,7 +203,8 @@ mod tests {
             ("GET /nodes/web/logs", 404),
             ("GET /images/json", 500),
             ("GET /images/registry:5000/team/app:v2/json", 500),
-            ("GET /images/app/history", 404),
+            ("GET /images/app/history", 500),
+            ("GET /images/app/get", 404),
             ("POST /images/create", 403),
             ("GET //volumes/", 500),
             ("GET /info/more", 404),

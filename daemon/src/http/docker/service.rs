@@ -13,12 +13,38 @@ use shoal_docker::{
     text::host,
 };
 use shoal_proto::pb;
+use shoal_rt::mutex::lock;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
 use tonic::Code;
 
 use super::{Answer, Engine, query::Query, refusal::Refusal, version::Version};
 
 /// If a filter has more names than this, one call lists all objects. Otherwise there is a call for each name.
 pub(super) const MAX_LOOKUPS: usize = 32;
+
+/// The services whose last update through this socket has changed nothing, each with its version. The managers keep
+/// no earlier spec for such an update. But Swarm sets `PreviousSpec` at every update, and clients compare it with `Spec`.
+#[derive(Clone, Default)]
+pub(super) struct IdleUpdates(Arc<Mutex<BTreeMap<u64, u64>>>);
+
+impl IdleUpdates {
+    const MAX: usize = 4096;
+
+    fn note(&self, service: u64, version: u64) {
+        let mut all = lock(&self.0);
+        if all.len() >= Self::MAX {
+            all.pop_first();
+        }
+        all.insert(service, version);
+    }
+
+    fn was_last(&self, service: u64, version: u64) -> bool {
+        lock(&self.0).get(&service) == Some(&version)
+    }
+}
 
 impl Engine {
     pub(super) async fn services(&self, query: &Query) -> Answer<Vec<Service<Value>>> {
@@ -54,7 +80,7 @@ impl Engine {
     pub(super) async fn create_service(&self, headers: &HeaderMap, body: &[u8]) -> Answer<Written> {
         let request_id = request_id();
         let spec = service::parse_create(body, &format!("service-{}", &request_id[..8]))?;
-        let login = self.unused_login(headers, &spec).await;
+        let login = self.keep_login(headers, &spec).await;
         let reply =
             self.client.control().create_service(pb::CreateServiceRequest { spec: Some(spec), request_id }).await;
         let pb::CreateServiceReply { id, mut warnings, .. } = reply?.into_inner();
@@ -72,14 +98,14 @@ impl Engine {
     ) -> Answer<Written> {
         let present = self.one_service(name).await?;
         check_version(query.text("version"), present.version)?;
-        let mut spec = present.spec.unwrap_or_default();
+        let mut spec = present.spec.clone().unwrap_or_default();
         let rollback = query.text("rollback") == "previous";
         match query.text("rollback") {
             "" | "none" => spec = service::parse_update(body, &spec, minor)?,
             "previous" => services::roll_back(&mut spec, &present.earlier, None)?,
             other => return Err(Invalid::new("rollback", other, "previous or none").into()),
         }
-        let login = self.unused_login(headers, &spec).await;
+        let login = self.keep_login(headers, &spec).await;
         let request = pb::UpdateServiceRequest {
             service: ServiceId(present.id).to_string(),
             version: present.version,
@@ -89,10 +115,13 @@ impl Engine {
             revision: shoal_proto::SPEC_REVISION,
         };
         match self.client.control().update_service(request).await {
-            Ok(reply) => Ok(Written {
-                id: String::new(),
-                warnings: reply.into_inner().warnings.into_iter().chain(login).collect(),
-            }),
+            Ok(reply) => {
+                let pb::UpdateServiceReply { version, warnings, .. } = reply.into_inner();
+                if self.one_service(name).await.is_ok_and(|now| now.version == version && now.spec == present.spec) {
+                    self.idle_updates.note(present.id, version);
+                }
+                Ok(Written { id: String::new(), warnings: warnings.into_iter().chain(login).collect() })
+            }
             Err(status) if status.code() == Code::Aborted => Err(Refused::OutOfSequence.into()),
             Err(status) => Err(status.into()),
         }
@@ -125,7 +154,14 @@ impl Engine {
             true => host(&self.status().await?.advertise_addr).parse().ok(),
             false => None,
         };
-        Ok(found.iter().map(|found| service::shown(found, &networks, host, with_defaults)).collect())
+        let shown = |found: &pb::Service| {
+            let mut shown = service::shown(found, &networks, host, with_defaults);
+            if self.idle_updates.was_last(found.id, found.version) {
+                shown.previous_spec = Some(shown.spec.clone());
+            }
+            shown
+        };
+        Ok(found.iter().map(shown).collect())
     }
 }
 

@@ -118,6 +118,7 @@ fn reply(source: &Source, line: Result<pb::TaskLogsReply, Status>) -> pb::Servic
             stderr: line.stderr,
             line: line.line,
             partial: line.partial,
+            missed: line.missed,
             gap: String::new(),
             task_id: source.task.0,
             node_id: source.node.0,

@@ -37,6 +37,12 @@ impl State {
         if let Networking::Of(other) = spec.networking {
             spec.networking = self.shared_stack(node, other)?;
         }
+        if let Some(other) = spec.ipc_of {
+            let task = self.tasks.get(&other).filter(|task| task.is_live()).and_then(|task| task.node);
+            if task.or_else(|| self.living_container(other).ok().map(|it| it.node)) != Some(node) {
+                return Err(Invalid::new("ipc", format!("container:{other}"), "a container on the same host").into());
+            }
+        }
         if spec.kind == Kind::Sidecar {
             return Err(Invalid::because("kind", spec.kind, "only a service can have sidecars").into());
         }

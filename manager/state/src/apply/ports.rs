@@ -60,7 +60,9 @@ impl State {
         let binding = self.default_binding(&container.endpoints);
         let wanted = container.spec.ports.iter();
         let wanted = wanted.map(|spec| PortSpec { host_ip: spec.host_ip.or(binding), ..*spec }).collect();
-        let taken = self.taken_on(container.node, |c| c.id == container.id);
+        let is_own = |other: &Container| other.id == container.id;
+        let taken =
+            if container.spec.ports.is_empty() { Taken::default() } else { self.taken_on(container.node, is_own) };
         hand_out(wanted, taken, &who).ok_or(Rejection::PortsExhausted { node: container.node })?
     }
 
@@ -101,6 +103,10 @@ impl State {
         let who = format!("service {}", service.spec.name);
         let (named, free): (Vec<&Publish>, Vec<&Publish>) =
             service.spec.published(PublishMode::Ingress).partition(|p| p.published.is_some());
+        let mut by_target: BTreeMap<(u16, Protocol), Vec<IngressPort>> = BTreeMap::new();
+        service.all_ingress().for_each(|port| by_target.entry((port.target, port.protocol)).or_default().push(*port));
+        // The ports of the service's versions with the same target.
+        let before = |publish: &Publish| by_target.get(&(publish.target, publish.protocol)).into_iter().flatten();
         let mut chosen = Vec::new();
         for publish in named.into_iter().chain(free) {
             let at = |port| publish_at(publish, publish.host_ip, port);
@@ -109,7 +115,7 @@ impl State {
                     Some(holder) => return Err(clash(format!("{port}/{}", publish.protocol), holder, &who)),
                     None => port,
                 },
-                None => taken.free(before(service, publish).map(|port| port.port), at)?,
+                None => taken.free(before(publish).map(|port| port.port), at)?,
             };
             taken.add(at(port), who.clone());
             chosen.push((publish, port));
@@ -120,7 +126,7 @@ impl State {
             let mut binding = None;
             if let Some(host_ip) = publish.host_ip {
                 let at = |port| publish_at(publish, None, port);
-                let kept = before(service, publish).filter(|old| old.port == port).filter_map(|old| old.binding);
+                let kept = before(publish).filter(|old| old.port == port).filter_map(|old| old.binding);
                 let mesh_port = taken.free(kept.map(|old| old.mesh_port), at)?;
                 taken.add(at(mesh_port), who.clone());
                 binding = Some(Binding { host_ip, mesh_port });
@@ -135,14 +141,16 @@ impl State {
     pub(super) fn take_former_ports(&mut self, service: &mut Service) {
         let host_mode = service.spec.published(PublishMode::Host);
         let host_mode = host_mode.filter_map(|publish| Some(publish_at(publish, publish.host_ip, publish.published?)));
-        let taken: Vec<PublishedPort> = service.ingress.iter().flat_map(|it| it.on_a_host()).chain(host_mode).collect();
-        let clashes = |port: &IngressPort| port.on_a_host().any(|port| taken.iter().any(|other| other.clashes(&port)));
-        let kept = |old: &IngressPort, own: &[IngressPort]| {
-            let same = || own.iter().filter(|new| (new.port, new.protocol) == (old.port, old.protocol));
+        let taken = service.ingress.iter().flat_map(|it| it.on_a_host()).chain(host_mode);
+        let taken: Taken = taken.map(|port| (port, String::new())).collect();
+        let clashes = |port: &IngressPort| port.on_a_host().any(|port| taken.holder(&port).is_some());
+        type ByPort = BTreeMap<(u16, Protocol), Vec<IngressPort>>;
+        let kept = |old: &IngressPort, own: &ByPort| {
+            let same = || own.get(&(old.port, old.protocol)).into_iter().flatten();
             let new = same().find(|new| new.host_ip() == old.host_ip()).or_else(|| same().next());
             new.map(|new| IngressPort { target: old.target, ..*new }).or(Some(*old).filter(|old| !clashes(old)))
         };
-        let settle = |service: &mut Service, own: &[IngressPort]| {
+        let settle = |service: &mut Service, own: &ByPort| {
             for former in service.former.values_mut() {
                 let ingress: Vec<IngressPort> = former.ingress.iter().filter_map(|old| kept(old, own)).collect();
                 if ingress != former.ingress {
@@ -150,11 +158,13 @@ impl State {
                 }
             }
         };
-        settle(service, &service.ingress.clone());
+        let mut own = ByPort::new();
+        service.ingress.iter().for_each(|port| own.entry((port.port, port.protocol)).or_default().push(*port));
+        settle(service, &own);
         let has_former_port = |other: &&Service| other.former.values().any(|former| former.ingress.iter().any(clashes));
         let others = self.publishing().filter(|other| other.id != service.id).filter(has_former_port);
         for mut other in others.cloned().collect::<Vec<_>>() {
-            settle(&mut other, &[]);
+            settle(&mut other, &ByPort::new());
             self.note_publishing(&other);
             self.services.insert(other.id, other);
         }
@@ -229,11 +239,6 @@ pub(super) fn fixed_ports(task: &Task) -> Vec<PublishedPort> {
 
 fn publish_at(publish: &Publish, host_ip: Option<IpAddr>, host_port: u16) -> PublishedPort {
     PublishedPort { host_ip, host_port, container_port: publish.target, protocol: publish.protocol }
-}
-
-/// The ingress ports of the service's versions with the same target.
-fn before(service: &Service, publish: &Publish) -> impl Iterator<Item = IngressPort> {
-    service.all_ingress().copied().filter(|port| (port.target, port.protocol) == (publish.target, publish.protocol))
 }
 
 fn ports_of_container(container: &Container) -> impl Iterator<Item = (PublishedPort, String)> {

@@ -63,6 +63,7 @@ impl Rights<'_> {
                 &format_args!("a link to {}", link.container),
             )?;
         }
+        spec.ipc_of.map(|other| self.may_enter(other)).transpose()?;
         match &spec.networking {
             Networking::None => Ok(()),
             Networking::Host => self.need(Right::Host, object, &"the host's network"),

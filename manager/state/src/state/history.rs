@@ -97,7 +97,11 @@ impl State {
             }
         });
         rows(before.containers.diff(&self.containers), |_, row| {
-            changes.push(Change::Container(row.map(Option::<&_>::cloned)))
+            let network = |id| self.networks.get(&id).or_else(|| before.networks.get(&id));
+            let [connected, disconnected] = event::connections(row.map(|c| c.map(Arc::as_ref)), network);
+            changes.extend(connected.into_iter().map(Change::Other));
+            changes.push(Change::Container(row.map(Option::<&_>::cloned)));
+            changes.extend(disconnected.into_iter().map(Change::Other));
         });
         self.history.begins.get_or_insert(before.applied);
         if !changes.is_empty() {

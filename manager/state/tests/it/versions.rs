@@ -75,7 +75,7 @@ fn clients(w: &World, network: NetworkId, service: ServiceId) -> Vec<String> {
 fn ports(w: &World, service: ServiceId, version: LogIndex) -> Vec<(u16, Option<u16>, u32)> {
     let row = &seen(w).ingress[&service];
     let all = row.all_ports().into_iter();
-    all.map(|port| (port.port, row.target(port, version), row.serving(port, NodeId(2)))).collect()
+    all.map(|port| (port.port, row.index().target(port, version), row.index().serving(port, NodeId(2)))).collect()
 }
 
 #[test]

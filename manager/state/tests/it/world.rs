@@ -209,6 +209,7 @@ pub(crate) fn secret(name: &str) -> FileMount {
 
 pub(crate) fn run(name: &str, networks: Vec<Attachment>) -> RunSpec {
     RunSpec {
+        ipc_of: None,
         name: name.parse().unwrap(),
         container: ContainerSpec { image: "page".into(), ..ContainerSpec::default() },
         resources: Resources::default(),

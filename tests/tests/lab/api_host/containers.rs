@@ -108,3 +108,15 @@ second = Terminal("docker attach shell")
 second.ask(b"echo is-$kept\n", b"is-6")
 assert second.end(b"exit $kept\n") == 6
 "##;
+
+pub(super) fn share_their_ipc_and_fail_if_nobody_reads(docker: Docker<'_>) -> anyhow::Result<()> {
+    docker
+        .sh("docker run -d --name owner page idle; docker exec owner sh -c 'echo shared >/dev/shm/note'")?
+        .success()?;
+    let same = "docker exec owner readlink /proc/1/ns/ipc >ns; shoal run --rm --ipc container:owner page readlink /proc/1/ns/ipc | cmp - ns";
+    docker.sh(same)?.success()?;
+    docker.prints("docker run --rm --ipc container:owner page cat /dev/shm/note", "shared")?;
+    docker.prints("{ shoal exec owner seq 1000000 || echo $? >status; } | head -n1; cat status", "1\n141")?;
+    docker.fails("docker stop owner; docker run --rm --ipc container:owner page true", 125, "does not run")?;
+    docker.sh("docker rm owner")?.success().map(drop)
+}

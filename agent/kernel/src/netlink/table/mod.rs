@@ -152,6 +152,7 @@ impl Table<'_> {
                 Hook::NatOutput => ("nat", 3, -100),
                 Hook::NatPostrouting => ("nat", 4, 100),
                 Hook::AfterNatPrerouting => ("filter", 0, -99),
+                Hook::LatePrerouting => ("filter", 0, 150),
                 Hook::AfterNatOutput => ("filter", 3, -99),
                 Hook::AfterNatPostrouting => ("filter", 4, 101),
                 Hook::RawPrerouting => ("filter", 0, -300),

@@ -71,6 +71,20 @@ impl Expressions<'_> {
                 };
                 self.lookup(set, true, None);
             }
+            Match::ToOneOf(these) => {
+                let family = family(these.iter().map(|to| to.ip()));
+                self.of_family(family);
+                self.payload(1, family.destination, family.bytes, REG_1);
+                self.payload(2, 2, 2, family.second);
+                let keys = these.iter().map(|to| [bytes_of(to.ip()), port_bytes(to.port())].concat());
+                let set = Set {
+                    key_type: family.type_ << TYPE_BITS | TYPE_PORT,
+                    key_bytes: family.bytes + 4,
+                    value: None,
+                    elements: keys.map(|key| Element { key, value: None }).collect(),
+                };
+                self.lookup(set, true, None);
+            }
             Match::FromNet(net) => {
                 let family = family([net.addr()]);
                 self.of_family(family);
@@ -96,6 +110,7 @@ impl Expressions<'_> {
             Match::Translated => self.connection(NFT_CT_STATUS, IPS_DST_NAT),
             Match::UnderWay => self.connection(NFT_CT_STATE, STATE_ESTABLISHED | STATE_RELATED),
             Match::Fresh => self.connection(NFT_CT_STATE, STATE_INVALID | STATE_NEW | STATE_UNTRACKED),
+            Match::Invalid => self.connection(NFT_CT_STATE, STATE_INVALID),
             Match::Within(names) => {
                 self.meta(NFT_META_IIFNAME, REG_1);
                 self.meta(NFT_META_OIFNAME, REG_2);

@@ -2,8 +2,8 @@
 //! they lead to the other hosts, weighted by their number of tasks.
 
 use shoal_common::{
-    ServiceId,
-    assignment::{IngressAssignment, IngressHost},
+    ServiceId, WorkloadId,
+    assignment::{IngressAssignment, IngressHost, IngressIndex, TaskAssignment},
     port::{IngressPort, Protocol},
 };
 use std::net::{IpAddr, SocketAddr};
@@ -15,16 +15,33 @@ use crate::{
     nft::{Access, Balanced, Ip, backend},
 };
 
+/// A service that publishes ports.
+struct Service<'a> {
+    id: ServiceId,
+    index: IngressIndex<'a>,
+    /// Its tasks on this host.
+    tasks: Vec<(WorkloadId, &'a TaskAssignment)>,
+}
+
 impl Ports {
-    pub(super) fn balance(
-        &mut self,
-        cx: &Context<'_>,
-        service: ServiceId,
-        ingress: &IngressAssignment,
-        port: &IngressPort,
-    ) {
-        let here = Ip::BOTH.map(|ip| self.here(cx, service, ingress, port, ip));
-        let there = Ip::BOTH.map(|ip| self.there(cx, ingress, port, ip));
+    pub(super) fn balance_all(&mut self, cx: &Context<'_>, id: ServiceId, ingress: &IngressAssignment) {
+        let tasks = cx.assignment.tasks.iter().filter(|(_, task)| task.service == id);
+        let service = Service { id, index: ingress.index(), tasks: tasks.map(|(id, task)| (*id, &**task)).collect() };
+        // Keep forwarding while other hosts are listed, even if they get no new connections: earlier ones may still go
+        // there.
+        let has_others = ingress.hosts.keys().any(|on| *on != cx.node.id);
+        for port in ingress.all_ports() {
+            self.balance(cx, &service, port);
+            if has_others && !port.host_ip().is_some_and(|ip| ip.is_loopback()) {
+                self.forwarded.insert((port.protocol, port.port));
+            }
+        }
+    }
+
+    fn balance(&mut self, cx: &Context<'_>, service: &Service<'_>, port: &IngressPort) {
+        let ingress = service.index.row;
+        let here = Ip::BOTH.map(|ip| self.here(cx, service, port, ip));
+        let there = Ip::BOTH.map(|ip| self.there(cx, &service.index, port, ip));
         // Use other hosts only if no task here serves in either family. Otherwise two hosts whose tasks lack the same
         // family would send its connections to each other for ever.
         let elsewhere = here.iter().all(Vec::is_empty);
@@ -52,7 +69,7 @@ impl Ports {
             // The listener proxies what the kernel cannot translate. On a host that lacks the address, it is closed.
             let listener = Listener { transport, at: SocketAddr::new(at, port.port) };
             self.listeners
-                .insert(listener, ListenerTargets { publisher: Publisher::Service(service), to: behind.clone() });
+                .insert(listener, ListenerTargets { publisher: Publisher::Service(service.id), to: behind.clone() });
             let needs_listener = at.is_loopback() && (elsewhere || !is_v4);
             if is_translated && !needs_listener && !cx.host.closed.contains(&listener) {
                 self.ingress.push(balanced(port.port, port.host_ip().map_or(Access::Open, Access::At)));
@@ -62,25 +79,20 @@ impl Ports {
     }
 
     /// The tasks of this host that serve the port. Each is reached at the target that its own version names.
-    fn here(
-        &mut self,
-        cx: &Context<'_>,
-        service: ServiceId,
-        ingress: &IngressAssignment,
-        port: &IngressPort,
-        ip: Ip,
-    ) -> Vec<LocalTarget> {
-        let own = cx.assignment.tasks.iter().filter(|(_, task)| task.service == service);
-        own.filter_map(|(id, task)| {
-            let target = ingress.target(port, task.spec_version)?;
-            self.inwards(cx, *id, target, ip == Ip::V4, port.protocol).filter(|_| serves(task))
-        })
-        .collect()
+    fn here(&mut self, cx: &Context<'_>, service: &Service<'_>, port: &IngressPort, ip: Ip) -> Vec<LocalTarget> {
+        service
+            .tasks
+            .iter()
+            .filter_map(|(id, task)| {
+                let target = service.index.target(port, task.spec_version)?;
+                self.inwards(cx, *id, target, ip == Ip::V4, port.protocol).filter(|_| serves(task))
+            })
+            .collect()
     }
 
     /// The other hosts, once for each task that serves there.
-    fn there(&mut self, cx: &Context<'_>, ingress: &IngressAssignment, port: &IngressPort, ip: Ip) -> Vec<SocketAddr> {
-        let mut all = Vec::new();
+    fn there(&mut self, cx: &Context<'_>, index: &IngressIndex<'_>, port: &IngressPort, ip: Ip) -> Vec<SocketAddr> {
+        let (ingress, mut all) = (index.row, Vec::new());
         for (node, host) in ingress.hosts.iter().filter(|(node, _)| **node != cx.node.id) {
             let published = published_at(host, port, ip);
             // Let connections to the host's published port finish. They began without the routing mesh.
@@ -95,14 +107,14 @@ impl Ports {
                 }
                 None => published,
             };
-            all.extend(to.into_iter().flat_map(|to| std::iter::repeat_n(to, ingress.serving(port, *node) as usize)));
+            all.extend(to.into_iter().flat_map(|to| std::iter::repeat_n(to, index.serving(port, *node) as usize)));
         }
         all
     }
 }
 
 /// The port that is used inside the routing mesh. Several services may have one port, each at another address.
-fn mesh_port(port: &IngressPort) -> u16 {
+pub fn mesh_port(port: &IngressPort) -> u16 {
     port.binding.map_or(port.port, |binding| binding.mesh_port)
 }
 

@@ -156,3 +156,23 @@ async fn a_proxy_is_named_and_not_used_for_loopback_and_plain_http_needs_no_ca_b
     within(images.pull("plain.test/app")).await.unwrap();
     fails(&images, "secure.test/app", &[&format!("cannot connect to secure.test through the proxy {proxy}:")]).await;
 }
+
+#[tokio::test]
+async fn an_identity_token_is_exchanged_as_a_refresh_token() {
+    let content = Content::of_one_image(&[]);
+    let mock = Mock::start(move |r| match (&*r.method, &*r.path) {
+        ("POST", "/auth") => Answer::new(200, r#"{"access_token": "t"}"#),
+        _ if r.header("authorization") == Some("Bearer t") => content.serve(r),
+        _ => {
+            let challenge = format!(r#"Bearer realm="http://{}/auth",service="this""#, r.headers["host"]);
+            Answer::new(401, "").header("WWW-Authenticate", challenge)
+        }
+    })
+    .await;
+    let (_host, images) = store().await;
+    let token = shoal_image::Login { username: "<token>".to_owned(), password: "r+1".to_owned() };
+    within(images.pull_as(&mock.image("app"), None, Some(token))).await.unwrap();
+    let form =
+        "service=this&scope=repository%3Aapp%3Apull&grant_type=refresh_token&refresh_token=r%2B1&client_id=shoal";
+    assert_eq!(mock.requests(&["/auth"])[0].body, form);
+}

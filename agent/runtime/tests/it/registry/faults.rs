@@ -71,7 +71,7 @@ async fn a_pause_that_a_registry_asks_for_holds_for_all_pulls_until_a_login() {
     let content = Content::of_one_image(&[]);
     let mock = Mock::start(move |r| match (r.path.split('/').nth(2).unwrap(), &*r.method) {
         ("short", "HEAD") if r.nth == 0 => Answer::new(503, "").header("Retry-After", 1),
-        ("long", "GET") => Answer::new(429, "You have reached your pull rate limit.\n").header("Retry-After", 300),
+        ("long", _) => Answer::new(429, "You have reached your pull rate limit.\n").header("Retry-After", 300),
         _ => content.serve(r),
     })
     .await;

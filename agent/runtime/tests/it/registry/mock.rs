@@ -28,6 +28,7 @@ pub(crate) struct Request {
     /// The path, including the query.
     pub(crate) path: String,
     pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) body: String,
     /// How many requests with this method and path came before.
     pub(crate) nth: usize,
     pub(crate) at: Instant,
@@ -179,10 +180,14 @@ async fn serve(mut socket: TcpStream, answer: &(impl Fn(&Request) -> Answer + Sy
     let head = String::from_utf8(head).unwrap();
     let [method, path] = [0, 1].map(|word| head.split(' ').nth(word).unwrap().to_owned());
     let headers = head.lines().filter_map(|line| line.split_once(": ")).map(|(k, v)| (k.to_owned(), v.to_owned()));
+    let headers: BTreeMap<String, String> = headers.collect();
+    let mut body = vec![0; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
+    socket.read_exact(&mut body).await?;
+    let body = String::from_utf8(body).unwrap();
     let request = {
         let mut requests = seen.requests.lock().unwrap();
         let nth = requests.iter().filter(|before| (&before.method, &before.path) == (&method, &path)).count();
-        let request = Request { method, path, headers: headers.collect(), nth, at: Instant::now() };
+        let request = Request { method, path, headers, body, nth, at: Instant::now() };
         requests.push(request.clone());
         request
     };

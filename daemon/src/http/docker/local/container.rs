@@ -9,6 +9,7 @@ use shoal_docker::{
     container::{self, Row, for_api, long_id, summary},
     filters::Filters,
     id,
+    image::repository,
 };
 use shoal_proto::pb;
 use shoal_rt::clock::now;
@@ -36,6 +37,9 @@ impl Engine {
         let wanted = found.iter().filter(|container| {
             let mut row = container::row(container, described.get(&container.id), now);
             container::lengthen_ids(&mut row.labels);
+            if let Some(long) = container::long_name(container) {
+                row.names = long;
+            }
             (all || container.runs())
                 && is_wanted(&filters, container, &row)
                 && filters.any("before", |name| called(name).is_some_and(|other| container.id < other.id))
@@ -53,8 +57,11 @@ impl Engine {
 
     /// Finds a container of this host by its name or id. On a manager, an id also finds a container of another host.
     pub(in crate::http::docker) async fn one_container(&self, name: &str) -> Answer<pb::Container> {
-        let request =
-            pb::ListContainersRequest { containers: vec![id::own(name.trim_start_matches('/'))], ..Default::default() };
+        let wanted = match &self.owner {
+            Some(owner) if owner.hostname == name => owner.id.clone(),
+            _ => id::stored_name(&id::own(name.trim_start_matches('/'))),
+        };
+        let request = pb::ListContainersRequest { containers: vec![wanted], ..Default::default() };
         let found = self.client.hosts().list_containers(request).await;
         let mut found = found.map_err(|status| Refusal::from(status).about("container", name))?.into_inner().containers;
         correct_phases(&self.client, &mut found).await;
@@ -64,8 +71,6 @@ impl Engine {
 
 fn is_wanted(filters: &Filters, container: &pb::Container, row: &Row) -> bool {
     let image = row.image.as_str();
-    let repository = image.split('@').next().unwrap_or(image);
-    let repository = repository.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(repository, |(r, _)| r);
     let networks: Vec<String> =
         container.endpoints.iter().map(|endpoint| NetworkId(endpoint.network).to_string()).collect();
     let networks: Vec<&str> = row.networks.split(',').chain(networks.iter().map(String::as_str)).collect();
@@ -80,7 +85,7 @@ fn is_wanted(filters: &Filters, container: &pb::Container, row: &Row) -> bool {
         && filters.is("health", &[&row.health])
         && filters.is("exited", &[code.as_deref().unwrap_or_default()])
         && filters.is("is-task", &[if container.service == 0 { "false" } else { "true" }])
-        && filters.is("ancestor", &[image, repository])
+        && filters.is("ancestor", &[image, repository(image)])
         && filters.any("network", |name| networks.contains(&id::own(name).as_str()))
         && filters.is("volume", &mounts)
         && filters.labels("label", &row.labels)

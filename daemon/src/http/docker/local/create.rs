@@ -50,8 +50,9 @@ impl Engine {
             let image = image_of(&self.client, &mut other).await;
             creation.mount_volumes_of(other.spec.unwrap_or_default(), &image, read_only)?;
         }
+        creation.name_it(name);
         let Completed { spec, warnings } = creation.complete(image, rand::random())?;
-        let created = life::create(&self.client, "", pb::RunSpec { name: name.to_owned(), ..spec }).await?;
+        let created = life::create(&self.client, "", spec).await?;
         life::create_files(&self.client, None, created).await;
         Ok(Created { id: long_id(created.0), warnings })
     }

@@ -7,7 +7,7 @@ use shoal_common::Invalid;
 use shoal_docker::{
     filters::Filters,
     host::reply::{ImageRemoval, Progress},
-    image::{Image, Summary, inspected, summary},
+    image::{History, Image, Summary, for_api, history, repository, summary},
 };
 use shoal_proto::pb;
 
@@ -31,7 +31,12 @@ impl Engine {
 
     pub(super) async fn image(&self, name: &str) -> Answer<Image> {
         let (found, settings) = images::one(&self.client, name).await.map_err(about(name))?;
-        Ok(inspected(&found, settings))
+        Ok(for_api(&found, settings))
+    }
+
+    pub(super) async fn image_history(&self, name: &str) -> Answer<[History; 1]> {
+        let (found, settings) = images::one(&self.client, name).await.map_err(about(name))?;
+        Ok([history(&found, &settings)])
     }
 
     pub(super) async fn tag(&self, name: &str, query: &Query) -> Answer<()> {
@@ -88,8 +93,7 @@ impl Engine {
 /// Returns the image name in the parameter `key`. If the parameter `tag` is set, it replaces the name's tag or digest.
 pub(super) fn reference(query: &Query, key: &str) -> Result<String, Invalid> {
     let (name, tag) = (query.text(key), query.text("tag"));
-    let untagged = name.split('@').next().unwrap_or(name);
-    let untagged = untagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(untagged, |(rest, _)| rest);
+    let untagged = repository(name);
     match (name, tag) {
         ("", _) => Err(Invalid::new(key, "", "a name, because every image in Shoal has one")),
         (_, "") => Ok(name.to_owned()),

@@ -64,7 +64,8 @@ impl Engine {
 
     pub(super) async fn rename(&self, name: &str, query: &Query) -> Answer<StatusCode> {
         let found = self.one_container(name).await?;
-        changed(name, life::rename(&self.client, &found, query.text("name").trim_start_matches('/')).await)
+        let new = shoal_docker::id::stored_name(query.text("name").trim_start_matches('/'));
+        changed(name, life::rename(&self.client, &found, &new).await)
     }
 
     pub(super) async fn remove_container(&self, name: &str, query: &Query) -> Answer<StatusCode> {

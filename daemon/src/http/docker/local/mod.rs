@@ -50,6 +50,7 @@ pub(super) fn routes(writes: bool) -> Router<Engine> {
         )
         .route("/containers/{name}/stats", get(async |e: Of, name: Name, q: Query| e.stats(&name, &q).await))
         .route("/images/json", get(async |e: Of, q: Query| json(e.images(&q).await)))
+        .route("/plugins", get(async || json(Ok([(); 0]))))
         .route("/volumes", get(async |e: Of, q: Query| json(e.volumes(&q).await)))
         .route("/volumes/{name}", get(async |e: Of, name: Name| json(e.volume(&name).await)));
     match writes {
@@ -143,6 +144,7 @@ async fn image(e: Of, rest: Name, method: Method, uri: Uri, headers: HeaderMap, 
         ("GET", ("", "get")) => e.save(q.all("names").map(str::to_owned).collect()).await.into_response(),
         ("GET", (name, "get")) => e.save(vec![name.to_owned()]).await.into_response(),
         ("GET" | "HEAD", (name, "json")) => json(e.image(name).await),
+        ("GET", (name, "history")) => json(e.image_history(name).await),
         ("POST", ("", "create")) if q.text("fromImage").is_empty() => e.import(&q, body).await.into_response(),
         ("POST", ("", "create")) => e.pull(&q, &headers).await.into_response(),
         ("POST", ("", "load")) => e.load(&q, body).await.into_response(),
@@ -157,7 +159,10 @@ async fn read_image(engine: Of, rest: Name, method: Method, uri: Uri) -> Respons
     match rest.strip_suffix("/json") {
         Some(name) if is_read(&method) => json(engine.image(name).await),
         Some(_) => read_only(),
-        None => unknown(&method, &uri),
+        None => match rest.strip_suffix("/history") {
+            Some(name) if is_read(&method) => json(engine.image_history(name).await),
+            _ => unknown(&method, &uri),
+        },
     }
 }
 

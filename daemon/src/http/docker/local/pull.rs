@@ -14,10 +14,8 @@ use tonic::{Code, Status};
 use super::{JSON, image::reference, json_line};
 use crate::http::{
     self,
-    docker::{Answer, Engine, query::Query, refusal::Refusal},
+    docker::{Answer, Engine, query::Query, refusal::Refusal, registry::login_of},
 };
-
-const OWN_LOGINS: &str = "Shoal pulls with the logins of 'shoal login', not with a client's";
 
 impl Engine {
     pub(super) async fn pull(&self, query: &Query, headers: &HeaderMap) -> Answer<Response> {
@@ -27,18 +25,18 @@ impl Engine {
                 Invalid::new("tag", "", "a tag or a digest: Shoal does not pull all tags of a repository").into()
             );
         }
-        let (client, has_login) = (self.client.clone(), headers.contains_key("x-registry-auth"));
+        let client = self.client.clone();
         let before = images::settings(&client, &name).await.ok().and_then(|before| before.image).map(|image| image.id);
-        let mut steps = images::pull(&client, &name, query.text("platform")).boxed();
+        let mut steps = images::pull(&client, &name, query.text("platform"), login_of(headers)).boxed();
         // Clients handle an error best as an HTTP status, so the header is held back until the registry has begun to
         // send.
-        let first = steps.next().await.transpose().map_err(|status| refusal(&status, has_login))?;
+        let first = steps.next().await.transpose().map_err(|status| refusal(&status))?;
         let head = Progress::status(format!("Pulling from {name}"));
         let lines = stream::iter(first.map(Ok)).chain(steps).flat_map(move |step| {
             stream::iter(match step {
                 Ok(Pull::Going(bytes)) => vec![bytes.into()],
                 Ok(Pull::Done(image)) => pulled(&name, &image, before.as_deref()),
-                Err(status) => vec![Progress::error(refusal(&status, has_login).message)],
+                Err(status) => vec![Progress::error(refusal(&status).message)],
             })
         });
         Ok(http::streamed(JSON, stream::iter([head]).chain(lines).map(|line| json_line(&line))))
@@ -55,12 +53,9 @@ fn pulled(name: &str, image: &pb::InspectImageReply, id_before: Option<&str>) ->
     digest.into_iter().chain([status]).map(Progress::status).collect()
 }
 
-fn refusal(status: &Status, has_login: bool) -> Refusal {
+fn refusal(status: &Status) -> Refusal {
     match images::registry_status(status) {
         Some(404) => Refusal::new(StatusCode::NOT_FOUND, status.message()),
-        Some(401 | 403) if has_login => {
-            Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{} ({OWN_LOGINS})", status.message()))
-        }
         _ if status.code() == Code::FailedPrecondition => {
             Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, status.message())
         }

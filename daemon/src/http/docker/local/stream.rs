@@ -29,7 +29,7 @@ use tokio_util::io::ReaderStream;
 
 use crate::http::docker::{
     Answer,
-    log::{content_type, frame},
+    log::{content_type, error_frame, frame},
     query::Query,
     refusal::Refusal,
     version::Version,
@@ -235,7 +235,11 @@ impl Writer {
                 // The container could not start. The response to the start request reports why.
                 Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => return Ok(None),
                 Ok(Err(status)) => {
-                    self.report(status.message()).await;
+                    match self.streams.raw {
+                        true => self.report(status.message()).await,
+                        // Docker's clients fail at this frame, so nobody takes the output for complete.
+                        false => self.to.write_all(&error_frame(status.message())).await?,
+                    }
                     return Ok(None);
                 }
                 // A client without input closes its half of the connection at once. So only a write shows whether it

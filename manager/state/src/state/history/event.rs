@@ -2,7 +2,7 @@
 
 use shoal_common::{
     NetworkId, NodeId, ServiceId, TaskId, WorkloadId,
-    container::{Kind, Phase},
+    container::{Kind, Phase, Wanted},
     file::{FileKind, FileName},
     health::Health,
     service::Mode,
@@ -220,6 +220,25 @@ pub(super) fn container(row: &Row<Arc<Container>>, events: &mut Vec<Event>) {
     of.happened(row.each_ref().map(|container| container.as_deref().map(Run::of_container)), events);
 }
 
+/// The events of the networks that a running container has only after (`connect`) or only before (`disconnect`) a change.
+pub(super) fn connections<'a>(
+    row: Row<&Container>,
+    network: impl Fn(NetworkId) -> Option<&'a Network>,
+) -> [Vec<Event>; 2] {
+    let [old, new] = row.map(|container| container.filter(|it| it.status.phase == Phase::Running));
+    let only = |own: Option<&Container>, other: Option<&Container>, action| {
+        let Some(own) = own else { return Vec::new() };
+        let is_shared = |id| other.is_some_and(|other| other.endpoints.iter().any(|it| it.network == id));
+        let event = |network: &Network| {
+            let attributes = vec![("container", own.id.to_string()), ("type", network.spec.driver.to_string())];
+            let event = Event::new(Subject::Network(network.id), network.name().to_string(), action, attributes);
+            Event { host: Some(own.node), ..event }
+        };
+        own.endpoints.iter().map(|it| it.network).filter(|id| !is_shared(*id)).filter_map(&network).map(event).collect()
+    };
+    [only(new, old, "connect"), only(old, new, "disconnect")]
+}
+
 /// The container whose events are being derived.
 struct Of<'a> {
     subject: Subject,
@@ -238,10 +257,16 @@ impl Of<'_> {
     }
 
     fn happened(&self, run: [Option<Run>; 2], events: &mut Vec<Event>) {
-        let exit_code = run[1].and_then(|run| run.exit_code);
+        let is_killed = run.iter().flatten().any(|run| run.ending == Some(Ending::Kill));
+        // A host reports no exit code for a container that it removes.
+        let exit_code = run[1].map_or(is_killed.then_some(128 + SIGKILL), |run| run.exit_code);
         for action in actions(run) {
-            let exit_code = exit_code.filter(|_| action == DIE).map(|code| ("exitCode", code.to_string()));
-            events.push(self.event(action, exit_code));
+            let more = match action {
+                DIE => exit_code.map(|code| ("exitCode", code.to_string())),
+                KILL => is_killed.then(|| ("signal", SIGKILL.to_string())),
+                _ => None,
+            };
+            events.push(self.event(action, more));
         }
     }
 }
@@ -254,6 +279,15 @@ struct Run {
     number: (u64, u32),
     health: Option<Health>,
     exit_code: Option<i32>,
+    /// How a user has asked this run to end.
+    ending: Option<Ending>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Stop,
+    Kill,
+    Restart,
 }
 
 impl Run {
@@ -265,6 +299,7 @@ impl Run {
             number: (1, 0),
             health: (state == TaskState::Unhealthy).then_some(Health::Unhealthy),
             exit_code: task.status.exit_code,
+            ending: None,
         })
     }
 
@@ -275,11 +310,19 @@ impl Run {
             number: (status.start, status.restarts),
             health: status.health,
             exit_code: status.exit_code,
+            ending: match container.wanted {
+                _ if status.phase != Phase::Running => None,
+                Wanted::Running | Wanted::Created => (container.start > status.start).then_some(Ending::Restart),
+                _ if container.stop_grace.is_some_and(|grace| grace.is_zero()) => Some(Ending::Kill),
+                Wanted::Stopped | Wanted::Removed => Some(Ending::Stop),
+            },
         }
     }
 }
 
 const DIE: &str = "die";
+const KILL: &str = "kill";
+const SIGKILL: i32 = 9;
 
 fn actions([old, new]: [Option<Run>; 2]) -> Vec<&'static str> {
     let is_up = |run: Option<Run>| run.filter(|run| run.is_up);
@@ -290,8 +333,12 @@ fn actions([old, new]: [Option<Run>; 2]) -> Vec<&'static str> {
     let mut actions = Vec::new();
     let mut add = |action, is_so: bool| actions.extend(is_so.then_some(action));
     add("create", old.is_none() && new.is_some());
+    let [was_ending, is_ending] = [old, new].map(|run| run.and_then(|run| run.ending));
+    add(KILL, same_run && is_ending.is_some() && is_ending != was_ending);
     add(DIE, is_up(old).is_some() && !same_run);
+    add("stop", !same_run && matches!(was_ending, Some(Ending::Stop | Ending::Restart)));
     add("start", is_up(new).is_some() && !same_run);
+    add("restart", is_up(new).is_some() && !same_run && was_ending == Some(Ending::Restart));
     let health = |run: Option<Run>| is_up(run).and_then(|run| run.health);
     add("health_status: healthy", health(new) == Some(Health::Healthy) && health(old) != health(new));
     add("health_status: unhealthy", health(new) == Some(Health::Unhealthy) && health(old) != health(new));
@@ -311,9 +358,12 @@ mod tests {
 
     #[test]
     fn a_containers_life_has_dockers_words() {
-        let run = |is_up, restarts, health| Some(Run { is_up, number: (1, restarts), health, exit_code: None });
+        let run =
+            |is_up, restarts, health| Some(Run { is_up, number: (1, restarts), health, exit_code: None, ending: None });
         let (well, sick) = (Some(Health::Healthy), Some(Health::Unhealthy));
         let (off, up) = (run(false, 0, None), run(true, 0, None));
+        let [stops, is_killed, restarts] =
+            [Ending::Stop, Ending::Kill, Ending::Restart].map(|ending| up.map(|up| Run { ending: Some(ending), ..up }));
         for (old, new, want) in [
             (None, off, &["create"][..]),
             (None, up, &["create", "start"]),
@@ -327,6 +377,12 @@ mod tests {
             (off, None, &["destroy"]),
             (up, None, &["die", "destroy"]),
             (None, None, &[]),
+            (up, stops, &["kill"]),
+            (stops, stops, &[]),
+            (stops, is_killed, &["kill"]),
+            (stops, off, &["die", "stop"]),
+            (is_killed, None, &["die", "destroy"]),
+            (restarts, run(true, 1, None), &["die", "stop", "start", "restart"]),
         ] {
             assert_eq!(actions([old, new]), want, "{old:?} {new:?}");
         }

@@ -1,0 +1,137 @@
+//! Published ports on hosts whose routing and filters belong to other programs.
+
+use anyhow::ensure;
+use shoal_tests::{Lab, Shape, eventually, in_lab};
+use std::time::Duration;
+
+use super::{SETTLE_TIMEOUT, answers, ask};
+
+/// The task is on w1, and m1 passes connections on to it. w2 is no part of the cluster: it is the client.
+const URLS: [&str; 4] = [
+    "http://172.31.0.11:8080/",
+    "http://[fd5a:10ab::b]:8080/",
+    "http://172.31.0.101:8080/",
+    "http://[fd5a:10ab::65]:8080/",
+];
+
+/// What Tailscale and wg-quick set on a hardened host, and firewalld's check for IPv6.
+const STRICT: &str = r#"sysctl -qw net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.all.src_valid_mark=1
+nft "table inet strict { chain pre { type filter hook prerouting priority 10
+  icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept; meta nfproto ipv6 fib saddr . mark . iif oif missing drop
+}; }""#;
+
+/// The rules of wg-quick for a default route. They name no priority, so the kernel puts them first.
+const VPN: &str = "for v in -4 -6; do ip $v route add blackhole default table 51820
+ip $v rule add not fwmark 51820 table 51820; ip $v rule add table main suppress_prefixlength 0; done";
+
+/// A second link with a table of its own. The client 198.51.100.7 is behind it, and only that table leads there.
+const SECOND_LINK: &str = "ip netns add far; ip link add eth1 type veth peer name eth0 netns far
+ip address add 192.0.2.13/24 dev eth1; ip link set eth1 up
+ip -n far address add 192.0.2.1/24 dev eth0; ip -n far address add 198.51.100.7/32 dev eth0; ip -n far link set eth0 up
+ip route add default via 192.0.2.1 table 100; ip rule add from 192.0.2.13 lookup 100 priority 100";
+
+fn sh(lab: &Lab, host: &str, script: &str) -> anyhow::Result<String> {
+    lab.exec(host, ["sh", "-ec", script])?.success()
+}
+
+fn on_both(lab: &Lab, script: &str) -> anyhow::Result<()> {
+    ["m1", "w1"].into_iter().try_for_each(|host| sh(lab, host, script).map(drop))
+}
+
+fn all_answer(lab: &Lab) -> anyhow::Result<()> {
+    URLS.into_iter().try_for_each(|url| answers(lab, "w2", url).map(drop))
+}
+
+fn soon(lab: &Lab, host: &str, script: &str) -> anyhow::Result<()> {
+    eventually(script, SETTLE_TIMEOUT, || sh(lab, host, script)).map(drop)
+}
+
+/// Waits until `doctor` has a finding with this code, or until it has none.
+fn doctor(lab: &Lab, code: &str, is_found: bool) -> anyhow::Result<()> {
+    eventually(&format!("doctor finds {code}: {is_found}"), Duration::from_secs(90), || {
+        let said = sh(lab, "m1", "shoal doctor --format json || true")?;
+        ensure!(said.contains(code) == is_found, "{said}");
+        Ok(())
+    })
+}
+
+fn with_a_service(test: impl FnOnce(&Lab) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        lab.shoal("w2", ["leave"])?.success()?;
+        lab.import("page")?;
+        sh(lab, "m1", "shoal network create -d overlay --ipv6 --subnet 10.77.0.0/24 front")?;
+        let place = "--constraint node.hostname==w1 --update-monitor 0s";
+        sh(lab, "m1", &format!("shoal service create --name web --network front -p 8080:80 {place} page serve"))?;
+        all_answer(lab)?;
+        test(lab)
+    })
+}
+
+fn a_client_in_the_subnet_of_the_overlay_is_answered(lab: &Lab) -> anyhow::Result<()> {
+    sh(lab, "w2", "ip address add 10.77.0.77/32 dev eth0")?;
+    on_both(lab, "ip route add 10.77.0.77 via 172.31.0.102")?;
+    [URLS[0], URLS[2]]
+        .iter()
+        .try_for_each(|url| soon(lab, "w2", &format!("curl -sS -m 2 --interface 10.77.0.77 {url}")))
+}
+
+/// The rule is that of the guide.
+fn a_ban_by_port_holds_on_each_host(lab: &Lab) -> anyhow::Result<()> {
+    let ban = "FORWARD -s 172.31.0.102 -p tcp -m conntrack --ctorigdstport 8080 -j REJECT";
+    on_both(lab, &format!("iptables -I {ban}"))?;
+    ensure!(ask(lab, "w2", URLS[0]).is_err() && ask(lab, "w2", URLS[2]).is_err(), "a banned client is answered");
+    on_both(lab, &format!("iptables -D {ban}"))
+}
+
+/// The server never closes. So the container's FIN comes when the host has forgotten the connection.
+fn no_packet_leaves_with_the_address_of_a_container(lab: &Lab) -> anyhow::Result<()> {
+    let count =
+        "table ip count { chain pre { type filter hook prerouting priority -500; ip saddr 172.17.0.0/16 counter; }; }";
+    let server = "use IO::Socket; $s = IO::Socket::INET->new(LocalPort => 99, Listen => 1); $c = $s->accept; sleep 300";
+    sh(lab, "w2", &format!("nft '{count}'; perl -e '{server}' >/dev/null 2>&1 &"))?;
+    sh(lab, "m1", "shoal run -d --name closing page sh -c 'until sleep 300 | nc 172.31.0.102 99; do :; done'")?;
+    soon(lab, "m1", "conntrack -D -p tcp --dport 99 --state ESTABLISHED")?;
+    sh(lab, "m1", "shoal exec closing killall -9 nc")?;
+    soon(lab, "m1", "nft list chain inet shoal forward | grep 'invalid counter packets [1-9]'")?;
+    sh(lab, "w2", "nft list table ip count | grep 'packets 0 '").map(drop)
+}
+
+fn answers_leave_over_the_link_that_was_asked(lab: &Lab) -> anyhow::Result<()> {
+    on_both(lab, SECOND_LINK)?;
+    doctor(lab, "eth1/rp_filter=2", true)?;
+    on_both(lab, "sysctl -qw net.ipv4.conf.eth1.rp_filter=2")?;
+    for host in ["m1", "w1"] {
+        soon(lab, host, "ip netns exec far curl -sS -m 2 --interface 198.51.100.7 http://192.0.2.13:8080/")?;
+    }
+    // That table has no route to a container.
+    soon(lab, "m1", "shoal run --rm page timeout 3 wget -qO- http://192.0.2.13:8080/")?;
+    doctor(lab, "RoutingBlocks", false)
+}
+
+#[test]
+fn ports_answer_beside_filters_vpns_and_tables_of_others() -> anyhow::Result<()> {
+    with_a_service(|lab| {
+        a_ban_by_port_holds_on_each_host(lab)?;
+        no_packet_leaves_with_the_address_of_a_container(lab)?;
+        on_both(lab, STRICT)?;
+        all_answer(lab)?;
+        a_client_in_the_subnet_of_the_overlay_is_answered(lab)?;
+        answers_leave_over_the_link_that_was_asked(lab)?;
+        on_both(lab, VPN)?;
+        all_answer(lab)
+    })
+}
+
+#[test]
+fn slow_doctor_names_a_port_whose_answers_are_lost() -> anyhow::Result<()> {
+    with_a_service(|lab| {
+        sh(
+            lab,
+            "w1",
+            "nft 'table inet lossy { chain out { type filter hook postrouting priority 500; oifname shxfff drop; }; }'",
+        )?;
+        doctor(lab, "PortDark", true)?;
+        sh(lab, "w1", "nft delete table inet lossy")?;
+        doctor(lab, "PortDark", false)
+    })
+}
