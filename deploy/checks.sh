@@ -28,13 +28,13 @@ within() {
     echo "$said"
 }
 
-# demo_image FILE: writes an image of busybox for `shoal image import`. Its program `serve` answers HTTP with the
+# demo_image FILE [BUSYBOX]: writes an image of busybox for `shoal image import`. Its program `serve` answers HTTP with the
 # container's host name, and `idle` does nothing.
 demo_image() {
     local root applet
     root=$(mktemp -d)
     mkdir -p "$root"/{bin,www,etc,tmp}
-    cp "$(command -v busybox)" "$root/bin/busybox"
+    cp "${2:-$(command -v busybox)}" "$root/bin/busybox"
     for applet in $(busybox --list); do
         [ "$applet" = busybox ] || ln -sf busybox "$root/bin/$applet"
     done

@@ -1,25 +1,27 @@
 #!/usr/bin/env bash
 # Runs a cluster of three virtual machines, each with a kernel of its own, and shows that it works:
-#     cluster.sh [--short | --systemd] [PROGRAM]      (default: target/release/shoal)
+#     cluster.sh [--short | --systemd | --arm64 PACKAGE] [PROGRAM]      (default: target/release/shoal)
 # --short leaves out the second half, for which an emulated debug build is often too slow. CI runs the first.
 # --systemd runs it all on Debian with systemd, where install.sh installs the package. SUITE=trixie takes Debian 13.
 # Before that it runs servers.sh, once with ufw and once with firewalld.
+# --arm64 makes w1 a machine with arm64, which runs the program of this package (`package.sh --arm64`).
 # Each check prints a line, and the last line counts them. The machines, their network and their disks live in
 # namespaces of this script, so nothing is left when it ends, however it ends.
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../../.." && pwd)
-short= systemd=
+short= systemd= arm_package=
 case ${1:-} in
     --short) short=$1; shift ;;
     # An emulated Debian takes minutes to boot.
     --systemd) systemd=$1 patience=4; shift ;;
-    -*) echo "usage: cluster.sh [--short | --systemd] [PROGRAM]" >&2; exit 2 ;;
+    --arm64) arm_package=$(realpath -e "${2:-}") || exit 2; patience=2; shift 2 ;;
+    -*) echo "usage: cluster.sh [--short | --systemd | --arm64 PACKAGE] [PROGRAM]" >&2; exit 2 ;;
 esac
 shoal=${1:-$repo/target/release/shoal}
 if [ -n "$systemd" ] && [ -z "${INSIDE_LAN:-}" ]; then
     for firewall in ufw firewalld; do "$repo/tests/scripts/vm/servers.sh" $firewall "$shoal" || exit; done
 fi
-. "$repo/tests/scripts/vm/lan.sh" $short $systemd "$shoal"
+. "$repo/tests/scripts/vm/lan.sh" $short $systemd ${arm_package:+--arm64 "$arm_package"} "$shoal"
 
 echo "== three machines"
 for host in $hosts; do start "$host"; done
@@ -33,6 +35,7 @@ mapfile -t joins <"$work/joins"
 check "w1 joins with the first command, and a second address" on w1 sh -c "${joins[0]} --advertise-addr 192.0.2.113"
 check "m2 joins as a manager with the second" on m2 sh -c "${joins[1]}"
 check "all three are ready" within 90 ready
+[ -z "$arm_package" ] || check "w1 has arm64" grep -E 'aarch64|arm64' <(ask node inspect w1 --format '{{.Description.Platform.Architecture}}')
 
 echo "== a service"
 check "an image is imported on each" each shoal image import /files/demo.tar demo:1

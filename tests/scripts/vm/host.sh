@@ -15,7 +15,7 @@ ip addr add "192.0.2.$number/24" dev eth0
 ip addr add "192.0.2.1$number/24" dev eth0
 ip route add default via 192.0.2.1
 # Runs what others send, as root. The address does not depend on what the tests do to the others.
-ip addr add "fe80::$number/64" dev eth0 nodad
+[ ! -d /proc/sys/net/ipv6 ] || ip addr add "fe80::$number/64" dev eth0 nodad
 busybox nc -ll -p 23 -e /bin/sh &
 if [ -d /run/systemd/system ]; then
     # network-online.target does not wait for this script.

@@ -2,7 +2,8 @@
 # the ARGUMENTs in namespaces of its own. The machines, their network and their disks live there, so nothing is left when
 # the script ends, however it ends. The caller sets `repo`, and `shoal`, the path of the program. If it sets `systemd`,
 # the machines have a whole Debian, on which install.sh installs the package; with `systemd=bare`, the caller runs it.
-# `hosts` may name fewer machines than m1, m2 and w1.
+# `hosts` may name fewer machines than m1, m2 and w1. If `arm_package` is the path of a package for arm64, w1 has that
+# architecture.
 
 script=$(basename "$0" .sh)
 shoal=$(realpath "$shoal")
@@ -15,6 +16,7 @@ work=$repo/target/vm/work
 . "$repo/deploy/checks.sh"
 systemd=${systemd:-}
 files_drive=()
+[ -z "${arm_package:-}" ] || . "$repo/tests/scripts/vm/arm64.sh"
 if [ -n "$systemd" ]; then
     . "$repo/tests/scripts/vm/systemd.sh"
     # host.sh sets up the network card.
@@ -27,7 +29,8 @@ if [ -z "${INSIDE_LAN:-}" ]; then
     [ "$(id -u)" -eq 0 ] || { echo "$script: run as root: it creates network links and mounts" >&2; exit 1; }
     mkdir -p "$work"
     # shellcheck disable=SC2086 # a list of names
-    (set -e; if [ -n "$systemd" ]; then install_debian; else kernel; fi; packages ${VM_PACKAGES:-})
+    (set -e; if [ -n "$systemd" ]; then install_debian; else kernel; fi; packages ${VM_PACKAGES:-}
+        [ -z "${arm_package:-}" ] || arm_debian)
     # shellcheck disable=SC2181 # `||` would switch off `set -e`
     [ $? -eq 0 ] || exit 1
     INSIDE_LAN=1 exec unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" "$@"
@@ -43,15 +46,18 @@ ip addr add fe80::1/64 dev lan nodad
 ip link set lan up
 
 declare -A number=([m1]=11 [m2]=12 [w1]=13) process
+# The address at which a machine is asked, if it has no IPv6.
+declare -A way_in=()
 hosts=${hosts:-m1 m2 w1}
 
 # Switches a machine on. Its clock is `days` ahead.
 start() {
-    local n=${number[$1]}
+    local n=${number[$1]} machine=("${machine[@]}") append=$append
+    [ -z "${arm_package:-}" ] || [ "$1" != w1 ] || machine=("${arm_machine[@]}") append=$arm_append
     "${machine[@]}" -append "$append name=$1 number=$n" -smp 1 -m 1024 -serial "file:$work/$1.kernel" \
         -chardev "file,id=out,path=$work/$1.log,append=on" -device virtconsole,chardev=out \
         -drive "file=$work/$1.disk,format=raw,if=virtio" "${files_drive[@]}" -rtc "base=$(date -u -d "+${days:-0} days" +%FT%T)" \
-        -netdev "tap,id=lan,ifname=$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,mac=52:54:00:00:00:$n" \
+        -netdev "tap,id=lan,ifname=$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:00:00:$n" \
         </dev/null &
     process[$1]=$!
 }
@@ -69,7 +75,7 @@ power_off() {
 }
 
 # shell HOST SECONDS: a shell on a machine executes the standard input.
-shell() { timeout "$2" busybox nc -w 5 "fe80::${number[$1]}%lan" 23; }
+shell() { timeout "$2" busybox nc -w 5 "${way_in[$1]:-fe80::${number[$1]}%lan}" 23; }
 
 # on HOST COMMAND…: runs a command on a machine, and ends with its status.
 on() {
@@ -140,4 +146,5 @@ if [ -n "$systemd" ]; then
     files_disk "$repo/tests/scripts/vm/host.sh" "$work/package" "$work/demo.tar"
 else
     system "$repo/tests/scripts/vm/host.sh" "$shoal" "$work/demo.tar"
+    [ -z "${arm_package:-}" ] || arm_system "$repo/tests/scripts/vm/host.sh" "$arm_package"
 fi

@@ -101,7 +101,7 @@ give() {
 # system SCRIPT FILE…: writes the root file system, $work/system, with which a machine runs SCRIPT and has the FILEs in
 # /files. Also writes $work/initrd, which mounts it.
 system() {
-    local program file base loaded module
+    local program file base loaded
     mkdir -p "$work/root"/{bin,sbin,dev,etc,files,lib,proc,root,run,sys,tmp,usr/bin,usr/sbin,var}
     cp -L "$(command -v busybox)" "$work/root/bin/busybox"
     for program in $(busybox --list); do
@@ -131,6 +131,12 @@ system() {
         strip -o "$work/root/files/$(basename "$file")" "$file" 2>/dev/null ||
             cp -L "$file" "$work/root/files/$(basename "$file")"
     done
+    pack "$(command -v busybox)" "$cache/lib/modules" "$work"
+}
+
+# pack BUSYBOX MODULES DIRECTORY: turns $work/root into the files `system` and `initrd` in the directory.
+pack() {
+    local base
     cat >"$work/root/start" <<'START'
 #!/bin/busybox sh
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
@@ -151,28 +157,28 @@ sync
 poweroff -f
 START
     chmod 755 "$work/root/start"
-    truncate -s 2G "$work/system"
-    mkfs.ext4 -q -d "$work/root" "$work/system"
+    truncate -s 2G "$3/system"
+    mkfs.ext4 -q -d "$work/root" "$3/system"
     rm -rf "$work/root"
 
     # It is small, because an emulated machine takes seconds to unpack the modules and programs.
     mkdir -p "$work/root"/{dev,system}
-    cp -L "$(command -v busybox)" "$work/root/busybox"
+    cp -L "$1" "$work/root/busybox"
     # The drivers of the disk, and the modules that they need, which differ between kernels.
     (
-        cd "$cache"/lib/modules/*
+        cd "$2"/*
         base=$work/root/lib/modules/$(basename "$PWD")
         mkdir -p "$base"
-        grep -E '/virtio_(pci|blk)\.ko:' modules.dep | tr -d : | xargs -n1 | sort -u | xargs cp --parents -t "$base" modules.dep
+        grep -E '/(virtio_pci|virtio_blk|ext4|crc32c_generic)\.ko:' modules.dep | tr -d : | xargs -n1 | sort -u | xargs cp --parents -t "$base" modules.dep
     )
     cat >"$work/root/init" <<'INIT'
 #!/busybox sh
-for module in virtio_pci virtio_blk; do /busybox modprobe $module; done
+for module in virtio_pci virtio_blk crc32c_generic ext4; do /busybox modprobe -q $module; done
 /busybox mount -t devtmpfs devtmpfs /dev
 /busybox mount -t ext4 /dev/vda /system
 exec /busybox switch_root /system /start
 INIT
     chmod 755 "$work/root/init"
-    (cd "$work/root" && find . | busybox cpio -o -H newc 2>/dev/null) >"$work/initrd"
+    (cd "$work/root" && find . | busybox cpio -o -H newc 2>/dev/null) >"$3/initrd"
     rm -rf "$work/root"
 }
