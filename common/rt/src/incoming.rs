@@ -388,7 +388,8 @@ pub fn listen(addr: SocketAddr) -> Result<TcpListener, ListenError> {
 }
 
 fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking(), None)?;
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
+    socket.set_nonblocking(true)?;
     if addr.is_ipv6() {
         socket.set_only_v6(false)?;
     }
