@@ -54,7 +54,7 @@ pub(crate) struct Pump {
     stop: Option<Stop>,
 }
 
-/// Whom the process runs for.
+/// Whether the process belongs to one client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Owner {
     /// Clients come and go.

@@ -111,7 +111,7 @@ fn network_spec(
     let mut given: Vec<KeyValue> =
         values(&network.driver_opts).into_iter().map(|(key, value)| KeyValue { key, value }).collect();
     if let Some(bridge) = network.driver.as_ref().filter(|_| driver == "bridge") {
-        // In Compose, `bridge` only names the default. Other options of a bridge change who reaches whom, so they stay errors.
+        // In Compose, `bridge` only names the default. Its other options affect isolation, so they stay errors.
         let is_cosmetic = |option: &KeyValue| option.key == "com.docker.network.bridge.name";
         let advice = match given.iter().any(is_cosmetic) {
             true => "a bridge exists on one host only; the option com.docker.network.bridge.name has no effect",
