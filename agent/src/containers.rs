@@ -1,11 +1,12 @@
 //! This host's containers by task ID. Standalone containers have task IDs too.
 
-use shoal_common::name::Labels;
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, ContainerAssignment, NetworkKind, TaskAssignment},
     container::{Kind, Networking, Wanted},
     guest::Wiring,
+    label,
+    name::Labels,
     task::{DesiredState, TaskState},
 };
 use shoal_plan::Ns;
@@ -27,16 +28,9 @@ pub(crate) fn of(runtime: &Runtime) -> Containers {
     runtime.pick(|id, state, _| Some((id.parse().ok()?, state.clone()))).into_iter().collect()
 }
 
-/// The label with the name of a task, or of a standalone container.
-pub(crate) const TASK_LABEL: &str = "shoal.task.name";
-pub(crate) const NAME_LABEL: &str = "shoal.container.name";
-
-/// The label with the sequence number of the user's `start` that created a standalone container.
-pub(crate) const START_LABEL: &str = "shoal.start";
-
-/// Reads [`START_LABEL`]. Returns 0 if the container has no such label, or has never run.
+/// Reads [`label::START`]. Returns 0 if the container has no such label, or has never run.
 pub(crate) fn start(runtime: &Runtime, task: WorkloadId, state: Option<&ContainerState>) -> u64 {
-    let start = |labels: &Labels| labels.get(START_LABEL)?.parse().ok();
+    let start = |labels: &Labels| labels.get(label::START)?.parse().ok();
     runtime.labels(&id(task), start).flatten().filter(|_| !state.is_some_and(is_unstarted)).unwrap_or(0)
 }
 

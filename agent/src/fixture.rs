@@ -87,6 +87,7 @@ pub(crate) fn container(id: u64) -> ContainerAssignment {
 pub(crate) fn row(id: u64, node: NodeId, serving: bool) -> Arc<EndpointAssignment> {
     Arc::new(EndpointAssignment {
         may_filter: false,
+        owner: None,
         endpoint: endpoint(id),
         node,
         vtep: format!("192.0.2.{}", node.0).parse().unwrap(),

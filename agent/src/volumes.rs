@@ -4,6 +4,7 @@ use shoal_common::{
     assignment::Assignment,
     container::Wanted,
     data::{Inventory, VolumeInstanceId},
+    label,
     name::Labels,
     service::{Backing, ContainerSpec, MountSource, VolumeName},
 };
@@ -15,7 +16,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::{Host, containers};
+use crate::Host;
 
 /// The label of a volume that its user has not named.
 pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";
@@ -149,9 +150,8 @@ fn is_left_over(host: &Host, assignment: &Assignment, id: &str) -> bool {
 }
 
 fn name(host: &Host, id: &str) -> String {
-    let named = |labels: &Labels| {
-        [containers::TASK_LABEL, containers::NAME_LABEL].iter().find_map(|label| labels.get(*label).cloned())
-    };
+    let named =
+        |labels: &Labels| [label::TASK_NAME, label::CONTAINER_NAME].iter().find_map(|key| labels.get(*key).cloned());
     host.runtime().labels(id, named).flatten().unwrap_or_else(|| id.to_owned())
 }
 

@@ -26,6 +26,7 @@ use crate::{
     name::Labels,
     network::{BridgeOptions, MacvlanMode},
     node::Role,
+    owner::Owner,
     policy::{Allowed, PolicyMode},
     port::{ExposedPort, NamedPort, PublishedPort},
     service::{ContainerSpec, EndpointMode, Resources},
@@ -191,6 +192,8 @@ pub struct EndpointAssignment {
     /// DNS names resolve to this endpoint although it does not serve yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub early: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
 }
 
 impl EndpointAssignment {
@@ -215,6 +218,8 @@ pub struct ServiceAssignment {
     /// Whether the service was removed. It has no names any more, but its ending tasks keep their rights.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_removed: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

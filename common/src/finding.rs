@@ -105,6 +105,10 @@ codes! {
         "A host's certificate expires within 7 days. Hosts renew their certificates weeks earlier, so its renewals \
          must be failing.",
         "see the daemon's log on HOST, and check its clock";
+    NameShared: Warning,
+        "Two stacks give the same name on one network. The containers of each find their own, and all others may get \
+         either.",
+        "use the full names of the services on that network, such as shop_db, or take one of them off the network";
     AddressesLow: Warning,
         "A network has allocated 90 % of a subnet. Tasks wait when no address is left.",
         "remove tasks from the network, or move its services to a network with a larger subnet";
@@ -127,10 +131,11 @@ codes! {
          work around it.",
         "make the change that the message names; 'ip rule' on HOST shows the rules";
     PortDark: Warning,
-        "A host passes connections to a published port on to another host, and gets no answer. Its probe takes the way \
-         of a client's packet from there on.",
-        "on the other host, look for a firewall, a reverse path filter or a routing rule that drops the packets of the \
-         link shxfff; a firewall that admits only some clients has to admit the cluster's hosts too";
+        "A published port does not answer: a firewall rule of the host refuses all of its clients, or the host passes \
+         connections on to another host, and its probe gets no answer.",
+        "change the rule that the message names, or publish the port only at the address where it is meant to answer; \
+         if it names another host, look there for a firewall, a reverse path filter or a routing rule that drops the \
+         packets of the link shxfff";
     PathBroken: Error,
         "Packets of an overlay leave one host, and do not reach the other, or do not come back.",
         "let UDP pass between these hosts in every firewall and security group: port 4789, or the tunnels' ports if \

@@ -5,6 +5,9 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use crate::Invalid;
 
+/// How the message of an unhealthy task begins. The output of its last check follows.
+pub const CHECK_FAILED: &str = "health check failed";
+
 /// The user's settings. Missing ones come from the image, and then from defaults (as in Docker).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -34,6 +34,10 @@ impl Driver {
         }
     }
 
+    pub fn is_default_bridge(&self) -> bool {
+        matches!(self, Driver::Bridge(bridge) if bridge.is_default)
+    }
+
     /// The scope, as Docker shows it.
     pub fn scope(&self) -> &'static str {
         if self.node().is_some() { "local" } else { "cluster" }

@@ -47,6 +47,47 @@ impl fmt::Display for RegistryName {
     }
 }
 
+/// Some repositories of one registry: all of them (`registry.example.com`), or one and those below it
+/// (`registry.example.com/shop`).
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Repositories(String);
+
+impl Repositories {
+    const MAX_BYTES: usize = 512;
+
+    /// The repository of this image.
+    pub fn of(image: &Reference) -> Self {
+        Self(format!("{}/{}", image.host(), image.repository()))
+    }
+
+    pub fn registry(&self) -> &str {
+        self.0.split('/').next().unwrap_or_default()
+    }
+
+    pub fn contain(&self, other: &Self) -> bool {
+        other.0.strip_prefix(&self.0).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
+impl FromStr for Repositories {
+    type Err = Invalid;
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        let below = format!("{s}/any/any");
+        if s.len() <= Self::MAX_BYTES && below.parse().is_ok_and(|image| Self::of(&image).0 == below) {
+            return Ok(Self(s.to_owned()));
+        }
+        let expected = "HOST[:PORT][/PATH], as an image's name begins: registry.example.com/shop, or docker.io";
+        Err(Invalid::new("registry", text::cut(s.to_owned(), 100), expected))
+    }
+}
+
+impl fmt::Display for Repositories {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
 /// The settings of one registry, for all hosts. The default is HTTPS with the host's own trust store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

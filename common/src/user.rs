@@ -77,7 +77,8 @@ impl fmt::Display for Right {
 }
 
 /// The stacks that a grant applies to, including those that are created later.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub enum Stacks {
     /// All stacks: `*`.
     All,
@@ -93,6 +94,54 @@ impl Stacks {
             Self::Beginning(beginning) => stack.starts_with(beginning),
             Self::Named(name) => name.as_str() == stack,
         }
+    }
+
+    /// Whether some stack is among both.
+    pub fn overlap(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::All, _) | (_, Self::All) => true,
+            (Self::Named(name), other) | (other, Self::Named(name)) => other.contain(name.as_str()),
+            (Self::Beginning(a), Self::Beginning(b)) => a.starts_with(b) || b.starts_with(a),
+        }
+    }
+}
+
+impl FromStr for Stacks {
+    type Err = Invalid;
+
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        let stacks = match s.strip_suffix('*') {
+            Some("") => Some(Self::All),
+            Some(beginning) => {
+                format!("{beginning}a").parse::<Name>().ok().map(|_| Self::Beginning(beginning.to_owned()))
+            }
+            None => s.parse().ok().map(Self::Named),
+        };
+        stacks.ok_or_else(|| Invalid::new("stack", s, "a name such as shop, a prefix such as shop*, or *"))
+    }
+}
+
+impl fmt::Display for Stacks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::All => f.write_str("*"),
+            Self::Beginning(beginning) => write!(f, "{beginning}*"),
+            Self::Named(name) => name.fmt(f),
+        }
+    }
+}
+
+impl TryFrom<String> for Stacks {
+    type Error = Invalid;
+
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<Stacks> for String {
+    fn from(stacks: Stacks) -> Self {
+        stacks.to_string()
     }
 }
 
@@ -120,13 +169,7 @@ impl FromStr for Grant {
                 return Err(bad(&format!("{right} without a stack, because this role applies to all stacks")));
             }
             (None, false) => return Err(of_stacks()),
-            (Some(stacks), false) => match stacks.strip_suffix('*') {
-                Some(beginning) if format!("{beginning}a").parse::<Name>().is_ok() => {
-                    Stacks::Beginning(beginning.to_owned())
-                }
-                Some(_) => return Err(of_stacks()),
-                None => Stacks::Named(stacks.parse().map_err(|_| of_stacks())?),
-            },
+            (Some(stacks), false) => stacks.parse().map_err(|_| of_stacks())?,
         };
         Ok(Self { right, stacks })
     }
@@ -134,12 +177,7 @@ impl FromStr for Grant {
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.stacks {
-            Stacks::All if self.right.is_global() => write!(f, "{}", self.right),
-            Stacks::All => write!(f, "{}:*", self.right),
-            Stacks::Beginning(beginning) => write!(f, "{}:{beginning}*", self.right),
-            Stacks::Named(name) => write!(f, "{}:{name}", self.right),
-        }
+        if self.right.is_global() { self.right.fmt(f) } else { write!(f, "{}:{}", self.right, self.stacks) }
     }
 }
 
@@ -224,7 +262,7 @@ impl fmt::Display for KeyKind {
 }
 
 /// On whose behalf a call is made.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Principal {
     /// Whoever can open the local socket of a host.
     Root,

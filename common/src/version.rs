@@ -75,7 +75,8 @@ impl Level {
     /// ends of runs, ports on one address, tasks that resume after a reboot, assignments of any size, aliases with dots,
     /// namespaces and cores of the host, the length of histories, users, the audit, rotation of the CA, node indexes,
     /// floating addresses, policies, and names for tasks that start. 6: slots keep their last good version, hosts prepare
-    /// for any replacement, tasks of silent hosts are unknown, leases of writers, and directories of hosts as data.
+    /// for any replacement, tasks of silent hosts are unknown, leases of writers, directories of hosts as data, rights that
+    /// are judged by a command's effect, recorded owners, and quotas.
     pub const KNOWN: Self = Self(6 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
@@ -106,6 +107,7 @@ impl Level {
     pub const KNOWS_SILENCE: Self = Self(6);
     pub const KNOWS_DIRECTORIES: Self = Self(6);
     pub const SHARES_IPC: Self = Self(6);
+    pub const CONFINES_TEAMS: Self = Self(6);
 }
 
 impl fmt::Display for Level {

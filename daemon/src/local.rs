@@ -4,6 +4,7 @@ use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use ipnet::Ipv4Net;
 use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement};
 use shoal_image::{Credentials, Login};
+use shoal_manager::access::KeepsImages;
 use shoal_manager::{Encryption, membership::backup};
 use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
 use shoal_rt::{JoinToken, chunks, tasks};
@@ -192,10 +193,16 @@ impl LocalNode for Local {
     }
 
     async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Result<Response<pb::ImageReply>, Status> {
+        let keeps_images = request.extensions().get::<KeepsImages>().is_some();
         let pb::PullImageRequest { reference, platform, login } = request.into_inner();
         let platform =
             Some(platform).filter(|platform| !platform.is_empty()).map(|platform| platform.parse()).transpose();
         let platform = platform.map_err(|e: Invalid| Status::invalid_argument(e.to_string()))?;
+        if keeps_images
+            && let Some(why) = self.images().replaced_by_pull(&reference, platform.as_ref()).map_err(refused)?
+        {
+            return Err(Status::permission_denied(format!("this pull needs the grant images, because {why}")));
+        }
         let image = with_login(login, |login| self.images().pull_as(&reference, platform.clone(), login)).await?;
         Ok(Response::new(pb::ImageReply { image: Some(shown(&image, vec![reference])) }))
     }

@@ -4,7 +4,6 @@
 //! The file needs no sync. What a crash loses is still in the state, and is copied again.
 
 use shoal_common::{Level, LogIndex, user::Actor};
-use shoal_proto::Call;
 use shoal_rt::{Paced, clock};
 use shoal_state::{Command, Proposal, Record, RequestId, State};
 use std::{
@@ -30,7 +29,7 @@ const RETRY: Duration = Duration::from_secs(10);
 pub(crate) async fn note(
     manager: &Manager,
     by: Actor,
-    call: Call,
+    action: &str,
     target: String,
     refusal: Option<String>,
 ) -> Result<(), Status> {
@@ -38,7 +37,7 @@ pub(crate) async fn note(
         return Ok(());
     }
     let cut = |text: String| text.chars().take(Record::TEXT_CHARS).collect();
-    let command = Command::Note { action: call.method().to_owned(), target: cut(target), refusal: refusal.map(cut) };
+    let command = Command::Note { action: action.to_owned(), target: cut(target), refusal: refusal.map(cut) };
     let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), by: Some(by), command };
     manager.consensus.propose(proposal).await.map(drop).map_err(refused)
 }

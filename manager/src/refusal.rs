@@ -2,8 +2,8 @@
 
 use shoal_common::{Invalid, Name, WorkloadId};
 use shoal_raft::ProposeError;
-use shoal_state::Rejection;
-use std::time::Duration;
+use shoal_state::{Command, Rejection, State};
+use std::{sync::Arc, time::Duration};
 use tonic::{Code, Status};
 
 /// Why a call fails. The text is for the user, so no variant has the id of a node: see `State::node_name`.
@@ -11,6 +11,8 @@ use tonic::{Code, Status};
 pub(crate) enum Refusal {
     #[error(transparent)]
     Rejected(#[from] Rejection),
+    #[error(transparent)]
+    Denied(Box<Denial>),
     #[error(transparent)]
     Unanswered(#[from] ProposeError),
     /// The call asks for more than a limit allows.
@@ -47,6 +49,17 @@ pub(crate) enum Refusal {
     BadCertificate(String),
 }
 
+/// A command that was refused for lack of a right. It travels in the status to the gate, which records it.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub(crate) struct Denial {
+    pub(crate) why: Rejection,
+    /// The action and the target for the audit.
+    pub(crate) deed: Option<(String, String)>,
+    /// Whether `apply` has recorded it already, as it does below level 6.
+    pub(crate) is_recorded: bool,
+}
+
 impl From<Invalid> for Refusal {
     fn from(invalid: Invalid) -> Self {
         Refusal::Rejected(Rejection::Invalid(invalid))
@@ -54,9 +67,16 @@ impl From<Invalid> for Refusal {
 }
 
 impl Refusal {
+    /// The refusal of a command that is judged here, and never reaches the log.
+    pub(crate) fn denied(state: &State, command: &Command, why: Rejection) -> Self {
+        let deed = state.deed(command).map(|(action, target)| (action.to_owned(), target));
+        Self::Denied(Box::new(Denial { why, deed, is_recorded: false }))
+    }
+
     pub(crate) fn code(&self) -> Code {
         match self {
             Refusal::Rejected(rejection) => of_rejection(rejection),
+            Refusal::Denied(denial) => of_rejection(&denial.why),
             Refusal::Unanswered(error) => of_propose(error),
             Refusal::TooMuch(_) => Code::ResourceExhausted,
             Refusal::NotYours | Refusal::ManagersOnly(_) => Code::PermissionDenied,
@@ -78,6 +98,11 @@ impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Unanswered(ProposeError::NotInitialised) => shoal_rt::not_a_manager::status(refusal.to_string()),
+            Refusal::Denied(denial) => {
+                let mut status = Status::permission_denied(denial.to_string());
+                status.set_source(Arc::<Denial>::from(denial));
+                status
+            }
             _ => Status::new(refusal.code(), refusal.to_string()),
         }
     }
@@ -101,6 +126,7 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::IngressExhausted
         | Rejection::AddressesExhausted { .. }
         | Rejection::PortsExhausted { .. }
+        | Rejection::OverQuota { .. }
         | Rejection::ResourceTaken { .. } => Code::ResourceExhausted,
         Rejection::VersionConflict { .. } | Rejection::MoveOvertaken { .. } => Code::Aborted,
         Rejection::AlreadyInitialised
@@ -126,7 +152,9 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::Rotating
         | Rejection::NamesInUse { .. }
         | Rejection::LevelUnknown { .. } => Code::FailedPrecondition,
-        Rejection::NotYourTask { .. } | Rejection::Forbidden { .. } => Code::PermissionDenied,
+        Rejection::NotYourTask { .. } | Rejection::Forbidden { .. } | Rejection::LoginNotGranted { .. } => {
+            Code::PermissionDenied
+        }
         Rejection::NodeDown { .. } => Code::Unavailable,
     }
 }

@@ -8,6 +8,8 @@ include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 
 /// The metadata key for [`Who::Forwarder`]. Its value is the number of the task.
 pub const FOR_TASK: &str = "shoal-for-task";
+/// The metadata key with which a worker says who has made the call that it forwards, for the audit.
+pub const FOR_CALLER: &str = "shoal-for-caller";
 
 /// Who may make a call from another host. For users, see [`crate::Needs`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,6 +152,9 @@ impl Call {
             Call::ControlSetRegistry => Who::Local,
             Call::ControlListRegistries => Who::Local,
             Call::ControlRemoveRegistry => Who::Local,
+            Call::ControlGrantLogin => Who::Local,
+            Call::ControlSetQuota => Who::Local,
+            Call::ControlListQuotas => Who::Local,
             Call::ControlListClaims => Who::Local,
             Call::ControlAbandonData => Who::Local,
             Call::ControlMoveData => Who::Local,

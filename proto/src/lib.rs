@@ -8,7 +8,7 @@ mod needs;
 pub mod parts;
 mod revision;
 
-pub use access::{Call, FOR_TASK, Who};
+pub use access::{Call, FOR_CALLER, FOR_TASK, Who};
 pub use limits::{MAX_ASSIGNMENT_BYTES, MAX_MESSAGE_BYTES};
 pub use needs::Needs;
 pub use revision::SPEC_REVISION;

@@ -79,6 +79,7 @@ impl Call {
             | Call::ControlListClaims
             | Call::ControlSuggestPolicy
             | Call::ControlListStacks
+            | Call::ControlListQuotas
             | Call::DiagnosisTrace
             | Call::DiagnosisListFindings
             | Call::DiagnosisGetOverview
@@ -157,6 +158,8 @@ impl Call {
             | Call::ControlGetUnlockKey
             | Call::ControlSetRegistry
             | Call::ControlRemoveRegistry
+            | Call::ControlGrantLogin
+            | Call::ControlSetQuota
             | Call::ControlCreateAddress
             | Call::ControlRemoveAddress
             | Call::GuestsAttach

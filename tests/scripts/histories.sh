@@ -1,20 +1,23 @@
 #!/usr/bin/env bash
-# Runs COUNT seeded histories of the real state and leader, on all cores: histories.sh COUNT [availability|claims].
+# Runs COUNT seeded histories of the real state and leader, on all cores:
+#     histories.sh COUNT [availability|claims|confinement]
 # `availability` checks the laws of replacements, and `claims` that no slot starts on other data than its own. The default
-# is both. CI runs a few hundred of each.
+# is both. CI runs a few hundred of each. `confinement` has a user of one team make 500 random calls in each history.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . deploy/deps.sh
-[[ ${1:-} =~ ^[0-9]+$ && ${2:-claims} =~ ^(availability|claims)$ ]] ||
-    { echo "usage: histories.sh COUNT [availability|claims]" >&2; exit 2; }
+[[ ${1:-} =~ ^[0-9]+$ && ${2:-claims} =~ ^(availability|claims|confinement)$ ]] ||
+    { echo "usage: histories.sh COUNT [availability|claims|confinement]" >&2; exit 2; }
 deps build
 count=$1 cores=$(nproc) status=0 runs=()
-tests=(cargo test --locked --profile "${PROFILE:-release}" -p shoal-control --test decide --quiet)
+of=(-p shoal-control --test decide) laws=("${2:-availability}::" "${2:-claims}::")
+[ "${2:-}" != confinement ] || of=(-p shoal-manager --lib) laws=(confinement::a_user)
+tests=(cargo test --locked --profile "${PROFILE:-release}" "${of[@]}" --quiet)
 "${tests[@]}" --no-run
 for ((core = 0; core < cores; core++)); do
     first=$((count * core / cores))
     SHOAL_TEST_FIRST_SEED=$first SHOAL_TEST_HISTORIES=$((count * (core + 1) / cores - first)) \
-        "${tests[@]}" -- "${2:-availability}::" "${2:-claims}::" &
+        "${tests[@]}" -- "${laws[@]}" &
     runs+=($!)
 done
 for run in "${runs[@]}"; do wait "$run" || status=1; done

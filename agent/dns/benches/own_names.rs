@@ -49,6 +49,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
         let mode = if s == 0 { EndpointMode::DnsRr } else { EndpointMode::Vip };
         let service = ServiceAssignment {
             is_removed: false,
+            owner: None,
             name: format!("svc{s}").parse().unwrap(),
             aliases: vec![],
             mode,
@@ -63,6 +64,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
             let v4 = Ipv4Addr::from(0x0a02_0000 + n);
             let endpoint = EndpointAssignment {
                 may_filter: false,
+                owner: None,
                 endpoint: Endpoint { network: BLUE, link: 0, mac: MacAddr::of_v4(v4), v4: Some(v4), v6: None },
                 node: NodeId(1),
                 vtep: [192, 0, 2, 1].into(),

@@ -221,4 +221,6 @@ fn enclosing(question: &Query) -> u8 {
 #[cfg(test)]
 mod early_tests;
 #[cfg(test)]
+mod team_tests;
+#[cfg(test)]
 mod tests;

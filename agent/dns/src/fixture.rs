@@ -41,6 +41,7 @@ fn network(name: &str, vni: u32, nets: &[&str], internal: bool) -> NetworkAssign
 fn service(name: &str, mode: EndpointMode, vips: [Option<&str>; 2]) -> ServiceAssignment {
     ServiceAssignment {
         is_removed: false,
+        owner: None,
         name: name.parse().unwrap(),
         aliases: vec![],
         mode,
@@ -55,6 +56,7 @@ pub(crate) fn endpoint(network: NetworkId, service: u64, name: &str, v4: &str, s
     let v4: std::net::Ipv4Addr = v4.parse().unwrap();
     EndpointAssignment {
         may_filter: false,
+        owner: None,
         endpoint: Endpoint { network, link: 0, mac: MacAddr::of_v4(v4), v4: Some(v4), v6: None },
         node: NodeId(1),
         vtep: [192, 0, 2, 1].into(),

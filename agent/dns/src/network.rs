@@ -8,11 +8,13 @@ use imbl::OrdMap;
 use ipnet::IpNet;
 use shoal_common::{
     ServiceId, WorkloadId,
-    assignment::{EndpointAssignment, Endpoints, MapDelta, NetworkAssignment, ServiceAssignment},
+    assignment::{EndpointAssignment, Endpoints, MapDelta, NetworkAssignment, NetworkKind, ServiceAssignment},
+    owner::Owner,
     service::EndpointMode,
     task::default_hostname,
 };
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     mem,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -36,6 +38,8 @@ pub(crate) struct Network {
     pub(crate) name: Box<[u8]>,
     pub(crate) subnets: Vec<IpNet>,
     pub(crate) internal: bool,
+    /// Whether each team finds only its own containers here, as on a host's default bridge.
+    separates_teams: bool,
     endpoints: Endpoints,
     services: Services,
     /// The owners of each name. The key is [`Labels::key`], without the network's name.
@@ -51,6 +55,18 @@ pub(crate) struct Network {
 struct NameOwner {
     precedence: Precedence,
     of: OwnerId,
+    /// Whether a user has chosen a name with dots, which may be a public one.
+    is_dotted: bool,
+}
+
+/// Whose name an answer is. Of all networks of the asker, the first kind answers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    /// The name is of the asker's own stack, or it is root's and the asker is in no stack.
+    #[default]
+    Own,
+    Roots,
+    OtherTeams,
 }
 
 /// The kind of a name. The highest kind takes precedence, and names of the same kind are merged.
@@ -76,6 +92,7 @@ pub(crate) struct Entry<'z> {
     pub(crate) v6: Vec<Ipv6Addr>,
     /// Services with this name.
     pub(crate) offers: Vec<Offer<'z>>,
+    pub(crate) rank: Rank,
 }
 
 /// A service with named ports, and the endpoints that serve them.
@@ -117,6 +134,7 @@ impl Network {
             name: name.into(),
             subnets: Vec::new(),
             internal: false,
+            separates_teams: false,
             endpoints: Endpoints::new(),
             services: Services::new(),
             names: OrdMap::new(),
@@ -126,6 +144,7 @@ impl Network {
         });
         now.subnets = network.subnets.iter().map(|s| s.net).collect();
         now.internal = network.internal;
+        now.separates_teams = matches!(&network.kind, NetworkKind::Bridge(bridge) if bridge.is_default);
         now.follow_endpoints(endpoints);
         now.follow_services(services);
         now
@@ -140,18 +159,14 @@ impl Network {
         // Remove before adding, because another endpoint may have taken over an address.
         for id in remove.iter().chain(upsert.keys()) {
             let Some(row) = before.get(id) else { continue };
-            for (name, precedence) in names_of(row) {
-                self.remove_owner(&name, NameOwner { precedence, of: OwnerId::Endpoint(*id) });
-            }
+            names_of(*id, row).iter().for_each(|(name, owner)| self.remove_owner(name, *owner));
             self.unpoint(row.endpoint.addresses());
             if let Some(service) = row.service {
                 self.instances.remove(&(service, *id));
             }
         }
         for (id, row) in upsert {
-            for (name, precedence) in names_of(&row) {
-                self.add_owner(&name, NameOwner { precedence, of: OwnerId::Endpoint(id) });
-            }
+            names_of(id, &row).iter().for_each(|(name, owner)| self.add_owner(name, *owner));
             let Some(task_name) = Labels::parse(&row.task_name) else { continue };
             self.point(row.endpoint.addresses(), &task_name);
             if let Some(service) = row.service.filter(|_| row.is_named()) {
@@ -210,17 +225,48 @@ impl Network {
             .map(|(_, instance)| &**instance)
     }
 
-    /// The owners of a name that take precedence. `None` if the name has no owner.
-    fn owners(&self, name: &[u8]) -> Option<impl Iterator<Item = &NameOwner>> {
+    fn stack_of(&self, of: OwnerId) -> Option<&Owner> {
+        match of {
+            OwnerId::Endpoint(id) => self.endpoints.get(&id)?.owner.as_ref(),
+            OwnerId::Service(id) | OwnerId::Tasks(id) => self.services.get(&id)?.owner.as_ref(),
+        }
+    }
+
+    /// How a name counts for the container that `asks`. `None`: it does not exist for that container.
+    fn rank(&self, name: &NameOwner, asks: Option<WorkloadId>) -> Option<Rank> {
+        let (giver, asker) = (self.stack_of(name.of), asks.and_then(|id| self.stack_of(OwnerId::Endpoint(id))));
+        let (team, own_team) = (Owner::team(giver), Owner::team(asker));
+        // With a name such as pay.example.com, one team would get the connections of another.
+        if team != own_team && (self.separates_teams || (name.is_dotted && team.is_some() && own_team.is_some())) {
+            return None;
+        }
+        Some(match (giver, asker) {
+            (Some(giver), Some(asker)) if giver.stack == asker.stack => Rank::Own,
+            _ if team.is_some() => Rank::OtherTeams,
+            (_, None) => Rank::Own,
+            (_, Some(_)) => Rank::Roots,
+        })
+    }
+
+    /// Whether the container that `asks` may know of this endpoint.
+    pub(crate) fn shows(&self, id: WorkloadId, asks: Option<WorkloadId>) -> bool {
+        self.rank(&NameOwner { precedence: Precedence::Task, of: OwnerId::Endpoint(id), is_dotted: false }, asks)
+            .is_some()
+    }
+
+    /// The owners of a name that take precedence, with their rank. `None` if the name has no owner.
+    fn owners(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<(Rank, impl Iterator<Item = &NameOwner>)> {
+        let order = move |owner: &NameOwner| Some((self.rank(owner, asks)?, Reverse(owner.precedence)));
         let owners = self.names.get(name)?;
-        let precedence = owners.iter().map(|owner| owner.precedence).max()?;
-        Some(owners.iter().filter(move |owner| owner.precedence == precedence))
+        let first = owners.iter().filter_map(order).min()?;
+        Some((first.0, owners.iter().filter(move |owner| owners.len() == 1 || order(owner) == Some(first))))
     }
 
     /// Looks up a name. `None` if it has no owner. The querying container (`asks`) finds itself even before it serves.
     pub(crate) fn entry(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<Entry<'_>> {
-        let mut entry = Entry::default();
-        for owner in self.owners(name)? {
+        let (rank, owners) = self.owners(name, asks)?;
+        let mut entry = Entry { rank, ..Entry::default() };
+        for owner in owners {
             match owner.of {
                 OwnerId::Endpoint(id) => {
                     let row = self.endpoints.get(&id).filter(|row| row.is_named() || asks == Some(id));
@@ -240,8 +286,9 @@ impl Network {
         Some(entry)
     }
 
-    pub(crate) fn pointer(&self, ip: IpAddr) -> Option<&Name> {
-        self.pointers.get(&ip)
+    pub(crate) fn pointer(&self, ip: IpAddr, asks: Option<WorkloadId>) -> Option<&Name> {
+        let is_hidden = self.separates_teams && self.task_at(ip).is_some_and(|task| !self.shows(task.id, asks));
+        self.pointers.get(&ip).filter(|_| !is_hidden)
     }
 }
 
@@ -250,14 +297,15 @@ fn vips(service: &ServiceAssignment) -> impl Iterator<Item = IpAddr> + use<> {
 }
 
 /// The DNS names of an endpoint. Skips aliases that are not valid domain names, because no query can contain them.
-fn names_of(row: &EndpointAssignment) -> Vec<(Labels, Precedence)> {
-    let mut names: Vec<(Labels, Precedence)> =
-        Labels::parse(&row.task_name).into_iter().map(|name| (name, Precedence::Task)).collect();
+fn names_of(id: WorkloadId, row: &EndpointAssignment) -> Vec<(Labels, NameOwner)> {
+    let owner = |precedence, is_dotted| NameOwner { precedence, of: OwnerId::Endpoint(id), is_dotted };
+    let mut names = Vec::from_iter(Labels::parse(&row.task_name).map(|name| (name, owner(Precedence::Task, false))));
     // A task without a hostname from its user gets the default one.
     let hostname = (row.service.is_some() && row.aliases.is_empty()).then(|| default_hostname(&row.task_name));
     for alias in row.aliases.iter().chain(&hostname).filter_map(|alias| Labels::parse(alias)) {
         if names.iter().all(|(name, _)| name.key() != alias.key()) {
-            names.push((alias, Precedence::Alias));
+            let is_dotted = alias.count() > 1;
+            names.push((alias, owner(Precedence::Alias, is_dotted)));
         }
     }
     names
@@ -270,9 +318,10 @@ fn names_of_service(id: ServiceId, service: &ServiceAssignment) -> Vec<(Labels, 
     let names = aliases.into_iter().map(|alias| (alias, Precedence::Alias)).chain([(own, Precedence::Service)]);
     let mut owners = Vec::new();
     for (name, precedence) in names {
+        let is_dotted = name.contains('.');
         let tasks = Labels::parse(&format!("{TASKS}.{name}"));
         let both = [(Labels::parse(name), OwnerId::Service(id)), (tasks, OwnerId::Tasks(id))];
-        owners.extend(both.into_iter().filter_map(|(name, of)| Some((name?, NameOwner { precedence, of }))));
+        owners.extend(both.into_iter().filter_map(|(name, of)| Some((name?, NameOwner { precedence, of, is_dotted }))));
     }
     owners
 }

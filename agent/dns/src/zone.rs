@@ -17,7 +17,7 @@ use std::{
 
 use crate::{
     labels::Labels,
-    network::{Entry, Network, TASKS},
+    network::{Entry, Network, Rank, TASKS},
     scope::Scope,
 };
 
@@ -120,6 +120,16 @@ impl Zone {
         scope.networks.iter().filter_map(|id| self.networks.get(id))
     }
 
+    /// Those of the networks on which a name has its best [`Rank`].
+    pub(crate) fn best_for<'z>(
+        networks: impl Iterator<Item = &'z Network> + Clone,
+        name: &[u8],
+        asks: Option<WorkloadId>,
+    ) -> Vec<&'z Network> {
+        let best = networks.clone().filter_map(|network| network.rank_of(name, asks)).min();
+        networks.filter(|network| best.is_some() && network.rank_of(name, asks) == best).collect()
+    }
+
     /// The entries that the container's own aliases give for a name. The first `skip` labels of the name are ignored.
     fn linked<'z>(&'z self, scope: &'z Scope, name: &Labels, skip: usize) -> impl Iterator<Item = Entry<'z>> {
         let end = name.count();
@@ -132,8 +142,8 @@ impl Zone {
         })
     }
 
-    /// Looks up a name, without its first `skip` labels. If several networks have the name, uses the first entry that
-    /// `wanted` accepts.
+    /// Looks up a name, without its first `skip` labels. If several networks have the name, the entries of the best
+    /// [`Rank`] count, and of those the first that `wanted` accepts.
     pub(crate) fn find<'z>(
         &'z self,
         scope: &'z Scope,
@@ -158,23 +168,15 @@ impl Zone {
         if let Some(entry) = first {
             return Found::Entry(entry);
         }
-        for network in self.visible(scope) {
-            if let Some(entry) = network.entry(whole, scope.task) {
-                if wanted(&entry) {
-                    return Found::Entry(entry);
-                }
-                first = first.or(Some(entry));
+        let of_name = || self.visible(scope).filter(|n| *n.name == *last && end - skip > 1);
+        let within_ours = of_name().next().is_some();
+        let plain = self.visible(scope).filter_map(|network| network.entry(whole, scope.task));
+        for entry in plain.chain(of_name().filter_map(|network| network.entry(name.wire(skip..end - 1), scope.task))) {
+            let order = |entry: &Entry| (entry.rank, !wanted(entry));
+            if order(&entry) == (Rank::Own, false) {
+                return Found::Entry(entry);
             }
-        }
-        let mut within_ours = false;
-        for network in self.visible(scope).filter(|n| *n.name == *last && end - skip > 1) {
-            within_ours = true;
-            if let Some(entry) = network.entry(name.wire(skip..end - 1), scope.task) {
-                if wanted(&entry) {
-                    return Found::Entry(entry);
-                }
-                first = first.or(Some(entry));
-            }
+            first = first.filter(|first| order(first) <= order(&entry)).or(Some(entry));
         }
         match first {
             Some(entry) => Found::Entry(entry),
@@ -188,7 +190,7 @@ impl Zone {
     }
 
     pub(crate) fn find_address<'z>(&'z self, scope: &'z Scope, ip: IpAddr) -> FoundAddress<'z> {
-        if let Some(name) = self.visible(scope).find_map(|n| n.pointer(ip)) {
+        if let Some(name) = self.visible(scope).find_map(|n| n.pointer(ip, scope.task)) {
             return FoundAddress::Pointer(name);
         }
         if self.visible(scope).any(|n| n.subnets.iter().any(|s| s.contains(&ip))) {

@@ -71,6 +71,17 @@ impl Images {
         pulled.await.map_err(|failure| failed(image.to_string(), &failure))
     }
 
+    /// Why a pull would give this name another meaning than it has for everybody else on this host. `None`: the pull
+    /// only follows the registry.
+    pub fn replaced_by_pull(&self, reference: &str, platform: Option<&Platform>) -> Result<Option<String>, Error> {
+        if self.resolve(reference)?.is_some_and(|image| self.is_loaded(&image)) {
+            return Ok(Some(format!("it would replace {reference}, which was loaded or tagged on this host")));
+        }
+        let is_foreign =
+            |it: &&Platform| (it.os(), it.architecture()) != ("linux", crate::oci::platform::architecture());
+        Ok(platform.filter(is_foreign).map(|platform| format!("{reference} would stand for an image for {platform}")))
+    }
+
     /// The repository from which the image was last pulled, with the digest that it has there.
     pub fn repo_digest(&self, image: &Image) -> Option<Reference> {
         self.provenance().digest(&image.id)

@@ -5,8 +5,10 @@
 //!   that. So all other rules come first. The comment of each rule repeats what the rule matches. So every version of
 //!   Shoal finds and removes the rules of every other version.
 //! - firewalld gets Shoal's links in its zone `trusted`, unless they are in a zone already.
-//! - Other rules are left alone, and named if they cut containers off ([`cutting_off`]).
+//! - Other rules are left alone, and named if they cut containers off ([`cutting_off`]) or close a published port
+//!   ([`dark_ports`]).
 
+mod ports;
 mod probe;
 mod rules;
 mod saved;
@@ -20,6 +22,7 @@ use crate::{
     op::Op,
     world::{Firewall, FirewallAccess, LinkKind, Namespace},
 };
+pub use ports::dark_ports;
 pub use probe::{Outside, cutting_off};
 pub use rules::{Chain, Field, Hook, Rule, Ruleset, Span, Test, Verdict};
 

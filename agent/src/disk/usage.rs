@@ -1,6 +1,6 @@
 //! What uses the disk space of this host, for `shoal system df`.
 
-use shoal_common::WorkloadId;
+use shoal_common::{WorkloadId, label};
 use shoal_proto::pb;
 use shoal_runtime::ContainerUsage;
 use tonic::Status;
@@ -53,8 +53,8 @@ impl Disk {
         let assignment = self.0.host.assignment();
         // The user may have renamed the container since it started.
         let renamed = id.and_then(|id| assignment.containers.get(&id)).map(|assigned| assigned.spec.name.to_string());
-        let task = status.labels.get(containers::TASK_LABEL);
-        let name = task.cloned().or(renamed).or_else(|| status.labels.get(containers::NAME_LABEL).cloned());
+        let task = status.labels.get(label::TASK_NAME);
+        let name = task.cloned().or(renamed).or_else(|| status.labels.get(label::CONTAINER_NAME).cloned());
         pb::ContainerUsage {
             id: id.map_or(0, |id| id.0),
             name: name.unwrap_or(status.id),

@@ -4,6 +4,7 @@ use shoal_common::{
     WorkloadId,
     assignment::{Assignment, ContainerAssignment, NetworkKind, TaskAssignment},
     container::{Kind, Networking, RunSpec},
+    label,
     name::Labels,
     service::{ContainerSpec, Dns, HostAddress, Mount, MountSource},
     task::{Endpoint, default_hostname},
@@ -91,10 +92,10 @@ pub(crate) fn standalone(
             spec.env.entry(name).or_insert(value);
         }
     }
-    let mut labels = spec.labels.clone();
+    let mut labels = label::without_reserved(&spec.labels);
     labels.extend([
-        (containers::NAME_LABEL.to_owned(), container.spec.name.to_string()),
-        (containers::START_LABEL.to_owned(), container.start.to_string()),
+        (label::CONTAINER_NAME.to_owned(), container.spec.name.to_string()),
+        (label::START.to_owned(), container.start.to_string()),
     ]);
     ContainerConfig {
         id: containers::id(id),
@@ -192,12 +193,12 @@ fn options(spec: &ContainerSpec, replaced: bool) -> Options {
 
 /// These labels tell which task and service a container belongs to.
 fn labels(id: WorkloadId, task: &TaskAssignment) -> Labels {
-    let mut labels = task.container.labels.clone();
+    let mut labels = label::without_reserved(&task.container.labels);
     labels.extend([
-        ("shoal.task".to_owned(), id.to_string()),
-        (containers::TASK_LABEL.to_owned(), task.name.clone()),
-        ("shoal.service".to_owned(), task.service.to_string()),
-        ("shoal.service.name".to_owned(), task.service_name.to_string()),
+        (label::TASK.to_owned(), id.to_string()),
+        (label::TASK_NAME.to_owned(), task.name.clone()),
+        (label::SERVICE.to_owned(), task.service.to_string()),
+        (label::SERVICE_NAME.to_owned(), task.service_name.to_string()),
     ]);
     labels
 }

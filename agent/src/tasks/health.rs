@@ -7,7 +7,7 @@
 use futures::StreamExt;
 use shoal_common::{
     chain,
-    health::{Health, Probe},
+    health::{CHECK_FAILED, Health, Probe},
 };
 use shoal_runtime::{ExecConfig, Runtime};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -72,7 +72,7 @@ impl HealthMonitor {
                 self.failures = self.failures.saturating_add(1);
                 if self.failures >= self.probe.retries && self.health != Health::Unhealthy {
                     self.health = Health::Unhealthy;
-                    self.why = format!("health check failed {} times in a row: {why}", self.failures);
+                    self.why = format!("{CHECK_FAILED} {} times in a row: {why}", self.failures);
                 }
             }
         }

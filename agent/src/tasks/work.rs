@@ -160,13 +160,16 @@ impl Tasks {
         let (runtime, waiting) = (self.host.runtime().clone(), self.host.waiting().clone());
         let (turn, wanted, files) = (self.starts.clone(), self.still_wanted(id), self.files.clone());
         let (assignment, leases) = (self.assignment.clone(), self.leases.clone());
-        let activity = Activity::new("waiting for a manager to send its secrets and configs");
+        let activity = Activity::new("preparing its container");
         self.begin(id, activity.clone(), async move {
             let mut config = match config.await {
                 Ok(config) => config,
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
             };
             super::socket::choose(&mut config).await;
+            if !config.spec.files.is_empty() {
+                activity.set("waiting for a manager to send its secrets and configs");
+            }
             match files.provide(id, &config.spec, &facts, &wanted).await {
                 Ok(mounts) => config.options.mounts.extend(mounts),
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),

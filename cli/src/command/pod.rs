@@ -22,6 +22,7 @@ use super::{
 use crate::{
     failure::{Exit, Failure},
     out,
+    table::ports::folded,
 };
 
 pub(super) async fn run(client: &Client, verb: &Pod) -> Result<(), Failure> {
@@ -40,9 +41,17 @@ pub(super) async fn run(client: &Client, verb: &Pod) -> Result<(), Failure> {
             }
             show::rows(a.listing.format.as_ref(), "POD ID", &rows, || {
                 let cells = |row: &Row| {
-                    [&row.id, &row.name, &row.status, &row.created, &row.containers, &row.addresses, &row.ports]
-                        .map(Clone::clone)
-                        .into()
+                    [
+                        &row.id,
+                        &row.name,
+                        &row.status,
+                        &row.created,
+                        &row.containers,
+                        &row.addresses,
+                        &folded(&row.ports),
+                    ]
+                    .map(Clone::clone)
+                    .into()
                 };
                 let header = ["POD ID", "NAME", "STATUS", "CREATED", "CONTAINERS", "ADDRESSES", "PORTS"];
                 out::table(&header, rows.iter().map(cells).collect())

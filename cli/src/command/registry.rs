@@ -18,6 +18,16 @@ pub(super) async fn run(client: &Client, verb: &Registry) -> Result<(), Failure>
             client.control().set_registry(request).await?;
             out::line(name)
         }
+        Registry::Grant(a) | Registry::Revoke(a) => {
+            let request = pb::GrantLoginRequest {
+                repositories: a.repositories.to_string(),
+                stacks: a.stacks.iter().map(ToString::to_string).collect(),
+                revoke: matches!(verb, Registry::Revoke(_)),
+                request_id: request_id(),
+            };
+            client.control().grant_login(request).await?;
+            out::line(a.repositories.to_string())
+        }
         Registry::Ls(listing) => {
             let registries = client.control().list_registries(pb::ListRegistriesRequest {}).await?.into_inner();
             let rows: Vec<Row> = registries.registries.into_iter().map(Row::from).collect();
@@ -28,9 +38,9 @@ pub(super) async fn run(client: &Client, verb: &Registry) -> Result<(), Failure>
                 let cells = rows.iter().map(|row| {
                     let has = [row.http, row.ca, row.client_certificate, row.login];
                     let has = has.map(|has| if has { "yes" } else { "no" }.to_owned());
-                    [&[row.name.clone()][..], &has, &[row.mirrors.join(", ")]].concat()
+                    [&[row.name.clone()][..], &has, &[row.mirrors.join(", "), row.grants.join(", ")]].concat()
                 });
-                out::table(&["NAME", "HTTP", "CA", "CLIENT CERTIFICATE", "LOGIN", "MIRRORS"], cells.collect())
+                out::table(&["NAME", "HTTP", "CA", "CLIENT CERTIFICATE", "LOGIN", "MIRRORS", "GRANTS"], cells.collect())
             })
         }
         Registry::Rm(a) => {

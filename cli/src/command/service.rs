@@ -25,6 +25,7 @@ use crate::{
     failure::Failure,
     out,
     progress::follow::{follow, follow_moves},
+    table::ports::folded,
 };
 
 pub(super) async fn run(daemon: &Connection, verb: &Service) -> Result<(), Failure> {
@@ -130,7 +131,7 @@ fn cells(s: &Row) -> Vec<String> {
         "" => s.image.clone(),
         running => format!("{running} (wanted: {})", s.image),
     };
-    vec![s.id.clone(), s.name.clone(), s.mode.clone(), replicas, image, s.ports.clone()]
+    vec![s.id.clone(), s.name.clone(), s.mode.clone(), replicas, image, folded(&s.ports)]
 }
 
 /// Like [`services::change`], and prints the warnings.

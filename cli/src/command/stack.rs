@@ -2,6 +2,7 @@
 
 mod files;
 mod plan;
+mod quota;
 mod request;
 
 pub(super) use files::findings;
@@ -54,6 +55,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
             let request = pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id() };
             converge(client, client.control().roll_back_stack(request).await?.into_inner(), &a.wait).await
         }
+        Stack::Quota(a) => quota::run(client, a).await,
         Stack::Ls(listing) => {
             let stacks = client.control().list_stacks(pb::ListStacksRequest::default()).await?.into_inner().stacks;
             let rows: Vec<Row> = stacks.into_iter().map(Row::from).collect();

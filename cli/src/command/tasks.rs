@@ -9,7 +9,7 @@ use shoal_rt::clock::now;
 use std::cmp::Reverse;
 
 use super::show;
-use crate::{failure::Failure, out};
+use crate::{failure::Failure, out, table::ports::folded};
 
 pub(super) fn print(mut tasks: Vec<pb::Task>, TaskRows { no_resolve, rows }: &TaskRows) -> Result<(), Failure> {
     let (filters, listing) = (rows.filters(), &rows.listing);
@@ -50,7 +50,7 @@ fn cells(tasks: &[Row]) -> Vec<Vec<String>> {
             t.desired_state.clone(),
             t.current_state.clone(),
             t.error.clone(),
-            t.ports.clone(),
+            folded(&t.ports),
         ]);
         before = Some(t);
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod disk;
 pub(crate) mod lease;
+pub(crate) mod ports;
 pub(crate) mod pretty;
 pub(crate) mod registry;
 pub(crate) mod stack;

@@ -15,12 +15,15 @@ pub(crate) struct Row {
     pub(crate) client_certificate: bool,
     pub(crate) login: bool,
     pub(crate) mirrors: Vec<String>,
+    /// Each as `REPOSITORIES to STACKS`.
+    pub(crate) grants: Vec<String>,
 }
 
 impl From<pb::Registry> for Row {
     fn from(registry: pb::Registry) -> Self {
         let pb::RegistrySettings { http, ca, cert, mirrors, .. } = registry.settings.unwrap_or_default();
         let (ca, client_certificate) = (!ca.is_empty(), !cert.is_empty());
-        Self { name: registry.name, http, ca, client_certificate, login: registry.has_login, mirrors }
+        let grants = registry.grants.iter().map(|it| format!("{} to {}", it.repositories, it.stacks)).collect();
+        Self { name: registry.name, http, ca, client_certificate, login: registry.has_login, mirrors, grants }
     }
 }

@@ -14,6 +14,8 @@ pub(crate) enum Unit {
     NanoCpus,
     /// A map, without the labels that a deploy adds.
     Labels,
+    /// The words of a command, or the labels of a container. Swarm expands no templates in them, and Shoal would.
+    Literal,
 }
 
 /// The path in Docker's JSON, the path in the Compose file, and the unit. Dots separate the keys of a path.
@@ -27,7 +29,7 @@ pub(crate) fn copy_fields(from: &Object, to: &mut Value, fields: &[Field]) -> Re
             (Value::Null, _) => continue,
             (value, Unit::Count) => value,
             (Value::Number(nanos), Unit::Nanoseconds) => duration(nanos.as_u64().unwrap_or_default()).into(),
-            (Value::Object(mut labels), Unit::Labels) => {
+            (Value::Object(mut labels), Unit::Labels | Unit::Literal) => {
                 labels.retain(|key, _| !key.starts_with("com.docker.stack."));
                 if labels.is_empty() { continue } else { labels.into() }
             }
@@ -35,6 +37,7 @@ pub(crate) fn copy_fields(from: &Object, to: &mut Value, fields: &[Field]) -> Re
             (Value::Number(nanos), Unit::NanoCpus) => (nanos.as_f64().unwrap_or_default() / 1e9).to_string().into(),
             (value, _) => value,
         };
+        let value = if matches!(unit, Unit::Literal) { with_texts(value, &without_templates) } else { value };
         put(to, &keys.split('.').collect::<Vec<_>>(), value);
     }
     Ok(())
@@ -83,11 +86,20 @@ pub(crate) fn push(to: &mut Value, keys: &[&str], value: Value) {
 
 /// Escapes each `$` as `$$`, because a Compose file would read it as a variable.
 pub(crate) fn with_doubled_dollars(value: Value) -> Value {
+    with_texts(value, &|text| text.replace('$', "$$"))
+}
+
+/// A template whose value is this text.
+fn without_templates(text: &str) -> String {
+    text.replace("{{", r#"{{"{{"}}"#)
+}
+
+fn with_texts(value: Value, change: &dyn Fn(&str) -> String) -> Value {
     match value {
-        Value::String(text) => text.replace('$', "$$").into(),
-        Value::Array(items) => items.into_iter().map(with_doubled_dollars).collect(),
+        Value::String(text) => change(&text).into(),
+        Value::Array(items) => items.into_iter().map(|item| with_texts(item, change)).collect(),
         Value::Object(fields) => {
-            fields.into_iter().map(|(key, value)| (key, with_doubled_dollars(value))).collect::<Map<_, _>>().into()
+            fields.into_iter().map(|(key, value)| (key, with_texts(value, change))).collect::<Map<_, _>>().into()
         }
         other => other,
     }

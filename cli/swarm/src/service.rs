@@ -7,7 +7,7 @@ use shoal_json::Object;
 use crate::{
     convert::{
         Field,
-        Unit::{Count, Labels, NanoCpus, Nanoseconds, Same},
+        Unit::{Count, Labels, Literal, NanoCpus, Nanoseconds, Same},
         converted, copy_fields, items, parent_of, push, put, text,
     },
     objects::{LeftOut, Objects},
@@ -16,9 +16,9 @@ use crate::{
 
 const CONTAINER: &[Field] = &[
     ("Image", "image", Same),
-    ("Labels", "labels", Labels),
-    ("Command", "entrypoint", Same),
-    ("Args", "command", Same),
+    ("Labels", "labels", Literal),
+    ("Command", "entrypoint", Literal),
+    ("Args", "command", Literal),
     ("Hostname", "hostname", Same),
     ("Dir", "working_dir", Same),
     ("User", "user", Same),

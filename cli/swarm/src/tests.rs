@@ -31,6 +31,17 @@ fn what_does_not_move_is_named_without_its_value() {
 }
 
 #[test]
+fn braces_stay_text_where_swarm_expands_no_template() {
+    let name = "{{.Service.Name}}";
+    let spec = json!({"Image": "i", "Command": [name], "Args": ["-f", name], "Labels": {"l": name}, "Env": [format!("E={name}")]});
+    let export =
+        export(&Swarm { services: vec![service("a", "web", json!({"ContainerSpec": spec}))], ..Swarm::default() });
+    let text = r#"{{"{{"}}.Service.Name}}"#;
+    let expected = json!({"image": "i", "entrypoint": [text], "command": ["-f", text], "labels": {"l": text}, "environment": [format!("E={name}")]});
+    assert_eq!(export.stacks[&"a".parse().unwrap()]["services"]["web"], expected);
+}
+
+#[test]
 fn stacks_that_are_linked_by_networks_move_together_and_labels_stay_one_word() {
     let on =
         |networks: &[&str]| json!({"Networks": networks.iter().map(|id| json!({"Target": id})).collect::<Vec<_>>()});

@@ -17,6 +17,7 @@ pub(crate) async fn serve(cluster: Arc<Cluster>, at: SocketAddr) {
         clients,
         http::listen(clients, || http::tcp(at)).await,
         Router::new().fallback(page).with_state(cluster),
+        http::Uploads::Refused,
     )
     .await;
 }

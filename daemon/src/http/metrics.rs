@@ -37,7 +37,7 @@ struct Source {
 pub(crate) async fn serve(cluster: Arc<Cluster>, diagnosis: Diagnosis, build: &'static str, at: SocketAddr) {
     let source = Arc::new(Source { cluster, diagnosis, build, turn: Mutex::default() });
     let router = Router::new().route("/metrics", get(scrape)).with_state(source);
-    http::serve("Prometheus", http::listen("Prometheus", || http::tcp(at)).await, router).await;
+    http::serve("Prometheus", http::listen("Prometheus", || http::tcp(at)).await, router, http::Uploads::Refused).await;
 }
 
 async fn scrape(State(source): State<Arc<Source>>) -> Response {

@@ -27,7 +27,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, UnixListener},
     sync::Semaphore,
-    time::sleep,
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::net::Listener;
 
@@ -35,6 +35,10 @@ const CONNECTIONS: u16 = 256;
 const BODY_MAX_BYTES: usize = 1 << 20;
 /// The path suffixes of those requests of Docker's API that carry an archive.
 const UPLOADS: [&str; 4] = ["/archive", "/build", "/images/create", "/images/load"];
+/// How long a client may take to send a body, unless that is an archive. hyper has a limit of its own for the head.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an archive may pause. It often comes from another program, which may be slow to start.
+const UPLOAD_PAUSE: Duration = Duration::from_secs(300);
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
@@ -89,12 +93,19 @@ pub(crate) fn unix(socket: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serves for ever. Unlike `axum::serve`, it limits its connections, and drops clients that send no request.
-pub(crate) async fn serve<L>(what: &'static str, listener: L, router: Router)
+/// Whether a server takes the archives of Docker's API, which may be long and slow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Uploads {
+    Taken,
+    Refused,
+}
+
+/// Serves for ever. Unlike `axum::serve`, it limits its connections, and drops clients that do not finish a request.
+pub(crate) async fn serve<L>(what: &'static str, listener: L, router: Router, uploads: Uploads)
 where
     L: Listener<Io: AsyncRead + AsyncWrite + Send + Unpin + 'static, Addr: fmt::Debug>,
 {
-    accept(what, listener, router, &Arc::new(Semaphore::new(CONNECTIONS.into()))).await;
+    accept(what, listener, router, uploads, &Arc::new(Semaphore::new(CONNECTIONS.into()))).await;
 }
 
 /// Serves until `replaced`, and then finishes the requests that have begun.
@@ -111,17 +122,17 @@ pub(crate) async fn serve_until(
     let connections = Arc::new(Semaphore::new(CONNECTIONS.into()));
     tokio::select! {
         biased;
-        () = accept(what, listener, router, &connections) => {}
+        () = accept(what, listener, router, Uploads::Refused, &connections) => {}
         () = replaced => {}
     }
     let _all_closed = connections.acquire_many(CONNECTIONS.into()).await;
 }
 
-async fn accept<L>(what: &'static str, mut listener: L, router: Router, connections: &Arc<Semaphore>)
+async fn accept<L>(what: &'static str, mut listener: L, router: Router, uploads: Uploads, connections: &Arc<Semaphore>)
 where
     L: Listener<Io: AsyncRead + AsyncWrite + Send + Unpin + 'static, Addr: fmt::Debug>,
 {
-    let router = router.layer(middleware::from_fn(with_whole_body));
+    let router = router.layer(middleware::from_fn(move |request, next| with_whole_body(request, next, uploads)));
     loop {
         // The semaphore is never closed.
         let Ok(connection) = Arc::clone(connections).acquire_owned().await else { return };
@@ -147,23 +158,32 @@ where
 /// Reads the whole body before the handler runs. A connection is closed after an answer that leaves the body unread,
 /// and a client that is still writing would then miss the answer. Only an archive may be longer than the limit; its
 /// handler reads the rest as it arrives.
-async fn with_whole_body(request: Request, next: Next) -> Response {
+async fn with_whole_body(request: Request, next: Next, uploads: Uploads) -> Response {
     let refused = || {
         (StatusCode::PAYLOAD_TOO_LARGE, format!("expected a whole body of at most {BODY_MAX_BYTES} bytes"))
             .into_response()
     };
     let (head, body) = request.into_parts();
-    let (mut rest, mut read) = (body.into_data_stream(), Vec::new());
+    let is_upload = uploads == Uploads::Taken && UPLOADS.iter().any(|end| head.uri.path().ends_with(end));
+    let (mut rest, mut read, deadline) = (body.into_data_stream(), Vec::new(), Instant::now() + BODY_TIMEOUT);
     let body = loop {
-        match rest.next().await {
-            None => break read.into(),
-            Some(Ok(piece)) => read.extend_from_slice(&piece),
-            Some(Err(_)) => return refused(),
+        match timeout_at(if is_upload { Instant::now() + UPLOAD_PAUSE } else { deadline }, rest.next()).await {
+            Ok(None) => break read.into(),
+            Ok(Some(Ok(piece))) => read.extend_from_slice(&piece),
+            Ok(Some(Err(_))) => return refused(),
+            Err(_) => {
+                return (StatusCode::REQUEST_TIMEOUT, [(CONNECTION, "close")], "the body has not arrived in time")
+                    .into_response();
+            }
         }
         if read.len() > BODY_MAX_BYTES {
-            if !UPLOADS.iter().any(|end| head.uri.path().ends_with(end)) {
+            if !is_upload {
                 return refused();
             }
+            let rest = stream::try_unfold(rest, async |mut rest| {
+                let piece = timeout(UPLOAD_PAUSE, rest.next()).await.map_err(axum::Error::new)?.transpose()?;
+                Ok::<_, axum::Error>(piece.map(|piece| (piece, rest)))
+            });
             break Body::from_stream(stream::iter([Ok(Bytes::from(read))]).chain(rest));
         }
     };
@@ -208,7 +228,12 @@ mod tests {
     async fn a_client_gets_its_refusal_although_no_handler_reads_the_body() {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("api.sock");
-        let server = serve("a test", unix(&socket).unwrap(), Router::new().fallback(async || StatusCode::FORBIDDEN));
+        let server = serve(
+            "a test",
+            unix(&socket).unwrap(),
+            Router::new().fallback(async || StatusCode::FORBIDDEN),
+            Uploads::Refused,
+        );
         let client = async {
             let (mut stream, mut answer) = (UnixStream::connect(&socket).await.unwrap(), String::new());
             let head = format!("POST / HTTP/1.1\r\nConnection: close\r\nContent-Length: {BODY_MAX_BYTES}\r\n\r\n");
@@ -219,6 +244,23 @@ mod tests {
         tokio::select! {
             answer = client => assert!(answer.starts_with("HTTP/1.1 403"), "{answer}"),
             () = server => panic!("the server has ended"),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_does_not_arrive_frees_its_connection() {
+        for (uploads, path, limit) in [
+            (Uploads::Refused, "/metrics", BODY_TIMEOUT),
+            (Uploads::Refused, "/archive", BODY_TIMEOUT),
+            (Uploads::Taken, "/containers/create", BODY_TIMEOUT),
+            (Uploads::Taken, "/archive", UPLOAD_PAUSE),
+        ] {
+            let read = middleware::from_fn(move |request, next| with_whole_body(request, next, uploads));
+            let body = stream::iter([Ok::<_, Infallible>(Bytes::from("begun"))]).chain(stream::pending());
+            let (request, begun) = (Request::post(path).body(Body::from_stream(body)).unwrap(), Instant::now());
+            let answer =
+                tower::ServiceExt::oneshot(Router::new().fallback(async || ()).layer(read), request).await.unwrap();
+            assert_eq!((answer.status(), begun.elapsed()), (StatusCode::REQUEST_TIMEOUT, limit), "{uploads:?} {path}");
         }
     }
 }

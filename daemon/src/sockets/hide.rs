@@ -7,6 +7,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use serde_json::Value;
+use shoal_common::health::CHECK_FAILED;
 
 /// Removes the sensitive fields from a response. It filters JSON instead of types, so that future routes and fields are covered
 /// too. Streams have no such fields.
@@ -23,6 +24,13 @@ pub(super) async fn contents(response: Response) -> Response {
     Response::from_parts(head, Body::from(value.to_string()))
 }
 
+/// The message of an unhealthy task ends with the output of its check.
+fn cut_output_of_check(message: &mut String) {
+    if let Some(at) = message.find(CHECK_FAILED) {
+        message.truncate(at + CHECK_FAILED.len());
+    }
+}
+
 fn hide(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide),
@@ -30,6 +38,9 @@ fn hide(value: &mut Value) {
             for (key, value) in fields {
                 match (key.as_str(), value) {
                     ("Env", Value::Array(variables)) => variables.clear(),
+                    // What a health check prints often repeats its variables.
+                    ("Output", Value::String(output)) => output.clear(),
+                    ("Err" | "Error" | "Message", Value::String(text)) => cut_output_of_check(text),
                     // The options of mount(8).
                     ("Options", Value::Object(options)) => drop(options.remove("o")),
                     (_, value) => hide(value),
@@ -51,5 +62,12 @@ mod tests {
             json!([{"Spec": {"Env": ["A=b"], "Labels": {"Env": "prod"}}, "Options": {"o": "pass=b", "type": "cifs"}}]);
         hide(&mut value);
         assert_eq!(value, json!([{"Spec": {"Env": [], "Labels": {"Env": "prod"}}, "Options": {"type": "cifs"}}]));
+    }
+
+    #[test]
+    fn the_output_of_a_health_check_goes() {
+        let mut value = json!({"Err": format!("{CHECK_FAILED} 3 times: db://a:b"), "Log": [{"Output": "db://a:b"}]});
+        hide(&mut value);
+        assert_eq!(value, json!({"Err": CHECK_FAILED, "Log": [{"Output": ""}]}));
     }
 }

@@ -80,7 +80,8 @@ async fn serve_one(
             Access::Read => http::docker::router(client, false, owner).layer(middleware::map_response(hide::contents)),
             Access::Write => http::docker::router(client, true, owner),
         };
-        http::serve("a container's clients of Docker's API", listener, router).await;
+        let uploads = if socket.access == Access::Write { http::Uploads::Taken } else { http::Uploads::Refused };
+        http::serve("a container's clients of Docker's API", listener, router, uploads).await;
         Ok(())
     };
     Ok(futures::future::try_join(services, api).await.map(drop)?)

@@ -17,7 +17,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 pub use crate::slots::failing_slots;
 use crate::{
-    ClusterSnapshot, floating,
+    ClusterSnapshot, floating, names,
     policy::warnings::unmatched,
     show::host_name,
     slots::{self, CRASH_LOOP_FAILURES, STEADY},
@@ -223,6 +223,9 @@ impl Findings<'_> {
 
     fn networks(&mut self) {
         for network in self.it.state.networks.values() {
+            for message in names::of_network(&self.it.state, self.rights, network) {
+                self.add(Code::NameShared, network.spec.driver.node(), network.name().as_str(), message);
+            }
             let is_low = |pool: &&shoal_state::pool::Pool| {
                 let used = u128::from(pool.used());
                 used > 0 && used * 100 >= pool.free().saturating_add(used).saturating_mul(ADDRESSES_PERCENT)

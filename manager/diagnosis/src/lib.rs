@@ -3,7 +3,7 @@
 //!
 //! - [`findings`] and [`overview`] read a [`ClusterSnapshot`]. They serve `shoal doctor`, `shoal ui` and the metrics.
 //! - [`trace`] predicts the path of a packet, and names the hop at which it was lost.
-//! - [`floating`] and [`policy`] explain the state of floating addresses and of network policies.
+//! - [`floating`], [`policy`] and [`names`] explain the state of floating addresses, network policies and DNS names.
 //!
 //! The inputs from hosts and the results are protobuf messages, because nothing stores them and no decision reads them. A
 //! result contains only what the caller's rights let it see.
@@ -14,6 +14,7 @@ pub mod findings;
 #[cfg(test)]
 mod fixture;
 pub mod floating;
+pub mod names;
 pub mod overview;
 pub mod policy;
 mod show;

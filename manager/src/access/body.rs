@@ -1,11 +1,15 @@
-//! Wrappers of HTTP bodies: requests with a size limit or a first message that was read ahead, and responses that hold
-//! their call's permit.
+//! Wrappers of HTTP bodies: requests with a size limit, a deadline or a first message that was read ahead, and
+//! responses that hold their call's permit.
 
 use http_body::{Body as _, Frame, SizeHint};
+use shoal_proto::Call;
+use shoal_rt::middleware::Request;
 use std::{
     pin::Pin,
     task::{Context, Poll},
+    time::Duration,
 };
+use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Status, body::Body, codegen::Bytes};
 
 use super::in_flight::Permit;
@@ -14,6 +18,8 @@ use super::in_flight::Permit;
 pub(super) const MESSAGE_HEAD: usize = 5;
 /// The largest first message that is read ahead. It is the limit of the services that take such messages.
 const FIRST_BYTES: usize = 4 << 20;
+/// How long a caller may take to send a request that is one message, or the first message of a stream.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the first message, and leaves the body as it was.
 pub(super) async fn first_message(body: &mut Body) -> Result<Bytes, Status> {
@@ -117,6 +123,47 @@ impl http_body::Body for Bounded {
     }
 }
 
+/// Ends a request that is one message if it is not complete within [`READ_TIMEOUT`].
+pub(super) fn with_deadline(call: Call, request: Request) -> Request {
+    if call.is_stream() {
+        return request;
+    }
+    request.map(|body| Body::new(Timed { body, deadline: Instant::now() + READ_TIMEOUT, timer: None }))
+}
+
+pub(super) fn too_slow() -> Status {
+    Status::deadline_exceeded(format!("the request has not arrived within {} s", READ_TIMEOUT.as_secs()))
+}
+
+struct Timed {
+    body: Body,
+    deadline: Instant,
+    /// Most requests are complete when they are first read, and need no timer.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl http_body::Body for Timed {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
+            return Poll::Ready(frame);
+        }
+        let deadline = self.deadline;
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        timer.as_mut().poll(cx).map(|()| Some(Err(too_slow())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
 /// A response body. The call counts as under way until the body is sent completely or the client stops reading.
 #[derive(Debug)]
 pub(super) struct WithPermit {
@@ -144,5 +191,29 @@ impl http_body::Body for WithPermit {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Silent;
+
+    impl http_body::Body for Silent {
+        type Data = Bytes;
+        type Error = Status;
+
+        fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+            Poll::Pending
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_does_not_arrive_ends() {
+        let (mut request, begun) =
+            (with_deadline(Call::CertificateAuthorityJoin, Request::new(Body::new(Silent))), Instant::now());
+        let status = first_message(request.body_mut()).await.unwrap_err();
+        assert_eq!((status.code(), begun.elapsed()), (tonic::Code::DeadlineExceeded, READ_TIMEOUT));
     }
 }

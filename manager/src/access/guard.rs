@@ -11,7 +11,7 @@ use tonic::{Status, body::Body};
 
 use super::{
     Members,
-    body::{Bounded, MESSAGE_HEAD, WithPermit},
+    body::{Bounded, MESSAGE_HEAD, WithPermit, with_deadline},
     in_flight::{InFlight, Permit},
     pace,
 };
@@ -63,6 +63,6 @@ impl Middleware for Guard {
         if let Some(limit) = call.request_bytes() {
             request = request.map(|body| Body::new(Bounded::new(body, limit + MESSAGE_HEAD)));
         }
-        Ok(next.run(request).await.map(|body| Body::new(WithPermit::new(body, permit))))
+        Ok(next.run(with_deadline(call, request)).await.map(|body| Body::new(WithPermit::new(body, permit))))
     }
 }

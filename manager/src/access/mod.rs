@@ -28,7 +28,7 @@ use crate::{ManagerHandle, refused, removed};
 pub use close::close_departed;
 pub use guard::Guard;
 pub use revoke::close_revoked;
-pub use users::{Calling, Gate};
+pub use users::{Calling, Gate, KeepsImages};
 
 /// Whether a node is among the managers in this host's last assignment.
 pub type IsManager = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;

@@ -15,6 +15,10 @@ pub(super) enum Named {
     Nothing,
     /// The call names these images. They matter only for the audit.
     Images(Vec<String>),
+    /// The caller asks a registry for this image.
+    Pulled(String),
+    /// The caller reads or writes the data of this volume.
+    Opened(String),
     /// The caller looks at these containers.
     Inspected(Vec<u64>),
     /// The caller needs this right for one container, and does not enter it.
@@ -32,6 +36,7 @@ impl Named {
         let names_images = matches!(
             call,
             Call::LocalNodePullImage
+                | Call::LocalNodePinImage
                 | Call::LocalNodeRemoveImage
                 | Call::NodeDiskRemoveImage
                 | Call::NodeDiskTagImage
@@ -50,7 +55,8 @@ impl Named {
         let entered = |container, detail| Self::Entered { container, detail, privileged: false };
         let volume = |name, has_options| Self::Volumes { right: Right::Deploy, names: vec![name], has_options };
         Ok(match call {
-            Call::LocalNodePullImage => Self::Images(vec![read::<pb::PullImageRequest>(bytes)?.reference]),
+            Call::LocalNodePullImage => Self::Pulled(read::<pb::PullImageRequest>(bytes)?.reference),
+            Call::LocalNodePinImage => Self::Pulled(read::<pb::PinImageRequest>(bytes)?.reference),
             Call::LocalNodeRemoveImage | Call::NodeDiskRemoveImage => {
                 Self::Images(vec![read::<pb::RemoveImageRequest>(bytes)?.reference])
             }
@@ -93,8 +99,8 @@ impl Named {
                 read(bytes).map(|r: pb::CreateVolumeRequest| volume(r.name, !r.options.is_empty()))?
             }
             Call::NodeContainersRemoveVolume => volume(read::<pb::RemoveVolumeRequest>(bytes)?.name, false),
-            Call::NodeDiskExportVolume => volume(read::<pb::ExportVolumeRequest>(bytes)?.name, false),
-            Call::NodeDiskImportVolume => volume(read::<pb::VolumeChunk>(bytes)?.name, false),
+            Call::NodeDiskExportVolume => Self::Opened(read::<pb::ExportVolumeRequest>(bytes)?.name),
+            Call::NodeDiskImportVolume => Self::Opened(read::<pb::VolumeChunk>(bytes)?.name),
             _ => {
                 return Err(Status::internal(format!(
                     "cannot check the rights for {}: this daemon has no rule for that call",
@@ -107,6 +113,8 @@ impl Named {
     pub(super) fn permit(&self, state: &State, rights: Rights<'_>) -> Result<(), Rejection> {
         match self {
             Self::Nothing | Self::Images(_) => Ok(()),
+            Self::Pulled(image) => rights.may_pull(image),
+            Self::Opened(name) => rights.may_open(Right::Deploy, name, Object::Volume(name)),
             // A container that has just been removed belongs to no stack any more, and reveals nothing.
             Self::Inspected(containers) => containers
                 .iter()
@@ -122,12 +130,12 @@ impl Named {
             }
             Self::Network(id) => match state.networks.get(&NetworkId(*id)).map(Object::Network) {
                 Some(network) if rights.knows_of(network) => Ok(()),
-                network => rights.need(Right::View, network.unwrap_or(Object::All), &NetworkId(*id)),
+                Some(_) | None => rights.need(Right::View, Object::All, &NetworkId(*id)),
             },
             Self::Volumes { right, names, has_options } => names.iter().try_for_each(|name| {
                 let what = format!("volume {name:?}");
-                rights.need(*right, Object::Named(name), &what)?;
-                if *has_options { rights.need(Right::Mounts, Object::Named(name), &what) } else { Ok(()) }
+                rights.need(*right, Object::Volume(name), &what)?;
+                if *has_options { rights.need(Right::Mounts, Object::Volume(name), &what) } else { Ok(()) }
             }),
         }
     }
@@ -138,6 +146,7 @@ impl Named {
         match self {
             Self::Nothing => String::new(),
             Self::Network(id) => NetworkId(*id).to_string(),
+            Self::Pulled(name) | Self::Opened(name) => name.clone(),
             Self::Inspected(containers) => containers.first().map(name).unwrap_or_default(),
             Self::One(_, container) => name(container),
             Self::Entered { container, detail, .. } => format!("{} {detail}", name(container)).trim_end().to_owned(),
@@ -147,12 +156,13 @@ impl Named {
 }
 
 /// Removes the volumes and containers of other stacks from a host's answer to `ListVolumes`.
-pub(super) async fn hide_volumes(answer: &mut Body, rights: Rights<'_>) -> Result<(), Status> {
+pub(super) async fn hide_volumes(answer: &mut Body, state: &State, rights: Rights<'_>) -> Result<(), Status> {
     replace_first_message(answer, |bytes| {
         let mut reply = pb::ListVolumesReply::decode(bytes).map_err(|e| Status::internal(e.to_string()))?;
-        reply.volumes.retain(|volume| rights.knows_of(Object::Named(&volume.name)));
+        reply.volumes.retain(|volume| rights.knows_of(Object::Volume(&volume.name)));
         for volume in &mut reply.volumes {
-            volume.users.retain(|user| rights.knows_of(Object::Named(user)));
+            // The name of a task begins with that of its service.
+            volume.users.retain(|user| rights.sees(state.object_of_service(user.split('.').next().unwrap_or(user))));
         }
         Ok(reply.encode_to_vec())
     })

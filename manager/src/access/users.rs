@@ -2,9 +2,10 @@
 //!
 //! A key says only who calls. The rights are looked up at each call, in the newest state.
 
+use serde::{Deserialize, Serialize};
 use shoal_common::{
     Invalid,
-    user::{Actor, KeyKind, Origin, Principal},
+    user::{Actor, KeyKind, Origin, Principal, Right},
 };
 use shoal_proto::{Call, Needs};
 use shoal_rt::{
@@ -15,17 +16,22 @@ use shoal_rt::{
 };
 use shoal_state::{Object, Rejection, Rights, State};
 use std::{
+    error::Error as _,
     net::IpAddr,
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tonic::{Status, transport::server::UdsConnectInfo};
+use tokio::time::timeout;
+use tonic::{Code, Status, transport::server::UdsConnectInfo};
 
-use super::named::{Named, hide_volumes};
-use crate::{Manager, ManagerHandle, audit, refused};
+use super::{
+    body::{READ_TIMEOUT, too_slow, with_deadline},
+    named::{Named, hide_volumes},
+};
+use crate::{Manager, ManagerHandle, audit, refusal::Denial, refused};
 
-/// The rate at which refusals of one address are recorded. Each record is an entry of the log, and anybody who reaches
-/// the port can cause one.
+/// The rate at which the refusals of one caller are recorded. Without a limit, a script in a loop would push all history
+/// out of the audit.
 const REFUSALS: Rate = Rate { at_once: 100, period: Duration::from_secs(10) };
 /// The rate at which refusals of unknown keys are recorded, for all addresses together.
 const STRANGERS: Rate = Rate { at_once: 20, period: Duration::from_secs(10) };
@@ -34,7 +40,7 @@ const STRANGERS: Rate = Rate { at_once: 20, period: Duration::from_secs(10) };
 const GUESSES: Rate = Rate { at_once: 20, period: Duration::from_secs(1) };
 
 /// The caller of a request. Each admitted request carries it as an extension.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calling {
     pub principal: Principal,
     pub origin: Origin,
@@ -44,6 +50,18 @@ impl Calling {
     pub(crate) fn at(self, manager: &Manager) -> Actor {
         Actor { principal: self.principal, node: manager.node, origin: self.origin }
     }
+}
+
+/// An extension of the requests of a user who lacks the grant `images`, and so must not replace what a name stands for.
+#[derive(Debug, Clone, Copy)]
+pub struct KeepsImages;
+
+/// What is known about a call, for the audit.
+struct Attempt {
+    call: Call,
+    /// `None` until the caller is identified.
+    calling: Option<Calling>,
+    target: String,
 }
 
 /// The middleware that checks the rights of users.
@@ -57,7 +75,7 @@ pub struct Gate {
 
 #[derive(Debug)]
 struct Limits {
-    refusals: Buckets<IpAddr>,
+    refusals: Buckets<Principal>,
     strangers: Buckets<()>,
     guesses: Buckets<IpAddr>,
 }
@@ -83,21 +101,28 @@ impl Gate {
         let is_refusal = Status::from_header_map(response.headers()).is_some();
         if call == Call::NodeContainersListVolumes && self.socket.is_none() && !is_refusal {
             let state = self.handle.manager()?.consensus.state().borrow().clone();
-            hide_volumes(response.body_mut(), state.rights(principal)).await?;
+            hide_volumes(response.body_mut(), &state, state.rights(principal)).await?;
         }
         Ok(response)
     }
 
     /// Admits a call on the local socket. It needs no quorum or state, so that root can repair a cluster that has neither.
-    async fn at_socket(&self, call: Call, principal: Principal, request: &mut Request) -> Result<Calling, Status> {
+    async fn at_socket(
+        &self,
+        attempt: &mut Attempt,
+        principal: Principal,
+        request: &mut Request,
+    ) -> Result<Calling, Status> {
         let uid = request.extensions().get::<UdsConnectInfo>().and_then(|peer| peer.peer_cred).map(|peer| peer.uid());
         let calling = Calling { principal, origin: uid.filter(|uid| *uid != 0).map_or(Origin::Host, Origin::Uid) };
+        let call = attempt.call;
+        attempt.calling = Some(calling);
         permit(Rights::of_socket(principal), call).map_err(refused)?;
         if let Some(manager) = self.handle.manager().ok().filter(|_| call.is_noted()) {
             let named = Named::read(call, request).await?;
             let target = named.target(&manager.consensus.state().borrow());
             tasks::detached("a record of the audit", async move {
-                if let Err(status) = audit::note(&manager, calling.at(&manager), call, target, None).await {
+                if let Err(status) = audit::note(&manager, calling.at(&manager), call.method(), target, None).await {
                     tracing::warn!(?call, why = status.message(), "this call is missing in the audit");
                 }
             });
@@ -105,7 +130,7 @@ impl Gate {
         Ok(calling)
     }
 
-    async fn with_key(&self, call: Call, request: &mut Request) -> Result<Calling, Status> {
+    async fn with_key(&self, attempt: &mut Attempt, request: &mut Request) -> Result<Calling, Status> {
         let peer = request.extensions().get::<Peer>().and_then(|peer| Some((peer.addr.ip(), peer.user.clone()?)));
         let (address, user) = peer.ok_or_else(|| Status::unauthenticated("this call needs a user's key"))?;
         let (address, manager) = (address.to_canonical(), self.handle.manager_once_known().await?);
@@ -115,54 +140,80 @@ impl Gate {
         }
         let state = manager.consensus.read().await.map_err(refused)?;
         let principal = state.keys.get(&user.key).map_or(Principal::Stranger, |key| Principal::User(key.user));
-        let calling = Calling { principal, origin: Origin::Address(address) };
-        let mut target = String::new();
-        let checked = async {
-            authenticate(&state, &user, call)?;
-            let rights = state.rights(principal);
-            permit(rights, call).map_err(refused)?;
-            let named = Named::read(call, request).await?;
-            target = named.target(&state);
-            named.permit(&state, rights).map_err(refused)
-        };
-        let refusal = checked.await.err();
-        match refusal {
-            // If the call cannot be recorded in the audit, it is refused.
-            None if call.is_noted() => audit::note(&manager, calling.at(&manager), call, target, None).await?,
-            None => {}
-            Some(refusal) => {
-                if self.may_record(principal, address) {
-                    let why = Some(refusal.message().to_owned());
-                    // The caller is refused even if the audit record cannot be written.
-                    let _ = audit::note(&manager, calling.at(&manager), call, target, why).await;
-                }
-                tracing::info!(%address, user = state.name_of(principal), ?call, why = refusal.message(), "a user is refused");
-                return Err(refusal);
-            }
+        let (call, calling) = (attempt.call, Calling { principal, origin: Origin::Address(address) });
+        attempt.calling = Some(calling);
+        authenticate(&state, &user, call)?;
+        let rights = state.rights(principal);
+        permit(rights, call).map_err(refused)?;
+        let named = timeout(READ_TIMEOUT, Named::read(call, request)).await.map_err(|_| too_slow())??;
+        attempt.target = named.target(&state);
+        named.permit(&state, rights).map_err(refused)?;
+        if !rights.has(Right::Images, Object::All) {
+            request.extensions_mut().insert(KeepsImages);
+        }
+        // If the call cannot be recorded in the audit, it is refused.
+        if call.is_noted() {
+            audit::note(&manager, calling.at(&manager), call.method(), attempt.target.clone(), None).await?;
         }
         Ok(calling)
     }
 
-    fn may_record(&self, principal: Principal, address: IpAddr) -> bool {
+    async fn answer(&self, attempt: &mut Attempt, mut request: Request, next: Next) -> Result<Response, Status> {
+        let calling = match self.socket {
+            Some(principal) => self.at_socket(attempt, principal, &mut request).await?,
+            None => self.with_key(attempt, &mut request).await?,
+        };
+        request.extensions_mut().insert(calling);
+        self.narrow(attempt.call, calling.principal, next.run(request).await).await
+    }
+
+    /// Records a refusal for lack of a grant or a key. Every refusal passes here, whether it comes from this gate, from
+    /// a handler, from `apply` or from a host.
+    async fn record(&self, attempt: Attempt, status: &Status) {
+        let Attempt { call, calling: Some(calling), target } = attempt else { return };
+        let Ok(manager) = self.handle.manager() else { return };
+        if !matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) {
+            return;
+        }
+        let denial = status.source().and_then(|source| source.downcast_ref::<Denial>());
+        if denial.is_some_and(|denial| denial.is_recorded) || !self.may_record(calling.principal) {
+            return;
+        }
+        let user = manager.consensus.state().borrow().name_of(calling.principal);
+        tracing::info!(origin = ?calling.origin, user, ?call, why = status.message(), "a user is refused");
+        let deed = denial.and_then(|denial| denial.deed.clone());
+        let (action, target) = deed.unwrap_or_else(|| (call.method().to_owned(), target));
+        // The caller is refused even if the record cannot be written.
+        let _ = audit::note(&manager, calling.at(&manager), &action, target, Some(status.message().to_owned())).await;
+    }
+
+    fn may_record(&self, principal: Principal) -> bool {
         let mut limits = lock(&self.limits);
         match principal {
             Principal::Stranger => limits.strangers.allows(()),
-            _ => limits.refusals.allows(address),
+            _ => limits.refusals.allows(principal),
         }
     }
 }
 
 impl Middleware for Gate {
-    async fn handle(self, mut request: Request, next: Next) -> Result<Response, Status> {
+    async fn handle(self, request: Request, next: Next) -> Result<Response, Status> {
         let path = request.uri().path();
         let call =
             Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("this daemon does not know {path}")))?;
-        let calling = match self.socket {
-            Some(principal) => self.at_socket(call, principal, &mut request).await?,
-            None => self.with_key(call, &mut request).await?,
+        let mut attempt = Attempt { call, calling: None, target: String::new() };
+        let answer = self.answer(&mut attempt, with_deadline(call, request), next).await;
+        let refusal = match &answer {
+            Ok(response) => {
+                let own = response.extensions().get::<Status>().cloned();
+                own.or_else(|| Status::from_header_map(response.headers()))
+            }
+            Err(status) => Some(status.clone()),
         };
-        request.extensions_mut().insert(calling);
-        self.narrow(call, calling.principal, next.run(request).await).await
+        if let Some(status) = refusal {
+            self.record(attempt, &status).await;
+        }
+        answer
     }
 }
 

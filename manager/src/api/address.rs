@@ -10,7 +10,7 @@ use shoal_state::Command;
 use super::{
     caller::Caller,
     find,
-    write::{here, request, write, write_on},
+    write::{request, write, write_on},
 };
 use crate::{Manager, refusal::Refusal};
 
@@ -30,7 +30,7 @@ pub(super) async fn create(
         return Err(Invalid::new("constraints", format!("{bytes} bytes"), expected).into());
     }
     let constraints: Vec<_> = asked.constraints.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
-    write_on(manager, caller, request, here(manager), 1, |state| {
+    write_on(manager, caller, request, Some(caller.read_here(manager)), 1, |state| {
         let service = (!asked.service.is_empty()).then(|| find::service(state, &asked.service)).transpose()?;
         let spec = FloatingSpec { service: service.map(|it| it.spec.name.clone()), constraints: constraints.clone() };
         Ok((Command::CreateAddress { address, spec }, ()))
@@ -44,8 +44,8 @@ pub(super) async fn list(
     caller: Caller,
     _: pb::ListAddressesRequest,
 ) -> Result<pb::ListAddressesReply, Refusal> {
-    let state = manager.consensus.read().await?;
-    Ok(pb::ListAddressesReply { addresses: shoal_diagnosis::floating::addresses(&state, caller.rights(&state)) })
+    let state = caller.read(manager).await?;
+    Ok(pb::ListAddressesReply { addresses: shoal_diagnosis::floating::addresses(state.whole(), state.rights()) })
 }
 
 pub(super) async fn remove(

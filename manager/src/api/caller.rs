@@ -1,12 +1,17 @@
-//! Who makes a request, and about which hosts it may ask.
+//! Who makes a request, about which hosts it may ask, and what it may know of the state.
 
 use shoal_common::{
-    NodeId,
+    NetworkId, NodeId, ServiceId,
     node::Role,
-    user::{Access, Actor, Origin, Principal},
+    user::{Access, Actor, Origin, Principal, Right},
 };
 use shoal_rt::Peer;
-use shoal_state::{Rights, State};
+use shoal_state::{HiddenNames, Network, Object, Rejection, Rights, Service, State};
+use std::{
+    ops::Deref,
+    str::FromStr,
+    sync::{Arc, OnceLock},
+};
 use tonic::Request;
 
 use super::find;
@@ -34,8 +39,33 @@ impl Caller {
         Self { node, role, actor: Actor::root(node) }
     }
 
-    pub(crate) fn rights(self, state: &State) -> Rights<'_> {
-        state.rights(self.actor.principal)
+    /// The caller of a request that a host has forwarded. The host is root there, so it can only name a lesser caller.
+    pub(crate) fn of_host(node: NodeId, role: Role, state: &State, named: Option<Calling>) -> Self {
+        let is_local = |calling: &Calling| match calling.principal {
+            _ if matches!(calling.origin, Origin::Address(_)) => false,
+            Principal::Root | Principal::DockerApi(_) => true,
+            Principal::Container(id, _) => {
+                let of_task = || state.task_with(id)?.node;
+                state.containers.get(&id).map(|container| container.node).or_else(of_task) == Some(node)
+            }
+            Principal::User(_) | Principal::Stranger => false,
+        };
+        let actor = named.filter(is_local).map(|Calling { principal, origin }| Actor { principal, node, origin });
+        Self { actor: actor.unwrap_or(Actor::root(node)), ..Self::host(node, role) }
+    }
+
+    /// The newest state, as this caller may know it.
+    pub(crate) async fn read(self, manager: &Manager) -> Result<CallerState, Refusal> {
+        Ok(self.knowing(manager.consensus.read().await?))
+    }
+
+    /// The state on this member, which may be behind.
+    pub(crate) fn read_here(self, manager: &Manager) -> CallerState {
+        self.knowing(manager.consensus.state().borrow().clone())
+    }
+
+    pub(crate) fn knowing(self, whole: Arc<State>) -> CallerState {
+        CallerState { whole, principal: self.actor.principal, own: OnceLock::new(), hidden: OnceLock::new() }
     }
 
     /// Whether the caller sees environments and the contents of configs. They may hold passwords, and containers that
@@ -55,5 +85,66 @@ impl Caller {
 
     pub(crate) fn may(self, node: NodeId) -> Result<(), Refusal> {
         if self.role == Role::Manager || self.node == node { Ok(()) } else { Err(Refusal::NotYours) }
+    }
+}
+
+/// A state as one caller may know it. It dereferences to a state that has only what the caller may see.
+#[derive(Debug)]
+pub(crate) struct CallerState {
+    whole: Arc<State>,
+    principal: Principal,
+    own: OnceLock<Option<State>>,
+    hidden: OnceLock<HiddenNames>,
+}
+
+impl Deref for CallerState {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        self.own.get_or_init(|| self.rights().restricted()).as_ref().unwrap_or(&self.whole)
+    }
+}
+
+impl CallerState {
+    pub(crate) fn rights(&self) -> Rights<'_> {
+        self.whole.rights(self.principal)
+    }
+
+    /// The whole state, for what depends on all stacks, such as the scheduler's decisions. A sentence that comes from it
+    /// must pass [`Self::redact`].
+    pub(crate) fn whole(&self) -> &State {
+        &self.whole
+    }
+
+    pub(crate) fn redact<'t>(&self, texts: impl IntoIterator<Item = &'t mut String>) {
+        texts.into_iter().filter(|text| !text.is_empty()).for_each(|text| self.hidden().redact(text));
+    }
+
+    pub(crate) fn redact_rejection(&self, rejection: Rejection) -> Rejection {
+        self.hidden().redact_rejection(rejection)
+    }
+
+    /// Finds a service that the caller wants to change.
+    pub(crate) fn service_to_change(&self, name: &str) -> Result<&Service, Rejection> {
+        find::service(self, name).map_err(|why| self.or_missing_grant::<ServiceId>(Right::Deploy, why))
+    }
+
+    /// Finds a network for which the caller needs this right.
+    pub(crate) fn network_for(&self, right: Right, name: &str, on: NodeId) -> Result<&Network, Rejection> {
+        find::network(self, name, on).map_err(|why| self.or_missing_grant::<NetworkId>(right, why))
+    }
+
+    /// Names the grant that an unknown name would need. The answer depends only on the name, and so does not tell whether
+    /// another stack has such an object.
+    fn or_missing_grant<Id: FromStr>(&self, right: Right, why: Rejection) -> Rejection {
+        let Rejection::NotFound { kind, name } = &why else { return why };
+        if name.is_empty() || name.parse::<Id>().is_ok() {
+            return why;
+        }
+        self.rights().need(right, Object::Named(name), &format_args!("{kind} {name}")).err().unwrap_or(why)
+    }
+
+    fn hidden(&self) -> &HiddenNames {
+        self.hidden.get_or_init(|| self.rights().hidden_names())
     }
 }

@@ -15,7 +15,7 @@ use shoal_state::{Claim, Command, Data, DataChange, State, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    caller::Caller,
+    caller::{Caller, CallerState},
     find, plan,
     write::{request, write},
 };
@@ -26,12 +26,11 @@ pub(super) async fn list(
     caller: Caller,
     asked: pb::ListClaimsRequest,
 ) -> Result<pb::ListClaimsReply, Refusal> {
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let mut claims: Vec<(&Claim, &Data)> = match asked.node.as_str() {
         "" => state.claims.values().filter_map(|claim| Some((claim, claim.data.as_ref()?))).collect(),
         node => state.claims_on(find::node(&state, node)?.id).collect(),
     };
-    claims.retain(|(claim, _)| caller.rights(&state).sees(state.object_of_service(claim.of.service.as_str())));
     claims.sort_by_key(|(claim, data)| (&claim.of, &data.storage));
     Ok(pb::ListClaimsReply { claims: claims.into_iter().map(|(claim, data)| shown(&state, claim, data)).collect() })
 }
@@ -94,16 +93,16 @@ pub(super) async fn step(
     let request = request(&asked.request_id, caller, Call::ControlMoveData, &asked)?;
     let (token, from, to) = (asked.token, NodeId(asked.from), NodeId(asked.to));
     let volumes = asked.volumes.iter().map(|name| name.parse()).collect::<Result<BTreeSet<VolumeName>, _>>()?;
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let awaited = (state.level >= Level::PREPARES_TASKS).then_some(to);
     let lease = |renews| DataChange::Lease { token, node: from, volumes: volumes.clone(), renews, to: awaited };
     let change = match asked.step() {
         Step::Unspecified => return Err(Invalid::new("step", asked.step, "begin, renew, cancel or finish").into()),
         Step::Begin => {
             check_move(&state, from, to, &volumes)?;
-            let mut leased = State::clone(&state);
-            plan::try_on(&mut leased, Command::ChangeData { change: lease(false) }, clock::now())?;
-            waiting(&leased, from, token)?;
+            let (leased, _) =
+                plan::try_for(&state, caller, Command::ChangeData { change: lease(false) }, clock::now())?;
+            waiting(&caller.knowing(leased.into()), from, token)?;
             lease(false)
         }
         Step::Renew => lease(true),
@@ -111,7 +110,7 @@ pub(super) async fn step(
         Step::Finish => DataChange::Move { token, from, to, instances: convert::instances(&asked.copies)? },
     };
     write(manager, caller, request, Command::ChangeData { change }).await?;
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let names = |slots: BTreeSet<&SlotName>| slots.into_iter().map(ToString::to_string).collect();
     let leased = || leased(&state, from, token).map(|(claim, _)| claim);
     Ok(pb::MoveDataReply {
@@ -145,17 +144,18 @@ fn users<'a>(state: &'a State, node: NodeId, claim: &'a Claim) -> impl Iterator<
 }
 
 /// Says why tasks of the move still run. Refuses the move if one of them is blocked.
-fn waiting(state: &State, from: NodeId, token: u64) -> Result<Vec<String>, Refusal> {
+fn waiting(state: &CallerState, from: NodeId, token: u64) -> Result<Vec<String>, Refusal> {
     let (mut said, mut explained) = (BTreeSet::new(), BTreeMap::new());
     for (claim, data) in leased(state, from, token) {
         for task in users(state, from, claim).filter(|task| task.is_live()) {
             let Some(service) = state.services.get(&task.service) else { continue };
-            let explain = || shoal_control::explain(service, state, clock::now());
+            let explain = || shoal_control::explain(service, state.whole(), clock::now());
             let Some(Reason { text, is_blocked }) = explained.entry(service.id).or_insert_with(explain).get(&task.id)
             else {
                 continue;
             };
-            let why = format!("{} {text}", claim.of);
+            let mut why = format!("{} {text}", claim.of);
+            state.redact([&mut why]);
             if *is_blocked {
                 return Err(Refusal::Immovable { volume: data.storage.to_string(), why });
             }

@@ -6,11 +6,11 @@ use shoal_common::{
     user::Right,
 };
 use shoal_proto::{Call, pb};
-use shoal_state::{Command, File, Object, Reply, Service, State};
+use shoal_state::{Command, File, Object, Reply, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    caller::Caller,
+    caller::{Caller, CallerState},
     find,
     write::{request, reused, write, write_on},
 };
@@ -41,7 +41,11 @@ pub(super) async fn update(
     let Reply::File { version, services } = write(manager, caller, request, command).await? else {
         return Err(reused(request));
     };
-    Ok(pb::UpdateFileReply { version, services: services.into_iter().map(Into::into).collect() })
+    // Below level 6, an update reaches the services of other stacks too.
+    let state = caller.read_here(manager);
+    let services =
+        services.into_iter().filter(|name| state.rights().sees(state.whole().object_of_service(name.as_str())));
+    Ok(pb::UpdateFileReply { version, services: services.map(Into::into).collect() })
 }
 
 pub(super) async fn list(
@@ -49,23 +53,20 @@ pub(super) async fn list(
     caller: Caller,
     asked: pb::ListFilesRequest,
 ) -> Result<pb::ListFilesReply, Refusal> {
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let kind: FileKind = asked.kind.parse()?;
-    let knows = |key: &(FileKind, FileName)| caller.rights(&state).knows_of(Object::File(key));
     let names = match asked.names.is_empty() {
-        true => state.files.keys().filter(|key| key.0 == kind && knows(key)).map(|(_, name)| name.clone()).collect(),
+        true => state.files.keys().filter(|key| key.0 == kind).map(|(_, name)| name.clone()).collect(),
         false => names(&asked.names)?,
     };
     let shows_content = kind == FileKind::Config && !asked.names.is_empty() && caller.sees_contents();
     let former = former_users(&state);
     let files = names.into_iter().map(|name| {
         let key = (kind, name);
-        let file =
-            state.files.get(&key).filter(|_| knows(&key)).ok_or_else(|| find::unknown(&asked.kind, key.1.as_str()))?;
+        let file = state.files.get(&key).ok_or_else(|| find::unknown(&asked.kind, key.1.as_str()))?;
         let mut users: Vec<Name> = state.users_of_file(&key).into_iter().map(|(_, name)| name).collect();
         let others = former.get(&key).into_iter().flatten().filter(|name| !users.contains(name));
         users.extend(others.cloned().collect::<Vec<_>>());
-        users.retain(|name| caller.rights(&state).sees(state.object_of_service(name.as_str())));
         let services = users.into_iter().map(Into::into).collect();
         Ok(pb::File { name: key.1.into(), services, ..shown(file, shows_content) })
     });
@@ -108,18 +109,16 @@ pub(super) async fn remove(
 ) -> Result<pb::RemoveFilesReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRemoveFiles, &asked)?;
     let kind: FileKind = asked.kind.parse()?;
-    let make = |state: &State| {
+    let make = |state: &CallerState| {
         let unused = || {
-            let all = state
-                .files
-                .keys()
-                .filter(|key| key.0 == kind && caller.rights(state).has(Right::Deploy, Object::File(key)));
-            let former = former_users(state);
-            let unused = all.filter(|key| state.users_of_file(key).is_empty() && !former.contains_key(*key));
+            let all =
+                state.files.keys().filter(|key| key.0 == kind && state.rights().has(Right::Deploy, Object::File(key)));
+            let former = former_users(state.whole());
+            let unused = all.filter(|key| state.whole().users_of_file(key).is_empty() && !former.contains_key(*key));
             unused.map(|(_, name)| name.clone()).collect()
         };
         let names: Vec<FileName> = if asked.unused { unused() } else { names(&asked.names)? };
-        let notes: Vec<String> = names.iter().filter_map(|name| kept(state, caller, &(kind, name.clone()))).collect();
+        let notes: Vec<String> = names.iter().filter_map(|name| kept(state, &(kind, name.clone()))).collect();
         Ok((Command::RemoveFiles { kind, names: names.clone() }, (names, notes)))
     };
     let (_, (names, notes)) = write_on(manager, caller, request, None, 1, make).await?;
@@ -127,13 +126,14 @@ pub(super) async fn remove(
 }
 
 /// Says that the content of a removed file stays in the cluster. Whoever removes a leaked secret must know that.
-fn kept(state: &State, caller: Caller, key: &(FileKind, FileName)) -> Option<String> {
-    let services: Vec<&Service> = state.rollbacks_with(key).collect();
-    if services.is_empty() || state.level < Level::KEEPS_VERSIONS {
+fn kept(state: &CallerState, key: &(FileKind, FileName)) -> Option<String> {
+    if !state.files.contains_key(key)
+        || state.whole().rollbacks_with(key).next().is_none()
+        || state.level < Level::KEEPS_VERSIONS
+    {
         return None;
     }
-    let seen = services.into_iter().filter(|service| caller.rights(state).sees(*service));
-    let names: Vec<&str> = seen.map(|service| service.spec.name.as_str()).collect();
+    let names: Vec<&str> = state.rollbacks_with(key).map(|service| service.spec.name.as_str()).collect();
     let names = if names.is_empty() { "another user's service".to_owned() } else { names.join(", ") };
     Some(format!(
         "the managers keep the content of {} {} for a rollback of {names}, until the next update makes that unnecessary",

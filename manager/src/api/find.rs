@@ -1,17 +1,12 @@
 //! Finds what a user named by name or id.
 
 use shoal_common::{Invalid, NodeId};
-use shoal_state::{Network, Node, Rejection, Rights, Service, State};
+use shoal_state::{Network, Node, Rejection, Service, State};
 
 use crate::refusal::Refusal;
 
 pub(super) fn service<'a>(state: &'a State, name: &str) -> Result<&'a Service, Rejection> {
     state.find_service(name).ok_or_else(|| unknown("service", name))
-}
-
-/// To a caller who may not see it, a service does not exist.
-pub(super) fn visible_service<'a>(state: &'a State, rights: Rights<'_>, name: &str) -> Result<&'a Service, Rejection> {
-    state.find_service(name).filter(|service| rights.sees(*service)).ok_or_else(|| unknown("service", name))
 }
 
 /// Finds a network of the cluster or one that is local to this host.

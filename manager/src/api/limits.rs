@@ -9,6 +9,8 @@ use shoal_common::{
 use shoal_proto::pb;
 use shoal_state::State;
 
+use super::caller::CallerState;
+
 /// Checks the size of a spec. `before` is the current spec of the same service.
 pub(super) fn check_size(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
     if let Some((field, name, bytes)) = spec.containers().find_map(too_long)
@@ -34,7 +36,10 @@ pub(super) fn check_size(state: &State, spec: &ServiceSpec, before: Option<&Serv
 }
 
 /// Refuses these specs if the cluster would have too many tasks with them. A spec replaces the service of the same name.
-pub(super) fn check_count<'a>(state: &State, specs: impl Iterator<Item = &'a ServiceSpec>) -> Result<(), Invalid> {
+pub(super) fn check_count<'a>(
+    state: &CallerState,
+    specs: impl Iterator<Item = &'a ServiceSpec>,
+) -> Result<(), Invalid> {
     let (mut wanted, mut replaced) = (0, 0);
     for spec in specs {
         wanted += tasks(state, spec);
@@ -43,7 +48,7 @@ pub(super) fn check_count<'a>(state: &State, specs: impl Iterator<Item = &'a Ser
     if wanted <= replaced {
         return Ok(());
     }
-    let all: usize = state.services.values().map(|service| tasks(state, &service.spec)).sum();
+    let all: usize = state.whole().services.values().map(|service| tasks(state, &service.spec)).sum();
     let others = all.saturating_sub(replaced);
     let most = tasks_max(state.nodes.len());
     if others + wanted > most {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
 use self::{ask::Hosts, subject::Subject};
-use super::{caller::Caller, find};
+use super::caller::Caller;
 use crate::{Manager, refusal::Refusal};
 
 pub(super) type Lines = BoxStream<'static, Result<pb::ServiceLogsReply, Status>>;
@@ -26,11 +26,8 @@ pub(super) async fn service(
     caller: Caller,
     asked: pb::ServiceLogsRequest,
 ) -> Result<Lines, Refusal> {
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let subject = Subject::find(&state, &asked.service, &asked.sidecar)?;
-    if !subject.is_seen(&state, caller.rights(&state)) {
-        return Err(find::unknown("service or task", &asked.service).into());
-    }
     let sources = subject.sources(&state, !asked.follow);
     let most = if asked.follow { MAX_FOLLOWED } else { MAX_MERGED };
     if sources.len() > most {

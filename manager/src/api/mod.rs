@@ -16,6 +16,7 @@ mod node;
 mod placement;
 mod plan;
 mod policy;
+mod quota;
 mod reasons;
 mod registry;
 mod service;
@@ -172,6 +173,18 @@ impl control_server::Control for Control {
 
     async fn list_stacks(&self, r: Request<pb::ListStacksRequest>) -> Answer<pb::ListStacksReply> {
         answer!(self, stack::list, for caller of r)
+    }
+
+    async fn set_quota(&self, r: Request<pb::SetQuotaRequest>) -> Answer<pb::SetQuotaReply> {
+        answer!(self, quota::set, for caller of r)
+    }
+
+    async fn list_quotas(&self, r: Request<pb::ListQuotasRequest>) -> Answer<pb::ListQuotasReply> {
+        answer!(self, quota::list, for caller of r)
+    }
+
+    async fn grant_login(&self, r: Request<pb::GrantLoginRequest>) -> Answer<pb::GrantLoginReply> {
+        answer!(self, registry::grant, for caller of r)
     }
 
     async fn set_registry(&self, r: Request<pb::SetRegistryRequest>) -> Answer<pb::SetRegistryReply> {

@@ -1,20 +1,15 @@
 //! Creates, lists and removes networks.
 
-use shoal_common::{
-    Invalid, NetworkId,
-    network::{Driver, NetworkSpec},
-    node::Role,
-    task::Endpoint,
-};
+use shoal_common::{Invalid, NetworkId, network::NetworkSpec, node::Role, task::Endpoint, user::Right};
 use shoal_proto::{Call, convert::network_spec, pb};
 use shoal_state::{Command, Network, Object, Rejection, Reply, State};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
 
 use super::{
-    caller::Caller,
+    caller::{Caller, CallerState},
     find, view,
-    write::{here, new_request, request, reused, write, write_on},
+    write::{new_request, request, reused, write, write_on},
 };
 use crate::{Manager, refusal::Refusal};
 
@@ -30,7 +25,7 @@ pub(super) async fn create(
 ) -> Result<pb::CreateNetworkReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlCreateNetwork, &asked)?;
     let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a network"))?;
-    let make = |state: &State| {
+    let make = |state: &CallerState| {
         let spec: NetworkSpec = network_spec(spec.clone(), |name| caller.node(state, name))?;
         match spec.driver.node() {
             Some(node) => caller.may(node)?,
@@ -47,7 +42,7 @@ pub(super) async fn create(
         Ok((Command::CreateNetwork { spec }, ()))
     };
     let names_a_host = spec.macvlan.is_some() || spec.bridge.as_ref().is_some_and(|bridge| !bridge.node.is_empty());
-    let first = here(manager).filter(|_| !names_a_host);
+    let first = Some(caller.read_here(manager)).filter(|_| !names_a_host);
     let (Reply::Network(id), ()) = write_on(manager, caller, request, first, 1, make).await? else {
         return Err(reused(request));
     };
@@ -59,13 +54,12 @@ pub(super) async fn list(
     caller: Caller,
     asked: pb::ListNetworksRequest,
 ) -> Result<pb::ListNetworksReply, Refusal> {
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let node = caller.node(&state, &asked.node)?;
-    let rights = caller.rights(&state);
-    let knows = |network: &Network| {
-        matches!(&network.spec.driver, Driver::Bridge(bridge) if bridge.is_default)
-            || rights.knows_of(Object::Network(network))
-    };
+    let rights = state.rights();
+    // The state also has the networks that the caller's services are on, and that the caller may not use.
+    let knows =
+        |network: &Network| network.spec.driver.is_default_bridge() || rights.knows_of(Object::Network(network));
     let here = state.networks.values().filter(|n| n.spec.driver.node().is_none_or(|on| on == node) && knows(n));
     let networks = find::each_or_all(&asked.networks, here, |name| {
         Some(find::network(&state, name, node)?).filter(|n| knows(n)).ok_or_else(|| find::unknown("network", name))
@@ -97,8 +91,8 @@ pub(super) async fn remove(
     asked: pb::RemoveNetworkRequest,
 ) -> Result<pb::RemoveNetworkReply, Refusal> {
     find::refuse_stack(&asked.network, |network| Rejection::PredefinedNetwork { network }.into())?;
-    let find = |state: &State| {
-        let network = find::network(state, &asked.network, caller.node(state, &asked.node)?)?;
+    let find = |state: &CallerState| {
+        let network = state.network_for(Right::Deploy, &asked.network, caller.node(state, &asked.node)?)?;
         match network.spec.driver.node() {
             Some(node) => caller.may(node)?,
             None if caller.role == Role::Manager => {}
@@ -111,14 +105,14 @@ pub(super) async fn remove(
         Err(refusal) => Err(refusal),
     };
     // Usually the network is unused and this member knows it, so try without a read first.
-    let here = here(manager).filter(|_| asked.node.is_empty());
+    let here = Some(caller.read_here(manager)).filter(|_| asked.node.is_empty());
     if let Some(network) = here.and_then(|state| find(&state).ok()) {
         match remove(network).await {
             Err(Refusal::Rejected(_)) => {}
             answer => return answer,
         }
     }
-    let network = find(&*manager.consensus.read().await?)?;
+    let network = find(&caller.read(manager).await?)?;
     // `service rm web && network rm blue` has to work, so wait for tasks that are ending. The refusal names those that
     // take too long.
     let mut states = manager.consensus.state();

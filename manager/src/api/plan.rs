@@ -14,16 +14,26 @@ use shoal_control::{BATCH_CHANGES, Survey};
 use shoal_proto::pb;
 use shoal_state::{Command, PathsReport, Proposal, Reply, StackChange, State, state::Service};
 
-use super::view;
+use super::{
+    caller::{Caller, CallerState},
+    view,
+};
 use crate::refusal::Refusal;
 
 /// The most batches that a plan simulates, so that it always ends. They cover 100,000 tasks.
 const BATCHES: usize = 100_000 / BATCH_CHANGES;
+/// How the detail begins that says where new tasks start.
+const TASKS: &str = "tasks: ";
 
 /// The changes, with the addresses, ports and hosts that would be chosen, and what differs in a service.
-pub(super) fn plan(state: &State, command: Command, now: Timestamp) -> Result<Vec<pb::StackChange>, Refusal> {
-    let mut after = State::clone(state);
-    let reply = try_on(&mut after, command, now)?;
+pub(super) fn plan(
+    known: &CallerState,
+    caller: Caller,
+    command: Command,
+    now: Timestamp,
+) -> Result<Vec<pb::StackChange>, Refusal> {
+    let state = known.whole();
+    let (mut after, reply) = try_for(known, caller, command, now)?;
     let assumed = assume_paths(&mut after, now)?;
     let mut survey = Survey::default();
     for _ in 0..BATCHES {
@@ -56,7 +66,26 @@ pub(super) fn plan(state: &State, command: Command, now: Timestamp) -> Result<Ve
             _ => change,
         }
     };
-    Ok(changes(reply).unwrap_or_default().changes.into_iter().map(explained).collect())
+    let mut changes: Vec<_> = changes(reply).unwrap_or_default().changes.into_iter().map(explained).collect();
+    // Only the scheduler's reasons name other stacks. The other details repeat the caller's own words.
+    known.redact(changes.iter_mut().flat_map(|change| &mut change.details).filter(|it| it.starts_with(TASKS)));
+    Ok(changes)
+}
+
+/// Applies the caller's command to a copy of the state, so that it is judged as if it were carried out.
+pub(super) fn try_for(
+    state: &CallerState,
+    caller: Caller,
+    command: Command,
+    at: Timestamp,
+) -> Result<(State, Reply), Refusal> {
+    let mut after = state.whole().clone();
+    let proposal = Proposal { by: Some(caller.actor), at, request: None, command };
+    match after.apply(LogIndex(after.applied.0 + 1), &proposal) {
+        Ok(reply) => Ok((after, reply)),
+        Err(why) if why.is_denial() => Err(Refusal::denied(state.whole(), &proposal.command, why)),
+        Err(why) => Err(state.redact_rejection(why).into()),
+    }
 }
 
 pub(super) fn try_on(state: &mut State, command: Command, at: Timestamp) -> Result<shoal_state::Reply, Refusal> {
@@ -129,7 +158,7 @@ fn tasks(new: &Service, before: &State, after: &State) -> Option<String> {
     let pending = added().find(|task| task.node.is_none());
     let pending = pending.map(|task| format!("{} is pending: {}", task.name(), task.status.message));
     let said: Vec<String> = placed.chain(pending).collect();
-    (!said.is_empty()).then(|| format!("tasks: {}", said.join(", ")))
+    (!said.is_empty()).then(|| format!("{TASKS}{}", said.join(", ")))
 }
 
 /// The fields that differ. Environment variables may contain passwords, so only their names are shown.

@@ -13,7 +13,7 @@ use shoal_rt::clock;
 use shoal_state::{Command, Network, Object, Rejection, Rights, Service, State};
 
 use super::{
-    caller::Caller,
+    caller::{Caller, CallerState},
     find,
     write::{request, write},
 };
@@ -26,10 +26,10 @@ pub(super) async fn set(
 ) -> Result<pb::UpdateNetworkReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlUpdateNetwork, &asked)?;
     let mode: PolicyMode = asked.policy.parse()?;
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let network = known(&state, caller, &asked.network)?;
     write(manager, caller, request, Command::SetPolicy { network: network.id, mode }).await?;
-    Ok(pb::UpdateNetworkReply { warnings: warnings::of_network(&state, caller.rights(&state), network, mode) })
+    Ok(pb::UpdateNetworkReply { warnings: warnings::of_network(state.whole(), state.rights(), network, mode) })
 }
 
 pub(super) async fn suggest(
@@ -37,14 +37,14 @@ pub(super) async fn suggest(
     caller: Caller,
     asked: pb::SuggestPolicyRequest,
 ) -> Result<pb::SuggestPolicyReply, Refusal> {
-    let state = manager.consensus.read().await?;
-    Ok(suggestion(&state, caller.rights(&state), known(&state, caller, &asked.network)?, clock::now())?)
+    let state = caller.read(manager).await?;
+    Ok(suggestion(state.whole(), state.rights(), known(&state, caller, &asked.network)?, clock::now())?)
 }
 
-fn known<'a>(state: &'a State, caller: Caller, name: &str) -> Result<&'a Network, Rejection> {
+fn known<'a>(state: &'a CallerState, caller: Caller, name: &str) -> Result<&'a Network, Rejection> {
     let network = find::network(state, name, caller.node)?;
     Some(network)
-        .filter(|it| caller.rights(state).knows_of(Object::Network(it)))
+        .filter(|it| state.rights().knows_of(Object::Network(it)))
         .ok_or_else(|| find::unknown("network", name))
 }
 

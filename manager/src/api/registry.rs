@@ -32,6 +32,10 @@ pub(super) async fn list(manager: &Manager) -> Result<pb::ListRegistriesReply, R
     for (_, name) in state.files.keys().filter(|(kind, _)| *kind == FileKind::Login) {
         all.entry(name.to_string()).or_default().has_login = true;
     }
+    for (repositories, stacks) in &state.login_grants {
+        let grant = pb::LoginGrant { repositories: repositories.to_string(), stacks: stacks.to_string() };
+        all.entry(repositories.registry().to_owned()).or_default().grants.push(grant);
+    }
     let registries = all.into_iter().map(|(name, registry)| pb::Registry { name, ..registry });
     Ok(pb::ListRegistriesReply { registries: registries.collect() })
 }
@@ -44,4 +48,16 @@ pub(super) async fn remove(
     let request = request(&asked.request_id, caller, Call::ControlRemoveRegistry, &asked)?;
     write(manager, caller, request, Command::RemoveRegistry { name: asked.name.parse()? }).await?;
     Ok(pb::RemoveRegistryReply {})
+}
+
+pub(super) async fn grant(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::GrantLoginRequest,
+) -> Result<pb::GrantLoginReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlGrantLogin, &asked)?;
+    let stacks = asked.stacks.iter().map(|stacks| stacks.parse()).collect::<Result<_, _>>()?;
+    let command = Command::GrantLogin { repositories: asked.repositories.parse()?, stacks, revokes: asked.revoke };
+    write(manager, caller, request, command).await?;
+    Ok(pb::GrantLoginReply {})
 }

@@ -1,14 +1,16 @@
 //! Creates, lists, updates, rebalances and removes services.
 
-use shoal_common::{Invalid, Level, LogIndex, NodeId, docker_socket::DockerSocket, service::ServiceSpec};
+use shoal_common::{
+    Invalid, Level, LogIndex, NodeId, docker_socket::DockerSocket, label, service::ServiceSpec, user::Right,
+};
 use shoal_control::{check_spare_capacity, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
 use shoal_state::{Command, Rejection, Reply, Service, State};
 
 use super::{
-    caller::Caller,
+    caller::{Caller, CallerState},
     find, limits, placement, view, volume,
-    write::{here, request, reused, write, write_on},
+    write::{request, reused, write, write_on},
 };
 use crate::{Manager, refusal::Refusal, schedule};
 
@@ -21,12 +23,13 @@ pub(super) async fn create(
     asked: pb::CreateServiceRequest,
 ) -> Result<pb::CreateServiceReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlCreateService, &asked)?;
-    let make = |state: &State| {
+    let make = |state: &CallerState| {
         let spec = Box::new(spec(state, asked.spec.clone(), manager.node, None)?);
-        let warnings = warnings(state, caller, &spec, None);
+        let warnings = warnings(state, &spec, None);
         Ok((Command::CreateService { spec }, warnings))
     };
-    let (Reply::Service(id, version), warnings) = write_on(manager, caller, request, here(manager), 1, make).await?
+    let (Reply::Service(id, version), warnings) =
+        write_on(manager, caller, request, Some(caller.read_here(manager)), 1, make).await?
     else {
         return Err(reused(request));
     };
@@ -39,8 +42,8 @@ pub(super) async fn update(
     asked: pb::UpdateServiceRequest,
 ) -> Result<pb::UpdateServiceReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlUpdateService, &asked)?;
-    let make = |state: &State| {
-        let service = find::service(state, &asked.service)?;
+    let make = |state: &CallerState| {
+        let service = state.service_to_change(&asked.service)?;
         let version = if asked.version == 0 { service.version } else { LogIndex(asked.version) };
         let completed = asked.completed_spec(|| service.spec.clone().into());
         let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
@@ -48,12 +51,12 @@ pub(super) async fn update(
         if rollback && asked.revision == 0 {
             check_rollback(service, &spec)?;
         }
-        let warnings = warnings(state, caller, &spec, Some(&service.spec));
+        let warnings = warnings(state, &spec, Some(&service.spec));
         Ok((Command::UpdateService { service: service.id, version, spec, rollback }, warnings))
     };
     let tries = if asked.version == 0 { ANY_VERSION_TRIES } else { 1 };
     let (Reply::Service(id, version), warnings) =
-        write_on(manager, caller, request, here(manager), tries, make).await?
+        write_on(manager, caller, request, Some(caller.read_here(manager)), tries, make).await?
     else {
         return Err(reused(request));
     };
@@ -75,23 +78,21 @@ pub(super) async fn list(
     caller: Caller,
     asked: pb::ListServicesRequest,
 ) -> Result<pb::ListServicesReply, Refusal> {
-    let state = manager.consensus.read().await?;
-    let mut services = visible(&state, caller, &asked.services)?;
+    let state = caller.read(manager).await?;
+    let mut services = named(&state, &asked.services)?;
     let prefixes = &asked.name_prefixes;
     services
         .retain(|it| prefixes.is_empty() || prefixes.iter().any(|prefix| it.spec.name.as_str().starts_with(prefix)));
     let shown = |service| {
         let earlier = if asked.services.is_empty() { Vec::new() } else { view::earlier(service) };
-        view::for_caller(caller, pb::Service { earlier, ..view::service(&state, service) })
+        view::for_caller(caller, &state, pb::Service { earlier, ..view::service(&state, service) })
     };
     Ok(pb::ListServicesReply { services: services.into_iter().map(shown).collect() })
 }
 
-/// The services that are named, or all that the caller may see.
-fn visible<'a>(state: &'a State, caller: Caller, names: &[String]) -> Result<Vec<&'a Service>, Rejection> {
-    let rights = caller.rights(state);
-    let all = state.services.values().filter(|service| rights.sees(*service));
-    find::each_or_all(names, all, |name| find::visible_service(state, rights, name))
+/// The services that are named, or all.
+fn named<'a>(state: &'a State, names: &[String]) -> Result<Vec<&'a Service>, Rejection> {
+    find::each_or_all(names, state.services.values(), |name| find::service(state, name))
 }
 
 pub(super) async fn remove(
@@ -100,11 +101,11 @@ pub(super) async fn remove(
     asked: pb::RemoveServiceRequest,
 ) -> Result<pb::RemoveServiceReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRemoveService, &asked)?;
-    let make = |state: &State| {
-        let service = find::service(state, &asked.service)?.id;
+    let make = |state: &CallerState| {
+        let service = state.service_to_change(&asked.service)?.id;
         Ok((Command::RemoveService { service }, service))
     };
-    let (_, service) = write_on(manager, caller, request, here(manager), 1, make).await?;
+    let (_, service) = write_on(manager, caller, request, Some(caller.read_here(manager)), 1, make).await?;
     Ok(pb::RemoveServiceReply { id: service.0 })
 }
 
@@ -115,12 +116,12 @@ pub(super) async fn rebalance(
     asked: pb::RebalanceServicesRequest,
 ) -> Result<pb::RebalanceServicesReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRebalanceServices, &asked)?;
-    let state = manager.consensus.read().await?;
-    let services = visible(&state, caller, &asked.services)?;
+    let state = caller.read(manager).await?;
+    let services = named(&state, &asked.services)?;
     let hostname = |node| state.nodes.get(&node).map_or_else(String::new, |node| node.description.hostname.clone());
     let (mut moves, mut uneven) = (Vec::new(), Vec::new());
     for service in services {
-        let steps = steps(service, &state);
+        let steps = steps(service, state.whole());
         uneven.extend((!steps.is_empty()).then_some(service.id));
         moves.extend(steps.into_iter().map(|step| pb::TaskMove {
             service: service.spec.name.to_string(),
@@ -136,11 +137,17 @@ pub(super) async fn rebalance(
 }
 
 /// The warnings for a spec, except those that already apply to the service's current spec.
-fn warnings(state: &State, caller: Caller, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
+fn warnings(state: &CallerState, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
     let of = |spec| {
         let others = state.services.values().map(|service| &service.spec);
-        let of_policy = shoal_diagnosis::policy::warnings::of_service(state, caller.rights(state), spec);
-        sharing(state, spec, others).into_iter().chain(DockerSocket::note(spec)).chain(of_policy).collect::<Vec<_>>()
+        let of_policy = shoal_diagnosis::policy::warnings::of_service(state.whole(), state.rights(), spec);
+        let of_names = shoal_diagnosis::names::of_service(state.whole(), state.rights(), spec);
+        sharing(state, spec, others)
+            .into_iter()
+            .chain(DockerSocket::note(spec))
+            .chain(of_policy)
+            .chain(of_names)
+            .collect::<Vec<_>>()
     };
     let known = before.map(of).unwrap_or_default();
     of(spec).into_iter().filter(|warning| !known.contains(warning)).collect()
@@ -148,13 +155,13 @@ fn warnings(state: &State, caller: Caller, spec: &ServiceSpec, before: Option<&S
 
 /// Converts the spec, and resolves the names of its networks. `before` is the spec of the service that is updated.
 fn spec(
-    state: &State,
+    state: &CallerState,
     asked: Option<pb::ServiceSpec>,
     on: NodeId,
     before: Option<&ServiceSpec>,
 ) -> Result<ServiceSpec, Rejection> {
     let spec = asked.ok_or_else(|| Invalid::new("spec", "", "the spec of a service"))?;
-    let spec = service_spec(spec, |name| find::network(state, name, on).map(|n| n.id))?;
+    let spec = service_spec(spec, |name| state.network_for(Right::Use, name, on).map(|n| n.id))?;
     limits::check_count(state, std::iter::once(&spec))?;
     Ok(accepted(state, spec, before)?)
 }
@@ -173,6 +180,8 @@ pub(super) fn accepted(
         // The same image has the same platforms, whether or not the client knows them.
         spec.placement.platforms.clone_from(&before.placement.platforms);
     }
+    let had: Vec<_> = before.into_iter().flat_map(ServiceSpec::containers).map(|container| &container.labels).collect();
+    spec.containers().try_for_each(|container| label::refuse_reserved(&container.labels, &had))?;
     limits::check_size(state, &spec, before)?;
     schedule::check(&spec)?;
     volume::check(state, &spec, before)?;

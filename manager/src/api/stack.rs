@@ -4,6 +4,7 @@ use shoal_common::{
     Invalid, Name, NetworkId, NodeId,
     docker_socket::DockerSocket,
     file::{Content, FileKind},
+    user::Right,
 };
 use shoal_proto::{
     Call,
@@ -17,13 +18,13 @@ use shoal_state::{
 use std::cell::RefCell;
 
 use super::{
-    caller::Caller,
+    caller::{Caller, CallerState},
     find, limits, placement,
     plan::{changes, plan},
     service, volume,
     write::{request, reused, write},
 };
-use crate::{Manager, audit, refusal::Refusal};
+use crate::{Manager, refusal::Refusal};
 
 /// Names of networks are resolved in the newest state, because the request may refer to networks that were just created.
 pub(super) async fn deploy(
@@ -32,25 +33,18 @@ pub(super) async fn deploy(
     asked: pb::DeployStackRequest,
 ) -> Result<pb::StackReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlDeployStack, &asked)?;
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
-    let asked_name = asked.name.clone();
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
     let shared = own().flat_map(|service| shoal_control::sharing(&state, service, own()));
-    let of_policies = shoal_diagnosis::policy::warnings::of_stack(&state, caller.rights(&state), &spec);
-    let warnings = shared.chain(own().filter_map(DockerSocket::note)).chain(of_policies).collect();
+    let of_policies = shoal_diagnosis::policy::warnings::of_stack(state.whole(), state.rights(), &spec);
+    let of_names = shoal_diagnosis::names::of_stack(state.whole(), state.rights(), &name, &spec);
+    let warnings = shared.chain(own().filter_map(DockerSocket::note)).chain(of_policies).chain(of_names).collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {
-        // A plan reveals the current specs and never reaches `apply`, so the rights are checked here.
-        if let Err(forbidden) = caller.rights(&state).permit(&command) {
-            let (call, target) = (Call::ControlDeployStack, asked_name);
-            // The caller is refused even if the audit record cannot be written.
-            let _ = audit::note(manager, caller.actor, call, target, Some(forbidden.to_string())).await;
-            return Err(forbidden.into());
-        }
-        let planned = plan(&state, command.clone(), clock::now())?;
+        let planned = plan(&state, caller, command.clone(), clock::now())?;
         if dry_run {
             manager.consensus.check(Proposal { by: None, at: clock::now(), request: Some(request), command }).await?;
             return Ok(pb::StackReply { changes: planned, warnings, ..Default::default() });
@@ -69,7 +63,12 @@ pub(super) async fn roll_back(
     asked: pb::RollBackStackRequest,
 ) -> Result<pb::StackReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRollBackStack, &asked)?;
-    let (name, state) = (asked.name.parse()?, manager.consensus.read().await?);
+    let (name, state) = (asked.name.parse::<Name>()?, caller.read(manager).await?);
+    let (whole, command) = (state.whole(), Command::RollBackStack { name: name.clone() });
+    state
+        .rights()
+        .need(Right::Deploy, Object::Stack(name.as_str()), &format_args!("stack {name}"))
+        .map_err(|why| Refusal::denied(whole, &command, why))?;
     let services = &state.deploy_before(&name)?.spec.services;
     limits::check_count(&state, services.iter().map(|service| &service.spec))?;
     let mut dependencies = Vec::new();
@@ -83,7 +82,7 @@ pub(super) async fn roll_back(
             until: until.to_string(),
         }));
     }
-    let reply = write(manager, caller, request, Command::RollBackStack { name }).await?;
+    let reply = write(manager, caller, request, command).await?;
     Ok(pb::StackReply { dependencies, ..changes(reply).ok_or_else(|| reused(request))? })
 }
 
@@ -102,18 +101,14 @@ pub(super) async fn list(
     caller: Caller,
     asked: pb::ListStacksRequest,
 ) -> Result<pb::ListStacksReply, Refusal> {
-    let state = manager.consensus.read().await?;
-    let sees = |name: &Name| caller.rights(&state).sees(Object::Stack(name.as_str()));
+    let state = caller.read(manager).await?;
     let find = |name: &String| -> Result<pb::Stack, Refusal> {
         let name: Name = name.parse()?;
-        let stack =
-            state.stacks.get(&name).filter(|_| sees(&name)).ok_or_else(|| find::unknown("stack", name.as_str()))?;
+        let stack = state.stacks.get(&name).ok_or_else(|| find::unknown("stack", name.as_str()))?;
         Ok(shown(&state, &name, stack))
     };
     let stacks = match asked.stacks.is_empty() {
-        true => {
-            state.stacks.iter().filter(|(name, _)| sees(name)).map(|(name, stack)| shown(&state, name, stack)).collect()
-        }
+        true => state.stacks.iter().map(|(name, stack)| shown(&state, name, stack)).collect(),
         false => asked.stacks.iter().map(find).collect::<Result<_, _>>()?,
     };
     Ok(pb::ListStacksReply { stacks })
@@ -140,7 +135,7 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
     }
 }
 
-fn spec(state: &State, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<StackSpec, Refusal> {
+fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<StackSpec, Refusal> {
     asked.complete(|name| state.find_service(name).map(|service| service.spec.clone().into()));
     let mut networks = Vec::new();
     for network in asked.networks {
@@ -160,7 +155,7 @@ fn spec(state: &State, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<
             let own = networks.iter().find(|own| own.name.as_str() == name).map(|own| own.name.clone());
             let network = match own {
                 Some(own) => StackNetwork::Own(own),
-                None => StackNetwork::Existing(find::network(state, name, on)?.id),
+                None => StackNetwork::Existing(state.network_for(Right::Use, name, on)?.id),
             };
             let mut found = found.borrow_mut();
             found.push(network);

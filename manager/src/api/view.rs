@@ -14,11 +14,15 @@ use shoal_raft::Leadership;
 use shoal_state::{Container, Network, Node, Service, State, Task, network_mtu, pool::Pool};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::reasons;
+use super::{
+    caller::{Caller, CallerState},
+    reasons,
+};
 use crate::schedule;
 
 /// Removes what the caller must not see.
-pub(super) fn for_caller(caller: super::Caller, mut service: pb::Service) -> pb::Service {
+pub(super) fn for_caller(caller: Caller, state: &CallerState, mut service: pb::Service) -> pb::Service {
+    state.redact(service.update.iter_mut().map(|update| &mut update.message).chain([&mut service.waits_for]));
     if !caller.sees_contents() {
         let earlier = service.earlier.iter_mut().filter_map(|earlier| earlier.spec.as_mut());
         for spec in service.spec.iter_mut().chain(earlier) {
@@ -165,6 +169,12 @@ pub(super) fn container(state: &State, container: &Container) -> pb::Container {
     }
 }
 
+/// Redacts what the container's host has said about it.
+pub(super) fn redacted(state: &CallerState, mut container: pb::Container) -> pb::Container {
+    state.redact(container.status.iter_mut().map(|status| &mut status.message));
+    container
+}
+
 /// The network of an endpoint.
 pub(super) fn attached(state: &State, network: NetworkId) -> pb::Attached {
     match state.networks.get(&network) {
@@ -274,7 +284,15 @@ fn ports(service: &Service) -> Vec<pb::Publish> {
 }
 
 /// Converts tasks, ordered by slot, and within a slot newest first, so that the wanted task is above its history.
-pub(super) fn tasks<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> Vec<pb::Task> {
+pub(super) fn tasks<'a>(state: &CallerState, tasks: impl Iterator<Item = &'a Task>) -> Vec<pb::Task> {
+    let mut shown = with_reasons(state.whole(), tasks);
+    state.redact(
+        shown.iter_mut().flat_map(|task| task.status.iter_mut().map(|it| &mut it.message).chain([&mut task.reason])),
+    );
+    shown
+}
+
+fn with_reasons<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> Vec<pb::Task> {
     let mut tasks: Vec<&Task> = tasks.collect();
     tasks.sort_by_key(|t| {
         (&t.service_name, t.service, t.slot, t.desired == DesiredState::Shutdown, std::cmp::Reverse(t.id))

@@ -11,7 +11,10 @@ use tokio::{
 };
 use tonic::Status;
 
-use super::{caller::Caller, find, reasons, view};
+use super::{
+    caller::{Caller, CallerState},
+    find, reasons, view,
+};
 use crate::{Manager, refusal::Refusal};
 
 /// How often a watch of an unchanged service asks why its tasks stay. That also depends on hosts, other services and the time.
@@ -24,13 +27,8 @@ pub(super) async fn service(
     caller: Caller,
     asked: pb::WatchServiceRequest,
 ) -> Result<Changes, Refusal> {
-    let state = manager.consensus.read().await?;
-    let id = find::visible_service(&state, caller.rights(&state), &asked.service)?.id;
-    let shown = move |reply: pb::WatchServiceReply| pb::WatchServiceReply {
-        service: reply.service.map(|service| view::for_caller(caller, service)),
-        ..reply
-    };
-    Ok(changes(id, manager.consensus.state()).map(move |reply| reply.map(shown)).boxed())
+    let state = caller.read(manager).await?;
+    Ok(changes(caller, find::service(&state, &asked.service)?.id, manager.consensus.state()))
 }
 
 struct Watch {
@@ -43,13 +41,13 @@ struct Watch {
     ended: bool,
 }
 
-fn changes(id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
+fn changes(caller: Caller, id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
     let watch = Watch { states, last_sent: None, blocked: BTreeMap::new(), ended: false };
     stream::unfold(watch, move |mut watch| async move {
         if watch.ended {
             return None;
         }
-        let state = match watch.next(id).await {
+        let state = match watch.next(caller, id).await {
             Ok(state) => state,
             Err(stopped) => {
                 watch.ended = true;
@@ -57,7 +55,7 @@ fn changes(id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
             }
         };
         watch.ended = !state.services.contains_key(&id);
-        let reply = reply(&state, id);
+        let reply = reply(caller, &caller.knowing(Arc::clone(&state)), id);
         watch.last_sent = Some(state);
         let blocked = reply.tasks.iter().filter(|task| task.is_blocked);
         watch.blocked = blocked.map(|task| (task.id, task.reason.clone())).collect();
@@ -68,7 +66,7 @@ fn changes(id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
 
 impl Watch {
     /// Waits for the next state in which this service differs.
-    async fn next(&mut self, id: ServiceId) -> Result<Arc<State>, Status> {
+    async fn next(&mut self, caller: Caller, id: ServiceId) -> Result<Arc<State>, Status> {
         let mut explain_at = Instant::now() + EXPLAIN_INTERVAL;
         loop {
             let state = self.states.borrow_and_update().clone();
@@ -77,7 +75,9 @@ impl Watch {
             }
             if Instant::now() >= explain_at {
                 let blocked = reasons::of(&state, id, shoal_rt::clock::now()).into_iter().filter(|it| it.1.is_blocked);
-                if self.blocked != blocked.map(|(task, reason)| (task.0, reason.text)).collect::<BTreeMap<_, _>>() {
+                let mut blocked: BTreeMap<_, _> = blocked.map(|(task, reason)| (task.0, reason.text)).collect();
+                caller.knowing(Arc::clone(&state)).redact(blocked.values_mut());
+                if self.blocked != blocked {
                     return Ok(state);
                 }
                 explain_at = Instant::now() + EXPLAIN_INTERVAL;
@@ -96,15 +96,17 @@ fn differs(last_sent: &State, now: &State, id: ServiceId) -> bool {
 }
 
 /// The message for one state. After the service is removed, it still has the remaining tasks.
-fn reply(state: &State, id: ServiceId) -> pb::WatchServiceReply {
+fn reply(caller: Caller, known: &CallerState, id: ServiceId) -> pb::WatchServiceReply {
+    // The caller may see this service. Restricting every state to all that the caller sees would cost more.
+    let state = known.whole();
     // A client waits until the wanted tasks are there. A job that does not run again gets none.
     let awaited = |service: pb::Service| match service.has_completed_before {
         true => pb::Service { wanted: 0, ..service },
         false => service,
     };
     pb::WatchServiceReply {
-        service: state.services.get(&id).map(|s| awaited(view::service(state, s))),
-        tasks: view::tasks(state, state.tasks_of_service(id)),
+        service: state.services.get(&id).map(|s| view::for_caller(caller, known, awaited(view::service(state, s)))),
+        tasks: view::tasks(known, state.tasks_of_service(id)),
         index: state.applied.0,
         warnings: shoal_diagnosis::findings::path_warnings(state, id),
     }

@@ -1,15 +1,20 @@
 //! Turns a user's request into a log entry.
 
 use sha2::{Digest as _, Sha256};
-use shoal_common::{Invalid, Level, node::Role, user::Principal};
+use shoal_common::{
+    Invalid, Level,
+    node::Role,
+    user::{Principal, Right},
+};
 use shoal_proto::Call;
 use shoal_rt::clock;
-use shoal_state::{Command, Proposal, Rejection, Reply, RequestId, State};
+use shoal_state::{Command, Object, Proposal, Rejection, Reply, RequestId};
 
-use std::sync::Arc;
-
-use super::caller::Caller;
-use crate::{Manager, refusal::Refusal};
+use super::caller::{Caller, CallerState};
+use crate::{
+    Manager,
+    refusal::{Denial, Refusal},
+};
 
 /// Returns once the change is committed and applied.
 pub(super) async fn write(
@@ -18,29 +23,35 @@ pub(super) async fn write(
     request: RequestId,
     command: Command,
 ) -> Result<Reply, Refusal> {
-    let by = (manager.consensus.state().borrow().level >= Level::HAS_USERS).then_some(caller.actor);
+    let here = caller.read_here(manager);
+    let by = (here.whole().level >= Level::HAS_USERS).then_some(caller.actor);
+    // Only a user can be refused for lack of a grant, so only a user's command is described in advance.
+    let deed = (!here.rights().has(Right::Admin, Object::All)).then(|| here.whole().deed(&command)).flatten();
+    let deed = deed.map(|(action, target)| (action.to_owned(), target));
+    let is_recorded = here.whole().records_refusals();
+    // Holding on to a state would make `apply` copy the rows that it changes.
+    drop(here);
     let proposal = Proposal { by, at: clock::now(), request: Some(request), command };
-    let (_, outcome) = manager.consensus.propose(proposal).await?;
-    Ok(outcome?)
-}
-
-/// The state on this member, which may be behind. With it, [`write_on`] saves a round trip to the other managers.
-pub(super) fn here(manager: &Manager) -> Option<Arc<State>> {
-    Some(manager.consensus.state().borrow().clone())
+    match manager.consensus.propose(proposal).await?.1 {
+        Ok(reply) => Ok(reply),
+        Err(why) if why.is_denial() => Err(Refusal::Denied(Box::new(Denial { why, deed, is_recorded }))),
+        Err(why) => Err(caller.read_here(manager).redact_rejection(why).into()),
+    }
 }
 
 /// Writes the command that `make` derives from a state, and also returns what else `make` returned.
 ///
-/// The first attempt uses the state `first`, which may be stale. If `make` fails or the command is rejected, the next
+/// The first attempt uses the state `first`, which may be stale and saves a round trip to the other managers.
+/// If `make` fails or the command is rejected, the next
 /// attempt reads the newest state. So `make` may resolve names of networks and services in `first`, because these never
 /// change. It must not resolve hostnames in `first`, because hostnames can change.
 pub(super) async fn write_on<T>(
     manager: &Manager,
     caller: Caller,
     request: RequestId,
-    first: Option<Arc<State>>,
+    first: Option<CallerState>,
     tries: u32,
-    make: impl Fn(&State) -> Result<(Command, T), Refusal>,
+    make: impl Fn(&CallerState) -> Result<(Command, T), Refusal>,
 ) -> Result<(Reply, T), Refusal> {
     let mut made = first.and_then(|state| make(&state).ok());
     let mut tried = 0;
@@ -48,14 +59,14 @@ pub(super) async fn write_on<T>(
         let is_newest = made.is_none();
         let (command, also) = match made.take() {
             Some(made) => made,
-            None => make(&*manager.consensus.read().await?)?,
+            None => make(&caller.read(manager).await?)?,
         };
         let answer = write(manager, caller, nth_try(request, tried), command).await;
         tried += 1;
         match answer {
             Ok(reply) => return Ok((reply, also)),
             // Do not retry: a second attempt would add a second refusal to the audit log.
-            Err(forbidden @ Refusal::Rejected(Rejection::Forbidden { .. })) => return Err(forbidden),
+            Err(denied @ Refusal::Denied(_)) => return Err(denied),
             Err(Refusal::Rejected(_)) if !is_newest => {}
             Err(Refusal::Rejected(Rejection::VersionConflict { .. })) if tried < tries => {}
             Err(refusal) => return Err(refusal),

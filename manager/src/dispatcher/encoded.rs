@@ -82,6 +82,7 @@ mod tests {
         let endpoint = Endpoint { network: NETWORK, link: 0, mac: MacAddr::of_v4(ip), v4: Some(ip), v6: None };
         Arc::new(EndpointAssignment {
             may_filter: false,
+            owner: None,
             endpoint,
             node: NodeId(1),
             vtep: "192.0.2.1".parse().unwrap(),

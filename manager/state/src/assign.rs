@@ -179,6 +179,7 @@ fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
         serving: true,
         early: false,
         may_filter: state.level >= Level::PROBES_PATHS,
+        owner: None,
     })
 }
 
@@ -202,6 +203,7 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
         early: task.spec.resolve_early && task.is_live() && !task.gets_traffic(),
         may_filter: state.level >= Level::PROBES_PATHS
             && (task.spec.container.may_filter() || task.spec.sidecars.iter().any(|s| s.container.may_filter())),
+        owner: state.owner_of_task(task).cloned(),
     })
 }
 
@@ -223,6 +225,7 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         // The containers of a pod may set up a firewall in its network stack.
         may_filter: state.level >= Level::PROBES_PATHS
             && (container.spec.container.may_filter() || container.spec.kind == shoal_common::container::Kind::Pod),
+        owner: container.owner.clone(),
     })
 }
 
@@ -257,6 +260,7 @@ pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -
             PolicyMode::Open | PolicyMode::Learn => Allowed::default(),
         },
         is_removed: state.removed.contains_key(&service.id),
+        owner: service.owner.clone(),
     }
 }
 

@@ -5,7 +5,7 @@
 //! content.
 
 use shoal_common::{
-    WorkloadId,
+    Level, WorkloadId,
     user::{Actor, KeyDigest, Origin, Principal},
 };
 use std::{fmt::Display, sync::Arc};
@@ -22,8 +22,8 @@ impl State {
         let refusal = match (command, outcome) {
             (Command::Note { refusal, .. }, _) => refusal.clone(),
             (_, Ok(_)) => None,
-            (_, Err(forbidden @ Rejection::Forbidden { .. })) => Some(forbidden.to_string()),
-            // Other rejections are not recorded: they changed nothing, and do not depend on who asked.
+            (_, Err(forbidden @ Rejection::Forbidden { .. })) if self.records_refusals() => Some(forbidden.to_string()),
+            // A rejection has changed nothing.
             (_, Err(_)) => return None,
         };
         let (action, target) = self.deed(command)?;
@@ -42,6 +42,12 @@ impl State {
             target: cut(&target),
             refusal: refusal.as_deref().map(cut),
         })
+    }
+
+    /// Whether `apply` itself records a command that it refuses for lack of a grant. From level 6 on, the manager that
+    /// took the call does, so that one limit covers all refusals.
+    pub fn records_refusals(&self) -> bool {
+        self.level < Level::CONFINES_TEAMS
     }
 
     pub(crate) fn keep_record(&mut self, record: Arc<Record>) {
@@ -70,7 +76,7 @@ impl State {
     }
 
     /// The action and the target of a command.
-    fn deed<'c>(&self, command: &'c Command) -> Option<(&'c str, String)> {
+    pub fn deed<'c>(&self, command: &'c Command) -> Option<(&'c str, String)> {
         let service =
             |id| self.services.get(id).map_or_else(|| id.to_string(), |service| service.spec.name.to_string());
         let target = match command {
@@ -112,6 +118,8 @@ impl State {
             | Command::DisconnectContainer { container, .. } => self.workload_name(*container),
             Command::UpdateNode { node, .. } | Command::RemoveNode { node, .. } => self.hostname(*node),
             Command::SetRegistry { name, .. } | Command::RemoveRegistry { name } => name.to_string(),
+            Command::GrantLogin { repositories, stacks, .. } => format!("{repositories} {}", listed(stacks)),
+            Command::SetQuota { stacks, .. } => stacks.to_string(),
             Command::RotateJoinToken { role, .. } => role.to_string(),
             Command::RotateCa { step: CaStep::Force } => "--force".to_owned(),
             Command::RotateCa { .. }

@@ -116,6 +116,7 @@ impl State {
         }
         for row in before.removed.diff(&self.removed) {
             touched.networks.extend(both(sides(&row)).flat_map(|service| service.networks()));
+            stale.endpoints.extend(self.endpoints_of_service(key(&row)));
         }
         touched.nodes.extend(self.with_other_claims(before));
         for row in before.networks.diff(&self.networks) {
@@ -292,6 +293,10 @@ impl State {
         }
     }
 
+    fn endpoints_of_service(&self, service: ServiceId) -> impl Iterator<Item = (NetworkId, WorkloadId)> {
+        self.tasks_of_service(service).flat_map(|task| task.endpoints.iter().map(|e| (e.network, task.id)))
+    }
+
     fn service(&self, before: &State, sides: [Option<&Service>; 2], touched: &mut Touched, stale: &mut Stale) {
         let [old, new] = sides;
         for network in both(sides).flat_map(Service::networks).collect::<BTreeSet<_>>() {
@@ -302,6 +307,9 @@ impl State {
             if shown(before, old) != shown(self, new) {
                 touched.networks.insert(network);
             }
+        }
+        if old.and_then(|it| it.owner.as_ref()) != new.and_then(|it| it.owner.as_ref()) {
+            stale.endpoints.extend(both(sides).take(1).flat_map(|service| self.endpoints_of_service(service.id)));
         }
         let published = |service: Option<&Service>| {
             let service = service.filter(|service| service.all_ingress().next().is_some())?;

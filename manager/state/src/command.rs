@@ -24,10 +24,11 @@ use shoal_common::{
     network::NetworkSpec,
     node::{Availability, Liveness, NodeDescription, Role},
     policy::{ObservedFlow, PolicyMode},
-    registry::{RegistryName, RegistrySettings},
+    quota::Resource,
+    registry::{RegistryName, RegistrySettings, Repositories},
     service::{Milestone, ServiceSpec},
     tunnel::Turn,
-    user::Actor,
+    user::{Actor, Stacks},
     views::Views,
 };
 
@@ -277,6 +278,17 @@ pub enum Command {
     },
     RemoveRegistry {
         name: RegistryName,
+    },
+    /// `shoal registry grant` and `revoke`.
+    GrantLogin {
+        repositories: Repositories,
+        stacks: Vec<Stacks>,
+        revokes: bool,
+    },
+    /// `shoal stack quota`. `None` removes a limit, and a resource that is missing keeps its limit.
+    SetQuota {
+        stacks: Stacks,
+        limits: BTreeMap<Resource, Option<u64>>,
     },
     ChangeData {
         change: DataChange,

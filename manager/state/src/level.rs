@@ -37,6 +37,7 @@ impl Command {
                 Level::PULLS_FIRST
             }
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
+            Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
                 if description.boot_id.is_some() || !description.unplugged.is_empty() =>
@@ -179,6 +180,9 @@ impl Command {
             Command::RemoveFiles { .. } => "RemoveFiles",
             Command::SetRegistry { .. } => "SetRegistry",
             Command::RemoveRegistry { .. } => "RemoveRegistry",
+            Command::GrantLogin { revokes: false, .. } => "GrantLogin",
+            Command::GrantLogin { revokes: true, .. } => "RevokeLogin",
+            Command::SetQuota { .. } => "SetQuota",
             Command::ChangeData { .. } => "ChangeData",
             Command::ReportPreparations { .. } => "ReportPulls",
             Command::ReportPaths { .. } => "ReportPaths",
@@ -269,6 +273,9 @@ impl State {
         if from < Level::KEEPS_VERSIONS && to >= Level::KEEPS_VERSIONS {
             self.adopt_versions();
             self.adopt_tasks();
+        }
+        if from < Level::CONFINES_TEAMS && to >= Level::CONFINES_TEAMS {
+            self.adopt_owners();
         }
         Ok(Reply::Done)
     }

@@ -39,7 +39,7 @@ pub use command::{
 pub use digest::digest;
 pub use first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
-pub use rights::{Object, Rights};
+pub use rights::{HiddenNames, Object, Rights};
 pub use state::{
     Claim, Cluster, Container, Data, Event, File, FileVersion, Floating, Former, Guest, Happened, Key, Network, Node,
     Policy, Preparation, Record, Rotation, Service, Stack, State, Subject, Task, TaskSpec, UpdateStatus, User,

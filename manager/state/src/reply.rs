@@ -182,6 +182,23 @@ pub enum Rejection {
          remove that first, grant deploy:{stack} to {user}, or give the stack a name without '_'"
     )]
     NamesInUse { stack: Name, holder: String, user: String },
+    #[error(
+        "{caller} may not use the cluster's login for {repository}; an admin can allow it: shoal registry grant \
+         {repository} STACK"
+    )]
+    LoginNotGranted { caller: String, repository: String },
+    #[error(
+        "stack {stacks} would exceed its quota of {resource}: it has {has}, would have {needs}, and may have {most}; see \
+         'shoal stack quota'"
+    )]
+    OverQuota { stacks: String, resource: String, has: String, needs: String, most: String },
+}
+
+impl Rejection {
+    /// Whether the caller lacks a right.
+    pub fn is_denial(&self) -> bool {
+        matches!(self, Self::Forbidden { .. } | Self::LoginNotGranted { .. })
+    }
 }
 
 fn not_of_stack(kind: &str, name: &str, stack: &Name, owner: Option<&Name>) -> String {

@@ -1,24 +1,31 @@
-//! What a user may do to an object. Rights are granted for stacks, so each object has to be placed in one:
+//! What a user may do to an object. Rights are granted for stacks, and [`stacks`] places each object in one.
 //!
-//! - What a stack has created belongs to that stack.
-//! - Anything else goes by its name, as Compose writes it: `shop_data` belongs to `shop`. If several stacks fit
-//!   (`shop`, `shop_eu`), the longest one takes it from the shorter ones, while it exists or has left volumes.
+//! A user's command is judged twice. [`commands`] judges what it asks for, before it can fail in a way that tells of
+//! another stack. [`effect`] judges every row that it has changed. What a user reads comes from [`restrict`].
 
 mod commands;
+mod effect;
+mod images;
 mod names;
+mod pools;
+mod redact;
+mod restrict;
 mod specs;
+mod stacks;
 
 use shoal_common::{
-    Name, ServiceId,
+    Level, ServiceId,
     file::{FileKind, FileName},
     user::{Access, Grant, Principal, Right, Stacks},
 };
-use std::sync::LazyLock;
+use std::{net::IpAddr, sync::LazyLock};
 
 use crate::{
     reply::Rejection,
-    state::{Network, Service, Stack, State, Task, User},
+    state::{Container, Network, Service, State, Task, User},
 };
+
+pub use redact::HiddenNames;
 
 static EMPTY: LazyLock<State> = LazyLock::new(State::default);
 
@@ -32,8 +39,28 @@ pub enum Object<'a> {
     Service(ServiceId, &'a str),
     Network(&'a Network),
     File(&'a (FileKind, FileName)),
-    /// A volume, a standalone container, or something that does not exist.
+    Volume(&'a str),
+    /// A floating address.
+    Address(IpAddr),
+    /// A standalone container, or something that does not exist.
     Named(&'a str),
+}
+
+impl<'a> Object<'a> {
+    pub(crate) fn name(self) -> Option<&'a str> {
+        match self {
+            Self::All | Self::Address(_) => None,
+            Self::Stack(name) | Self::Service(_, name) | Self::Volume(name) | Self::Named(name) => Some(name),
+            Self::Network(network) => Some(network.name().as_str()),
+            Self::File((_, name)) => Some(name.as_str()),
+        }
+    }
+}
+
+impl<'a> From<&'a Container> for Object<'a> {
+    fn from(container: &'a Container) -> Self {
+        Self::Named(container.spec.name.as_str())
+    }
 }
 
 impl<'a> From<&'a Service> for Object<'a> {
@@ -104,7 +131,16 @@ impl<'a> Rights<'a> {
     pub fn has(self, right: Right, object: Object<'_>) -> bool {
         // Check for a grant on all stacks first, because finding an object's stack reads all stacks.
         self.has_grant(right, |stacks| *stacks == Stacks::All)
-            || self.stacks_of(object).into_iter().any(|stack| self.has_grant(right, |stacks| stacks.contain(stack)))
+            || self
+                .state
+                .stacks_of(object)
+                .into_iter()
+                .any(|stack| self.has_grant(right, |stacks| stacks.contain(stack)))
+    }
+
+    /// Whether the caller belongs to a team: there are stacks that it may not deploy.
+    pub fn is_confined(self) -> bool {
+        !self.has(Right::Deploy, Object::All)
     }
 
     pub fn sees<'o>(self, object: impl Into<Object<'o>>) -> bool {
@@ -121,14 +157,24 @@ impl<'a> Rights<'a> {
         if self.has(right, object) {
             return Ok(());
         }
-        let named = self.stacks_of(object).first().and_then(|stack| stack.parse().ok());
+        // The name of a stack that the caller does not know is shown only if it is a part of the object's name.
+        let is_told = |stack: &&str| self.knows_of(object) || object.name().is_some_and(|it| it.starts_with(stack));
+        let named = self.state.stacks_of(object).into_iter().next().filter(is_told).and_then(|it| it.parse().ok());
         let stacks = named.filter(|_| !right.is_global()).map_or(Stacks::All, Stacks::Named);
-        let caller = match self.holder {
+        Err(Rejection::Forbidden { caller: self.caller(), grant: Grant { right, stacks }, what: what.to_string() })
+    }
+
+    fn caller(self) -> String {
+        match self.holder {
             Holder::User(user) => format!("user {}", user.name),
             Holder::Socket(_) => "this socket".to_owned(),
             Holder::Nobody => "an unknown user".to_owned(),
-        };
-        Err(Rejection::Forbidden { caller, grant: Grant { right, stacks }, what: what.to_string() })
+        }
+    }
+
+    /// Whether the rules of level 6 apply. Below it, every manager has to judge as the release before did.
+    fn confines(self) -> bool {
+        self.state.level >= Level::CONFINES_TEAMS
     }
 
     fn has_grant(self, right: Right, fits: impl Fn(&Stacks) -> bool) -> bool {
@@ -137,32 +183,5 @@ impl<'a> Rights<'a> {
             Holder::User(user) => user.grants.iter().any(|grant| grant.right.includes(right) && fits(&grant.stacks)),
             Holder::Nobody => false,
         }
-    }
-
-    /// The stacks that an object belongs to, the shortest name first. A grant for any of them is enough.
-    fn stacks_of<'o>(self, object: Object<'o>) -> Vec<&'o str>
-    where
-        'a: 'o,
-    {
-        let owner = |owns: &dyn Fn(&Stack) -> bool, name: &'o str| {
-            let owner = self.state.stacks.iter().find(|(_, stack)| owns(stack));
-            owner.map_or_else(|| self.stacks_by_name(name), |(owner, _)| vec![owner.as_str()])
-        };
-        match object {
-            Object::All | Object::File((FileKind::Login, _)) => Vec::new(),
-            Object::Stack(name) => vec![name],
-            Object::Service(id, name) => owner(&|stack| stack.services.contains(&id), name),
-            Object::Network(network) => owner(&|stack| stack.networks.contains(&network.id), network.name().as_str()),
-            Object::File(key) => owner(&|stack| stack.files.contains(key), key.1.as_str()),
-            Object::Named(name) => self.stacks_by_name(name),
-        }
-    }
-
-    fn stacks_by_name(self, name: &str) -> Vec<&str> {
-        let mut fitting: Vec<&str> = name.match_indices('_').map(|(at, _)| &name[..at]).chain([name]).collect();
-        let exists = |stack: &&str| stack.parse().is_ok_and(|name: Name| self.state.owns_names(&name));
-        // Only proper prefixes count. Otherwise a stack `shop_db` would take the service `db` from the stack `shop`.
-        let longest = fitting[..fitting.len() - 1].iter().rposition(exists);
-        fitting.split_off(longest.unwrap_or(0))
     }
 }

@@ -109,6 +109,11 @@ impl<R: Row> Rows<R> {
         })
     }
 
+    /// A copy with some of the rows.
+    pub(crate) fn filtered(&self, keeps: impl Fn(&R) -> bool) -> Self {
+        Self::of(self.rows.iter().filter(|(_, row)| keeps(row)).map(|(id, row)| (*id, Arc::clone(row))).collect())
+    }
+
     /// Whether the index matches the rows.
     pub(crate) fn is_indexed(&self) -> bool {
         self.index == Self::of(self.rows.clone()).index

@@ -9,6 +9,7 @@ mod file;
 mod history;
 mod network;
 mod node;
+mod owner;
 mod preparation;
 mod reach;
 mod record;
@@ -35,7 +36,8 @@ use shoal_common::{
     directory::HostPaths,
     file::{FileKind, FileName},
     node::Role,
-    registry::{RegistryName, RegistrySettings},
+    quota::Quota,
+    registry::{RegistryName, RegistrySettings, Repositories},
     service::{
         HostVolumes,
         generic::{Given, Need, Offer},
@@ -43,7 +45,7 @@ use shoal_common::{
     task::Slot,
     trust::Trust,
     tunnel::Turn,
-    user::KeyDigest,
+    user::{KeyDigest, Stacks},
     views::Views,
 };
 
@@ -63,6 +65,8 @@ use history::History;
 pub use history::{Event, Happened, Subject, Workload};
 pub use network::{Network, NetworkKey};
 pub use node::{Node, NodeKey};
+pub use owner::Shared;
+pub(crate) use owner::labelled_stack;
 pub use preparation::Preparation;
 pub use reach::{Floating, Policy};
 pub use record::Record;
@@ -136,6 +140,15 @@ pub struct State {
     pub users: Table<UserId, Arc<User>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub keys: Table<KeyDigest, Key>,
+    /// The stacks that own volumes and floating addresses. Empty before level 6.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub owners: Table<Shared, BTreeSet<Name>>,
+    /// The stacks for which the cluster's logins may be used.
+    #[serde(default, skip_serializing_if = "Index::is_empty")]
+    pub login_grants: Index<(Repositories, Stacks)>,
+    /// The stacks that a key covers share its quota.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub quotas: Table<Stacks, Quota>,
     /// The newest records, oldest first.
     #[serde(default, skip_serializing_if = "imbl::Vector::is_empty")]
     pub audit: imbl::Vector<Arc<Record>>,

@@ -17,7 +17,11 @@ pub fn sides<'a, V>(row: &DiffItem<'a, 'a, impl Ord, V>) -> [Option<&'a V>; 2] {
 }
 
 pub fn key<K: Copy + Ord, V>(row: &DiffItem<'_, '_, K, V>) -> K {
+    *key_of(row)
+}
+
+pub fn key_of<'a, K, V>(row: &DiffItem<'a, 'a, K, V>) -> &'a K {
     match row {
-        DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { new: (key, _), .. } => **key,
+        DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { new: (key, _), .. } => key,
     }
 }

@@ -184,6 +184,7 @@ fn service(s: pb::ServiceAssignment) -> Result<((NetworkId, ServiceId), ServiceA
         ports: ports("ports", s.ports)?,
         allowed: allowed(&s.allow_from, &s.allow_to)?,
         is_removed: s.is_removed,
+        owner: s.owner.map(TryInto::try_into).transpose()?,
     };
     Ok(((id("network", s.network, NetworkId)?, id("service", s.service, ServiceId)?), value))
 }
@@ -201,6 +202,7 @@ fn service_entry(((network, service), s): ((NetworkId, ServiceId), ServiceAssign
         allow_from: texts(s.allowed.from),
         allow_to: texts(s.allowed.to),
         is_removed: s.is_removed,
+        owner: s.owner.map(Into::into),
     }
 }
 

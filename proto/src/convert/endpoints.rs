@@ -6,6 +6,7 @@ use prost::{Message as _, bytes::Bytes};
 use shoal_common::{
     Invalid, MacAddr, NetworkId, NodeId, ServiceId, Vtep, WorkloadId,
     assignment::{EndpointAssignment, MapDelta},
+    owner::Owner,
     task::Endpoint,
 };
 use std::{
@@ -14,7 +15,7 @@ use std::{
     sync::Arc,
 };
 
-use super::field::{Inside, gone, id, map, not_empty, required};
+use super::field::{Inside, gone, id, map, not_empty, parsed, required};
 
 type Rows = MapDelta<WorkloadId, Arc<EndpointAssignment>>;
 
@@ -69,12 +70,13 @@ fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId
         serving: e.serving,
         may_filter: e.may_filter,
         early: e.early,
+        owner: e.owner.map(Owner::try_from).transpose()?,
     };
     Ok((id("task", e.task, WorkloadId)?, Arc::new(value)))
 }
 
 fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::EndpointAssignment {
-    let EndpointAssignment { endpoint, node, vtep, service, task_name, aliases, serving, may_filter, early } =
+    let EndpointAssignment { endpoint, node, vtep, service, task_name, aliases, serving, may_filter, early, owner } =
         Arc::unwrap_or_clone(e);
     let is_derived = derived(endpoint.v4, endpoint.v6) == Some(endpoint.mac);
     pb::EndpointAssignment {
@@ -91,6 +93,21 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         serving,
         may_filter,
         early,
+        owner: owner.map(Into::into),
+    }
+}
+
+impl TryFrom<pb::Owner> for Owner {
+    type Error = Invalid;
+
+    fn try_from(owner: pb::Owner) -> Result<Self, Invalid> {
+        Ok(Self { stack: parsed("owner.stack", &owner.stack)?, is_team: owner.is_team })
+    }
+}
+
+impl From<Owner> for pb::Owner {
+    fn from(owner: Owner) -> Self {
+        Self { stack: owner.stack.into(), is_team: owner.is_team }
     }
 }
 
@@ -145,6 +162,7 @@ mod tests {
             aliases: vec![],
             serving: true,
             early: false,
+            owner: Some(Owner { stack: "shop".parse().unwrap(), is_team: true }),
         })
     }
 

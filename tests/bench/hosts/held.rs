@@ -148,6 +148,7 @@ mod tests {
             let ip = Ipv4Addr::new(10, 0, 0, 2);
             let row = EndpointAssignment {
                 may_filter: false,
+                owner: None,
                 endpoint: Endpoint { network: BLUE, link: 0, mac: MacAddr::of_v4(ip), v4: Some(ip), v6: None },
                 node: NodeId(3),
                 vtep: [198, 18, 0, 1].into(),

@@ -393,6 +393,14 @@ fn no_loop_of_the_daemon_runs_without_an_owner() {
     assert_eq!(found, may, "run loops with shoal_rt::Tasks::forever, and the tasks of one client with tasks::detached");
 }
 
+/// Every other handler reads a `CallerState`, which has only what its caller may see.
+#[test]
+fn only_handlers_for_admins_and_hosts_read_the_whole_state() {
+    let may = "backup caller cluster diagnosis/snapshot host/events host/guest host/task node registry users";
+    let may: BTreeSet<String> = may.split(' ').map(|file| format!("manager/src/api/{file}.rs")).collect();
+    assert_eq!(BTreeSet::from_iter(files_with(&["manager/src/api"], &["consensus.read()"])), may);
+}
+
 #[test]
 fn the_objects_of_docker_are_types() {
     assert_none(files_with(&["daemon/docker", "daemon/src/http/docker"], &["json!("]));

@@ -41,6 +41,7 @@ mod shutdown;
 mod sockets;
 mod stacks;
 mod survive;
+mod teams;
 mod translated;
 mod update;
 mod users;

@@ -434,7 +434,7 @@ proptest! {
 }
 
 /// The records of an answer, sorted, and its code.
-fn told(zone: &Zone, name: &str, wanted: RecordType, scope: &Scope) -> Option<(ResponseCode, Vec<String>)> {
+pub(super) fn told(zone: &Zone, name: &str, wanted: RecordType, scope: &Scope) -> Option<(ResponseCode, Vec<String>)> {
     match answer(&query(name, wanted).to_vec().unwrap(), Transport::Tcp, scope, zone, 0) {
         Outcome::Reply(bytes) => {
             let reply = Message::from_vec(&bytes).unwrap();

@@ -6,7 +6,7 @@ use shoal_common::{
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{Network, Offer, OwnerId};
+use super::{Network, Offer, OwnerId, Rank};
 
 /// A task of a service, or a standalone container.
 #[derive(Debug, Clone, Copy)]
@@ -58,9 +58,14 @@ impl Network {
         })
     }
 
+    /// The rank of the answer of [`Self::tasks_behind`].
+    pub(crate) fn rank_of(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<Rank> {
+        self.owners(name, asks).map(|(rank, _)| rank)
+    }
+
     /// The serving tasks that a name leads to: those of a service (VIP or dnsrr), or a standalone container.
-    pub(crate) fn tasks_behind(&self, name: &[u8]) -> impl Iterator<Item = Task<'_>> {
-        self.owners(name).into_iter().flatten().flat_map(|owner| {
+    pub(crate) fn tasks_behind(&self, name: &[u8], asks: Option<WorkloadId>) -> impl Iterator<Item = Task<'_>> {
+        self.owners(name, asks).into_iter().flat_map(|(_, owners)| owners).flat_map(|owner| {
             let (one, service) = match owner.of {
                 OwnerId::Endpoint(id) => (self.task(id).filter(|task| task.endpoint.is_named()), None),
                 OwnerId::Service(id) | OwnerId::Tasks(id) => (None, Some(id)),
@@ -69,9 +74,13 @@ impl Network {
         })
     }
 
-    /// All tasks and containers that serve.
-    pub(crate) fn all_tasks(&self) -> impl Iterator<Item = Task<'_>> {
-        self.endpoints.keys().filter_map(|id| self.task(*id)).filter(|task| task.endpoint.is_named())
+    /// All tasks and containers that serve, and that the asker may know of.
+    pub(crate) fn all_tasks(&self, asks: Option<WorkloadId>) -> impl Iterator<Item = Task<'_>> {
+        self.endpoints
+            .keys()
+            .filter(move |id| self.shows(**id, asks))
+            .filter_map(|id| self.task(*id))
+            .filter(|task| task.endpoint.is_named())
     }
 
     /// The addresses of the hosts that have endpoints of the network.

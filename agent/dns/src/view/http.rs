@@ -125,7 +125,7 @@ fn kind(ip: IpAddr) -> &'static str {
 fn enumerate(scope: &Scope, zone: &Zone, domain: &Domain) -> Value {
     // A task on several networks is one task.
     let mut tasks = BTreeMap::new();
-    for task in zone.visible(scope).flat_map(|network| network.all_tasks()) {
+    for task in zone.visible(scope).flat_map(|network| network.all_tasks(scope.task)) {
         let (_, records) = tasks.entry(task.id).or_insert_with(|| (name(&task), BTreeSet::new()));
         records.extend(records_of(&task, domain));
     }
@@ -138,7 +138,7 @@ fn enumerate(scope: &Scope, zone: &Zone, domain: &Domain) -> Value {
 
 /// All records, by type and name.
 fn transfer(scope: &Scope, zone: &Zone, domain: &Domain) -> Value {
-    let tasks = zone.visible(scope).flat_map(|network| network.all_tasks());
+    let tasks = zone.visible(scope).flat_map(|network| network.all_tasks(scope.task));
     let mut records: BTreeSet<Printed> = tasks.flat_map(|task| records_of(&task, domain)).collect();
     let masters = (0..zone.managers.len()).map(|nth| format!("master{nth}"));
     let others = ["leader", "master", "slave", "ns1", "shoal", "_leader._tcp", "_leader._udp", "_framework._tcp.shoal"];

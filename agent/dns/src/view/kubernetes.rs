@@ -49,7 +49,8 @@ pub(super) fn find(
         [namespace, b"svc" | b"pod"] => networks(zone, scope, namespace).next().map(|_| Records::default()),
         [address, namespace, b"pod"] => {
             let ip = address_of(address)?;
-            let found = networks(zone, scope, namespace).any(|network| network.task_at(ip).is_some());
+            let found = networks(zone, scope, namespace)
+                .any(|network| network.task_at(ip).is_some_and(|task| network.shows(task.id, scope.task)));
             found.then(|| Records::of_addresses([ip]))
         }
         [ref below @ .., namespace, b"svc"] => {
@@ -58,7 +59,10 @@ pub(super) fn find(
             // As for cluster names, use the first network that has the address family, or else the first that has the
             // name.
             let mut first = None;
-            for records in networks(zone, scope, namespace).filter_map(found) {
+            let service = Labels::join([*below.last()?])?.key();
+            for records in
+                Zone::best_for(networks(zone, scope, namespace), &service, scope.task).into_iter().filter_map(found)
+            {
                 if records.has_family(wanted) {
                     return Some(records);
                 }
@@ -72,7 +76,7 @@ pub(super) fn find(
 
 /// The reverse (PTR) name for the address of a service or of a serving task (§2.3.3, §2.4.3).
 pub(super) fn pointer(zone: &Zone, scope: &Scope, domain: &Domain, ip: IpAddr) -> Option<Name> {
-    let (network, own) = zone.visible(scope).find_map(|network| Some((network, network.pointer(ip)?)))?;
+    let (network, own) = zone.visible(scope).find_map(|network| Some((network, network.pointer(ip, scope.task)?)))?;
     let parent: Vec<&[u8]> =
         [&*network.name, b"svc"].into_iter().chain(domain.as_str().split('.').map(str::as_bytes)).collect();
     match network.task_at(ip) {
@@ -83,7 +87,7 @@ pub(super) fn pointer(zone: &Zone, scope: &Scope, domain: &Domain, ip: IpAddr) -
     }
 }
 
-fn networks<'z>(zone: &'z Zone, scope: &'z Scope, namespace: &'z [u8]) -> impl Iterator<Item = &'z Network> {
+fn networks<'z>(zone: &'z Zone, scope: &'z Scope, namespace: &'z [u8]) -> impl Iterator<Item = &'z Network> + Clone {
     zone.visible(scope).filter(move |network| namespace == b"default" || *network.name == *namespace)
 }
 

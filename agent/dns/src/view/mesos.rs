@@ -88,12 +88,11 @@ fn tasks<'z>(zone: &'z Zone, scope: &'z Scope, label: &[u8]) -> Vec<Task<'z>> {
     let Some(key) = Labels::join([label]).map(|label| label.key()) else { return Vec::new() };
     // Extract the task's ID if the label is a canonical name: 17 in `web-17-s3`.
     let id = std::str::from_utf8(label).ok().and_then(|label| label.rsplit('-').nth(1)?.parse().ok()).map(WorkloadId);
-    let found = zone.visible(scope).flat_map(|network| {
-        let named = id.and_then(|id| network.task(id));
-        let named = named.filter(|task| task.endpoint.is_named() && canonical(task).as_bytes() == label);
-        network.tasks_behind(&key).chain(named).collect::<Vec<_>>()
-    });
-    found.collect()
+    let named =
+        zone.visible(scope).filter_map(|network| network.task(id?).filter(|task| network.shows(task.id, scope.task)));
+    let named = named.filter(|task| task.endpoint.is_named() && canonical(task).as_bytes() == label);
+    let networks = Zone::best_for(zone.visible(scope), &key, scope.task).into_iter();
+    networks.flat_map(|network| network.tasks_behind(&key, scope.task).collect::<Vec<_>>()).chain(named).collect()
 }
 
 /// SRV records of the named ports of tasks.

@@ -64,11 +64,21 @@ fn entry(family: u8, chain: &[u8]) -> Option<Entry> {
     const NFTA_CHAIN_NAME: u16 = 3;
     const NFTA_CHAIN_HOOK: u16 = 4;
     const NFTA_CHAIN_POLICY: u16 = 5;
+    const NFTA_CHAIN_TYPE: u16 = 7;
     const NFTA_HOOK_HOOKNUM: u16 = 1;
+    const NFTA_HOOK_PRIORITY: u16 = 2;
+    const NF_IP_PRI_NAT_DST: i32 = -100;
+    const NF_INET_PRE_ROUTING: u32 = 0;
     const NF_INET_LOCAL_IN: u32 = 1;
     const NF_INET_FORWARD: u32 = 2;
     const NF_DROP: u32 = 0;
-    let hook = match number(attribute(chain, NFTA_CHAIN_HOOK)?, NFTA_HOOK_HOOKNUM)? {
+    let hook = attribute(chain, NFTA_CHAIN_HOOK)?;
+    let hook = match number(hook, NFTA_HOOK_HOOKNUM)? {
+        // Chains of the type `nat` may have thousands of rules, and do not filter.
+        NF_INET_PRE_ROUTING if attribute(chain, NFTA_CHAIN_TYPE) == Some(b"filter\0") => {
+            let is_early = number(hook, NFTA_HOOK_PRIORITY)?.cast_signed() < NF_IP_PRI_NAT_DST;
+            if is_early { Hook::Arriving } else { Hook::Translated }
+        }
         NF_INET_LOCAL_IN => Hook::Input,
         NF_INET_FORWARD => Hook::Forward,
         _ => return None,

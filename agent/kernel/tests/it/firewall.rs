@@ -13,7 +13,7 @@ use shoal_common::{
 };
 use shoal_plan::{
     Firewall, Namespace, Ns, Op, World,
-    firewall::{Outside, cutting_off},
+    firewall::{Outside, cutting_off, dark_ports},
     plan,
 };
 use std::net::{IpAddr, Ipv4Addr};
@@ -274,6 +274,50 @@ async fn a_rule_that_cuts_containers_off_is_named_and_no_other() {
         // The kernel agrees. It sends few ICMP errors per second, so only connections that must work are tried.
         assert!(what == out || call(&a, task(31), (THERE, PORT)).is_ok(), "{rules}");
         assert!(!what.is_empty() || call(&b, Ns::Host, (HERE, 8080)).is_ok(), "{rules}");
+        a.run(Ns::Host, "nft delete table inet mine; iptables-nft -F; iptables-legacy -F");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rule_that_closes_a_published_port_to_every_client_is_named() {
+    let [a, b] = hosts();
+    let assignment = cluster().assignment(1);
+    converge(&a, &assignment).await;
+    echo(&a, task(31), (v4_in(BRIDGE, 31), PORT));
+    let nft =
+        |hook: &str, rule: &str| format!("nft 'table inet mine {{ chain c {{ type filter hook {hook}; {rule}; }}; }}'");
+    let mut cases = vec![
+        (nft("forward priority 0", "meta l4proto tcp ct original proto-dst 8080 drop"), Some(8080)),
+        (nft("forward priority 0", "meta l4proto tcp ct original proto-dst 8090 drop"), Some(8090)),
+        (nft("forward priority 0", "meta l4proto tcp ct original proto-dst 9000-9100 drop"), Some(9080)),
+        (nft("forward priority 0", "tcp dport 80 drop"), Some(8080)),
+        (nft("prerouting priority raw", "iifname wire0 tcp dport 8080 drop"), Some(8080)),
+        (nft("prerouting priority 0", "tcp dport 80 drop"), Some(8080)),
+        // The port is translated by then.
+        (nft("prerouting priority 0", "tcp dport 8080 drop"), None),
+        (nft("forward priority 0", "tcp dport 8080 drop"), None),
+        (nft("prerouting priority raw", "ip saddr 198.51.100.7 tcp dport 8080 drop"), None),
+        (nft("prerouting priority raw", "udp dport 8080 drop"), None),
+    ];
+    for version in VERSIONS {
+        let close =
+            |ports: &str| format!("iptables-{version} -I FORWARD -p tcp -m conntrack --ctorigdstport {ports} -j DROP");
+        cases.extend([(close("8079:8080"), Some(8080)), (close("8081"), None)]);
+    }
+    for (rule, dark) in cases {
+        a.run(Ns::Host, &rule);
+        let (tables, wire) = (a.kernel.foreign_rules().await.unwrap(), "wire0".parse().unwrap());
+        let found = dark_ports(
+            &tables,
+            &crate::fixture::cluster::wanted(&assignment),
+            Outside { way_out: &wire, underlay: &wire },
+        );
+        let said = found.as_ref().map_or("", |found| found.message());
+        assert!(
+            dark.map_or(said.is_empty(), |port| said.starts_with("rule 1 of") && said.contains(&format!("{port}/tcp"))),
+            "{rule}: {said}"
+        );
+        assert!(dark == Some(8080) || call(&b, Ns::Host, (HERE, 8080)).is_ok(), "{rule}");
         a.run(Ns::Host, "nft delete table inet mine; iptables-nft -F; iptables-legacy -F");
     }
 }

@@ -116,6 +116,9 @@ async fn nft_lists_our_tables_like_its_own() {
         internal: false,
         icc: true,
         masquerade: true,
+        teams: [["172.20.7.2", "fd00:70::2"], ["172.20.7.3", "172.20.7.4"], ["172.20.7.5", "fd00:70::5"]]
+            .map(|team| team.iter().map(|ip| ip.parse().unwrap()).collect())
+            .into(),
     };
     let shut = nft::Bridge { icc: false, masquerade: false, ..open.clone() };
     let quiet = nft::Bridge { internal: true, ..open.clone() };
@@ -223,6 +226,7 @@ async fn nft_lists_our_tables_like_its_own() {
         v4: (last != 13).then(|| v4(last.into())),
         v6: Some(v6(last.into())).filter(|_| has_v6),
         alone,
+        team: (last < 13).then(|| "shop".parse().unwrap()),
         bridge: Some(MacAddr([2, 0x42, 10, 0, 9, last % 2])),
         published: BTreeSet::new(),
     };
@@ -358,6 +362,7 @@ async fn a_changed_table_equals_one_that_was_written_whole() {
         v4: Some(v4(last.into())),
         v6: None,
         alone: false,
+        team: None,
         bridge: Some(MacAddr([2, 0x42, 10, 0, 9, 1])),
         published: published.iter().map(|port| (Protocol::Tcp, *port)).collect(),
     };

@@ -1,9 +1,10 @@
 //! Bridge networks: each has a bridge in the host's namespace, with a port for each container.
 
 use shoal_common::{
-    LinkName, NetworkId, WorkloadId, assignment::NetworkAssignment, network::BridgeOptions, task::Endpoint,
+    LinkName, Name, NetworkId, WorkloadId, assignment::NetworkAssignment, network::BridgeOptions, owner::Owner,
+    task::Endpoint,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Context, gateway_mac, gateways, guarded_port, has_v6, on_host::HostBuilder, ports::Ports};
 use crate::{
@@ -50,6 +51,13 @@ pub(super) fn on_host(
     // This setting also lets containers send to 127.0.0.1 of their host. The host's table blocks that.
     let loopback = if host.ports.loopback.contains(&name) { "1" } else { "0" };
     host.set(format!("net/ipv4/conf/{name}/route_localnet"), loopback);
+    let endpoints = cx.endpoints(id);
+    let team_of = |id: WorkloadId| Owner::team(endpoints.get(&id).filter(|_| options.is_default)?.owner.as_ref());
+    let mut teams: BTreeMap<Option<&Name>, nft::Addresses> = BTreeMap::new();
+    if options.is_default && endpoints.keys().any(|id| team_of(*id).is_some()) {
+        cx.on(id).for_each(|(id, endpoint)| teams.entry(team_of(id)).or_default().extend(endpoint.addresses()));
+    }
+    let are_apart = teams.len() > 1;
     host.table.bridges.insert(
         name.to_string(),
         nft::Bridge {
@@ -57,6 +65,7 @@ pub(super) fn on_host(
             internal: network.internal,
             icc: options.icc,
             masquerade: options.masquerade,
+            teams: teams.into_values().filter(|_| are_apart).collect(),
         },
     );
     for (task, endpoint) in cx.on(id) {
@@ -65,9 +74,9 @@ pub(super) fn on_host(
         host.alive.extend(ips.map(|ip| Backend { ip, port: None }));
         let port = host.containers.get(&task).and_then(|container| container.host_ports.get(&endpoint.link));
         let Some((port, link)) = port else { continue };
-        let published = if options.icc { published(host.ports, endpoint) } else { BTreeSet::new() };
+        let published = if options.icc && !are_apart { published(host.ports, endpoint) } else { BTreeSet::new() };
         let guard = guarded_port(port, endpoint, network);
-        host.guarded.push(nft::Port { alone: !options.icc, published, ..guard });
+        host.guarded.push(nft::Port { alone: !options.icc, team: team_of(task).cloned(), published, ..guard });
         host.add(port.clone(), link.clone());
     }
     host.add(name, link(cx, network, options));

@@ -353,6 +353,7 @@ fn guarded_port(link: &LinkName, endpoint: &Endpoint, network: &NetworkAssignmen
         v4: endpoint.v4,
         v6: endpoint.v6,
         alone: false,
+        team: None,
         bridge: gateway_mac(network),
         published: BTreeSet::new(),
     }

@@ -4,10 +4,7 @@ use ipnet::IpNet;
 use shoal_common::{LinkName, condition::Condition, finding::Code};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::{
-    Hook, Ruleset,
-    rules::{Packet, RuleLocation},
-};
+use super::{Hook, Ruleset, rules::Packet};
 use crate::{
     names,
     nft::{Family, Ip, Protocol},
@@ -34,11 +31,8 @@ pub fn cutting_off(tables: &[Ruleset], desired: &World, outside: Outside<'_>) ->
     let host = desired.namespaces.get(&Ns::Host)?;
     let mut packets = forwarded(host, outside.way_out).chain(encapsulated(desired, outside.underlay));
     packets.find_map(|packet| {
-        let (table, RuleLocation { chain, rule }) =
-            tables.iter().find_map(|table| Some((table, table.refuses(&packet)?)))?;
-        let rule = rule.map_or_else(|| "the policy".to_owned(), |number| format!("rule {number}"));
-        let (chain, table) = (chain.escape_debug(), table.name.escape_debug());
-        let message = format!("{rule} of chain {chain} in table {table} refuses {}", packet.remedy());
+        let place = tables.iter().find_map(|table| Some(table.refuses(&packet)?.within(table)))?;
+        let message = format!("{place} refuses {}", packet.remedy());
         Some(Condition::warning(Code::FirewallBlocks, &message))
     })
 }
@@ -71,12 +65,13 @@ fn forwarded<'a>(host: &'a Namespace, way_out: &'a LinkName) -> impl Iterator<It
             from: container,
             to: Some(outside),
             port: Some(OUTSIDE_PORT),
+            asked_port: None,
             is_answer: false,
             is_translated: false,
         };
         let (input, output) = (out.output.clone(), out.input.clone());
         let back = Packet { input, output, from: out.to, to: out.from, port: None, is_answer: true, ..out.clone() };
-        // Leave the addresses open: a firewall that admits only some clients or ports does so on purpose.
+        // Leave the addresses open: a firewall that admits only some clients does so on purpose.
         let published = Packet { from: None, to: None, is_answer: false, is_translated: true, ..back.clone() };
         let leads = host.tables.get(&Family::Inet).and_then(|table| table.leads.as_ref());
         let is_published = leads.is_some_and(|leads| leads.iter().any(|lead| gateway.contains(&lead.ip)));
@@ -98,6 +93,7 @@ fn encapsulated<'a>(desired: &'a World, underlay: &'a LinkName) -> impl Iterator
             from: Some(link.fdb.get_min()?.dst),
             to: Some(local),
             port: Some(port),
+            asked_port: None,
             is_answer: false,
             is_translated: false,
         })

@@ -46,6 +46,10 @@ pub struct Chain {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hook {
+    /// `prerouting`, before the destination is translated.
+    Arriving,
+    /// `prerouting`, after that.
+    Translated,
     Input,
     Forward,
 }
@@ -98,6 +102,8 @@ pub enum Field {
     /// The bytes at this offset of the IP header.
     Network(usize),
     DestinationPort,
+    /// The destination port before any translation.
+    AskedPort,
     State,
     Status,
     /// `--ctstate`, which combines the connection's state and its status.
@@ -115,6 +121,7 @@ pub(super) struct Packet {
     pub(super) from: Option<IpAddr>,
     pub(super) to: Option<IpAddr>,
     pub(super) port: Option<u16>,
+    pub(super) asked_port: Option<u16>,
     pub(super) is_answer: bool,
     pub(super) is_translated: bool,
 }
@@ -125,6 +132,14 @@ pub(super) struct RuleLocation<'a> {
     pub(super) chain: &'a str,
     /// The number of the rule. `None` if the chain's policy refuses the packet.
     pub(super) rule: Option<usize>,
+}
+
+impl RuleLocation<'_> {
+    /// The place as an operator finds it: `rule 3 of chain forward in table inet filter`.
+    pub(super) fn within(self, table: &Ruleset) -> String {
+        let rule = self.rule.map_or_else(|| "the policy".to_owned(), |number| format!("rule {number}"));
+        format!("{rule} of chain {} in table {}", self.chain.escape_debug(), table.name.escape_debug())
+    }
 }
 
 enum Outcome<'a> {
@@ -203,6 +218,12 @@ impl Test {
         Test::Among { field, mask, spans: vec![(Bound::Included(value.clone()), Bound::Included(value))], negated }
     }
 
+    /// A test of whether the field is one of these ports.
+    pub fn of_ports(field: Field, first: u16, last: u16, negated: bool) -> Self {
+        let span = (Bound::Included(first.to_be_bytes().into()), Bound::Included(last.to_be_bytes().into()));
+        Test::Among { field, mask: vec![0xff; 2], spans: vec![span], negated }
+    }
+
     /// The connection has one of these states, as `iptables` numbers them.
     pub fn has_state(states: u16, negated: bool) -> Self {
         Test::equals(Field::StateOfIptables, states.to_ne_bytes().into(), vec![0; 2], !negated)
@@ -242,6 +263,7 @@ impl Field {
                 value?.get(offset - start..)?.to_vec()
             }
             Field::DestinationPort => packet.port?.to_be_bytes().into(),
+            Field::AskedPort => packet.asked_port?.to_be_bytes().into(),
             Field::State => u32::from(state).to_ne_bytes().into(),
             Field::Status => (if packet.is_translated { IPS_DST_NAT } else { 0 }).to_ne_bytes().into(),
             Field::StateOfIptables => (state | if packet.is_translated { DNAT } else { 0 }).to_ne_bytes().into(),

@@ -87,6 +87,10 @@ fn test(family: Ip, option: &str, value: &str, negated: bool) -> Option<Test> {
         let net: IpNet = value.parse().ok()?;
         Some(Test::equals(Field::Network(offset), octets(net.netmask()), octets(net.network()), negated))
     };
+    let ports = |field| {
+        let (first, last) = value.split_once(':').unwrap_or((value, value));
+        Some(Test::of_ports(field, first.parse().ok()?, last.parse().ok()?, negated))
+    };
     let [_, source, destination] = Field::offsets(family);
     match option {
         "-i" => Some(exactly(Field::In, link())),
@@ -103,7 +107,8 @@ fn test(family: Ip, option: &str, value: &str, negated: bool) -> Option<Test> {
             };
             Some(exactly(Field::Transport, vec![number]))
         }
-        "--dport" => Some(exactly(Field::DestinationPort, value.parse::<u16>().ok()?.to_be_bytes().into())),
+        "--dport" => ports(Field::DestinationPort),
+        "--ctorigdstport" => ports(Field::AskedPort),
         "--state" | "--ctstate" => {
             let known = [("NEW", NEW), ("ESTABLISHED", ESTABLISHED), ("DNAT", DNAT)];
             let named = known.iter().filter(|(name, _)| value.split(',').any(|state| state == *name));

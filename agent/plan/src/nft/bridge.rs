@@ -2,9 +2,9 @@
 //! it may reach.
 
 use ipnet::IpNet;
-use shoal_common::MacAddr;
+use shoal_common::{MacAddr, Name};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, Ipv6Addr},
 };
 
@@ -23,6 +23,8 @@ pub struct Port {
     /// Whether the container is isolated from its neighbours. It still reaches the bridge's addresses and what is
     /// behind them.
     pub alone: bool,
+    /// The team of the container, if the bridge separates teams. Only ports of the same team are its neighbours.
+    pub team: Option<Name>,
     /// The bridge's own MAC address.
     pub bridge: Option<MacAddr>,
     /// The container's published ports, which its neighbours can also reach through an address of the host. Empty if it
@@ -38,9 +40,19 @@ pub fn ports(of: &[Port], mut chain: impl FnMut(&Port) -> Shared<Chain>) -> Opti
     }
     let mut chains = vec![at(Hook::BridgePrerouting, "port", vec![rule([], Action::GotoBy(Map::Links))]).into()];
     let alone: BTreeSet<String> = of.iter().filter(|port| port.alone).map(|port| port.link.clone()).collect();
-    if !alone.is_empty() {
-        let past_the_host = rule([Match::In(Interface::OneOf(alone)), Match::NotTo(Receiver::Host)], Action::Drop);
-        chains.push(at(Hook::BridgeForward, "across", vec![past_the_host]).into());
+    let mut teams: BTreeMap<&Name, BTreeSet<String>> = BTreeMap::new();
+    for (team, port) in of.iter().filter_map(|port| Some((port.team.as_ref()?, port))) {
+        teams.entry(team).or_default().insert(port.link.clone());
+    }
+    let mut apart = Vec::from_iter((!alone.is_empty()).then(|| vec![Match::In(Interface::OneOf(alone))]));
+    for own in teams.into_values().map(Interface::OneOf) {
+        apart.push(vec![Match::In(own.clone()), Match::NotOut(own.clone())]);
+        apart.push(vec![Match::NotIn(own.clone()), Match::Out(own)]);
+    }
+    if !apart.is_empty() {
+        let past_the_host =
+            |ports: Vec<Match>| rule([ports, vec![Match::NotTo(Receiver::Host)]].concat(), Action::Drop);
+        chains.push(at(Hook::BridgeForward, "across", apart.into_iter().map(past_the_host).collect()).into());
     }
     chains.extend(of.iter().map(&mut chain));
     Some(guard(chains))

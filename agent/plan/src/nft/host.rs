@@ -67,6 +67,15 @@ pub struct Bridge {
     pub icc: bool,
     /// Whether packets that leave over another link get the host's address.
     pub masquerade: bool,
+    /// The addresses of each team's containers, and of root's, if the bridge keeps several of them apart.
+    pub teams: Vec<Addresses>,
+}
+
+impl Bridge {
+    /// Whether all of its containers can reach one another without the host.
+    fn is_open(&self) -> bool {
+        self.icc && self.teams.is_empty()
+    }
 }
 
 /// The table. The caller adds the backends that are alive, which change more often than the rules.
@@ -197,6 +206,7 @@ fn forward(of: &HostRules) -> Vec<Rule> {
     // Accept established TCP early. That is most packets, and no later rule would tag or drop them.
     rules.extend(is_stateful.then(|| rule([Match::UnderWay, Match::Tcp], Action::Accept)));
     rules.extend([tags(of, Direction::In), tags(of, Direction::Out)].concat());
+    rules.extend(of.bridges.iter().flat_map(|(name, bridge)| between_teams(name, &bridge.teams)));
     rules.extend(about(of.which(|b| b.icc), |these| rule([Match::Within(these)], Action::Accept)));
     // An invalid packet is not translated, so it would leave with the address of a container.
     let invalid = |from| rule([Match::In(from), Match::Invalid], Action::Drop);
@@ -230,6 +240,22 @@ fn forward(of: &HostRules) -> Vec<Rule> {
     rules
 }
 
+/// The bridge's own table drops the frames between teams. These rules drop what a container sends to another team by way
+/// of the host, unless that goes to a published port.
+fn between_teams(bridge: &str, teams: &[Addresses]) -> Vec<Rule> {
+    let within = || Match::Within([bridge.to_owned()].into());
+    let mut rules = Vec::from_iter((!teams.is_empty()).then(|| rule([within(), Match::Translated], Action::Accept)));
+    for (own, is_v4) in teams.iter().flat_map(|own| [(own, true), (own, false)]) {
+        let of_family = |ip: &&IpAddr| ip.is_ipv4() == is_v4;
+        let from: Addresses = own.iter().filter(of_family).copied().collect();
+        let to: Addresses = teams.iter().flatten().filter(of_family).filter(|ip| !own.contains(ip)).copied().collect();
+        if !from.is_empty() && !to.is_empty() {
+            rules.push(rule([within(), Match::From(from), Match::To(to)], Action::Drop));
+        }
+    }
+    rules
+}
+
 fn post(of: &HostRules) -> Vec<Rule> {
     let mut rules = Vec::new();
     // The answer of a host that is reached at its published port must return through this host.
@@ -255,15 +281,15 @@ fn post(of: &HostRules) -> Vec<Rule> {
         let themselves = [v4, v6].into_iter().filter(|these| !these.is_empty());
         rules.extend(themselves.map(|all| rule([Match::Translated, Match::ToItself(all)], Action::Masquerade)));
         let within = of.bridges.iter().filter(|(_, bridge)| !bridge.internal);
-        let hairpin = |name: &String, subnet: &IpNet, icc: bool| {
+        let hairpin = |name: &String, subnet: &IpNet, is_open: bool| {
             let within = [Match::FromNet(*subnet), Match::Out(Interface::Named(name.clone()))];
-            let (first, action) = match icc {
+            let (first, action) = match is_open {
                 true => (vec![Match::Translated, Match::HasPorts], Action::MarkByPort),
                 false => (vec![Match::Translated], Action::Masquerade),
             };
             rule([first, within.into()].concat(), action)
         };
-        rules.extend(within.flat_map(|(name, b)| b.subnets.iter().map(|net| hairpin(name, net, b.icc))));
+        rules.extend(within.flat_map(|(name, b)| b.subnets.iter().map(|net| hairpin(name, net, b.is_open()))));
     }
     rules.extend(about(of.which(|b| b.masquerade), |these| rule([Match::Within(these)], Action::Accept)));
     // Containers on another network answer through this host anyway. So they may see the client's address.

@@ -3,6 +3,7 @@
 
 use chrono::{DateTime, Local, TimeZone, Utc};
 use rustix::net::{RecvFlags, recv};
+use shoal_common::label;
 use shoal_common::{
     port::Protocol,
     service::log::{Forward, Server, Sink, Syslog},
@@ -61,8 +62,9 @@ pub(crate) struct Forwarder {
 
 impl Forwarder {
     pub(crate) fn new(forward: &Forward, record: &Record) -> Self {
-        let named = ["shoal.task.name", "shoal.container.name"].iter().find_map(|label| record.labels.get(*label));
-        let name = named.unwrap_or(&record.id).clone();
+        let named = [label::CONTAINER_NAME, label::TASK_NAME].iter().find_map(|key| record.labels.get(*key));
+        // In a record of an earlier release, a user may have written these labels.
+        let name = named.filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic())).unwrap_or(&record.id).clone();
         let host =
             std::fs::read_to_string("/proc/sys/kernel/hostname").map_or_else(|_| "-".into(), |name| name.trim().into());
         let (id, image) = (record.id.clone(), record.image.clone());

@@ -3,7 +3,7 @@
 use shoal_common::{chain, condition::Condition};
 use shoal_plan::{
     Ns,
-    firewall::{Hook, Outside, cutting_off},
+    firewall::{Hook, Outside, cutting_off, dark_ports},
     nft::Family,
 };
 use std::collections::BTreeMap;
@@ -67,7 +67,8 @@ impl Reconciler {
         if !tables.is_empty() {
             let host = self.kernel.host_facts(self.facts.vtep).await?;
             let outside = Outside { way_out: host.way_out.as_ref().unwrap_or(&host.link), underlay: &host.link };
-            firewall = cutting_off(&tables, &self.desired, outside);
+            firewall =
+                cutting_off(&tables, &self.desired, outside).or_else(|| dark_ports(&tables, &self.desired, outside));
         }
         Ok(firewall
             .into_iter()

@@ -2,13 +2,18 @@
 
 use super::Listing;
 use clap::{Args, Subcommand};
+use shoal_common::{registry::Repositories, user::Stacks};
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum Registry {
     /// Set how all hosts reach a registry; this replaces its earlier settings
     Set(Set),
-    /// List the registries that have settings or a login
+    /// Let the users of stacks name images that hosts pull with the cluster's login
+    Grant(Grant),
+    /// Take back what 'grant' has allowed; services keep the repositories that they have
+    Revoke(Grant),
+    /// List the registries that have settings, a login or grants
     #[command(visible_alias = "list")]
     Ls(Listing),
     /// Remove the settings of registries; logins stay
@@ -43,4 +48,14 @@ pub struct Rm {
     /// The registries
     #[arg(value_name = "HOST[:PORT]", required = true)]
     pub registries: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Grant {
+    /// A registry, or the repositories below one of its paths: registry.example.com/shop
+    #[arg(value_name = "HOST[:PORT][/PATH]")]
+    pub repositories: Repositories,
+    /// A stack's name, a prefix such as 'team-*', or '*'
+    #[arg(value_name = "STACK", required = true)]
+    pub stacks: Vec<Stacks>,
 }

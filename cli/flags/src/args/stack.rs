@@ -2,7 +2,7 @@
 
 use super::{Listing, Rows, TaskRows, service};
 use clap::{Args, Subcommand};
-use shoal_common::Name;
+use shoal_common::{Name, parse, user::Stacks};
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
@@ -27,6 +27,8 @@ pub enum Stack {
     Config(Config),
     /// Show the output of all containers of a stack
     Logs(Logs),
+    /// Set how much a stack may have; without flags, show the quotas and how much is used
+    Quota(Quota),
     /// Remove stacks with their services, networks, secrets and configs; volumes stay
     #[command(visible_aliases = ["remove", "down"])]
     Rm(Rm),
@@ -134,4 +136,44 @@ pub struct Ps {
     pub stack: Name,
     #[command(flatten)]
     pub rows: TaskRows,
+}
+
+#[derive(Debug, Args)]
+pub struct Quota {
+    /// The most replicas and standalone containers, or none
+    #[arg(long, value_name = "N", value_parser = count, requires = "stack")]
+    pub tasks: Option<Limit>,
+    /// The most memory, as the sum of the containers' limits: 8g, or none
+    #[arg(long, value_name = "SIZE", value_parser = memory, requires = "stack")]
+    pub memory: Option<Limit>,
+    /// The most cores, as the sum of the containers' limits: 2.5, or none
+    #[arg(long, value_name = "N", value_parser = cpus, requires = "stack")]
+    pub cpus: Option<Limit>,
+    /// The most networks, or none
+    #[arg(long, value_name = "N", value_parser = count, requires = "stack")]
+    pub networks: Option<Limit>,
+    #[command(flatten)]
+    pub listing: Listing,
+    /// A stack, which need not exist yet; or a prefix such as 'team-*', for one quota that these stacks share
+    pub stack: Option<Stacks>,
+}
+
+/// One limit of a quota. `None` removes it.
+#[derive(Debug, Clone, Copy)]
+pub struct Limit(pub Option<u64>);
+
+fn limit(text: &str, amount: impl Fn(&str) -> Result<u64, String>) -> Result<Limit, String> {
+    if text == "none" { Ok(Limit(None)) } else { amount(text).map(|most| Limit(Some(most))) }
+}
+
+fn count(text: &str) -> Result<Limit, String> {
+    limit(text, |text| text.parse().map_err(|_| "expected a whole number, or none".to_owned()))
+}
+
+fn memory(text: &str) -> Result<Limit, String> {
+    limit(text, parse::bytes)
+}
+
+fn cpus(text: &str) -> Result<Limit, String> {
+    limit(text, parse::cpus)
 }

@@ -19,7 +19,7 @@ use shoal_proto::pb;
 use shoal_rt::clock::now;
 
 use super::listed;
-use crate::{command::show, failure::Failure, out};
+use crate::{command::show, failure::Failure, out, table::ports::folded};
 
 pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
     a.rows.filter.iter().try_for_each(check)?;
@@ -54,7 +54,8 @@ pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
         let most = if listing.no_trunc || !out::is_a_terminal() { usize::MAX } else { COMMAND };
         let cells = |row: &Row| {
             let command = shortened(&row.command, most);
-            let mut cells = vec![&row.id, &row.image, &command, &row.running_for, &row.status, &row.ports, &row.names];
+            let ports = folded(&row.ports);
+            let mut cells = vec![&row.id, &row.image, &command, &row.running_for, &row.status, &ports, &row.names];
             if a.all_nodes {
                 cells.push(&row.node);
             }

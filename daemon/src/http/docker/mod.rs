@@ -38,7 +38,7 @@ type Answer<T> = Result<T, Refusal>;
 pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool, group: Option<Group>) {
     let listener = http::listen(CLIENTS, || open(&at)).await;
     socket_group::admit(group.as_ref(), &at);
-    http::serve(CLIENTS, listener, route::router(Engine::new(client, writes))).await;
+    http::serve(CLIENTS, listener, route::router(Engine::new(client, writes)), http::Uploads::Taken).await;
 }
 
 /// A container that has a socket of its own.

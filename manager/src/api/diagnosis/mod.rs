@@ -83,19 +83,22 @@ impl diagnosis_server::Diagnosis for Diagnosis {
 
     async fn list_findings(&self, request: Request<pb::ListFindingsRequest>) -> Answer<pb::ListFindingsReply> {
         let (it, caller) = self.snapshot(&request).await?;
-        let findings = findings::findings(&it, caller.rights(&it.state));
+        let state = caller.knowing(Arc::clone(&it.state));
+        let mut findings = findings::findings(&it, state.rights());
+        state.redact(findings.iter_mut().map(|finding| &mut finding.message));
         Ok(Response::new(pb::ListFindingsReply { findings, unexamined: findings::hosts_without_report(&it) }))
     }
 
     async fn get_overview(&self, request: Request<pb::GetOverviewRequest>) -> Answer<pb::Overview> {
         let (it, caller) = self.snapshot(&request).await?;
-        let (state, rights, asked) = (&*it.state, caller.rights(&it.state), request.get_ref());
-        Ok(Response::new(match (asked.service.as_str(), asked.node.as_str()) {
-            ("", "") => overview::of_cluster(&it, rights),
-            ("", node) => overview::of_node(&it, rights, find::node(state, node).map_err(refused)?.id),
-            (service, _) => {
-                overview::of_service(&it, find::visible_service(state, rights, service).map_err(refused)?.id)
-            }
-        }))
+        let (state, asked) = (caller.knowing(Arc::clone(&it.state)), request.get_ref());
+        let mut shown = match (asked.service.as_str(), asked.node.as_str()) {
+            ("", "") => overview::of_cluster(&it, state.rights()),
+            ("", node) => overview::of_node(&it, state.rights(), find::node(state.whole(), node).map_err(refused)?.id),
+            (service, _) => overview::of_service(&it, find::service(&state, service).map_err(refused)?.id),
+        };
+        state.redact(shown.findings.iter_mut().map(|finding| &mut finding.message));
+        state.redact(shown.tasks.iter_mut().map(|task| &mut task.message));
+        Ok(Response::new(shown))
     }
 }

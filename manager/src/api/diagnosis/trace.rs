@@ -32,7 +32,7 @@ pub(super) async fn trace(
     asked: pb::TraceRequest,
 ) -> Result<pb::TraceReply, Refusal> {
     let (state, _) = newest(manager).await;
-    let (state, rights) = (&*state, caller.rights(&state));
+    let (state, rights) = (&*state, state.rights(caller.actor.principal));
     let to: Destination = asked.to.parse()?;
     let from = match asked.from.strip_prefix("node:") {
         Some(node) => End::of_node(state, find::node(state, node)?.id),

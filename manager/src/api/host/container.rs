@@ -1,12 +1,12 @@
 //! Standalone containers, and tasks that are addressed like containers.
 
-use shoal_common::{Invalid, Name, NodeId, WorkloadId, container::Attachment, node::Role};
+use shoal_common::{Invalid, Name, NodeId, WorkloadId, container::Attachment, label, node::Role, user::Right};
 use shoal_proto::{
     Call,
     convert::{attachment, run_spec},
     pb,
 };
-use shoal_state::{Command, Container, Object, Rejection, Reply, RequestId, State, Task};
+use shoal_state::{Command, Container, Rejection, Reply, RequestId, State, Task};
 use std::time::Duration;
 
 use super::task;
@@ -29,7 +29,7 @@ pub(super) async fn create(
     asked: pb::CreateContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::HostControlCreateContainer, &asked)?;
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let node = caller.node(&state, &asked.node)?;
     if caller.role == Role::Worker && state.containers_of_node(node).count() >= CONTAINERS {
         return Err(Refusal::TooMuch(format!(
@@ -38,12 +38,13 @@ pub(super) async fn create(
         )));
     }
     let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a container"))?;
-    let network = |name: &str| find::network(&state, name, node).map(|n| n.id);
+    let network = |name: &str| state.network_for(Right::Use, name, node).map(|n| n.id);
     let container = |name: &str| {
         let found = either(&state, name, node, false)?;
         caller.may(found.node()).map(|()| found.id())
     };
     let spec = Box::new(run_spec(spec, |name| network(name).map_err(Refusal::from), container)?);
+    label::refuse_reserved(&spec.container.labels, &[])?;
     reply(manager, caller, request, Command::CreateContainer { node, spec }).await
 }
 
@@ -108,8 +109,8 @@ pub(super) async fn connect(
     let (container, node) = standalone(manager, caller, asked.container, "connected to a network").await?;
     let wish = asked.attachment.ok_or_else(|| Invalid::new("attachment", "", "the network to connect to"))?;
     find::refuse_stack(&wish.network, Refusal::StackJoined)?;
-    let state = manager.consensus.read().await?;
-    let attachment: Attachment = attachment(wish, |name| find::network(&state, name, node).map(|n| n.id))?;
+    let state = caller.read(manager).await?;
+    let attachment: Attachment = attachment(wish, |name| state.network_for(Right::Use, name, node).map(|n| n.id))?;
     reply(manager, caller, request, Command::ConnectContainer { container, attachment }).await
 }
 
@@ -121,7 +122,7 @@ pub(super) async fn disconnect(
     let request = request(&asked.request_id, caller, Call::HostControlDisconnectContainer, &asked)?;
     let (container, node) = standalone(manager, caller, asked.container, "disconnected from a network").await?;
     find::refuse_stack(&asked.network, Refusal::StackLeft)?;
-    let network = find::network(&*manager.consensus.read().await?, &asked.network, node)?.id;
+    let network = find::network(&*caller.read(manager).await?, &asked.network, node)?.id;
     reply(manager, caller, request, Command::DisconnectContainer { container, network }).await
 }
 
@@ -130,15 +131,11 @@ pub(super) async fn list(
     caller: Caller,
     asked: pb::ListContainersRequest,
 ) -> Result<pb::ListContainersReply, Refusal> {
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let node = caller.node(&state, &asked.node)?;
     let anywhere = is_anywhere(caller, &asked.node);
-    let sees = |found: &Found| caller.rights(&state).sees(found.object());
-    let mut found: Vec<Found> = if !asked.containers.is_empty() {
-        let visible = |name: &String| {
-            Some(either(&state, name, node, anywhere)?).filter(sees).ok_or_else(|| find::unknown("container", name))
-        };
-        asked.containers.iter().map(visible).collect::<Result<_, _>>()?
+    let found: Vec<Found> = if !asked.containers.is_empty() {
+        asked.containers.iter().map(|name| either(&state, name, node, anywhere)).collect::<Result<_, _>>()?
     } else if asked.all_nodes {
         let tasks = state.tasks.values().filter(|task| task.node.is_some());
         let containers = state.containers.values().map(|c| Found::Container(c.as_ref()));
@@ -147,12 +144,11 @@ pub(super) async fn list(
         let containers = state.containers_of_node(node).map(Found::Container);
         containers.chain(state.tasks_of_node(node).map(Found::Task)).collect()
     };
-    found.retain(sees);
     for one in &found {
         caller.may(one.node())?;
     }
     Ok(pb::ListContainersReply {
-        containers: found.into_iter().map(|one| one.shown(&state)).collect(),
+        containers: found.into_iter().map(|one| view::redacted(&state, one.shown(&state))).collect(),
         known_by: String::new(),
     })
 }
@@ -176,13 +172,6 @@ impl Found<'_> {
         match self {
             Found::Container(container) => container.id,
             Found::Task(task) => task.id,
-        }
-    }
-
-    fn object(&self) -> Object<'_> {
-        match self {
-            Found::Container(container) => Object::Named(container.spec.name.as_str()),
-            Found::Task(task) => Object::from(*task),
         }
     }
 
@@ -220,7 +209,7 @@ enum Named {
 
 async fn named(manager: &Manager, caller: Caller, asked: Option<pb::ContainerRef>) -> Result<Named, Refusal> {
     let asked = asked.ok_or_else(|| Invalid::new("container", "", "the name or id of a container"))?;
-    let state: std::sync::Arc<State> = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let node = caller.node(&state, &asked.node)?;
     let found = either(&state, &asked.container, node, is_anywhere(caller, &asked.node))?;
     caller.may(found.node())?;

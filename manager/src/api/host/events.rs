@@ -1,7 +1,7 @@
 //! Streams the cluster's events to users. Each manager derives the events from the log itself.
 
 use futures::{StreamExt as _, stream, stream::BoxStream};
-use shoal_common::{LogIndex, Timestamp, name::Labels, node::Role};
+use shoal_common::{LogIndex, Timestamp, label, name::Labels, node::Role};
 use shoal_proto::pb;
 use shoal_raft::Consensus;
 use shoal_rt::clock;
@@ -14,9 +14,6 @@ use super::task;
 use crate::{Manager, api::caller::Caller, refusal::Refusal, refused};
 
 pub(super) type Events = BoxStream<'static, Result<pb::WatchEventsReply, Status>>;
-
-/// The event attribute that names the user who caused the event. The prefix keeps it apart from container labels.
-const USER: &str = "shoal.user";
 
 struct Watch {
     caller: Caller,
@@ -34,13 +31,13 @@ struct Watch {
 
 pub(super) async fn watch(manager: &Manager, caller: Caller, asked: pb::WatchEventsRequest) -> Result<Events, Refusal> {
     // This read ensures that the stream includes the caller's earlier changes.
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let watch = Watch {
         caller,
         consensus: manager.consensus.clone(),
         states: manager.consensus.state(),
         last_sent: match (asked.after, asked.since_ms) {
-            (0, 0) => state.applied,
+            (0, 0) => state.whole().applied,
             (after, _) => LogIndex(after),
         },
         since: Timestamp(asked.since_ms),
@@ -108,7 +105,7 @@ fn sees(state: &State, caller: Caller, event: &Event) -> bool {
 
 /// Whether the caller may see the event. An object that was removed is judged by its name.
 fn is_granted(state: &State, caller: Caller, event: &Event) -> bool {
-    let (rights, named) = (caller.rights(state), Object::Named(&event.name));
+    let (rights, named) = (state.rights(caller.actor.principal), Object::Named(&event.name));
     match (&event.subject, &event.workload) {
         (_, Some(Workload::Task(task))) => rights.sees(&**task),
         (Subject::Node(_), _) => true,
@@ -127,7 +124,7 @@ fn shown(happened: &Happened, event: Event) -> pb::Event {
         None => Labels::new(),
     };
     let known = event.attributes.into_iter().map(|(key, value)| (key.to_owned(), value));
-    let by = happened.by.as_ref().map(|record| (USER.to_owned(), record.user.clone()));
+    let by = happened.by.as_ref().map(|record| (label::USER.to_owned(), record.user.clone()));
     pb::Event {
         index: happened.entry.0,
         time_ms: happened.at.0,
@@ -135,7 +132,7 @@ fn shown(happened: &Happened, event: Event) -> pb::Event {
         id: event.subject.to_string(),
         name: event.name,
         action: event.action.to_owned(),
-        attributes: labels.into_iter().chain(known).chain(by).collect(),
+        attributes: label::without_reserved(&labels).into_iter().chain(known).chain(by).collect(),
         node: event.host.map_or(0, |node| node.0),
     }
 }

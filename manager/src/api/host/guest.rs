@@ -8,9 +8,9 @@ use super::container::CONTAINERS;
 use crate::{
     Manager,
     api::{
-        caller::Caller,
+        caller::{Caller, CallerState},
         find,
-        write::{here, new_request, reused, write, write_on},
+        write::{new_request, reused, write, write_on},
     },
     refusal::Refusal,
 };
@@ -22,7 +22,7 @@ pub(super) async fn take(
 ) -> Result<pb::TakeGuestReply, Refusal> {
     let (node, request) = (caller.node, new_request());
     let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a guest"))?;
-    let make = |state: &State| {
+    let make = |state: &CallerState| {
         if state.guests_of_node(node).count() >= CONTAINERS {
             let node = state.node_name(node);
             return Err(Refusal::TooMuch(format!("{node} already has {CONTAINERS} containers of other runtimes")));
@@ -30,7 +30,8 @@ pub(super) async fn take(
         let spec = guest_spec(spec.clone(), |name| find::network(state, name, node).map(|n| n.id))?;
         Ok((Command::TakeGuest { node, spec: Box::new(spec) }, ()))
     };
-    let (Reply::Guest(id), ()) = write_on(manager, caller, request, here(manager), 1, make).await? else {
+    let (Reply::Guest(id), ()) = write_on(manager, caller, request, Some(caller.read_here(manager)), 1, make).await?
+    else {
         return Err(reused(request));
     };
     let state = manager.consensus.state().borrow().clone();

@@ -1,15 +1,15 @@
 //! Leases of addresses, for containers and machines that Shoal does not run.
 
 use ipnet::IpNet;
-use shoal_common::{Invalid, Subnet, node::Role};
+use shoal_common::{Invalid, Subnet, node::Role, user::Right};
 use shoal_proto::pb;
-use shoal_state::{Command, LeaseSpec, Network, State, state::Lease};
+use shoal_state::{Command, LeaseSpec, Network, state::Lease};
 use std::{net::IpAddr, time::Duration};
 
 use crate::{
     Manager,
     api::{
-        caller::Caller,
+        caller::{Caller, CallerState},
         find,
         write::{new_request, write},
     },
@@ -29,7 +29,7 @@ pub(super) async fn reserve(
     caller: Caller,
     asked: pb::ReserveAddressRequest,
 ) -> Result<pb::Lease, Refusal> {
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let network = network(&state, caller, &asked.network)?;
     let lease = spec(&asked)?;
     let key = lease.key.clone();
@@ -38,7 +38,7 @@ pub(super) async fn reserve(
         return Err(Refusal::TooMuch(format!("network {} already has {LEASES} leases", network.name())));
     }
     write(manager, caller, new_request(), Command::ReserveAddress { network: network.id, lease }).await?;
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let found =
         state.leases_of(network.id).find(|(other, _)| *other == key).map(|(_, lease)| shown(network, &key, lease));
     Ok(found.ok_or_else(|| find::unknown("lease", &key))?)
@@ -49,7 +49,7 @@ pub(super) async fn release(
     caller: Caller,
     asked: pb::ReleaseAddressRequest,
 ) -> Result<pb::ReleaseAddressReply, Refusal> {
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let network = network(&state, caller, &asked.network)?.id;
     write(manager, caller, new_request(), Command::ReleaseAddress { network, key: asked.key }).await?;
     Ok(pb::ReleaseAddressReply {})
@@ -60,7 +60,7 @@ pub(super) async fn list(
     caller: Caller,
     asked: pb::ListLeasesRequest,
 ) -> Result<pb::ListLeasesReply, Refusal> {
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
     let network = network(&state, caller, &asked.network)?;
     let now = shoal_rt::clock::now();
     // An ended lease stays in the state until the next entry of the log.
@@ -69,8 +69,8 @@ pub(super) async fn list(
 }
 
 /// A worker may lease addresses of its own bridges and of networks that containers of any host may join.
-fn network<'a>(state: &'a State, caller: Caller, name: &str) -> Result<&'a Network, Refusal> {
-    let network = find::network(state, name, caller.node)?;
+fn network<'a>(state: &'a CallerState, caller: Caller, name: &str) -> Result<&'a Network, Refusal> {
+    let network = state.network_for(Right::Deploy, name, caller.node)?;
     if let Some(on) = network.spec.driver.node() {
         caller.may(on)?;
     }

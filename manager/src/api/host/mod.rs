@@ -1,7 +1,7 @@
 //! The `HostControl` service: the containers and networks of a host, for the host's users.
 //!
-//! A manager answers its own users and other hosts. A host that is not a manager passes the call on to one, in its own
-//! name. A worker may only ask about its own containers and networks. If no manager answers, a host lists its own
+//! A manager answers its own users and other hosts. A host that is not a manager passes the call on to one, with its own
+//! rights and the name of the caller. A worker may only ask about its own containers and networks. If no manager answers, a host lists its own
 //! containers itself.
 
 mod container;
@@ -15,7 +15,7 @@ mod wait;
 use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use shoal_common::node::Role;
 use shoal_proto::{
-    MAX_MESSAGE_BYTES,
+    FOR_CALLER, MAX_MESSAGE_BYTES,
     pb::{
         self,
         host_control_client::HostControlClient,
@@ -30,7 +30,7 @@ use std::{
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::caller::Caller;
-use crate::{Manager, ManagerHandle, peer};
+use crate::{Manager, ManagerHandle, access::Calling, peer};
 
 pub use own::LocalContainers;
 
@@ -97,12 +97,12 @@ impl HostControl {
             }
             (Ok(manager), None) => {
                 let identity = peer::node(request)?;
+                let state = manager.consensus.state().borrow().clone();
                 // The role may have changed since the certificate was issued.
-                let role = match manager.consensus.state().borrow().is_manager(identity.node) {
-                    true => identity.role,
-                    false => Role::Worker,
-                };
-                Ok(Responder::Here(manager, Caller::host(identity.node, role)))
+                let role = if state.is_manager(identity.node) { identity.role } else { Role::Worker };
+                let named =
+                    request.metadata().get(FOR_CALLER).and_then(|it| serde_json::from_slice(it.as_bytes()).ok());
+                Ok(Responder::Here(manager, Caller::of_host(identity.node, role, &state, named)))
             }
             (Err(_), Some(local)) => {
                 let client = HostControlClient::new((local.beyond)().await?)
@@ -121,9 +121,19 @@ macro_rules! answer {
             Responder::Here(manager, caller) => {
                 Ok(Response::new($call(&manager, caller, $request.into_inner()).await?))
             }
-            Responder::Forwarded(mut client) => client.$method($request.into_inner()).await.map_err(passed_on),
+            Responder::Forwarded(mut client) => client.$method(forwarded($request)).await.map_err(passed_on),
         }
     };
+}
+
+/// The request for a manager. Of the local one, it has only the message and the caller.
+fn forwarded<T>(local: Request<T>) -> Request<T> {
+    let calling = local.extensions().get::<Calling>().and_then(|it| serde_json::to_string(it).ok()?.parse().ok());
+    let mut request = Request::new(local.into_inner());
+    if let Some(calling) = calling {
+        request.metadata_mut().insert(FOR_CALLER, calling);
+    }
+    request
 }
 
 /// Prepares a manager's error for the local caller: drops its metadata, and reports a broken connection as no answer.
@@ -186,7 +196,7 @@ impl host_control_server::HostControl for HostControl {
         let events = match self.responder(&r).await? {
             Responder::Here(manager, caller) => events::watch(&manager, caller, r.into_inner()).await?,
             Responder::Forwarded(mut client) => {
-                let events = client.watch_events(r.into_inner()).await.map_err(passed_on)?.into_inner();
+                let events = client.watch_events(forwarded(r)).await.map_err(passed_on)?.into_inner();
                 events.map_err(passed_on).boxed()
             }
         };

@@ -72,7 +72,9 @@ pub(super) async fn until(
 ) -> Result<pb::AwaitContainerReply, Refusal> {
     let (id, start) = (WorkloadId(asked.id), asked.start);
     // This read shows all changes that were acknowledged before.
-    let state = manager.consensus.read().await?;
+    let state = caller.read(manager).await?;
+    // The gate has checked the right to this container.
+    let state = state.whole();
     let present = state.containers.get(&id).filter(|container| container.status.start == start);
     let (goal, remembers) = match asked.until.as_str() {
         "running" => (Goal::Running(start), false),
@@ -87,7 +89,7 @@ pub(super) async fn until(
         let of_task = || state.tasks.get(&id).and_then(|task| task.node);
         state.containers.get(&id).map(|container| container.node).or_else(of_task)
     };
-    if let Some(node) = host(&state) {
+    if let Some(node) = host(state) {
         caller.may(node)?;
     }
     let mut states = manager.consensus.state();
@@ -106,12 +108,13 @@ pub(super) async fn until(
     }
     let container = state.containers.get(&id).map(|container| view::container(&state, container));
     let or_task = || state.tasks.get(&id).map(|task| task::shown(&state, task));
-    let container =
-        container.or_else(or_task).or_else(|| remembers.then(|| last_seen(&state, caller.rights(&state), id))?);
+    let container = container
+        .or_else(or_task)
+        .or_else(|| remembers.then(|| last_seen(&state, state.rights(caller.actor.principal), id))?);
     if let Some(container) = container.as_ref().filter(|container| container.node != 0) {
         caller.may(NodeId(container.node))?;
     }
-    Ok(pb::AwaitContainerReply { container })
+    Ok(pb::AwaitContainerReply { container: container.map(|it| view::redacted(&caller.knowing(state), it)) })
 }
 
 /// Returns a removed container as its last event recorded it. A `--rm` container may be gone before anybody has seen

@@ -5,7 +5,7 @@ use shoal_common::{
     node::Liveness,
     task::{Slot, TaskState},
 };
-use shoal_state::{Object, Rejection, Rights, State, Task};
+use shoal_state::{Rejection, State, Task};
 use std::net::SocketAddr;
 
 use crate::api::{find, view};
@@ -50,14 +50,6 @@ impl Subject {
             return Err(find::unknown("sidecar", sidecar));
         }
         Ok(found)
-    }
-
-    pub(super) fn is_seen(&self, state: &State, rights: Rights<'_>) -> bool {
-        match &self.of {
-            Of::Service(id) => state.services.get(id).is_some_and(|service| rights.sees(service)),
-            Of::Slot { service, name, .. } => rights.sees(Object::Service(*service, name.as_str())),
-            Of::Task(id) => state.tasks.get(id).is_some_and(|task| rights.sees(&**task)),
-        }
     }
 
     /// The containers whose logs to read, oldest first. With `early`, the list also has containers that may not exist

@@ -1,5 +1,6 @@
 //! Tests of the API with a real log: one manager, used like a user does.
 
+mod confinement;
 mod logs;
 mod stage;
 
@@ -7,7 +8,7 @@ use futures::StreamExt;
 use shoal_common::{NetworkId, NodeId, task::TaskState};
 use shoal_proto::pb::{self, control_server::Control as _};
 use shoal_rt::{JoinToken, token::CaDigest};
-use shoal_state::{Command, State};
+use shoal_state::Command;
 use tonic::{Code, Request, Status};
 
 use self::stage::{Stage, refused};
@@ -85,31 +86,15 @@ async fn a_write_through_a_manager_that_is_behind_uses_the_newest_state() {
     let behind = stage.manager.consensus.read().await.unwrap();
     stage.propose(Command::RemoveNetwork { network: NetworkId(before) }).await;
     let blue = stage.network("blue", "").await.unwrap();
-    let remove = |state: &State| {
+    let root = super::Caller::host(stage.manager.node, shoal_common::node::Role::Manager);
+    let remove = |state: &super::caller::CallerState| {
         let network = find::network(state, "blue", NodeId(1))?.id;
         Ok((Command::RemoveNetwork { network }, network))
     };
-    let (_, removed) = write_on(
-        &stage.manager,
-        super::Caller::host(stage.manager.node, shoal_common::node::Role::Manager),
-        new_request(),
-        Some(behind.clone()),
-        1,
-        remove,
-    )
-    .await
-    .unwrap();
+    let (_, removed) =
+        write_on(&stage.manager, root, new_request(), Some(root.knowing(behind.clone())), 1, remove).await.unwrap();
     assert_eq!(removed.0, blue);
-    let gone = write_on(
-        &stage.manager,
-        super::Caller::host(stage.manager.node, shoal_common::node::Role::Manager),
-        new_request(),
-        Some(behind),
-        1,
-        remove,
-    )
-    .await
-    .unwrap_err();
+    let gone = write_on(&stage.manager, root, new_request(), Some(root.knowing(behind)), 1, remove).await.unwrap_err();
     assert_eq!(gone.to_string(), "there is no network blue");
 }
 

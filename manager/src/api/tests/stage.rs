@@ -185,7 +185,7 @@ pub(super) fn spec(name: &str) -> pb::ServiceSpec {
     }
 }
 
-fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
+pub(super) fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),

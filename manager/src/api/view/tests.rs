@@ -139,13 +139,13 @@ fn a_slots_wanted_task_stands_above_its_history_and_the_history_is_newest_first(
     }
     let second = start(&mut state, web, Slot::Replica(2), 1);
     let first = start(&mut state, web, Slot::Replica(1), 2);
-    let shown = tasks(&state, state.tasks_of_service(web));
+    let shown = with_reasons(&state, state.tasks_of_service(web));
     let ids: Vec<u64> = shown.iter().map(|t| t.id).collect();
     assert_eq!(ids, [first.0, history[1], history[0], second.0]);
     assert_eq!((shown[0].name.as_str(), shown[0].node_name.as_str(), shown[0].node), ("web.1", "w2", 2));
     assert_eq!((shown[0].endpoints.len(), shown[1].endpoints.len()), (1, 0));
 
     apply(&mut state, Command::RemoveNode { node: NodeId(2), force: true });
-    let shown = tasks(&state, state.tasks_of_service(web));
+    let shown = with_reasons(&state, state.tasks_of_service(web));
     assert_eq!(shown[0].node_name, "node-2", "a node that left has no host name any more");
 }

@@ -86,6 +86,7 @@ impl State {
             endpoints: Vec::new(),
             ports: Vec::new(),
             created: entry.at,
+            owner: None,
         };
         for attachment in container.spec.attachments().to_vec() {
             self.join(&mut container, &attachment)?;

@@ -1,21 +1,15 @@
 //! Docker's clients deploy a stack one object at a time, and name the stack only in a label. So an object that is
 //! created with that label joins the stack, and `shoal stack deploy` and `shoal stack rm` can manage it.
 
-use shoal_common::{Level, Name, name::Labels};
+use shoal_common::{Level, name::Labels};
 use std::sync::Arc;
 
 use super::Entry;
 use crate::{
     command::Command,
     reply::Reply,
-    state::{Stack, State},
+    state::{Stack, State, labelled_stack},
 };
-
-const STACK_LABEL: &str = "com.docker.stack.namespace";
-
-pub(crate) fn labelled_stack(labels: &Labels) -> Option<Name> {
-    labels.get(STACK_LABEL)?.parse().ok()
-}
 
 impl State {
     /// Updates which objects belong to stacks after a command has succeeded.
@@ -51,14 +45,17 @@ impl State {
     /// Forgets empty stacks that existed only through labels. A deployed stack stays, because it may still be rolled
     /// back.
     fn forget_empty_stacks(&mut self) {
-        let is_empty = |stack: &Stack| {
-            !stack.services.iter().any(|id| self.services.contains_key(id))
-                && !stack.networks.iter().any(|id| self.networks.contains_key(id))
-                && !stack.files.iter().any(|key| self.files.contains_key(key))
-        };
-        let empty = self.stacks.iter().filter(|(name, stack)| !self.deploys.contains_key(*name) && is_empty(stack));
+        let empty =
+            self.stacks.iter().filter(|(name, stack)| !self.deploys.contains_key(*name) && self.is_empty_stack(stack));
         for name in empty.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.stacks.remove(&name);
         }
+    }
+
+    /// Whether all objects of the stack are gone.
+    pub(crate) fn is_empty_stack(&self, stack: &Stack) -> bool {
+        !stack.services.iter().any(|id| self.services.contains_key(id))
+            && !stack.networks.iter().any(|id| self.networks.contains_key(id))
+            && !stack.files.iter().any(|key| self.files.contains_key(key))
     }
 }

@@ -12,8 +12,10 @@ mod lease;
 pub(crate) mod member;
 mod network;
 mod node;
+mod owner;
 mod ports;
 mod preparation;
+mod quota;
 mod reach;
 mod registry;
 mod report;
@@ -28,7 +30,7 @@ mod user;
 mod version;
 mod volume;
 
-use shoal_common::LogIndex;
+use shoal_common::{Level, LogIndex};
 use std::sync::Arc;
 
 use crate::{
@@ -53,17 +55,13 @@ impl State {
         // `self` shares this lazily computed value with `before`, so it has to be computed before `self` changes.
         before.visible();
         let entry = Entry { index, at: proposal.at };
-        let permitted = proposal.by.map_or(Ok(()), |by| before.rights(by.principal).permit(&proposal.command));
-        let outcome = permitted.and_then(|()| {
-            let reply = self.execute(entry, &proposal.command)?;
-            self.follow_stack_labels(entry, &proposal.command, &reply);
-            self.pass_names(&before).map(|()| reply)
-        });
+        let outcome = self.change(&before, entry, proposal);
         let record = proposal.by.and_then(|by| before.record(entry, by, &proposal.command, &outcome)).map(Arc::new);
         if outcome.is_err() {
             *self = before;
         } else {
             self.remove_leaving(entry);
+            self.settle_owners(&before, proposal.by.map(|by| before.rights(by.principal)));
             self.note_changes(&before, index);
             self.note_events(&before, entry, record.clone());
             // While `before` exists, each change to `self` has to copy a path of a shared tree.
@@ -77,6 +75,23 @@ impl State {
             self.remember(id, outcome.clone());
         }
         outcome
+    }
+
+    /// Carries out the command if its caller may ask for it, and refuses it if the caller may not cause what it did. A
+    /// refusal leaves `self` half changed.
+    fn change(&mut self, before: &State, entry: Entry, proposal: &Proposal) -> Outcome {
+        let rights = proposal.by.map(|by| before.rights(by.principal));
+        rights.map_or(Ok(()), |rights| rights.permit(&proposal.command))?;
+        let reply = self.execute(entry, &proposal.command)?;
+        self.follow_stack_labels(entry, &proposal.command, &reply);
+        self.pass_names(before)?;
+        if self.level >= Level::CONFINES_TEAMS {
+            rights.map_or(Ok(()), |rights| rights.permit_effect(self, entry.at))?;
+            self.own_defined_volumes(before, &proposal.command, rights)?;
+            // What Shoal does by itself, such as a rollback, is never refused.
+            rights.map_or(Ok(()), |_| self.check_quotas(before))?;
+        }
+        Ok(reply)
     }
 
     fn execute(&mut self, entry: Entry, command: &Command) -> Outcome {
@@ -145,6 +160,8 @@ impl State {
             Command::RemoveFiles { kind, names } => self.remove_files(*kind, names),
             Command::SetRegistry { name, settings } => self.set_registry(name, settings),
             Command::RemoveRegistry { name } => self.remove_registry(name),
+            Command::GrantLogin { repositories, stacks, revokes } => self.grant_login(repositories, stacks, *revokes),
+            Command::SetQuota { stacks, limits } => self.set_quota(stacks, limits),
             Command::ChangeData { change } => self.change_data(entry, change),
             Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
             Command::ReportPaths { reports } => self.note_paths(reports),

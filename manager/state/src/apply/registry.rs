@@ -3,7 +3,8 @@
 
 use shoal_common::{
     Invalid,
-    registry::{RegistryName, RegistrySettings},
+    registry::{RegistryName, RegistrySettings, Repositories},
+    user::Stacks,
 };
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ use crate::{
 
 /// How many registries may have settings. Every manager keeps all of them in memory, with their certificates.
 const MAX_REGISTRIES: usize = 256;
+/// How many grants of logins an admin may add.
+const MAX_LOGIN_GRANTS: usize = 10_000;
 
 impl State {
     pub(super) fn set_registry(&mut self, name: &RegistryName, settings: &RegistrySettings) -> Outcome {
@@ -25,6 +28,22 @@ impl State {
                 "a cluster has settings for at most {MAX_REGISTRIES} registries; remove one with 'registry rm'"
             );
             return Err(Invalid::because("registry", name, reason).into());
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn grant_login(&mut self, repositories: &Repositories, stacks: &[Stacks], revokes: bool) -> Outcome {
+        for stacks in stacks {
+            let grant = (repositories.clone(), stacks.clone());
+            if !revokes {
+                self.login_grants.insert(grant);
+            } else if self.login_grants.remove(&grant).is_none() {
+                return Err(not_found("grant", format!("of {repositories} to {stacks}; see 'shoal registry ls'")));
+            }
+        }
+        if !revokes && self.login_grants.len() > MAX_LOGIN_GRANTS {
+            let reason = format!("a cluster has at most {MAX_LOGIN_GRANTS} such grants; use prefixes such as team-*");
+            return Err(Invalid::because("registry", repositories, reason).into());
         }
         Ok(Reply::Done)
     }

@@ -45,6 +45,7 @@ impl State {
             last_run: None,
             former: BTreeMap::new(),
             completed: None,
+            owner: None,
         };
         self.settle_service(&mut service, &BTreeSet::new())?;
         self.services.insert(id, service);

@@ -46,7 +46,7 @@ impl State {
             }
             TaskChange::NameTask { task, hostname } => {
                 self.tasks.get(task).is_some_and(|t| t.is_live() && t.hostname.is_none())
-                    && self.change_task(*task, |t| t.hostname = Some(hostname.clone()))
+                    && self.name_task(*task, hostname)
             }
             TaskChange::Claim { task, volumes } => self.claim(*task, volumes),
             TaskChange::EndMoveLease { claim, until } => self.end_move_lease(*claim, *until),

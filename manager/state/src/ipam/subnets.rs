@@ -27,6 +27,10 @@ const LOCAL_POOLS: [(&str, u8); 7] = [
     ("10.128.0.0/9", 20),
 ];
 
+pub(crate) fn local_pools() -> [(Ipv4Net, u8); 7] {
+    LOCAL_POOLS.map(|(pool, length)| (pool.parse().expect("a constant that is a subnet"), length))
+}
+
 impl State {
     /// The pools of a new network, IPv4 first. Every network has IPv4.
     pub(crate) fn take_subnets(&mut self, spec: &NetworkSpec) -> Result<Vec<Pool>, Rejection> {
@@ -118,7 +122,7 @@ impl State {
     /// The first subnet that is free on this host. Local networks of two hosts may have the same subnet, because they
     /// never meet.
     fn next_local_v4(&self, node: NodeId) -> Result<Subnet, Rejection> {
-        let places = LOCAL_POOLS.map(|(pool, length)| (pool.parse().expect("a constant that is a subnet"), length, 0));
+        let places = local_pools().map(|(pool, length)| (pool, length, 0));
         match self.first_free(&places, Some(node)) {
             Some(net) => settled(IpNet::V4(net)),
             None => {

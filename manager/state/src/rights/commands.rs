@@ -1,5 +1,5 @@
-//! Which rights each command needs. `apply` checks them, so a revoked grant takes effect on every manager at the same
-//! entry.
+//! Which rights each command needs for what it names. `apply` checks them, so a revoked grant takes effect on every
+//! manager at the same entry.
 
 use shoal_common::{
     NetworkId, ServiceId,
@@ -9,9 +9,9 @@ use shoal_common::{
 
 use super::{Object, Rights};
 use crate::{
-    apply::member::labelled_stack,
-    command::{Command, DataChange, StackNetwork, StackSpec, TaskChange, UserChange},
+    command::{Command, DataChange, FileSpec, StackNetwork, StackService, StackSpec, TaskChange, UserChange},
     reply::Rejection,
+    state::labelled_stack,
 };
 
 type Checked = Result<(), Rejection>;
@@ -104,6 +104,8 @@ impl Rights<'_> {
             | Command::RunJob { .. }
             | Command::SetRegistry { .. }
             | Command::RemoveRegistry { .. }
+            | Command::GrantLogin { .. }
+            | Command::SetQuota { .. }
             | Command::TakeGuest { .. }
             | Command::ReleaseGuests { .. }
             | Command::RaiseLevel { .. }
@@ -120,18 +122,24 @@ impl Rights<'_> {
     }
 
     fn may_deploy(self, name: &str, spec: &StackSpec) -> Checked {
+        // A policy is set only on a network of the stack.
+        let StackSpec { networks, files, services, policies: _ } = spec;
         self.may_change_stack(name)?;
         // A new object of the stack may have any name, except one that belongs to another stack.
-        for file in &spec.files {
-            self.may_change_file(file.kind, &file.name)?;
+        for FileSpec { kind, name, labels: _, content: _, template: _ } in files {
+            self.may_change_file(*kind, name)?;
         }
-        for network in &spec.networks {
+        for network in networks {
             let present = self.state.find_network(network.name.as_str(), None);
             self.may_lay(present.map_or(Object::Named(network.name.as_str()), Object::Network), network)?;
         }
-        for service in &spec.services {
-            self.may_deploy_service(self.state.object_of_service(service.spec.name.as_str()), &service.spec)?;
-            for (network, _) in &service.networks {
+        for StackService { spec, networks, after } in services {
+            self.may_deploy_service(self.state.object_of_service(spec.name.as_str()), spec)?;
+            // A service that waits for another one says what that is doing.
+            for (other, _) in after.iter().filter(|_| self.confines()) {
+                self.need(Right::View, self.state.object_of_service(other.as_str()), &format_args!("service {other}"))?;
+            }
+            for (network, _) in networks {
                 match network {
                     StackNetwork::Own(own) => {
                         let present = self.state.find_network(own.as_str(), None);
@@ -167,7 +175,7 @@ impl Rights<'_> {
     }
 
     fn may_change_data(self, change: &DataChange) -> Checked {
-        let volume = |name: &str| self.need(Right::Deploy, Object::Named(name), &format_args!("volume {name}"));
+        let volume = |name: &str| self.need(Right::Deploy, Object::Volume(name), &format_args!("volume {name}"));
         match change {
             DataChange::Abandon { slot, .. } => {
                 let object = self.state.object_of_service(slot.service.as_str());

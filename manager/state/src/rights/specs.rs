@@ -1,18 +1,26 @@
-//! The options with which a container can reach beyond its stack. Each needs its own grant.
+//! The options with which a service, a container or a network can reach beyond its stack. Each needs its own grant.
 //!
-//! The options of a container are destructured without `..`, so a new one does not compile until it is classified here.
+//! All specs are destructured without `..`, so a new field does not compile until it is classified here.
 
 use shoal_common::{
     NetworkId, WorkloadId,
-    container::{Networking, RunSpec},
+    container::{Attachment, Networking, PortSpec, RunSpec},
     docker_socket::DockerSocket,
+    file::FileMount,
     network::{Driver, NetworkSpec},
-    service::{ContainerSpec, HostNamespaces, Mount, MountSource, Privileges, ServiceSpec, Tuning},
+    service::{
+        ContainerSpec, HostNamespaces, Mount, MountSource, NetworkAttachment, Privileges, Publish, ServiceSpec,
+        Sidecar, Tuning, VolumeName, VolumeOptions,
+    },
     user::{Access, Right},
 };
+use std::{net::IpAddr, ops::Bound};
 
 use super::{Object, Rights};
-use crate::reply::Rejection;
+use crate::{
+    reply::Rejection,
+    state::{Container, Network, Shared, Task},
+};
 
 type Checked = Result<(), Rejection>;
 
@@ -23,7 +31,7 @@ const RANDOM_NAME_BYTES: usize = 20;
 impl Rights<'_> {
     /// Checks the rights to run a program in a container or change its files. Either gives all the access that the container has.
     pub fn may_enter(self, id: WorkloadId) -> Checked {
-        match (self.state.containers.get(&id), self.state.task_with(id)) {
+        match self.workload(id) {
             (Some(container), _) => self.may_run(&container.spec),
             (None, Some(task)) => {
                 let object = Object::from(task);
@@ -38,36 +46,90 @@ impl Rights<'_> {
 
     /// Checks `right` for the stack of a task, a sidecar or a standalone container.
     pub fn need_for_workload(self, right: Right, id: WorkloadId) -> Checked {
-        match (self.state.containers.get(&id), self.state.task_with(id)) {
-            (Some(container), _) => self.need(right, Object::Named(container.spec.name.as_str()), &id),
+        match self.workload(id) {
+            (Some(container), _) => self.need(right, container.into(), &id),
             (None, Some(task)) => self.need(right, task.into(), &id),
             (None, None) => self.need(right, Object::All, &id),
         }
     }
 
+    /// The container or the task with this id. The refusal for one that the caller may not see is that for an unknown id.
+    fn workload(&self, id: WorkloadId) -> (Option<&Container>, Option<&Task>) {
+        let container = self.state.containers.get(&id).map(AsRef::as_ref).filter(|it| self.sees(*it));
+        (container, self.state.task_with(id).filter(|it| self.sees(*it)))
+    }
+
     pub(super) fn may_deploy_service(self, object: Object<'_>, spec: &ServiceSpec) -> Checked {
-        self.need(Right::Deploy, object, &format_args!("service {}", spec.name))?;
-        spec.containers().try_for_each(|container| self.may_have(object, container, true))?;
-        spec.networks.iter().try_for_each(|attachment| self.may_join(attachment.network))
+        let ServiceSpec {
+            name,
+            container,
+            sidecars,
+            networks,
+            publish,
+            // The label of a stack is judged with the command, and resources by the quotas.
+            labels: _,
+            mode: _,
+            resources: _,
+            // Admins decide which generic resources a host offers.
+            generic: _,
+            // These settings affect only the service itself.
+            endpoint_mode: _,
+            restart: _,
+            placement: _,
+            update: _,
+            rollback: _,
+            forced: _,
+            job: _,
+            allowed: _,
+            resolve_early: _,
+        } = spec;
+        self.need(Right::Deploy, object, &format_args!("service {name}"))?;
+        let sidecars = sidecars.iter().map(|Sidecar { container, name: _, resources: _ }| container);
+        [container].into_iter().chain(sidecars).try_for_each(|container| self.may_have(object, container, true))?;
+        // The effect of a command shows which aliases are new.
+        networks.iter().try_for_each(|NetworkAttachment { network, aliases: _ }| self.may_join(*network))?;
+        publish
+            .iter()
+            .try_for_each(|Publish { host_ip, published: _, target: _, protocol: _, mode: _ }| self.may_bind(*host_ip))
     }
 
     pub(super) fn may_run(self, spec: &RunSpec) -> Checked {
-        let object = Object::Named(spec.name.as_str());
-        self.need(Right::Deploy, object, &format_args!("container {}", spec.name))?;
-        self.may_have(object, &spec.container, false)?;
+        let RunSpec {
+            name,
+            container,
+            networking,
+            ports,
+            links,
+            ipc_of,
+            resources: _,
+            exposed: _,
+            restart: _,
+            auto_remove: _,
+            kind: _,
+        } = spec;
+        let object = Object::Named(name.as_str());
+        self.need(Right::Deploy, object, &format_args!("container {name}"))?;
+        self.may_have(object, container, false)?;
+        for PortSpec { host_ip, host_port: _, host_port_last: _, container_port: _, protocol: _ } in ports {
+            self.may_bind(*host_ip)?;
+        }
         // A link shows the environment of the other container.
-        for link in &spec.links {
+        for link in links {
             self.need(
                 Right::View,
                 Object::Named(link.container.as_str()),
                 &format_args!("a link to {}", link.container),
             )?;
         }
-        spec.ipc_of.map(|other| self.may_enter(other)).transpose()?;
-        match &spec.networking {
+        ipc_of.map(|other| self.may_enter(other)).transpose()?;
+        match networking {
             Networking::None => Ok(()),
             Networking::Host => self.need(Right::Host, object, &"the host's network"),
-            Networking::Own(attachments) => attachments.iter().try_for_each(|one| self.may_join(one.network)),
+            Networking::Own(attachments) => attachments.iter().try_for_each(|attachment| {
+                // An address that is in use is refused for everybody, and a link here is only an alias.
+                let Attachment { network, aliases: _, v4: _, v6: _, mac: _, gw_priority: _, links: _ } = attachment;
+                self.may_join(*network)
+            }),
             // The other container has its own network, so the recursion ends.
             Networking::Of(other) => self.may_enter(*other),
         }
@@ -83,34 +145,98 @@ impl Rights<'_> {
         }
     }
 
+    /// Checks the right to give an alias or a hostname on a network. On another stack's network, `bank_db` is bank's.
+    pub(super) fn may_name(self, network: NetworkId, name: &str) -> Checked {
+        let is_foreign = |network: &Network| {
+            !network.spec.driver.is_default_bridge() && !self.has(Right::Deploy, Object::Network(network))
+        };
+        let name = name.to_ascii_lowercase();
+        if self.state.stack_with_prefix_of(&name).is_none()
+            || !self.state.networks.get(&network).is_some_and(is_foreign)
+        {
+            return Ok(());
+        }
+        self.need(Right::Deploy, Object::Named(&name), &format_args!("the DNS name {name}"))
+    }
+
+    /// Checks the right to publish a port at one address.
+    fn may_bind(self, address: Option<IpAddr>) -> Checked {
+        match address.filter(|address| self.state.owners.contains_key(&Shared::Address(*address))) {
+            Some(address) => self.need(
+                Right::Use,
+                Object::Address(address),
+                &format_args!("a port of another stack's address {address}"),
+            ),
+            None => Ok(()),
+        }
+    }
+
     pub(super) fn may_lay(self, object: Object<'_>, spec: &NetworkSpec) -> Checked {
-        self.need(Right::Deploy, object, &format_args!("network {}", spec.name))?;
-        match spec.driver {
+        // The effect of a command shows which subnets the network has got.
+        let NetworkSpec {
+            name,
+            driver,
+            subnets: _,
+            ipv6: _,
+            allow_overlap: _,
+            internal: _,
+            attachable: _,
+            mtu: _,
+            labels: _,
+            encrypted: _,
+        } = spec;
+        self.need(Right::Deploy, object, &format_args!("network {name}"))?;
+        match driver {
             Driver::Overlay => Ok(()),
             Driver::Bridge(_) | Driver::Macvlan(_) => {
-                self.need(Right::Host, object, &format_args!("a network of driver {}", spec.driver))
+                self.need(Right::Host, object, &format_args!("a network of driver {driver}"))
             }
+        }
+    }
+
+    /// Checks a right for the data of a volume. A volume with options of mount(8) shows a part of its host or of the
+    /// host's network, so it also needs `mounts` for `user`, whoever has created it.
+    pub fn may_open(self, right: Right, volume: &str, user: Object<'_>) -> Checked {
+        self.need(right, Object::Volume(volume), &format_args!("volume {volume}"))?;
+        self.may_have_options(user, volume, |name| name == volume)
+    }
+
+    /// Checks `mounts` if any host has a volume with options whose name begins with `prefix`, and fits.
+    fn may_have_options(self, object: Object<'_>, prefix: &str, fits: impl Fn(&str) -> bool) -> Checked {
+        if !self.confines() || self.has(Right::Mounts, object) {
+            return Ok(());
+        }
+        let start = prefix.parse().map_or(Bound::Unbounded, Bound::<VolumeName>::Included);
+        let mut volumes = self.state.volumes.values().flat_map(|volumes| {
+            volumes.range((start.as_ref(), Bound::Unbounded)).take_while(|(name, _)| name.as_str().starts_with(prefix))
+        });
+        match volumes.find(|(name, backing)| backing.is_some() && fits(name.as_str())) {
+            Some((name, _)) => {
+                self.need(Right::Mounts, object, &format_args!("the options with which volume {name} was created"))
+            }
+            None => Ok(()),
         }
     }
 
     /// Checks the rights for a container spec. `object` is the service or the container that has it.
     fn may_have(self, object: Object<'_>, spec: &ContainerSpec, is_task: bool) -> Checked {
-        for (right, what) in privileges(spec) {
+        for (right, what) in privileges(spec, self.confines()) {
             self.need(right, object, &what)?;
         }
-        for file in &spec.files {
-            let key = (file.kind, file.name.clone());
-            self.need(Right::Use, Object::File(&key), &format_args!("{} {}", file.kind, file.name))?;
+        for FileMount { kind, name, version: _, target: _, uid: _, gid: _, mode: _, on_change: _ } in &spec.files {
+            self.need(Right::Use, Object::File(&(*kind, name.clone())), &format_args!("{kind} {name}"))?;
         }
         spec.mounts.iter().try_for_each(|mount| self.may_mount(object, spec, mount, is_task))
     }
 
     fn may_mount(self, object: Object<'_>, spec: &ContainerSpec, mount: &Mount, is_task: bool) -> Checked {
-        if mount.volume.backing.is_some() {
-            self.need(Right::Mounts, object, &format_args!("the volume options of {}", mount.target))?;
+        let Mount { source, target, volume, read_only: _, bind: _, tmpfs: _ } = mount;
+        let VolumeOptions { backing, labels: _, no_copy: _, subpath: _, anywhere: _ } = volume;
+        if backing.is_some() {
+            self.need(Right::Mounts, object, &format_args!("the volume options of {target}"))?;
         }
         let is_random = |name: &str| name.len() >= RANDOM_NAME_BYTES && name.bytes().all(|b| b.is_ascii_hexdigit());
-        match (&mount.source, DockerSocket::of(spec).filter(|_| DockerSocket::is_mounted_by(mount))) {
+        match (source, DockerSocket::of(spec).filter(|_| DockerSocket::is_mounted_by(mount))) {
             (_, Some(DockerSocket::Own(Access::Read))) => self.need(Right::DockerApi, object, &"Docker's API"),
             (_, Some(DockerSocket::Own(Access::Write))) => self.need(Right::Admin, object, &"writing to Docker's API"),
             // Without the label that selects Shoal's own socket, the mount may expose the socket of a real Docker daemon.
@@ -119,26 +245,47 @@ impl Rights<'_> {
             }
             (MountSource::Bind(path), _) => self.need(Right::Mounts, object, &format_args!("the mount of {path:?}")),
             (MountSource::Tmpfs, _) => Ok(()),
-            (MountSource::Anonymous(name), _) if is_task || is_random(name.as_str()) => Ok(()),
-            (MountSource::Anonymous(name) | MountSource::Volume(name), _) => {
-                self.need(Right::Use, Object::Named(name.as_str()), &format_args!("volume {name}"))
+            (MountSource::Anonymous(_), _) if is_task => Ok(()),
+            (MountSource::Anonymous(name), _)
+                if is_random(name.as_str()) && !self.state.owners.contains_key(&Shared::Volume(name.clone())) =>
+            {
+                self.may_have_options(object, name.as_str(), |other| other == name.as_str())
             }
-            (MountSource::Template(template), _) => self.may_fill_in(template),
+            (MountSource::Anonymous(name) | MountSource::Volume(name), _) => {
+                self.may_open(Right::Use, name.as_str(), object)
+            }
+            (MountSource::Template(template), _) => self.may_fill_in(object, template),
         }
     }
 
     /// A template can produce any volume name that begins with its fixed prefix.
-    fn may_fill_in(self, template: &str) -> Checked {
+    fn may_fill_in(self, object: Object<'_>, template: &str) -> Checked {
         let what = format!("volume {template:?}");
         let fixed = template.split("{{").next().unwrap_or_default();
         self.need(Right::Use, Object::Named(&format!("{fixed}*")), &what)?;
-        let mut reachable = self.state.name_owners().filter(|stack| format!("{stack}_").starts_with(fixed));
-        reachable.try_for_each(|stack| self.need(Right::Use, Object::Stack(stack.as_str()), &what))
+        // The refusal must not name what the template could reach.
+        let need = |reached| {
+            if self.confines() && !self.knows_of(reached) {
+                self.need(Right::Use, Object::All, &what)
+            } else {
+                self.need(Right::Use, reached, &what)
+            }
+        };
+        let mut stacks = self.state.name_owners().filter(|stack| format!("{stack}_").starts_with(fixed));
+        stacks.try_for_each(|stack| need(Object::Stack(stack.as_str())))?;
+        for shared in self.state.owners.keys() {
+            if let Shared::Volume(name) = shared
+                && name.as_str().starts_with(fixed)
+            {
+                need(Object::Volume(name.as_str()))?;
+            }
+        }
+        self.may_have_options(object, fixed, |_| true)
     }
 }
 
 /// The container's access to its host, apart from mounts.
-fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str)> {
+fn privileges(spec: &ContainerSpec, judges_ulimits: bool) -> impl Iterator<Item = (Right, &'static str)> {
     let ContainerSpec {
         privileges: Privileges { privileged, cap_add, cap_drop: _, read_only: _ },
         tuning,
@@ -167,11 +314,11 @@ fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str
         unconfined,
         apparmor,
         oom_score_adj,
+        ulimits,
         host: HostNamespaces { pid, ipc, network },
         // A sysctl of the host's own namespaces is refused for everybody.
         sysctls: _,
         init: _,
-        ulimits: _,
         shm_bytes: _,
         groups: _,
         no_new_privileges: _,
@@ -180,6 +327,8 @@ fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str
         cpu_shares: _,
         memory_swap_bytes: _,
     } = tuning;
+    // Both limits are 0 by default. Above that, a process can take the CPU from all others, as with CAP_SYS_NICE.
+    let has_priority = ulimits.iter().any(|limit| matches!(limit.name.as_str(), "rtprio" | "nice") && limit.hard > 0);
     let all = [
         (*privileged, Right::Capabilities, "--privileged"),
         (*privileged, Right::Devices, "--privileged"),
@@ -187,6 +336,7 @@ fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str
         (*unconfined, Right::Capabilities, "seccomp=unconfined"),
         (apparmor.is_some(), Right::Capabilities, "another profile of AppArmor"),
         (*oom_score_adj < 0, Right::Capabilities, "a negative --oom-score-adj"),
+        (judges_ulimits && has_priority, Right::Capabilities, "a --ulimit for rtprio or nice"),
         (!devices.is_empty(), Right::Devices, "--device"),
         (*pid, Right::Host, "--pid host"),
         (*ipc, Right::Host, "--ipc host"),

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use shoal_common::{
     NodeId, Timestamp, WorkloadId,
     container::{Phase, PublishedPort, RunSpec, RunStatus, Wanted},
+    owner::Owner,
     task::Endpoint,
 };
 
@@ -26,6 +27,9 @@ pub struct Container {
     /// The published ports, which the container holds while it should run.
     pub ports: Vec<PublishedPort>,
     pub created: Timestamp,
+    /// `None` before level 6, and for a container of root's that is in no stack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
 }
 
 impl Container {

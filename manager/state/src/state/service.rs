@@ -10,6 +10,7 @@ use std::{
 use shoal_common::{
     LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
     file::{FileKind, FileName},
+    owner::Owner,
     service::{IngressPort, Milestone, ServiceSpec, UpdateState},
 };
 
@@ -64,6 +65,9 @@ pub struct Service {
     /// The `spec_version` that a rollback has given to a job that had completed with that spec. It does not run again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed: Option<LogIndex>,
+    /// `None` before level 6, and for a service of root's that is in no stack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -165,6 +169,11 @@ impl Service {
     /// Whether the service is a job that was rolled back to a version with which it had completed.
     pub fn has_completed_before(&self) -> bool {
         self.completed == Some(self.spec_version)
+    }
+
+    /// The specs that tasks may have, now or after a rollback.
+    pub(crate) fn all_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
+        self.specs().chain(self.earlier.iter().map(|earlier| &earlier.spec))
     }
 
     pub fn is_scheduled(&self) -> bool {

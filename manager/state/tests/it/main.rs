@@ -18,6 +18,7 @@ mod rights;
 mod rotation;
 mod scenario;
 mod stacks;
+mod teams;
 mod versions;
 mod volumes;
 mod world;

@@ -14,26 +14,26 @@ use shoal_state::{
 use crate::world::{World, network, run, service};
 
 impl World {
-    fn with_users() -> Self {
+    pub(crate) fn with_users() -> Self {
         let mut w = World::three_nodes();
         w.state.level = Level::HAS_USERS;
         w
     }
 
-    fn user(&mut self, name: &str, grants: &[&str]) -> Principal {
+    pub(crate) fn user(&mut self, name: &str, grants: &[&str]) -> Principal {
         let grants = grants.iter().map(|grant| grant.parse().unwrap()).collect();
         self.apply(Command::ChangeUser { change: UserChange::Create { name: name.parse().unwrap(), grants } }).unwrap();
         Principal::User(self.state.find_user(name).unwrap().id)
     }
 
-    fn by(&mut self, principal: Principal, request: Option<u128>, command: Command) -> Outcome {
+    pub(crate) fn by(&mut self, principal: Principal, request: Option<u128>, command: Command) -> Outcome {
         let by = Some(Actor { principal, node: NodeId(1), origin: Origin::Address([192, 0, 2, 7].into()) });
         let proposal = Proposal { at: Timestamp(1), request: request.map(RequestId), by, command };
         self.state.apply(LogIndex(self.state.applied.0 + 1), &proposal)
     }
 }
 
-fn deploy(stack: &str, mut spec: ServiceSpec) -> Command {
+pub(crate) fn deploy(stack: &str, mut spec: ServiceSpec) -> Command {
     let networks = std::mem::take(&mut spec.networks).into_iter().map(|n| (StackNetwork::Existing(n.network), vec![]));
     let services = vec![StackService { networks: networks.collect(), spec, after: vec![] }];
     let spec = Box::new(StackSpec { services, ..StackSpec::default() });
@@ -57,7 +57,7 @@ fn docker_socket(spec: &mut ServiceSpec, choice: &str) {
 }
 
 /// The grant that a refusal names.
-fn lacking(outcome: Outcome) -> Option<String> {
+pub(crate) fn lacking(outcome: Outcome) -> Option<String> {
     match outcome {
         Err(Rejection::Forbidden { grant, .. }) => Some(grant.to_string()),
         Ok(_) | Err(_) => None,
@@ -232,7 +232,7 @@ fn the_audit_has_each_change_and_each_refusal_once_and_no_content() {
     assert_eq!((w.state.audit.len(), w.state.audit[0].number), (Record::KEPT, 5));
 }
 
-fn mounting(name: &str, volume: &str) -> ServiceSpec {
+pub(crate) fn mounting(name: &str, volume: &str) -> ServiceSpec {
     let mut spec = service(name, 1, &[]);
     mount(&mut spec, MountSource::volume(volume).unwrap());
     spec

@@ -17,7 +17,7 @@ const STACK: &str = r#"version: "3.8"
 services:
   web:
     image: page
-    command: [sh, -c, 'echo "$$PRICE" > /www/price; exec serve']
+    command: [sh, -c, 'echo "$$PRICE{{.Service.Name}}" > /www/price; exec serve']
     environment: {PRICE: "5$$"}
     # The ingress of Swarm needs IPVS, which not every kernel has.
     ports: [{published: 8080, target: 80, mode: host}]
@@ -65,7 +65,8 @@ fn a_stack_moves_from_swarm_with_its_secret_its_data_and_its_port() -> anyhow::R
             eventually(what, SETTLE_TIMEOUT, || {
                 let page =
                     guide.sh("m1", &format!("curl -sSf -m 3 http://{M1}:8080/price http://{M1}:8080/"))?.success()?;
-                ensure!(page.starts_with("5$\n") && page.contains("shop_web-1") == (name == "shoal"), "{page}");
+                ensure!(page.contains("shop_web-1") == (name == "shoal"), "{page}");
+                ensure!(page.starts_with("5${{.Service.Name}}\n"), "Swarm expands no template in a command: {page}");
                 Ok(())
             })
         };

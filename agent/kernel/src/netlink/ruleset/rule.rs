@@ -83,6 +83,9 @@ fn field(kind: &str, data: &[u8]) -> Option<Field> {
         // NFT_CT_*
         ("ct", 0) => Field::State,
         ("ct", 2) => Field::Status,
+        ("ct", 10) => Field::Transport,
+        // NFTA_CT_DIRECTION is IP_CT_DIR_ORIGINAL.
+        ("ct", 12) if attribute(data, 3) == Some(&[0]) => Field::AskedPort,
         // NFT_PAYLOAD_{NETWORK,TRANSPORT}_HEADER
         ("payload", 1) => Field::Network(number(data, 3)?.try_into().ok()?),
         ("payload", 2) if number(data, 3) == Some(2) => Field::DestinationPort,
@@ -159,19 +162,25 @@ fn verdict(data: Option<&[u8]>) -> Verdict {
     }
 }
 
-/// Decodes `-m conntrack` or `-m state`, if it tests the connection's state.
+/// Decodes `-m conntrack` or `-m state`, as far as it tests the connection's state and its original port.
 fn extension(data: &[u8]) -> Option<Vec<Test>> {
     /// Offsets in `struct xt_conntrack_mtinfo3`.
+    const ORIGDST_PORT: usize = 140;
     const MATCH_FLAGS: usize = 146;
     const INVERT_FLAGS: usize = 148;
     const STATE_MASK: usize = 150;
+    const ORIGDST_PORT_HIGH: usize = 156;
     const XT_CONNTRACK_STATE: u16 = 1;
+    const XT_CONNTRACK_ORIGDST_PORT: u16 = 1 << 9;
     const XT_CONNTRACK_STATE_ALIAS: u16 = 1 << 13;
     let is_known = attribute(data, 1) == Some(b"conntrack\0") && number(data, 2) == Some(3);
     let info = attribute(data, 3).filter(|_| is_known)?;
     let word = |at: usize| info.get(at..)?.first_chunk().copied().map(u16::from_ne_bytes);
-    let flags = word(MATCH_FLAGS).filter(|flags| flags & XT_CONNTRACK_STATE != 0)?;
-    let state = Test::has_state(word(STATE_MASK)?, word(INVERT_FLAGS)? & XT_CONNTRACK_STATE != 0);
-    let asks_more = flags & !(XT_CONNTRACK_STATE | XT_CONNTRACK_STATE_ALIAS) != 0;
-    Some([state].into_iter().chain(asks_more.then_some(Test::Unknown)).collect())
+    let (flags, inverted) = (word(MATCH_FLAGS)?, word(INVERT_FLAGS)?);
+    let state = Test::has_state(word(STATE_MASK)?, inverted & XT_CONNTRACK_STATE != 0);
+    let (first, last) = (word(ORIGDST_PORT)?, word(ORIGDST_PORT_HIGH)?);
+    let port = Test::of_ports(Field::AskedPort, first, last, inverted & XT_CONNTRACK_ORIGDST_PORT != 0);
+    let known = XT_CONNTRACK_STATE | XT_CONNTRACK_STATE_ALIAS | XT_CONNTRACK_ORIGDST_PORT;
+    let tests = [(XT_CONNTRACK_STATE, state), (XT_CONNTRACK_ORIGDST_PORT, port), (!known, Test::Unknown)];
+    Some(tests.into_iter().filter(|(bits, _)| flags & bits != 0).map(|(_, test)| test).collect())
 }

@@ -1,0 +1,43 @@
+//! The labels with which Shoal says who a container is, or who has caused an event. Users cannot set them.
+
+use crate::{Invalid, name::Labels};
+
+pub const TASK: &str = "shoal.task";
+pub const TASK_NAME: &str = "shoal.task.name";
+pub const SERVICE: &str = "shoal.service";
+pub const SERVICE_NAME: &str = "shoal.service.name";
+/// The name of a standalone container.
+pub const CONTAINER_NAME: &str = "shoal.container.name";
+/// The sequence number of the user's `start` that created a standalone container.
+pub const START: &str = "shoal.start";
+/// The attribute of an event that names the user who has caused it.
+pub const USER: &str = "shoal.user";
+
+const RESERVED: [&str; 7] = [TASK, TASK_NAME, SERVICE, SERVICE_NAME, CONTAINER_NAME, START, USER];
+
+/// The labels without the reserved ones, which a spec from an earlier release may have.
+pub fn without_reserved(labels: &Labels) -> Labels {
+    labels.iter().filter(|(key, _)| !RESERVED.contains(&key.as_str())).map(|(k, v)| (k.clone(), v.clone())).collect()
+}
+
+/// Refuses a reserved label, unless the container has it already in `before`.
+pub fn refuse_reserved(labels: &Labels, before: &[&Labels]) -> Result<(), Invalid> {
+    let is_new = |key: &&str| labels.contains_key(*key) && !before.iter().any(|had| had.contains_key(*key));
+    match RESERVED.into_iter().find(is_new) {
+        Some(key) => Err(Invalid::because("label", key, "Shoal sets this label itself; choose another key")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reserved_label_is_refused_when_it_is_new_and_ignored_when_it_is_old() {
+        let labels: Labels = [USER, "shoal.docker-api"].map(|key| (key.to_owned(), "bob".to_owned())).into();
+        assert_eq!(refuse_reserved(&labels, &[]).unwrap_err().value, USER);
+        assert_eq!(refuse_reserved(&labels, &[&labels]), Ok(()));
+        assert_eq!(Vec::from_iter(without_reserved(&labels).into_keys()), ["shoal.docker-api"]);
+    }
+}

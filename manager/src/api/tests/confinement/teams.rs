@@ -1,0 +1,266 @@
+//! A cluster with the stacks of several teams, and the way into it of a user called ana.
+//!
+//! She aims at `bank` by its names. The names with `c4nary` are in none of her requests: she can meet these objects only
+//! by an id, a port, an address or a subnet, or through something of her own.
+
+use futures::FutureExt as _;
+use http_body::Body as _;
+use prost::{Message, bytes::Bytes};
+use shoal_common::{
+    Invalid, Level, NodeId,
+    node::NodeDescription,
+    service::{Backing, MountSource},
+    user::KeyDigest,
+};
+use shoal_proto::{
+    Call,
+    convert::run_spec,
+    pb::{self, control_server::Control as _},
+};
+use shoal_rt::{Peer, UserPeer, middleware::Wrapped};
+use shoal_state::{Command, State, TaskChange, UserChange, VolumesReport};
+use std::{collections::BTreeMap, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+use tokio::time::timeout;
+use tonic::{Code, Request, Status, body::Body, codegen::http, service::Routes};
+use tower::ServiceExt as _;
+
+use super::super::stage::{Stage, description};
+use crate::{access::Gate, api};
+
+pub(super) const CANARY: &str = "c4nary";
+pub(super) const ADDRESS: &str = "192.0.2.50";
+/// A volume that the stack `c4nary` has created, and whose name ana's grant covers.
+pub(super) const LEDGER: &str = "shopping-ledger";
+/// A volume that root has created with options that show a directory of the host.
+pub(super) const BOUND: &str = "shop_files";
+pub(super) const PRIVATE_IMAGE: &str = "registry.test/bank/app:1";
+/// The code of a call that the gate has passed on to a host's services, which this cluster lacks.
+pub(super) const PASSED_ON: Code = Code::Unimplemented;
+
+const KEY: KeyDigest = KeyDigest([7; 32]);
+/// How long to listen to a call that waits, or to a stream. The laws hold whatever is cut off.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+pub(super) struct Teams {
+    stage: Stage,
+    entrance: Wrapped<Gate, Routes>,
+}
+
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) code: Code,
+    /// The error, or the bytes of the messages.
+    pub(super) text: String,
+}
+
+fn labels(stack: &str) -> BTreeMap<String, String> {
+    [("com.docker.stack.namespace".to_owned(), stack.to_owned())].into()
+}
+
+fn container() -> pb::ContainerSpec {
+    pb::ContainerSpec { image: "app".into(), ..Default::default() }
+}
+
+fn network(name: &str, subnet: &str) -> pb::NetworkSpec {
+    let subnets = vec![pb::SubnetSpec { subnet: subnet.into(), ..Default::default() }];
+    pb::NetworkSpec { name: name.into(), driver: "overlay".into(), attachable: true, subnets, ..Default::default() }
+}
+
+fn file(kind: &str, name: &str, content: &str) -> pb::StackFile {
+    pb::StackFile { kind: kind.into(), name: name.into(), content: content.into(), ..Default::default() }
+}
+
+fn service(name: &str, networks: &[&str], change: impl FnOnce(&mut pb::ContainerSpec)) -> pb::ServiceSpec {
+    let mut container = container();
+    change(&mut container);
+    let aliases = || name.split('_').skip(1).map(str::to_owned).collect();
+    pb::ServiceSpec {
+        name: name.into(),
+        mode: Some(pb::service_spec::Mode::Replicas(1)),
+        networks: networks
+            .iter()
+            .map(|it| pb::NetworkAttachment { network: (*it).into(), aliases: aliases() })
+            .collect(),
+        container: Some(container),
+        ..Default::default()
+    }
+}
+
+fn volume(stack: &str, name: &str) -> pb::Mount {
+    pb::Mount {
+        r#type: "volume".into(),
+        source: name.into(),
+        target: "/data".into(),
+        volume_labels: labels(stack),
+        ..Default::default()
+    }
+}
+
+fn config(name: &str) -> pb::FileMount {
+    pb::FileMount { kind: "config".into(), name: name.into(), target: "/config".into(), ..Default::default() }
+}
+
+fn stacks() -> [pb::DeployStackRequest; 4] {
+    let stack = |name: &str, networks, files, services| pb::DeployStackRequest {
+        name: name.into(),
+        networks,
+        files,
+        services,
+        ..Default::default()
+    };
+    let bind = pb::Mount { r#type: "bind".into(), source: "/etc".into(), target: "/host".into(), ..Default::default() };
+    let shop = vec![
+        service("shop_web", &["shop_net", "apps_net"], |it| it.mounts.push(volume("shop", "shop_data"))),
+        service("shop_agent", &[], |it| (it.mounts, it.files) = (vec![bind], vec![config("shop_script")])),
+    ];
+    let bank = vec![
+        service("bank_web", &["apps_net", "bank_net"], |it| it.image = PRIVATE_IMAGE.into()),
+        service("bank_db", &["bank_net"], |it| {
+            (it.mounts, it.files) = (vec![volume("bank", "bank_data")], vec![config("bank_conf")])
+        }),
+    ];
+    let mut hidden = service("c4nary_api", &["c4nary_net", "shop_net"], |it| {
+        (it.mounts, it.files) = (vec![volume(CANARY, LEDGER)], vec![config("shop_shared")]);
+        it.env.insert("PASSWORD".into(), CANARY.into());
+    });
+    hidden.publish = vec![pb::Publish { published: 443, target: 80, protocol: "tcp".into(), ..Default::default() }];
+    let configs = ["shop_conf", "shop_script", "shop_shared"].map(|name| file("config", name, "first"));
+    [
+        stack("apps", vec![network("apps_net", "10.0.1.0/24")], vec![], vec![]),
+        stack("shop", vec![network("shop_net", "10.0.2.0/24")], configs.into(), shop),
+        stack(
+            "bank",
+            vec![network("bank_net", "10.0.3.0/24")],
+            vec![file("config", "bank_conf", CANARY), file("secret", "bank_key", CANARY)],
+            bank,
+        ),
+        stack(CANARY, vec![network("c4nary_net", "10.0.4.0/24")], vec![], vec![hidden]),
+    ]
+}
+
+impl Teams {
+    pub(super) async fn set(grants: &[&str]) -> Self {
+        let stage = Stage::set().await;
+        let (handle, node) = (stage.control.handle.clone(), NodeId(1));
+        let (underlay, default_bridge) = (vec!["192.0.2.1/24".parse().unwrap()], Some(Default::default()));
+        let description =
+            NodeDescription { level: Level::KNOWN, underlay, default_bridge, ..description("m1", stage.addr) };
+        stage.propose(Command::DescribeNode { node, description }).await;
+        stage.propose(Command::RaiseLevel { level: Level::KNOWN }).await;
+        for (name, grants) in [("ana", grants), ("bob", &["deploy:bank", "deploy:c4nary"])] {
+            let (name, grants) = (name.parse().unwrap(), grants.iter().map(|it| it.parse().unwrap()).collect());
+            stage.propose(Command::ChangeUser { change: UserChange::Create { name, grants } }).await;
+        }
+        let token = UserChange::AddToken { name: "ana".parse().unwrap(), key: KEY, life: Duration::from_secs(3600) };
+        stage.propose(Command::ChangeUser { change: token }).await;
+        let login = pb::CreateFileRequest {
+            kind: "login".into(),
+            name: "registry.test".into(),
+            content: CANARY.into(),
+            ..Default::default()
+        };
+        stage.control.create_file(Request::new(login)).await.unwrap();
+        for stack in stacks() {
+            stage.control.deploy_stack(Request::new(stack)).await.unwrap();
+        }
+        let address =
+            pb::CreateAddressRequest { address: ADDRESS.into(), service: "c4nary_api".into(), ..Default::default() };
+        stage.control.create_address(Request::new(address)).await.unwrap();
+        let learn =
+            pb::UpdateNetworkRequest { network: "apps_net".into(), policy: "learn".into(), ..Default::default() };
+        stage.control.update_network(Request::new(learn)).await.unwrap();
+        let (no_manager, no_containers) =
+            (Arc::new(|| std::future::pending().boxed()), Arc::new(|| async { None }.boxed()));
+        let hosts = api::local(handle.clone(), no_manager, no_containers);
+        let routes = Routes::new(api::service(handle.clone()))
+            .add_service(api::users::service(handle.clone(), "/nonexistent".into()))
+            .add_service(api::diagnosis::Diagnosis::new(handle.clone()).service())
+            .add_service(hosts);
+        let teams = Self { stage, entrance: Wrapped(Gate::of_keys(handle).0, routes) };
+        teams.run_workloads().await;
+        teams
+    }
+
+    async fn run_workloads(&self) {
+        let (stage, node) = (&self.stage, NodeId(1));
+        let bound = Backing { kind: "none".into(), device: "/etc".into(), options: String::new() };
+        let nas = Backing { kind: "nfs".into(), device: ":/c4nary".into(), options: String::new() };
+        let volumes =
+            [(BOUND, Some(bound)), ("bank_nas", Some(nas)), ("bank_data", None), ("shop_data", None), (LEDGER, None)];
+        let volumes = volumes.map(|(name, backing)| (name.parse().unwrap(), backing)).into();
+        let report = VolumesReport { node, volumes, instances: Default::default(), removed: Default::default() };
+        stage.propose(Command::ReportContainers { reports: vec![], volumes: vec![report] }).await;
+        let mut written = BTreeMap::new();
+        for service in self.state().await.services.values() {
+            let task = stage.start(service.id.0, 1, node).await;
+            let volumes = service.spec.mounts().filter_map(|mount| match &mount.source {
+                MountSource::Volume(name) => Some((name.to_string(), name.clone())),
+                _ => None,
+            });
+            stage
+                .propose(Command::Orchestrate { changes: vec![TaskChange::Claim { task, volumes: volumes.collect() }] })
+                .await;
+            let line = if service.spec.name.as_str().starts_with("shop") { "up" } else { CANARY };
+            written.insert(task.0, vec![pb::TaskLogsReply { line: line.into(), ..Default::default() }]);
+        }
+        stage.show_own(written);
+        for (name, network) in [("shop_job", "shop_net"), ("bank_job", "bank_net"), ("c4nary_job", "shop_net")] {
+            let networks = vec![pb::Attachment { network: network.into(), ..Default::default() }];
+            let spec = pb::RunSpec {
+                name: name.into(),
+                container: Some(container()),
+                stack: "own".into(),
+                networks,
+                ..Default::default()
+            };
+            let state = self.state().await;
+            let network = |name: &str| Ok::<_, Invalid>(state.find_network(name, None).unwrap().id);
+            let spec = Box::new(run_spec(spec, network, |_: &str| unreachable!()).unwrap());
+            stage.propose(Command::CreateContainer { node, spec }).await;
+        }
+    }
+
+    pub(super) async fn state(&self) -> Arc<State> {
+        self.stage.manager.consensus.read().await.unwrap()
+    }
+
+    /// Makes a call with ana's key.
+    pub(super) async fn call(&self, call: Call, message: &impl Message) -> Answer {
+        let message = message.encode_to_vec();
+        let framed = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
+        let user = Some(UserPeer { key: KEY, admitted: Arc::default() });
+        let peer = Peer { addr: self.stage.addr, identity: None, expired: None, user };
+        let request =
+            http::Request::post(call.path()).extension(peer).body(Body::new(Whole(Some(framed.into())))).unwrap();
+        let (mut status, mut read) = (None, Vec::new());
+        let listen = async {
+            let Ok(mut response) = self.entrance.clone().oneshot(request).await;
+            status = Status::from_header_map(response.headers());
+            while let Some(frame) = poll_fn(|cx| Pin::new(response.body_mut()).poll_frame(cx)).await {
+                match frame.unwrap().into_data() {
+                    Ok(data) => read.extend_from_slice(&data),
+                    Err(frame) => status = frame.trailers_ref().and_then(Status::from_header_map),
+                }
+            }
+        };
+        let _ = timeout(PATIENCE, listen).await;
+        let cut_off = if read.is_empty() { Code::Cancelled } else { Code::Ok };
+        let (code, error) = status.map_or((cut_off, String::new()), |it| (it.code(), it.message().to_owned()));
+        Answer { code, text: error + &String::from_utf8_lossy(&read) }
+    }
+}
+
+/// A body of one piece.
+struct Whole(Option<Bytes>);
+
+impl http_body::Body for Whole {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Option<Result<http_body::Frame<Bytes>, Status>>> {
+        std::task::Poll::Ready(self.0.take().map(|bytes| Ok(http_body::Frame::data(bytes))))
+    }
+}
