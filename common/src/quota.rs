@@ -29,6 +29,7 @@ impl Resource {
         match self {
             Self::Tasks | Self::Networks => amount.to_string(),
             Self::Memory if amount >= 1 << 30 => format!("{} GiB", scaled(1 << 30)),
+            Self::Memory if (1..1 << 20).contains(&amount) => format!("{amount} bytes"),
             Self::Memory => format!("{} MiB", scaled(1 << 20)),
             Self::Cpus => scaled(1_000_000_000).to_string(),
         }

@@ -52,7 +52,10 @@ fn add(out: &mut BTreeMap<String, String>, text: &str, here: impl Fn(&str) -> Op
         None => (text, here(text)),
     };
     if name.is_empty() || name.contains(char::is_whitespace) {
-        return Err(Usage::new(format!("env: {text:?} is invalid: expected NAME=VALUE")));
+        // What follows a blank may be a value, and a value may be a password.
+        let shown = name.split_inclusive(char::is_whitespace).next().unwrap_or_default();
+        let why = "expected NAME=VALUE, with a name that has no blank";
+        return Err(Usage::new(format!("env: the variable that begins with {shown:?} is invalid: {why}")));
     }
     // As in Docker, a variable that is not set here is not set in the container.
     out.extend(value.map(|v| (name.to_owned(), v)));
@@ -71,7 +74,9 @@ mod tests {
         let got = collect(&[file.path().to_owned()], &["A=3".into()]).expect("accepted");
         let want = [("A", "3"), ("B", "two words "), ("C", "x=y")];
         assert_eq!(got, want.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect());
-        assert!(collect(&[], &["=x".into()]).is_err());
+        for bad in ["=s3cret", "A B=s3cret", "A s3cret"] {
+            assert!(!collect(&[], &[bad.into()]).expect_err(bad).message.contains("s3cret"), "{bad}");
+        }
         assert!(collect(&[PathBuf::from("/nonexistent/env")], &[]).is_err());
     }
 

@@ -23,7 +23,7 @@ pub(super) async fn set(
     Ok(pb::SetQuotaReply {})
 }
 
-/// Of a quota that several teams share, each sees only its own usage.
+/// Of a quota that several teams share, each sees the usage of all, because that decides what is refused.
 pub(super) async fn list(
     manager: &Manager,
     caller: Caller,
@@ -33,7 +33,8 @@ pub(super) async fn list(
     let named: Option<Stacks> = (!asked.stacks.is_empty()).then(|| asked.stacks.parse()).transpose()?;
     let with_quota = state.quotas.keys().filter(|stacks| named.as_ref().is_none_or(|named| named.overlap(stacks)));
     let shown = |stacks: &Stacks| {
-        let (usage, quota) = (state.usage(stacks), state.quotas.get(stacks));
+        let quota = state.quotas.get(stacks);
+        let usage = if quota.is_some() { state.whole() } else { &*state }.usage(stacks);
         let limit = |resource: Resource| pb::QuotaLimit {
             resource: resource.to_string(),
             most: quota.and_then(|quota| quota.get(&resource).copied()),

@@ -155,6 +155,8 @@ fn own_names_come_first_on_a_shared_network(teams: &Teams<'_>) -> anyhow::Result
         ensure!(teams.ana("exec shop_db.1 wget -qO- api")? == "her-api\n");
         Ok(())
     })?;
+    teams.root("trace bank_web db:80")?;
+    teams.root("trace shop_db api:80")?;
     has(&teams.sh("shoal doctor --format '{{.Code}} {{.Object}}'")?.stdout, "NameShared")?;
     teams.refuses("service create -d --name shop_x --network name=apps_net,alias=bank_db page idle", "deploy:bank")?;
     teams.ana("stack rm shop")?;
@@ -167,11 +169,13 @@ fn the_default_bridge_keeps_teams_apart(teams: &Teams<'_>) -> anyhow::Result<()>
     teams.ana("run -d --node w1 --name shop_x --hostname pay.example.test page serve")?;
     teams.root("run -d --node w1 --name one --hostname first page serve")?;
     let his = teams.bob("exec bank_pay.1 hostname -i")?;
-    let get = format!("timeout 3 wget -qO- {}", his.split_whitespace().next().context("an address")?);
+    let his = his.split_whitespace().next().context("an address")?;
+    let get = format!("timeout 3 wget -qO- {his}");
     eventually("his own container reaches it", SETTLE_TIMEOUT, || {
         has(&teams.bob(&format!("exec --node w1 bank_peer {get}"))?, "his")
     })?;
     teams.user("ana", &format!("exec --node w1 shop_x {get}"))?.failure(TIMED_OUT)?;
+    has(&teams.sh(&format!("shoal trace shop_x {his}:80"))?.stdout, "different teams")?;
     has(&teams.ana("exec --node w1 shop_x timeout 10 wget -qO- 172.31.0.101:8081")?, "his")?;
     for name in ["pay.example.test", "shop_x"] {
         ensure!(teams.user("bob", &format!("exec bank_pay.1 timeout 3 wget -qO- {name}"))?.success().is_err());
@@ -266,7 +270,7 @@ fn quotas_and_pools_leave_room_for_others(teams: &Teams<'_>) -> anyhow::Result<(
 }
 
 fn labels_do_not_name_a_container_or_a_user(teams: &Teams<'_>) -> anyhow::Result<()> {
-    for label in ["shoal.task.name=bank_db.1", "shoal.user=bob"] {
+    for label in ["shoal.task.name=bank_db.1", "shoal.user=bob", "com.docker.stack.namespace=bank"] {
         teams.refuses(&format!("run --rm --name shop_x --label {label} page true"), "label")?;
     }
     // The labels of an image are text that users write too.

@@ -102,9 +102,9 @@ pub(super) fn on_host(
         // While a link-local address is checked for duplicates, the host cannot resolve the sandbox.
         if has_ports || has_v6(network) {
             host.set(format!("net/ipv6/conf/{name}/accept_dad"), "0");
-            // A new link inherits this setting from a host on which IPv6 is off.
-            host.set(format!("net/ipv6/conf/{name}/disable_ipv6"), "0");
         }
+        // The link always has an IPv6 address, and inherits this setting from a host on which IPv6 is off.
+        host.set(format!("net/ipv6/conf/{name}/disable_ipv6"), "0");
         if !cx.assignment.containers.is_empty() || !cx.assignment.guests.is_empty() || has_ports {
             host.table.transits.extend(Transit::pools());
         }

@@ -1,7 +1,8 @@
 //! The source or the destination of a trace.
 
 use shoal_common::{
-    Invalid, Name, NodeId, WorkloadId, container::Networking, service::ContainerSpec, task::Endpoint, user::Right,
+    Invalid, Name, NodeId, WorkloadId, container::Networking, owner::Owner, service::ContainerSpec, task::Endpoint,
+    user::Right,
 };
 use shoal_state::{Container, Object, Rejection, Rights, State, Task};
 use std::{fmt, net::IpAddr};
@@ -27,6 +28,13 @@ pub struct End {
 }
 
 impl End {
+    pub(crate) fn owner<'s>(&self, state: &'s State) -> Option<&'s Owner> {
+        match state.containers.get(&self.id?) {
+            Some(container) => container.owner.as_ref(),
+            None => state.owner_of_task(state.task_with(self.id?)?),
+        }
+    }
+
     pub fn of_node(state: &State, node: NodeId) -> Self {
         let (host, vtep) = (state.hostname(node), state.nodes.get(&node).map(|it| it.description.vtep.to_string()));
         Self {

@@ -1,6 +1,6 @@
 //! The first hop of a trace: what a name should resolve to, and what the resolver has answered.
 
-use shoal_common::{NetworkId, finding::Code, network::Driver, task::Endpoint};
+use shoal_common::{NetworkId, finding::Code, network::Driver, owner::Owner, task::Endpoint};
 use shoal_proto::pb;
 use shoal_state::{Object, Rights, Service, State, Task};
 use std::{collections::BTreeSet, net::IpAddr};
@@ -72,7 +72,15 @@ pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Ex
     let wanted = name.strip_prefix("tasks.").unwrap_or(name);
     let is_called = |service: &&Service| names(service).any(|it| it == wanted);
     let visible = || state.services.values().filter(|service| rights.sees(*service));
-    let services: Vec<&Service> = state.services.values().filter(is_called).filter(|it| rights.sees(*it)).collect();
+    let mut services: Vec<&Service> = state.services.values().filter(is_called).filter(|it| rights.sees(*it)).collect();
+    // As in the resolver, the source's own stack comes first, and then what is root's.
+    let own_stack = from.owner(state).map(|owner| &owner.stack);
+    services.sort_by_key(|it| {
+        (
+            own_stack.is_none() || it.owner.as_ref().map(|it| &it.stack) != own_stack,
+            Owner::team(it.owner.as_ref()).is_some(),
+        )
+    });
     if let Some(service) = services.iter().copied().find(shares) {
         let vips = service.vips.iter().filter(|(network, _)| own.contains(network) && wanted == name);
         let mut addresses: Vec<IpAddr> =

@@ -5,6 +5,7 @@ use shoal_common::{
     finding::Code,
     network::Driver,
     node::Liveness,
+    owner::Owner,
     port::{ExposedPort, Protocol, PublishedPort},
     service::IngressPort,
     task::Endpoint,
@@ -261,6 +262,14 @@ impl Route {
         let backend =
             |end: End| Some(Backend { address: on_it(&end.endpoints)?, port: self.port, decision: None, end });
         self.backends = ends.into_iter().filter_map(backend).collect();
+        let team = |end: &End| Owner::team(end.owner(state));
+        let is_foreign = |it: &&Backend| self.from.id.is_some() && team(&it.end) != team(&self.from);
+        if let Some(other) = self.backends.iter().find(is_foreign).filter(|_| network.spec.driver.is_default_bridge()) {
+            let (from, to) = (&self.from.name, &other.end.name);
+            let message = format!("{from} and {to} belong to different teams, which the default bridge keeps apart");
+            let hop = hop("source", &self.from.host, format!("it shares a network with {to}"));
+            return Err(Verdict::broken(hop, Code::NoCommonNetwork, message));
+        }
         let is_held =
             network.pools.iter().any(|pool| pool.is_used(self.address) || pool.subnet().gateway == self.address);
         if !self.backends.is_empty() {

@@ -155,9 +155,10 @@ impl State {
 }
 
 fn without_limit(object: Object<'_>, stacks: &Stacks, resource: Resource) -> Invalid {
+    let flags = if resource == Resource::Cpus { "--limit-cpu or --cpus" } else { "--limit-memory or --memory" };
     let reason = format!(
         "stack {stacks} has a quota of {resource}, so each of its containers needs a limit: set \
-         deploy.resources.limits.{resource} in a stack file, or use the flag for it"
+         deploy.resources.limits.{resource} in a stack file, or give {flags}"
     );
-    Invalid::because(format!("limit of {resource}"), object.name().unwrap_or_default(), reason)
+    Invalid::because(format!("limit of {resource} of {}", object.name().unwrap_or_default()), "none", reason)
 }

@@ -7,7 +7,7 @@ use imbl::ordmap::DiffItem;
 use shoal_common::{
     NetworkId, Timestamp, UserId,
     container::Wanted,
-    service::ServiceSpec,
+    service::{ContainerSpec, ServiceSpec},
     user::{Grant, Right, Stacks},
 };
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use super::{Holder, Object, Rights};
 use crate::{
     reply::Rejection,
-    state::{Cluster, Container, File, Lease, Network, Service, Stack, State},
+    state::{Cluster, Container, File, Lease, Network, Service, Stack, State, labelled_stack},
     table::{key, key_of, sides},
 };
 
@@ -198,6 +198,7 @@ impl Effect<'_> {
         let Some(new) = new.filter(|new| old.is_none_or(|old| old.spec != new.spec)) else { return Ok(()) };
         let spec = &new.spec;
         self.is.may_deploy_service(new.into(), spec).map_err(|why| of(why, "service", spec.name.as_str()))?;
+        spec.containers().try_for_each(|container| self.label(container, old.map(|old| &old.spec.container)))?;
         let had: Vec<&ServiceSpec> = old.into_iter().flat_map(Service::all_specs).collect();
         let is_new = |name: &(NetworkId, &str)| had.iter().all(|had| !names_of_service(had).any(|had| had == *name));
         names_of_service(spec).filter(is_new).try_for_each(|(network, name)| self.is.may_name(network, name))?;
@@ -213,6 +214,7 @@ impl Effect<'_> {
             self.is.may_run(spec).map_err(|why| of(why, "container", spec.name.as_str()))?;
         }
         self.is.may_touch(new.into(), "container")?;
+        self.label(&spec.container, old.map(|old| &old.spec.container))?;
         for joined in spec
             .attachments()
             .iter()
@@ -225,6 +227,14 @@ impl Effect<'_> {
                 .try_for_each(|name| self.is.may_name(joined.network, name))?;
         }
         if old.is_none() { self.was.may_pull(&spec.container.image) } else { Ok(()) }
+    }
+
+    /// Other programs take this label of a container for its stack.
+    fn label(self, new: &ContainerSpec, old: Option<&ContainerSpec>) -> Checked {
+        let stack = labelled_stack(&new.labels)
+            .filter(|it| old.and_then(|old| labelled_stack(&old.labels)).as_ref() != Some(it));
+        let Some(stack) = stack else { return Ok(()) };
+        self.was.need(Right::Deploy, Object::Stack(stack.as_str()), &format_args!("the label of stack {stack}"))
     }
 
     fn network(self, sides: [Option<&Network>; 2]) -> Checked {
