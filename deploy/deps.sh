@@ -57,6 +57,7 @@ missing_for_test() {
     [ -e /usr/lib/cni/tuning ] || echo containernetworking-plugins
     # Images and registries.
     have skopeo || echo skopeo
+    have buildah || echo buildah
     have htpasswd || echo apache2-utils
     have openssl || echo openssl
     have getfattr || echo attr

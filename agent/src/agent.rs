@@ -35,6 +35,7 @@ use crate::{
     session::{Session, SessionState, departures::Departures, report::Reports},
     surroundings::{self, Surroundings},
     tasks::{BlockedTasks, Tasks},
+    uploads,
 };
 
 /// What a host needs to take part in its cluster.
@@ -120,6 +121,7 @@ impl Agent {
         let reconciler = Reconciler::new(&host, facts, found, assignment_rx.clone(), converged);
         let (manager, manager_rx) = watch::channel(None);
         host.runtime().images().use_registries(registries::of(manager_rx.clone()));
+        host.runtime().images().use_uploads(uploads::of(manager_rx.clone(), membership.credentials.clone()));
         let tasks = Tasks::new(
             host.clone(),
             assignment_rx.clone(),

@@ -50,6 +50,7 @@ mod shutdown;
 mod store;
 mod surroundings;
 mod tasks;
+mod uploads;
 mod usage;
 mod volumes;
 

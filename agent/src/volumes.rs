@@ -124,7 +124,7 @@ fn assigned(assignment: &Assignment, volume: &str) -> BTreeSet<String> {
         spec.mounts.iter().any(|mount| match &mount.source {
             MountSource::Volume(name) | MountSource::Anonymous(name) => name.as_str() == volume,
             // A template's volume name is not known here. The runtime knows it once the task runs.
-            MountSource::Template(_) | MountSource::Bind(_) | MountSource::Tmpfs => false,
+            MountSource::Template(_) | MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Sent(_) => false,
         })
     };
     let tasks = assignment.tasks.values().filter(|task| mounts(&task.container)).map(|task| task.name.clone());

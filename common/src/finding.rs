@@ -173,6 +173,12 @@ codes! {
         "A drain, a constraint or an update wants a task replaced, and no other task can take its place. The task \
          keeps running.",
         "see 'shoal service ps NAME'; the task is replaced when the cause is gone";
+    UploadAtRisk: Warning,
+        "Less than a majority of the managers has an uploaded image. They copy it from each other by themselves.",
+        "if this lasts, look at the free space and at the daemon's log on the managers that lack it";
+    UploadLost: Error,
+        "No manager has an uploaded image, as after a restore from a backup. Only hosts that have it can start it.",
+        "upload it again, with 'shoal up' or 'shoal image upload'; 'shoal image rm' gives its name up";
     DataUnavailable: Error,
         "A task needs a volume or a directory of a host that is down or gone, takes no task, or no longer has it.",
         "make HOST and its data available again; while it answers, 'shoal volume move' takes a volume off it; otherwise \

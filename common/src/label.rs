@@ -1,4 +1,4 @@
-//! The labels with which Shoal says who a container is, or who has caused an event. Users cannot set them.
+//! The labels that mean something to Shoal. Users cannot set those that say who a container is, or who has caused an event.
 
 use crate::{Invalid, name::Labels};
 
@@ -12,6 +12,9 @@ pub const CONTAINER_NAME: &str = "shoal.container.name";
 pub const START: &str = "shoal.start";
 /// The attribute of an event that names the user who has caused it.
 pub const USER: &str = "shoal.user";
+
+/// Users set this label on a volume, so that all services that mount it run on one host.
+pub const ONE_HOST: &str = "shoal.one-host";
 
 const RESERVED: [&str; 7] = [TASK, TASK_NAME, SERVICE, SERVICE_NAME, CONTAINER_NAME, START, USER];
 

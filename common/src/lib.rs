@@ -45,6 +45,7 @@ pub mod time;
 pub mod trust;
 pub mod tunnel;
 mod unlock;
+pub mod upload;
 pub mod user;
 pub mod version;
 pub mod views;

@@ -1,15 +1,17 @@
 //! Names of images, as Docker reads and shows them: `nginx` is `docker.io/library/nginx:latest`.
 
+use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-use crate::Invalid;
+use crate::{Invalid, upload::Digest};
 
 const DEFAULT_HOST: &str = "docker.io";
 const DEFAULT_SPACE: &str = "library/";
 const DEFAULT_TAG: &str = "latest";
 
 /// A complete reference. It is displayed in the familiar, short form.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct Reference {
     host: String,
     repository: String,
@@ -34,6 +36,17 @@ impl Reference {
 
     pub fn digest(&self) -> Option<&str> {
         self.digest.as_deref()
+    }
+
+    /// The image with this digest in the same repository.
+    pub fn with_digest(&self, digest: Digest) -> Self {
+        Self { tag: None, digest: Some(digest.to_string()), ..self.clone() }
+    }
+
+    /// The repository if it is one word without a registry, such as `nginx` or `shop_web`.
+    pub fn short_name(&self) -> Option<&str> {
+        let name = self.repository.strip_prefix(DEFAULT_SPACE).filter(|_| self.host == DEFAULT_HOST);
+        name.filter(|name| !name.contains('/'))
     }
 
     /// The form that always names the same image: without the tag if there is a digest.
@@ -101,6 +114,19 @@ impl FromStr for Reference {
         };
         let tag = if digest.is_none() { Some(tag.unwrap_or_else(|| DEFAULT_TAG.to_owned())) } else { tag };
         Ok(Self { host: host.to_owned(), repository, tag, digest })
+    }
+}
+
+impl TryFrom<String> for Reference {
+    type Error = Invalid;
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<Reference> for String {
+    fn from(reference: Reference) -> Self {
+        reference.canonical()
     }
 }
 

@@ -108,6 +108,7 @@ impl Level {
     pub const KNOWS_DIRECTORIES: Self = Self(6);
     pub const SHARES_IPC: Self = Self(6);
     pub const CONFINES_TEAMS: Self = Self(6);
+    pub const KEEPS_IMAGES: Self = Self(6);
 }
 
 impl fmt::Display for Level {

@@ -7,8 +7,8 @@ use futures::{
 };
 use shoal_agent::{Disk, created_ms};
 use shoal_archive::copy;
+use shoal_archive::decompress;
 use shoal_common::WorkloadId;
-use shoal_image::layer::decompress;
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{

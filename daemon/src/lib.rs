@@ -194,6 +194,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     let forwarder = Forwarder(Arc::clone(&cluster));
     let routes = Routes::new(shoal_manager::api::service(cluster.handle()))
         .add_service(shoal_manager::api::users::service(cluster.handle(), config.data_dir.join(AUDIT)))
+        .add_service(shoal_manager::api::uploads::service(cluster.handle(), cluster.blobs()))
         .add_service(managers)
         .add_service(diagnosis.clone().service())
         .add_service(GuestsServer::new(guests.clone()))

@@ -5,6 +5,7 @@
 pub mod access;
 pub mod api;
 pub mod audit;
+pub mod blobs;
 pub mod ca;
 pub mod checkpoint;
 pub mod dispatcher;

@@ -51,6 +51,7 @@ impl Call {
             Call::DispatcherGetEpoch => Who::Former,
             Call::DispatcherGetFiles => Who::Node,
             Call::DispatcherGetLogin => Who::Node,
+            Call::DispatcherFindUpload => Who::Node,
             Call::DispatcherFindNeededImages => Who::Node,
             Call::DispatcherReportTalks => Who::Node,
             Call::DispatcherRenewLeases => Who::Node,
@@ -162,6 +163,15 @@ impl Call {
             Call::ControlRollBackStack => Who::Local,
             Call::ControlRemoveStack => Who::Local,
             Call::ControlListStacks => Who::Forwarder,
+
+            Call::BlobsGetBlob => Who::Node,
+            Call::BlobsCopyBlobs => Who::Manager,
+
+            Call::UploadsFindMissingBlobs => Who::Local,
+            Call::UploadsPutBlob => Who::Local,
+            Call::UploadsAddUpload => Who::Local,
+            Call::UploadsListUploads => Who::Local,
+            Call::UploadsRemoveUpload => Who::Local,
 
             Call::UsersCreateUser => Who::Local,
             Call::UsersUpdateUser => Who::Local,

@@ -39,6 +39,9 @@ impl Call {
             | Call::DispatcherGetEpoch
             | Call::DispatcherGetFiles
             | Call::DispatcherGetLogin
+            | Call::DispatcherFindUpload
+            | Call::BlobsGetBlob
+            | Call::BlobsCopyBlobs
             | Call::DispatcherFindNeededImages
             | Call::DispatcherReportTalks
             | Call::DispatcherRenewLeases
@@ -80,6 +83,7 @@ impl Call {
             | Call::ControlSuggestPolicy
             | Call::ControlListStacks
             | Call::ControlListQuotas
+            | Call::UploadsListUploads
             | Call::DiagnosisTrace
             | Call::DiagnosisListFindings
             | Call::DiagnosisGetOverview
@@ -124,6 +128,10 @@ impl Call {
             | Call::ControlDeployStack
             | Call::ControlRollBackStack
             | Call::ControlRemoveStack
+            | Call::UploadsFindMissingBlobs
+            | Call::UploadsPutBlob
+            | Call::UploadsAddUpload
+            | Call::UploadsRemoveUpload
             | Call::LocalNodePullImage
             | Call::LocalNodePinImage => Needs::Somewhere(Right::Deploy),
 

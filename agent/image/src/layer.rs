@@ -7,7 +7,7 @@ mod pack;
 mod tree;
 
 use sha2::{Digest, Sha256};
-use shoal_archive::Reader;
+use shoal_archive::{Reader, decompress};
 use shoal_rt::chunks::CHUNK_BYTES;
 use std::{
     cell::RefCell,
@@ -20,28 +20,6 @@ use bounds::{Bounds, Unpacked, check_disk};
 pub(crate) use pack::pack_layer;
 pub use pack::pack_volume;
 use tree::Tree;
-
-/// Decompresses an archive. Its first bytes tell whether it is gzip, zstd or uncompressed.
-pub fn decompress<'a>(archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let mut archive = BufReader::with_capacity(64 << 10, archive);
-    let mut magic = [0_u8; 4];
-    let mut got = 0;
-    while got < magic.len() {
-        match archive.read(&mut magic[got..])? {
-            0 => break,
-            n => got += n,
-        }
-    }
-    let whole = io::Cursor::new(magic[..got].to_vec()).chain(archive);
-    Ok(match magic {
-        [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(whole)),
-        // A frame of zstd, or one that its decoder skips (RFC 8878).
-        [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
-            Box::new(zstd::stream::read::Decoder::new(whole)?)
-        }
-        _ => Box::new(whole),
-    })
-}
 
 /// Hashes everything that is read through it.
 pub(crate) struct Hashing<R> {

@@ -24,6 +24,7 @@ pub use registry::Pinned;
 pub use remote::{
     check_settings,
     login::{Access, Credentials, Login, Registries},
+    managers::{Lookup, Source, Upload, Uploads},
 };
 pub use shoal_common::Reference;
 pub use store::{Image, ImageSummary, Images, SpaceRequest, StoredImage, Swept, pulls::Progress};

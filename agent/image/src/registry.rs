@@ -1,7 +1,8 @@
-//! Pulls images from registries.
+//! Pulls images from registries, or from the managers if they were uploaded.
 
 mod catalog;
 mod layers;
+mod upload;
 
 use shoal_common::{Platform, Reference};
 use shoal_rt::mutex::lock;
@@ -13,6 +14,7 @@ use crate::{
     remote::{
         Failure, Remote,
         login::{Login, Registries},
+        managers::{Lookup, Uploads},
     },
     store::{
         Image, Images,
@@ -36,6 +38,11 @@ impl Images {
     /// From now on, pulls use these logins and settings.
     pub fn use_registries(&self, registries: Registries) {
         *lock(&self.pulls().registries) = registries;
+    }
+
+    /// From now on, pulls ask the managers first.
+    pub fn use_uploads(&self, uploads: Uploads) {
+        *lock(&self.pulls().uploads) = uploads;
     }
 
     /// Returns the image. Pulls it only if it is not on this host.
@@ -110,6 +117,11 @@ impl Images {
     /// Like [`Self::pinned`], with a login in place of the cluster's.
     pub async fn pinned_as(&self, reference: &str, login: Option<Login>) -> Result<Pinned, Error> {
         let image: Reference = reference.parse()?;
+        if let Lookup::Upload(upload) = self.pulls().find_upload(&image).await {
+            let name = reference.split('@').next().unwrap_or(reference);
+            let reference = format!("{name}@{}", upload.reference.tag_or_digest());
+            return Ok(Pinned { reference, platforms: upload.platforms() });
+        }
         if let Some(loaded) = self.resolve(reference)?.filter(|image| !self.pulled_mark(&image.id).exists()) {
             let platform = Platform::new(&loaded.config.os, &loaded.config.architecture, "");
             return Ok(Pinned { reference: reference.to_owned(), platforms: platform.into_iter().collect() });
@@ -141,6 +153,25 @@ fn flight(image: &Reference, platform: Option<&Platform>) -> String {
 }
 
 async fn pull(
+    images: Images,
+    image: Reference,
+    platform: Option<Platform>,
+    login: Option<Login>,
+    meter: Arc<Meter>,
+) -> Result<Image, Failure> {
+    match images.pulls().find_upload(&image).await {
+        Lookup::Upload(found) => upload::pull(images, image, found, platform.as_ref(), &meter).await,
+        Lookup::NoUpload => pull_from_registry(images, image, platform, login, meter).await,
+        Lookup::Unanswered => pull_from_registry(images, image, platform, login, meter).await.map_err(|failure| {
+            match failure.status.is_some() && !failure.is_transient() {
+                true => Failure::transient(format!("no manager has said whether it is an upload, and {failure}")),
+                false => failure,
+            }
+        }),
+    }
+}
+
+async fn pull_from_registry(
     images: Images,
     image: Reference,
     platform: Option<Platform>,

@@ -11,6 +11,7 @@ mod challenge;
 mod endpoint;
 mod failure;
 pub(crate) mod login;
+pub(crate) mod managers;
 mod retry;
 mod spool;
 mod tls;

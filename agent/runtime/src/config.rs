@@ -78,6 +78,9 @@ pub struct Options {
     /// The time at which the container is frozen, unless [`crate::Runtime::renew_lease`] names a later one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease: Option<BootTime>,
+    /// The IDs of further images, whose files are among the `mounts`. They cannot be removed while the container exists.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mounted_images: Vec<String>,
 }
 
 /// The size of a terminal.

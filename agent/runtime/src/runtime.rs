@@ -449,7 +449,8 @@ impl Entry {
 
 /// Maps the ID of each image that has containers to one of those containers.
 fn used(containers: &BTreeMap<String, Entry>) -> BTreeMap<String, String> {
-    containers.values().map(|e| (e.record.image_id.clone(), e.record.id.clone())).collect()
+    let of = |e: &Entry| Vec::from_iter(e.record.images().map(|image| (image.clone(), e.record.id.clone())));
+    containers.values().flat_map(of).collect()
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {

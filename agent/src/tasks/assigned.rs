@@ -129,7 +129,11 @@ impl<'a> Assigned<'a> {
     pub(super) fn anonymous_volumes(self) -> Vec<VolumeName> {
         let name = |mount: &Mount| match &mount.source {
             MountSource::Anonymous(name) => Some(name.clone()),
-            MountSource::Bind(_) | MountSource::Volume(_) | MountSource::Template(_) | MountSource::Tmpfs => None,
+            MountSource::Bind(_)
+            | MountSource::Volume(_)
+            | MountSource::Template(_)
+            | MountSource::Tmpfs
+            | MountSource::Sent(_) => None,
         };
         self.spec().mounts.iter().filter_map(name).collect()
     }

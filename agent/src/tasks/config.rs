@@ -159,7 +159,7 @@ fn options(spec: &ContainerSpec, replaced: bool) -> Options {
         if matches!(m.source, MountSource::Anonymous(_)) {
             volume.labels.insert(ANONYMOUS.to_owned(), String::new());
         }
-        shoal_runtime::Mount {
+        Some(shoal_runtime::Mount {
             source: match &m.source {
                 MountSource::Bind(path) => shoal_runtime::MountSource::Bind(path.into()),
                 MountSource::Volume(name) | MountSource::Anonymous(name) => {
@@ -168,18 +168,20 @@ fn options(spec: &ContainerSpec, replaced: bool) -> Options {
                 // Only a standalone container still has an unfilled template here. The runtime refuses it as a volume name.
                 MountSource::Template(name) => shoal_runtime::MountSource::Volume(name.clone()),
                 MountSource::Tmpfs => shoal_runtime::MountSource::Tmpfs {},
+                // Its path is known only once its files are on this host.
+                MountSource::Sent(_) => return None,
             },
             target: (&m.target).into(),
             read_only: m.read_only,
             bind: m.bind.clone(),
             volume,
             tmpfs: m.tmpfs.clone(),
-        }
+        })
     };
     Options {
         tty: spec.terminal.tty,
         stdin: spec.terminal.stdin,
-        mounts: spec.mounts.iter().filter(|m| !is_own(m)).map(mount).collect(),
+        mounts: spec.mounts.iter().filter(|m| !is_own(m)).filter_map(mount).collect(),
         own_volumes: spec.mounts.iter().filter(is_own).map(|m| (&m.target).into()).collect(),
         cap_add: spec.privileges.cap_add.clone(),
         cap_drop: spec.privileges.cap_drop.clone(),

@@ -105,7 +105,7 @@ fn shared_data(mount: &Mount, volumes: &Volumes) -> Option<String> {
             format!("volume {name}")
         }
         MountSource::Template(name) => format!("volume {name}"),
-        MountSource::Anonymous(_) | MountSource::Tmpfs => return None,
+        MountSource::Anonymous(_) | MountSource::Tmpfs | MountSource::Sent(_) => return None,
     };
     Some(format!("it writes to {what}, which a task on another host may use by now"))
 }

@@ -22,7 +22,7 @@ use super::{
     step::Unstarted,
     template, volumes,
 };
-use crate::{attach::Waiter, containers, files::Facts, resolver::ListenAddress};
+use crate::{attach::Waiter, containers, files::Facts, resolver::ListenAddress, uploads};
 
 /// The result of a step.
 #[derive(Debug)]
@@ -159,7 +159,7 @@ impl Tasks {
     ) {
         let (runtime, waiting) = (self.host.runtime().clone(), self.host.waiting().clone());
         let (turn, wanted, files) = (self.starts.clone(), self.still_wanted(id), self.files.clone());
-        let (assignment, leases) = (self.assignment.clone(), self.leases.clone());
+        let (assignment, leases, pulls) = (self.assignment.clone(), self.leases.clone(), self.pulls.clone());
         let activity = Activity::new("preparing its container");
         self.begin(id, activity.clone(), async move {
             let mut config = match config.await {
@@ -173,6 +173,9 @@ impl Tasks {
             match files.provide(id, &config.spec, &facts, &wanted).await {
                 Ok(mounts) => config.options.mounts.extend(mounts),
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
+            }
+            if let Err(why) = uploads::mount_sent(runtime.images(), &pulls, &mut config, |it| activity.set(it)).await {
+                return Outcome::Started(Err(Unstarted::other(why)));
             }
             activity.set("preparing its container");
             let present = assignment.borrow().clone();

@@ -11,6 +11,9 @@ use crate::{
     tree::{Map, Node, Size, Value},
 };
 
+/// Marks a bind mount whose source is a path of the machine that reads the file. No file has such a key by accident.
+pub(crate) const LOCAL: &str = "x-shoal local";
+
 /// The directory against which a file's relative paths are resolved.
 #[derive(Debug, Clone)]
 pub(crate) struct Directory {
@@ -44,6 +47,8 @@ pub(crate) struct Canonical<'a> {
     pub(crate) directory: &'a Directory,
     /// Whether variables have been replaced. If not, a text that contains a variable cannot be split, and stays as it is.
     pub(crate) interpolated: bool,
+    /// Whether the dialect is that of `shoal up`.
+    pub(crate) is_up: bool,
     pub(crate) budget: &'a mut Budget,
     pub(crate) report: &'a mut Report,
 }
@@ -59,6 +64,7 @@ impl Canonical<'_> {
         literal::note(rule, &node, self.report);
         node.value = match (rule.shape, node.value) {
             (_, Value::Null) => Value::Null,
+            (Shape::Any, value) if self.is_up && rule.name == "build" => self.build(rule, Node::new(value, &at)),
             (Shape::Any, value) | (Shape::Text, value @ Value::Text { .. }) => value,
             (Shape::Path, Value::Text { text, plain }) => Value::Text { text: self.directory.resolve(&text), plain },
             (Shape::Command, Value::Text { text: line, .. }) => match shlex::split(&line) {
@@ -115,6 +121,36 @@ impl Canonical<'_> {
             }
         };
         node
+    }
+
+    /// The table does not have the keys of `build`, because `stack deploy` accepts any value there.
+    fn build(&mut self, rule: &Rule, mut node: Node) -> Value {
+        if let Some(context) = node.as_text() {
+            node = Node::map([("context", context.to_owned())], &node.at);
+        }
+        let Value::Map(keys) = &mut node.value else {
+            self.report.error(&node.at, "build is a list here", "expected a directory, or a map");
+            return Value::Null;
+        };
+        let is_url = |context: &str| context.contains("://") || context.starts_with("git@");
+        if let Some(Value::Text { text, .. }) = keys
+            .get_mut("context")
+            .map(|it| &mut it.value)
+            .filter(|it| matches!(it, Value::Text { text, .. } if !is_url(text)))
+        {
+            *text = self.directory.resolve(text);
+        }
+        for (_, pairs) in keys.iter_mut().filter(|(key, _)| matches!(key.as_str(), "args" | "ssh")) {
+            if let Value::List(items) = &mut pairs.value {
+                pairs.value = Value::Map(self.pairs(rule, std::mem::take(items)));
+            }
+        }
+        for secret in keys.get_mut("secrets").into_iter().flat_map(Node::items) {
+            if let Some(source) = secret.as_text() {
+                *secret = Node::map([("source", source.to_owned())], &secret.at);
+            }
+        }
+        node.value
     }
 
     fn refuse(&mut self, at: &Position, invalid: Invalid) -> Value {
@@ -195,7 +231,10 @@ impl Canonical<'_> {
             if node.get("type").and_then(Node::as_text) == Some("bind")
                 && let Some(source) = node.get("source").and_then(Node::as_text)
             {
-                let source = self.directory.resolve(source);
+                let (is_local, source) = (!source.starts_with('/'), self.directory.resolve(source));
+                if self.is_up && is_local {
+                    *node.slot(LOCAL) = Node::text("true", &at);
+                }
                 *node.slot("source") = Node::text(source, &at);
             }
             out.push(node);

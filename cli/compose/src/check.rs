@@ -17,6 +17,11 @@ pub(crate) fn check(rule: &Rule, node: &mut Node, report: &mut Report) {
         Value::List(items) => items.iter_mut().for_each(|item| check(rule, item, report)),
         Value::Map(map) => map.retain(|key, node| match rule.below(key) {
             Some(below) => stays(below, key, node, report),
+            None if key.starts_with("x-shoal-") && rule.names().next().is_some() => {
+                let advice = "this version of Shoal does not know the key, or not in this place";
+                report.note(&node.at, format!("`{key}` has no effect"), advice);
+                true
+            }
             // Accept extensions, and any key of a free-form map such as `labels`.
             None if key.starts_with("x-") || rule.names().next().is_none() => true,
             None => {

@@ -40,8 +40,12 @@ fn compose() {
         let [stack, yaml, variables] = [(); 3].map(|()| parts.next().unwrap_or_default());
         let read = |path: &str| Ok(if path.ends_with("ml") { yaml } else { variables }.into());
         let env_files = vec![source(".env", variables)];
-        let around =
-            Surroundings { directory: "/app".to_owned(), environment: environment(), env_files, profiles: vec![] };
+        let around = Surroundings {
+            directory: "/app".to_owned(),
+            environment: environment(),
+            env_files,
+            ..Surroundings::default()
+        };
         let files = [source("stack.yaml", stack)];
         let loaded = match load(&files, &around, &read) {
             Ok(loaded) => loaded,

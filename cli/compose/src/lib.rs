@@ -12,6 +12,7 @@
 //! | `interpolate` | `${NAME:-default}`, for each file |
 //! | `canonical` | short forms to long forms, relative paths to absolute ones |
 //! | `sources` | `extends`, `include`, and several files to one tree |
+//! | `up` | only for `shoal up`: the project's name, `build`, and Compose's defaults |
 //! | `check` | unknown, refused and ignored keys, as the table says |
 //! | `normal` | profiles, `env_file`, and keys that say the same as others |
 //! | `model` | the tree to typed values |
@@ -45,6 +46,7 @@ mod stack;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod up;
 
 use shoal_common::Invalid;
 use std::{collections::BTreeMap, io};
@@ -77,6 +79,17 @@ pub struct Surroundings {
     pub env_files: Vec<Source>,
     /// `--profile`; `*` means all. Without any, the variable `COMPOSE_PROFILES` names them.
     pub profiles: Vec<String>,
+    pub dialect: Dialect,
+}
+
+/// Whose meaning a file has where Swarm and Compose differ.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// That of `docker stack deploy`.
+    #[default]
+    Swarm,
+    /// That of `docker compose up`. The project always gets a name: this one, or else as Compose chooses it.
+    Up { name: Option<String> },
 }
 
 /// Reads a file that a stack file mentions. It should fail with `FileTooLarge` after [`MAX_FILE_BYTES`].
@@ -114,6 +127,9 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         return Err(loader.report.finish());
     }
     normal::activate(&mut tree, around, &mut loader);
+    if let Dialect::Up { name } = &around.dialect {
+        up::translate(&mut tree, name.as_deref(), around, &mut loader);
+    }
     check::check(keys::root(), &mut tree, &mut loader.report);
     normal::normalize(&mut tree, &mut loader);
     let project = read::root::<Project>(tree.clone(), &mut loader.report);

@@ -36,6 +36,10 @@ keys! {
 
     pub struct Service {
         pub image: Spanned<String>,
+        /// Only in the dialect of `shoal up`.
+        pub build: Option<Spanned<Build>> as "x-shoal build",
+        /// The targets of the bind mounts that the file gives with a relative path. Only in the dialect of `shoal up`.
+        pub local_targets: Vec<String> as "x-shoal local targets",
         /// Replaces the image's command, also if it is empty.
         pub command: Option<Vec<String>>,
         pub entrypoint: Option<Vec<String>>,
@@ -93,6 +97,20 @@ keys! {
         pub memswap_limit: Option<ByteLimit>,
         /// How much of Docker's API the container gets if it mounts Docker's socket.
         pub docker_api: Option<Spanned<String>> as "x-shoal-docker-api",
+    }
+
+    pub struct Build {
+        /// An absolute path, or a URL.
+        pub context: String,
+        /// A relative path starts at the context.
+        pub dockerfile: Option<String>,
+        pub args: BTreeMap<String, String>,
+        pub target: Option<String>,
+        /// The target of a secret is its id in the Dockerfile.
+        pub secrets: Vec<Spanned<Grant>>,
+        /// The path of each key or agent. Empty: the user's agent.
+        pub ssh: BTreeMap<String, String>,
+        pub platform: Option<Spanned<String>>,
     }
 
     pub struct Dependency {

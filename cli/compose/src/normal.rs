@@ -95,7 +95,7 @@ fn same(service: &mut Node, loader: &mut Loader<'_>) {
     }
 }
 
-fn restart(service: &mut Node, loader: &mut Loader<'_>) {
+pub(crate) fn restart(service: &mut Node, loader: &mut Loader<'_>) {
     let Some(node) = service.take("restart") else { return };
     if service.get("deploy.restart_policy").is_some() {
         return;

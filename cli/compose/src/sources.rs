@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io, rc::Rc};
 
 use crate::{
-    Diagnostic, Position, ReadFile, Source, Surroundings,
+    Diagnostic, Dialect, Position, ReadFile, Source, Surroundings,
     canonical::{Canonical, Directory},
     check::check,
     diagnostic::{Report, error},
@@ -123,7 +123,8 @@ impl<'a> Loader<'a> {
             }
             let (directory, interpolated) = (&scope.directory, self.interpolated);
             let (budget, report) = (&mut self.budget, &mut self.report);
-            out.push(Canonical { directory, interpolated, budget, report }.node(keys::root(), "the file", node));
+            let is_up = self.around.dialect != Dialect::Swarm;
+            out.push(Canonical { directory, interpolated, is_up, budget, report }.node(keys::root(), "the file", node));
         }
         out
     }

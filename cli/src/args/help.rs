@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Cluster", "init join join-token leave node cluster info events backup restore unlock unlock-key swarm"),
-    ("Service", "stack service secret config network policy address volume ipam"),
+    ("Service", "up stack service secret config network policy address volume ipam"),
     (
         "Container",
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
@@ -21,7 +21,7 @@ const START: &str = "\
 Start here:
   shoal lab up                            a cluster on this machine, to try Shoal
   shoal init                              a cluster of real hosts
-  shoal stack deploy -c stack.yml NAME    run a stack file on it
+  shoal up                                run the Compose file of this directory on it
   shoal doctor                            what is wrong, and what to do
   shoal help COMMAND                      more about a command";
 

@@ -126,6 +126,8 @@ pub(crate) enum Command {
     /// Configure how all hosts reach registries: plain HTTP, certificates, mirrors
     #[command(subcommand)]
     Registry(registry::Registry),
+    /// Build, upload and deploy the Compose project of this directory
+    Up(stack::Up),
     /// Deploy stacks: services, networks, secrets and configs that a Compose file describes
     #[command(subcommand)]
     Stack(stack::Stack),

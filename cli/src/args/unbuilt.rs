@@ -3,6 +3,8 @@
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+const NO_BUILDER: &str = "Shoal has no builder: 'shoal up' runs docker, podman or buildah, and 'shoal image upload' sends what they have built";
+
 /// Why a build without the feature `host` lacks a command.
 #[cfg(not(feature = "host"))]
 pub(crate) const ONLY_A_CLIENT: &str = "this build of shoal is only a client: run the command on a host";
@@ -121,8 +123,8 @@ const FLAGS_OF: &[(&str, &[(&str, &str)])] = &[
 /// Docker's commands that Shoal does not support yet.
 const VERBS: &[(&str, &str)] = &[
     // These are commands for images.
-    ("push", "pushing images is not supported yet"),
-    ("build", "building images is not supported yet: build elsewhere, then pull the image or use 'shoal image load'"),
+    ("push", "pushing images is not supported: 'shoal image upload' sends an image to the cluster"),
+    ("build", NO_BUILDER),
     (
         "commit",
         "creating images from containers is not supported yet: build elsewhere, then pull the image or use \
@@ -135,16 +137,16 @@ const VERBS: &[(&str, &str)] = &[
     ("address update", "remove the address, and create it again"),
     ("swarm ca", "use 'shoal ca rotate' or 'shoal ca status'"),
     ("update", "changing a container's limits is not supported yet: remove the container, and run it again"),
-    ("buildx", "building images is not supported yet: build elsewhere, then pull the image or use 'shoal image load'"),
-    ("builder", "building images is not supported yet"),
-    ("bake", "building images is not supported yet"),
+    ("buildx", NO_BUILDER),
+    ("builder", NO_BUILDER),
+    ("bake", NO_BUILDER),
     ("checkpoint", "checkpoints are not supported"),
     ("manifest", "manifests are not supported: Shoal pulls the image for the host's platform"),
     ("plugin", "plugins are not supported"),
     ("search", "searching registries is not supported: name the image"),
     ("trust", "content trust is not supported: use a digest, as in web@sha256:…"),
     ("history", "image histories are not supported yet"),
-    ("compose", "use 'shoal stack deploy -c FILE NAME', which runs the file on all hosts"),
+    ("compose", "use 'shoal up' or 'shoal stack deploy -c FILE NAME', which run the file on all hosts"),
     #[cfg(not(feature = "host"))]
     ("daemon", ONLY_A_CLIENT),
     #[cfg(not(feature = "host"))]

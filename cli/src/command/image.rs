@@ -1,7 +1,8 @@
 //! `image …`. Archives are streamed in chunks, from a file or from stdin, and never held in memory as a whole.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use shoal_client::Client;
+use shoal_client::{Client, request_id};
+use shoal_common::Reference;
 use shoal_docker::{
     filters::Filters,
     image::{Named, Row, digits, rows},
@@ -24,13 +25,16 @@ use tokio::task::spawn_blocking;
 use super::{
     archive, inspect_each,
     nodes::{Target, on_each, targets},
-    prune, show,
+    prune, show, upload as uploads,
 };
 use crate::{
     failure::{Exit, Failure},
     out,
     progress::pull::{PullDisplay, pull},
 };
+
+/// What `image ls` shows in the place of a node for an upload.
+const UPLOADED: &str = "(uploaded)";
 
 pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
     match verb {
@@ -48,6 +52,7 @@ pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
         }
         Image::Load(l) => load(client, l).await,
         Image::Import(i) => import(client, i).await,
+        Image::Upload(a) => uploads::run(client, a).await,
         Image::Ls(a) => ls(client, a).await,
         Image::Inspect(a) => {
             inspect_each(a.format.format.as_ref(), &a.images, |name| async move {
@@ -139,7 +144,15 @@ fn message(data: Vec<u8>) -> pb::ImageChunk {
     pb::ImageChunk { import: None, data }
 }
 
+fn is_called(image: &pb::Image, text: &str) -> bool {
+    let has_name = |name: Reference| image.references.contains(&name.to_string());
+    text.parse().is_ok_and(has_name) || Named::all(vec![image.clone()]).iter().any(|image| image.has_id(text))
+}
+
 async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
+    let names_nodes = a.nodes.all_nodes || !a.nodes.node.is_empty();
+    // A user who may remove images need not have a grant to list uploads.
+    let uploaded = if names_nodes { Vec::new() } else { uploads::listed(client).await.unwrap_or_default() };
     let remove = async |target: &Target| {
         let mut results = Vec::new();
         for reference in &a.images {
@@ -150,12 +163,22 @@ async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
                 results.push(Err(Failure::new(Exit::Conflict, why)));
                 continue;
             }
+            // Without nodes, the command is about the cluster too. This host's copy then stays if it is in use.
+            let is_upload = uploaded.iter().any(|image| is_called(image, reference));
+            if is_upload {
+                let request = pb::RemoveUploadRequest { image: reference.clone(), request_id: request_id() };
+                if let Err(status) = client.uploads().remove_upload(request).await {
+                    results.push(Err(Failure::from(status)));
+                    continue;
+                }
+            }
             let request = pb::RemoveImageRequest { reference: reference.clone() };
             let answer = match target.id {
                 None => client.local().remove_image(request).await,
                 id => client.disk(id).remove_image(request).await,
             };
             results.push(match answer {
+                Err(_) if is_upload => Ok(reference),
                 Err(status) if !(a.force && status.code() == tonic::Code::NotFound) => Err(Failure::from(status)),
                 Ok(_) | Err(_) => Ok(reference),
             });
@@ -216,15 +239,25 @@ async fn ls(client: &Client, a: &Ls) -> Result<(), Failure> {
     if hosts.is_empty() {
         return listed;
     }
+    let mut uploaded = if nodes.node.is_empty() { uploads::listed(client).await? } else { Vec::new() };
+    let mut passed = Vec::from_iter(Named::all(uploaded.clone()).into_iter().map(|it| (it, Default::default())));
+    filters.images(&mut passed)?;
+    uploaded.retain(|image| passed.iter().any(|(fits, _)| fits.id == image.id));
+    let has_uploads = !uploaded.is_empty();
+    hosts.push((UPLOADED.to_owned(), uploaded));
     let images = hosts.iter().flat_map(|(node, images): &(_, Vec<pb::Image>)| images.iter().map(move |i| (node, i)));
     if listing.quiet {
-        return images.clone().try_for_each(|(_, image)| out::line(&image.id)).and(listed);
+        // An upload has the id of the host's copy, and `image rm` removes both.
+        let is_twice =
+            |node: &str, id: &str| node == UPLOADED && images.clone().any(|(on, it)| on != UPLOADED && it.id == id);
+        let mut once = images.clone().filter(|(node, image)| !is_twice(node, &image.id));
+        return once.try_for_each(|(_, image)| out::line(&image.id)).and(listed);
     }
     let now = now().0;
     let named = images.flat_map(|(node, i)| rows(i, listing.no_trunc, now).into_iter().map(move |row| (node, row)));
     let rows: Vec<Row> = named.map(|(node, row)| Row { node: node.clone(), ..row }).collect();
     let header = ["REPOSITORY", "TAG", "IMAGE ID", "CREATED", "SIZE", "NODE"];
-    let columns = header.len() - usize::from(!nodes.all_nodes && nodes.node.is_empty());
+    let columns = header.len() - usize::from(!nodes.all_nodes && nodes.node.is_empty() && !has_uploads);
     show::rows(listing.format.as_ref(), "IMAGE ID", &rows, || {
         let cells = rows.iter().map(|i| [&i.repository, &i.tag, &i.id, &i.created_since, &i.size, &i.node]);
         out::table(&header[..columns], cells.map(|row| row.into_iter().take(columns).cloned().collect()).collect())

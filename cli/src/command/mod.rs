@@ -4,6 +4,7 @@ mod address;
 mod archive;
 mod audit;
 mod backup;
+mod builder;
 mod ca;
 mod clear_ports;
 mod cluster;
@@ -36,6 +37,7 @@ mod swarm;
 mod tasks;
 mod trace;
 mod upgrade;
+mod upload;
 mod user;
 mod volume;
 
@@ -118,6 +120,7 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Login(a) => login::login(&client().await?, &a).await,
         Command::Logout(a) => login::logout(&client().await?, &a).await,
         Command::Registry(verb) => registry::run(&client().await?, &verb).await,
+        Command::Up(a) => return stack::up(daemon, &a).await,
         Command::Stack(verb) => return stack::run(daemon, &verb).await,
         Command::Inspect(a) => container::inspect_any(daemon, &a).await,
         Command::Container(a) => return container::run(daemon, &a).await,

@@ -51,6 +51,11 @@ pub struct Content {
 }
 
 impl Content {
+    /// A file that is stored with its holes, so that the archive does not depend on the file system.
+    pub fn whole(size: u64) -> Self {
+        Self { size, extents: Vec::from_iter((size > 0).then_some((0, size))) }
+    }
+
     /// Finds the data in the first `size` bytes of a file. If there are too many extents, the last one includes the holes
     /// after it.
     pub fn of(file: &File, size: u64) -> io::Result<Self> {

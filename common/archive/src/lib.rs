@@ -4,6 +4,7 @@
 //! **Archives are untrusted, and reading one takes bounded memory.** [`Reader`] is the only reader of tar in the
 //! program. The reader of the crate `tar` loads extended headers of any size, so the clippy configuration forbids it.
 
+mod compression;
 pub mod copy;
 mod entry;
 mod extract;
@@ -11,6 +12,7 @@ mod pax;
 mod reader;
 mod writer;
 
+pub use compression::{compress, decompress};
 pub use entry::{Content, Entry, Kind};
 pub use extract::{Owners, extract};
 pub use reader::Reader;

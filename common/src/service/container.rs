@@ -185,8 +185,16 @@ impl ContainerSpec {
         self.privileges.administers_network() || self.tuning.sysctls.keys().any(|name| name.contains(".icmp"))
     }
 
+    /// What a host needs in its store of images: the container's image, and the uploads of its sent mounts.
+    pub fn images(&self) -> impl Iterator<Item = &String> {
+        [&self.image].into_iter().chain(self.mounts.iter().filter_map(Mount::sent))
+    }
+
     /// The lowest feature level at which hosts understand this spec.
     pub fn level(&self) -> Level {
+        if self.mounts.iter().any(|mount| mount.sent().is_some()) {
+            return Level::KEEPS_IMAGES;
+        }
         if self.mounts.iter().any(|mount| mount.bind.data.is_some()) {
             return Level::KNOWS_DIRECTORIES;
         }

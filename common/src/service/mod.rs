@@ -151,7 +151,7 @@ impl<N> ServiceSpec<N> {
     }
 
     pub fn images(&self) -> impl Iterator<Item = &String> {
-        self.containers().map(|container| &container.image)
+        self.containers().flat_map(ContainerSpec::images)
     }
 
     /// The secrets and configs of all containers of a task.

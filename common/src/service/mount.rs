@@ -43,6 +43,8 @@ pub enum MountSource {
     Tmpfs,
     /// A volume that the user has not named. It is removed with its container.
     Anonymous(VolumeName),
+    /// A file or directory that a client has sent to the managers, by the reference of that upload. It is read-only.
+    Sent(String),
 }
 
 impl MountSource {
@@ -282,8 +284,19 @@ impl Mount {
             (MountSource::Tmpfs, Some(mode)) if mode > 0o7777 => {
                 Err(Invalid::new("tmpfs-mode", format!("{mode:o}"), "an octal mode such as 1770"))
             }
+            (MountSource::Sent(upload), _) if upload.parse::<crate::Reference>()?.digest().is_none() => {
+                Err(Invalid::new("source", upload, "the reference of an upload, with its digest"))
+            }
+            (MountSource::Sent(_), _) if !self.read_only => {
+                Err(Invalid::because("mount", &self.target, "files that were sent are read-only"))
+            }
             _ => Ok(()),
         }
+    }
+
+    /// The upload whose files this mount shows.
+    pub fn sent(&self) -> Option<&String> {
+        if let MountSource::Sent(upload) = &self.source { Some(upload) } else { None }
     }
 
     /// The name or template of the volume, if a replacement task must find its data again. That is true of a named
@@ -292,7 +305,7 @@ impl Mount {
         match &self.source {
             MountSource::Volume(name) => Some(name.as_str()),
             MountSource::Template(name) => Some(name.as_str()),
-            MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Anonymous(_) => None,
+            MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Anonymous(_) | MountSource::Sent(_) => None,
         }
         .filter(|_| self.is_kept())
     }
@@ -309,7 +322,7 @@ impl Mount {
             MountSource::Volume(_) | MountSource::Template(_) | MountSource::Anonymous(_) => {
                 self.volume.backing.as_ref().filter(|backing| backing.is_path()).map(|backing| backing.device.as_str())
             }
-            MountSource::Tmpfs => None,
+            MountSource::Tmpfs | MountSource::Sent(_) => None,
         }
     }
 
@@ -340,7 +353,7 @@ impl Mount {
         let is_old_name = |name: &VolumeName| name.as_str().parse::<crate::Name>().is_ok();
         let name = match &self.source {
             MountSource::Volume(name) | MountSource::Anonymous(name) => is_old_name(name),
-            MountSource::Template(_) => false,
+            MountSource::Template(_) | MountSource::Sent(_) => false,
             MountSource::Bind(_) | MountSource::Tmpfs => true,
         };
         name && is_default(&self.bind) && is_default(&self.volume) && is_default(&self.tmpfs)

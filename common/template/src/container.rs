@@ -59,7 +59,11 @@ fn fill_others(
 fn names(container: &ContainerSpec) -> impl Iterator<Item = &String> {
     let volumes = container.mounts.iter().filter_map(|mount| match &mount.source {
         MountSource::Template(name) => Some(name),
-        MountSource::Volume(_) | MountSource::Anonymous(_) | MountSource::Bind(_) | MountSource::Tmpfs => None,
+        MountSource::Volume(_)
+        | MountSource::Anonymous(_)
+        | MountSource::Bind(_)
+        | MountSource::Tmpfs
+        | MountSource::Sent(_) => None,
     });
     volumes.chain(&container.hostname).filter(|name| ContainerSpec::is_template(name))
 }

@@ -5,7 +5,7 @@ use shoal_proto::pb;
 use std::time::Duration;
 use tokio::time::timeout;
 
-use crate::Client;
+use crate::{Client, uploads};
 
 /// How long a registry may take to answer: all attempts, and one pause of up to 30 s that it asks for.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(45);
@@ -46,6 +46,11 @@ impl Pinned {
 /// Returns the image with its digest, or without one if it was loaded on hosts. Otherwise it fails, because hosts might
 /// run different versions.
 pub async fn pinned(client: &Client, image: &str) -> Result<Pinned, NoDigest> {
+    // The manager knows its uploads even while its host's agent has no session.
+    if let Some(upload) = uploads::list(client, image).await.unwrap_or_default().pop() {
+        let (name, digest) = (image.split('@').next().unwrap_or(image), upload.reference.rsplit('@').next());
+        return Ok(Pinned::as_it_is(format!("{name}@{}", digest.unwrap_or_default())));
+    }
     let request = pb::PinImageRequest { reference: image.to_owned(), login: None };
     let why = match timeout(REGISTRY_TIMEOUT, client.local().pin_image(request)).await {
         Ok(Ok(reply)) => {

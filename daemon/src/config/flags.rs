@@ -97,6 +97,9 @@ pub(crate) struct Settings {
     /// Remove them until the disk is down to this [default: 10 less]
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     pub(crate) image_gc_low: Option<u8>,
+    /// How much of a manager's disk uploaded images may take [default: 20g]
+    #[arg(long, value_name = "SIZE", value_parser = shoal_common::parse::bytes)]
+    pub(crate) upload_quota: Option<u64>,
     /// Parent cgroup of all containers [default: /shoal]
     #[arg(long, value_name = "CGROUP")]
     pub(crate) cgroup_parent: Option<String>,

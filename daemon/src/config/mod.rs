@@ -22,6 +22,8 @@ use crate::{
     config::{flags::Settings, group::Group},
 };
 
+const UPLOAD_QUOTA_BYTES: u64 = 20 << 30;
+
 pub const DEFAULT_PORT: u16 = 2377;
 pub(crate) const DEFAULT_DATA_PATH_PORT: u16 = 4789;
 
@@ -49,6 +51,7 @@ pub(crate) struct Config {
     pub(crate) generic: Offer,
     /// The command that prints the key to this manager's log.
     pub(crate) unlock_command: Option<String>,
+    pub(crate) upload_quota_bytes: u64,
     /// The settings of the default bridge. `None` with `--bridge none`.
     pub(crate) default_bridge: Option<DefaultBridge>,
 }
@@ -112,6 +115,7 @@ impl Config {
             docker_api_write: flags.docker_api_write.or(file.docker_api_write).unwrap_or(false),
             generic: flags.node_generic_resource.clone().or(file.node_generic_resource).unwrap_or_default(),
             unlock_command: flags.unlock_command.clone().or(file.unlock_command),
+            upload_quota_bytes: flags.upload_quota.or(file.upload_quota).unwrap_or(UPLOAD_QUOTA_BYTES),
             dns_listen: flags.dns_listen.or(file.dns_listen),
             mesos_listen: flags.mesos_listen.or(file.mesos_listen),
             metrics_listen: flags.metrics_listen.or(file.metrics_listen),
@@ -339,6 +343,7 @@ mod tests {
             docker_api,
             docker_api_write,
             unlock_command,
+            upload_quota,
             node_generic_resource,
             mesos_listen,
             metrics_listen,
@@ -350,7 +355,7 @@ mod tests {
             mtu,
             raft_heartbeat,
         } = file::parse(&set).unwrap();
-        assert!(raft_heartbeat.is_some());
+        assert!(raft_heartbeat.is_some() && upload_quota.is_some());
         assert!(socket.is_some() && data_dir.is_some() && run_dir.is_some() && cgroup_parent.is_some());
         assert!(listen_addr.is_some() && advertise_addr.is_some() && data_path_port.is_some());
         assert!(bridge.is_some() && bip.is_some() && fixed_cidr.is_some() && mtu.is_some());

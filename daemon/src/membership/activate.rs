@@ -74,6 +74,7 @@ impl Cluster {
             .add_service(service::service(self.handle.clone()))
             .add_service(shoal_manager::api::for_hosts(self.handle.clone()))
             .add_service(shoal_manager::api::service(self.handle.clone()))
+            .add_service(shoal_manager::blobs::service(self.handle.clone(), self.blobs()))
             .add_service(shoal_agent::logs_service(self.host.clone()))
             .add_service(shoal_agent::containers_service(self.host.clone()))
             .add_service(shoal_agent::probes_service(self.host.clone()))
@@ -84,6 +85,7 @@ impl Cluster {
             config: self.config.clone(),
             credentials: credentials.clone(),
             hostname,
+            blobs: self.blobs(),
             agent: agent.clone(),
             slot: self.slot.clone(),
             handle: self.handle.clone(),

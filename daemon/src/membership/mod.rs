@@ -19,7 +19,9 @@ use shoal_common::{
     finding::Code,
     node::{Availability, NodeDescription, Role},
 };
-use shoal_manager::{Encryption, Fault, Heard, Level, Manager, ManagerHandle, NO_CLUSTER, membership::bootstrap};
+use shoal_manager::{
+    Encryption, Fault, Heard, Level, Manager, ManagerHandle, NO_CLUSTER, blobs::Blobs, membership::bootstrap,
+};
 use shoal_proto::pb::{self};
 use shoal_rt::not_a_manager;
 use shoal_rt::{
@@ -64,6 +66,7 @@ pub(crate) struct Cluster {
     config: Config,
     host: Host,
     disk: Disk,
+    blobs: Blobs,
     slot: watch::Sender<Option<Manager>>,
     handle: ManagerHandle,
     heard: Heard,
@@ -112,7 +115,8 @@ impl Cluster {
         let (heard, active) = (Heard::default(), Mutex::new(None));
         let joined = config.joined();
         let disk = Disk::new(host.clone(), config.image_marks, move || joined.try_exists().unwrap_or(true));
-        Self { config, host, disk, slot, handle, heard, fatal, threads, users, active }
+        let blobs = Blobs::new(config.data_dir.join("uploads"), config.upload_quota_bytes);
+        Self { config, host, disk, blobs, slot, handle, heard, fatal, threads, users, active }
     }
 
     pub(crate) fn handle(&self) -> ManagerHandle {
@@ -125,6 +129,10 @@ impl Cluster {
 
     pub(crate) fn disk(&self) -> &Disk {
         &self.disk
+    }
+
+    pub(crate) fn blobs(&self) -> Blobs {
+        self.blobs.clone()
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -333,6 +341,7 @@ impl Cluster {
         // Remove the identity first. After a crash, the host is then in no cluster, instead of being a second copy of a node.
         durable::remove(&self.config.identity()).map_err(|e| text(&e))?;
         remove_dir(&self.config.raft_dir()).map_err(|e| text(&e))?;
+        remove_dir(self.blobs.dir()).map_err(|e| text(&e))?;
         self.host.clear().await.map_err(|e| text(&e))?;
         durable::remove(&self.config.joined()).map_err(|e| text(&e))?;
         // Clear the fault: it was about the log that was just removed.

@@ -5,7 +5,9 @@ use anyhow::Context;
 use shoal_agent::Agent;
 use shoal_common::{LogIndex, Timestamp, finding::Code, node::Role};
 use shoal_manager::{
-    Fault, Heard, Manager, ManagerHandle, OpenError, audit, checkpoint, leader,
+    Fault, Heard, Manager, ManagerHandle, OpenError, audit,
+    blobs::{self, Blobs},
+    checkpoint, leader,
     membership::{bootstrap, epoch, lock},
 };
 use shoal_rt::{Backoff, Credentials, Identity, Tasks, apart, clock, durable};
@@ -69,6 +71,7 @@ pub(crate) struct RoleController {
     pub(crate) config: Config,
     pub(crate) credentials: Credentials,
     pub(crate) hostname: String,
+    pub(crate) blobs: Blobs,
     pub(crate) agent: Agent,
     pub(crate) slot: watch::Sender<Option<Manager>>,
     pub(crate) handle: ManagerHandle,
@@ -244,6 +247,8 @@ impl RoleController {
         let (ended, copying) =
             (leading.shutdown(), audit::run(manager.clone(), self.config.data_dir.join(crate::AUDIT)));
         leading.forever("audit", async move { ended.run_until_cancelled(copying).await.unwrap_or(()) });
+        let (ended, fetching) = (leading.shutdown(), blobs::run(manager.clone(), self.blobs.clone()));
+        leading.forever("uploads", async move { ended.run_until_cancelled(fetching).await.unwrap_or(()) });
         let ended = leading.shutdown();
         leading.forever("watch over Raft", async move {
             if let Some(why) = ended.run_until_cancelled(member.fatal()).await {
@@ -300,6 +305,7 @@ impl RoleController {
         match manager {
             Some(manager) => {
                 manager.consensus.shutdown().await;
+                remove_dir(self.blobs.dir())?;
                 remove_dir(&dir)?;
             }
             // This process has not opened the log, perhaps because it is unreadable. Move it aside instead of deleting it.

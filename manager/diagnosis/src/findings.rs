@@ -45,6 +45,7 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     found.addresses();
     it.state.services.values().filter(|service| rights.sees(*service)).for_each(|service| found.service(service));
     found.containers();
+    found.uploads();
     let order = |it: &pb::Finding| (it.severity.clone(), it.code.clone(), it.host.clone(), it.object.clone());
     found.all.sort_by_cached_key(order);
     found.all
@@ -126,6 +127,33 @@ impl Findings<'_> {
         }
         if self.it.is_log_full {
             self.add(Code::DiskLow, Some(self.it.here), "", "the disk of the managers' log is full".to_owned());
+        }
+    }
+
+    fn uploads(&mut self) {
+        let state = &self.it.state;
+        let all = state.managers().count();
+        for (key, upload) in state.uploads.iter().filter(|(_, upload)| upload.unused_since.is_none()) {
+            let holders: Vec<&str> =
+                state.upload_holders(upload).map(|node| node.description.hostname.as_str()).collect();
+            if holders.len() * 2 > all || !self.rights.knows_upload(key) {
+                continue;
+            }
+            let name = state.names_of_upload(key).next().unwrap_or(key).to_string();
+            if holders.is_empty() {
+                // A version that only a rollback would bring back cannot be uploaded again, and is no fault of today.
+                let is_it = |image: &String| {
+                    image.parse().is_ok_and(|image| state.find_upload(&image).is_some_and(|(it, _)| it == key))
+                };
+                if state.names_of_upload(key).next().is_some()
+                    || state.services.values().any(|it| it.spec.images().any(is_it))
+                {
+                    self.add(Code::UploadLost, None, &name, format!("no manager has the layers of {name}"));
+                }
+            } else {
+                let message = format!("of {all} managers, only {} has {name}", holders.join(" and "));
+                self.add(Code::UploadAtRisk, None, &name, message);
+            }
         }
     }
 

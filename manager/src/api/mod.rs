@@ -24,6 +24,7 @@ mod stack;
 mod task;
 #[cfg(test)]
 mod tests;
+pub mod uploads;
 pub mod users;
 pub(crate) mod view;
 mod volume;

@@ -36,12 +36,13 @@ fn images(service: &Service) -> Vec<String> {
     let is_waiting = !service.awaits.is_empty();
     let earlier = service.versions();
     let earlier = earlier.iter().enumerate().filter(|(n, old)| *n == 0 || Some(old.version) == back_to || is_waiting);
-    service.specs().chain(service.rollback_spec()).chain(earlier.map(|(_, old)| &old.spec)).flat_map(of_spec).collect()
-}
-
-fn of_spec(spec: &ServiceSpec) -> impl Iterator<Item = String> {
-    let sidecars = spec.sidecars.iter().map(|sidecar| &sidecar.container);
-    [&spec.container].into_iter().chain(sidecars).map(|container| container.image.clone())
+    service
+        .specs()
+        .chain(service.rollback_spec())
+        .chain(earlier.map(|(_, old)| &old.spec))
+        .flat_map(ServiceSpec::images)
+        .cloned()
+        .collect()
 }
 
 #[cfg(test)]

@@ -97,6 +97,12 @@ pub fn service(handle: ManagerHandle, heard: Heard, tasks: &Tasks) -> Boxed<Disp
     )
 }
 
+/// A pull may follow a login or an upload at once, so it prefers the newest state. Without a quorum, it gets the local one.
+async fn state_for_a_pull(manager: &crate::Manager) -> Arc<State> {
+    let newest = timeout(READ_TIMEOUT, manager.consensus.read()).await.ok().and_then(Result::ok);
+    newest.unwrap_or_else(|| manager.consensus.state().borrow().clone())
+}
+
 #[tonic::async_trait]
 impl Dispatcher for Dispatch {
     type AssignmentsStream = BoxStream<'static, Result<pb::AssignmentsReply, Status>>;
@@ -266,11 +272,17 @@ impl Dispatcher for Dispatch {
     }
 
     async fn get_login(&self, request: Request<pb::GetLoginRequest>) -> Result<Response<pb::GetLoginReply>, Status> {
-        let manager = self.handle.manager()?;
-        // A pull may follow a login at once, so prefer the newest state. Without a quorum, use the local one.
-        let newest = timeout(READ_TIMEOUT, manager.consensus.read()).await.ok().and_then(Result::ok);
-        let state = newest.unwrap_or_else(|| manager.consensus.state().borrow().clone());
+        let state = state_for_a_pull(&self.handle.manager()?).await;
         Ok(Response::new(files::access(&state, &request.into_inner().registry)))
+    }
+
+    async fn find_upload(
+        &self,
+        request: Request<pb::FindUploadRequest>,
+    ) -> Result<Response<pb::FindUploadReply>, Status> {
+        let image = request.get_ref().image.parse().map_err(refused::<shoal_common::Invalid>)?;
+        let state = state_for_a_pull(&self.handle.manager()?).await;
+        Ok(Response::new(pb::FindUploadReply { upload: crate::api::uploads::shown(&state, &image) }))
     }
 
     async fn find_needed_images(

@@ -11,6 +11,7 @@ mod liveness;
 mod membership;
 mod orchestrate;
 mod rotation;
+mod uploads;
 
 use shoal_rt::{Backoff, Tasks, clock};
 use shoal_state::{Command, Proposal};
@@ -46,6 +47,7 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
             begin(&duties, "leader: keys", keys::run(manager.clone()));
             begin(&duties, "leader: floating addresses", floating::run(manager.clone()));
             begin(&duties, "leader: rotation of the CA", rotation::run(manager.clone()));
+            begin(&duties, "leader: uploads", uploads::run(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {
             begin(&duties, "forwarding of heartbeats", forward::run(manager.clone(), heard.clone()));

@@ -11,7 +11,7 @@ use shoal_common::{
 use std::{fmt::Display, sync::Arc};
 
 use crate::{
-    command::{CaStep, Command, DataChange, Entry, TaskChange, UserChange},
+    command::{CaStep, Command, DataChange, Entry, TaskChange, UploadChange, UserChange},
     reply::{Outcome, Rejection},
     state::{Record, State},
 };
@@ -88,6 +88,12 @@ impl State {
             Command::ChangeData { change: DataChange::Lease { volumes, renews: false, .. } } => {
                 return Some(("MoveData", listed(volumes)));
             }
+            Command::ChangeUploads { change: UploadChange::Add { name, .. } } => {
+                return Some(("AddUpload", name.to_string()));
+            }
+            Command::ChangeUploads { change: UploadChange::Remove { names } } => {
+                return Some(("RemoveUpload", listed(names)));
+            }
             Command::Orchestrate { changes } => {
                 return match changes.first()? {
                     TaskChange::Shutdown { task, .. } => Some(("StopContainer", self.workload_name(*task))),
@@ -134,6 +140,7 @@ impl State {
             | Command::TakeGuest { .. }
             | Command::ReleaseGuests { .. }
             // No user sends these commands.
+            | Command::ChangeUploads { .. }
             | Command::InitCluster { .. }
             | Command::RegisterNode { .. }
             | Command::DescribeNode { .. }

@@ -4,6 +4,7 @@ mod authority;
 mod change;
 mod data;
 mod report;
+mod upload;
 mod user;
 
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,7 @@ pub use authority::{CaSecrets, CaStep};
 pub use change::{Contact, TaskChange};
 pub use data::DataChange;
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
+pub use upload::UploadChange;
 pub use user::UserChange;
 
 /// The entry that is being applied.
@@ -292,6 +294,9 @@ pub enum Command {
     },
     ChangeData {
         change: DataChange,
+    },
+    ChangeUploads {
+        change: UploadChange,
     },
     /// `shoal stack deploy`.
     DeployStack {

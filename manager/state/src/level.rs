@@ -38,6 +38,7 @@ impl Command {
             }
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
+            Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
                 if description.boot_id.is_some() || !description.unplugged.is_empty() =>
@@ -184,6 +185,7 @@ impl Command {
             Command::GrantLogin { revokes: true, .. } => "RevokeLogin",
             Command::SetQuota { .. } => "SetQuota",
             Command::ChangeData { .. } => "ChangeData",
+            Command::ChangeUploads { .. } => "ChangeUploads",
             Command::ReportPreparations { .. } => "ReportPulls",
             Command::ReportPaths { .. } => "ReportPaths",
             Command::AnnounceRestart { .. } => "AnnounceRestart",

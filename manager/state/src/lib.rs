@@ -34,7 +34,7 @@ pub use checkpoint::Verdict;
 pub use command::{
     CaSecrets, CaStep, Checkpoint, ClusterSettings, Command, Contact, ContainerReport, DataChange, Encryption,
     FileSpec, LeaseSpec, PathsReport, PreparationReport, Proposal, RequestId, StackNetwork, StackService, StackSpec,
-    TaskChange, TaskReport, UserChange, VolumesReport,
+    TaskChange, TaskReport, UploadChange, UserChange, VolumesReport,
 };
 pub use digest::digest;
 pub use first_level::FirstState;
@@ -42,7 +42,7 @@ pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
 pub use state::{
     Claim, Cluster, Container, Data, Event, File, FileVersion, Floating, Former, Guest, Happened, Key, Network, Node,
-    Policy, Preparation, Record, Rotation, Service, Stack, State, Subject, Task, TaskSpec, UpdateStatus, User,
+    Policy, Preparation, Record, Rotation, Service, Stack, State, Subject, Task, TaskSpec, UpdateStatus, Upload, User,
     Workload, called,
 };
 pub use table::Table;

@@ -17,6 +17,7 @@ mod service;
 mod silence;
 mod specs;
 mod task;
+mod upload;
 mod user;
 mod version;
 
@@ -30,7 +31,8 @@ use std::{
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, UserId, Vni, WorkloadId,
+    Level, LogIndex, Name, NetworkId, NodeId, Reference, ServiceId, TaskId, Timestamp, UnlockKey, UserId, Vni,
+    WorkloadId,
     assignment::GuestAssignment,
     data::{SlotName, VolumeInstances},
     directory::HostPaths,
@@ -73,6 +75,7 @@ pub use record::Record;
 pub use service::{Earlier, Former, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub(crate) use silence::lease_of;
 pub use task::{Task, TaskSpec};
+pub use upload::{Upload, UploadName};
 pub use user::{Key, User};
 
 /// Everything that the managers agree on. Cloning it is cheap.
@@ -149,6 +152,11 @@ pub struct State {
     /// The stacks that a key covers share its quota.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub quotas: Table<Stacks, Quota>,
+    /// The images that the managers keep, by their repositories and digests.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub uploads: Table<Reference, Arc<Upload>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub upload_names: Table<Reference, UploadName>,
     /// The newest records, oldest first.
     #[serde(default, skip_serializing_if = "imbl::Vector::is_empty")]
     pub audit: imbl::Vector<Arc<Record>>,

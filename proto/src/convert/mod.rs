@@ -30,6 +30,7 @@ mod tasks;
 mod trust;
 mod tuning;
 mod tunnel;
+mod upload;
 mod volume;
 
 pub use assignment::{digest, managers};

@@ -38,6 +38,7 @@ impl TryFrom<pb::Mount> for Mount {
                 if m.anonymous { MountSource::Anonymous(name) } else { MountSource::Volume(name) }
             }
             "tmpfs" => MountSource::Tmpfs,
+            "sent" => MountSource::Sent(m.source),
             other => return Err(Invalid::new("type", other, "bind, volume or tmpfs")),
         };
         for (key, value) in &m.volume_options {
@@ -80,6 +81,7 @@ impl From<Mount> for pb::Mount {
             MountSource::Template(name) => ("volume", name),
             MountSource::Volume(name) | MountSource::Anonymous(name) => ("volume", name.into()),
             MountSource::Tmpfs => ("tmpfs", String::new()),
+            MountSource::Sent(upload) => ("sent", upload),
         };
         let propagation = m.bind.propagation;
         Self {

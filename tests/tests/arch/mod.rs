@@ -28,7 +28,16 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("shoal-raft", &["shoal-common", "shoal-rt", "shoal-proto", "shoal-state"]),
     (
         "shoal-manager",
-        &["shoal-common", "shoal-rt", "shoal-proto", "shoal-state", "shoal-control", "shoal-diagnosis", "shoal-raft"],
+        &[
+            "shoal-common",
+            "shoal-archive",
+            "shoal-rt",
+            "shoal-proto",
+            "shoal-state",
+            "shoal-control",
+            "shoal-diagnosis",
+            "shoal-raft",
+        ],
     ),
     ("shoal-plan", &["shoal-common"]),
     ("shoal-tunnel", &["shoal-common", "shoal-plan"]),
@@ -60,7 +69,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ),
     ("shoal-docker", &["shoal-common", "shoal-json", "shoal-proto"]),
     // rt for the files of contexts, and the task that attends to ssh.
-    ("shoal-client", &["shoal-common", "shoal-rt", "shoal-proto", "shoal-docker"]),
+    ("shoal-client", &["shoal-common", "shoal-archive", "shoal-rt", "shoal-proto", "shoal-docker"]),
     (
         "shoal-daemon",
         &[

@@ -44,7 +44,7 @@ impl Spool {
         self.written + self.batch.len() as u64
     }
 
-    pub(super) async fn append(&mut self, piece: &Bytes) -> Result<(), Error> {
+    pub(crate) async fn append(&mut self, piece: &Bytes) -> Result<(), Error> {
         self.batch.extend_from_slice(piece);
         self.meter.store(self.len(), Ordering::Relaxed);
         if self.batch.len() >= CHUNK_BYTES { self.write().await } else { Ok(()) }
@@ -69,7 +69,8 @@ impl Spool {
         self.file
     }
 
-    async fn write(&mut self) -> Result<(), Error> {
+    /// Writes what was appended to the file.
+    pub(crate) async fn write(&mut self) -> Result<(), Error> {
         let (file, dir, at, mut sha256) = (Arc::clone(&self.file), self.dir.clone(), self.written, self.sha256.clone());
         let mut batch = std::mem::take(&mut self.batch);
         let write = blocking("write a layer", move || {

@@ -7,7 +7,6 @@ use crate::{
     layer::{
         self, Hashing,
         bounds::{Bounds, Unpacked, check_disk},
-        decompress,
     },
     oci::{
         JSON_MAX_BYTES,
@@ -17,7 +16,7 @@ use crate::{
     },
 };
 use serde::{Deserialize, Serialize};
-use shoal_archive::{Kind, Owners, extract};
+use shoal_archive::{Kind, Owners, decompress, extract};
 use shoal_rt::chunks::CHUNK_BYTES;
 use std::{
     cell::RefCell,

@@ -16,6 +16,7 @@ use super::{Image, cache::Cache, flights::Flights};
 use crate::remote::{
     Backoffs, Failure, Remote, Spool,
     login::{Login, Registries},
+    managers::{Lookup, Uploads},
 };
 
 /// How many layers this host unpacks at once. Each takes a thread, and CPU time that containers could use.
@@ -72,6 +73,7 @@ impl Default for Layers {
 #[derive(Debug)]
 pub(crate) struct Pulls {
     pub(crate) registries: Mutex<Registries>,
+    pub(crate) uploads: Mutex<Uploads>,
     /// The running pulls, by the canonical name of the image.
     pub(crate) flights: Flights<Meter, Result<Image, Failure>>,
     pub(crate) layers: Layers,
@@ -84,6 +86,7 @@ impl Pulls {
     pub(crate) fn new(store: &Path) -> Self {
         Self {
             registries: Mutex::default(),
+            uploads: Mutex::default(),
             flights: Flights::default(),
             layers: Layers::default(),
             backoffs: Arc::default(),
@@ -94,6 +97,11 @@ impl Pulls {
 
     pub(crate) fn registries(&self) -> Registries {
         lock(&self.registries).clone()
+    }
+
+    pub(crate) async fn find_upload(&self, image: &Reference) -> Lookup {
+        let uploads = lock(&self.uploads).clone();
+        uploads.find(image).await
     }
 
     /// `login` replaces the cluster's login for the image's registry.

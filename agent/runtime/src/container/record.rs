@@ -74,6 +74,13 @@ pub(crate) struct Record {
     pub(crate) created_at_ms: u64,
 }
 
+impl Record {
+    /// The IDs of the images whose files the container has.
+    pub(crate) fn images(&self) -> impl Iterator<Item = &String> {
+        [&self.image_id].into_iter().chain(&self.options.mounted_images)
+    }
+}
+
 /// `state.json`: the first process, once it runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Started {

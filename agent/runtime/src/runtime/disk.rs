@@ -21,8 +21,8 @@ impl Runtime {
         let this = self.clone();
         blocking("list images", move || {
             let mut containers = BTreeMap::new();
-            for entry in this.containers().values() {
-                *containers.entry(entry.record.image_id.clone()).or_default() += 1;
+            for image in this.containers().values().flat_map(|entry| entry.record.images()) {
+                *containers.entry(image.clone()).or_default() += 1;
             }
             Ok(this.0.images.inventory(&containers)?)
         })

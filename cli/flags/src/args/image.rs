@@ -16,6 +16,8 @@ pub enum Image {
     Load(Load),
     /// Create an image from a tar archive of a root file system
     Import(Import),
+    /// Send an image to the managers, from which every host gets it
+    Upload(Upload),
     /// List images
     #[command(visible_alias = "list")]
     Ls(Ls),
@@ -53,6 +55,19 @@ pub struct Load {
     pub quiet: bool,
     #[command(flatten)]
     pub nodes: Nodes,
+}
+
+#[derive(Debug, Args)]
+pub struct Upload {
+    /// Read an archive ('docker save' or OCI), or - for stdin, instead of asking docker, podman or buildah
+    #[arg(short, long, value_name = "FILE")]
+    pub input: Option<PathBuf>,
+    /// Print only the image's digest
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// The name of the image (default: the names in the archive)
+    #[arg(value_name = "NAME[:TAG]", required_unless_present = "input")]
+    pub name: Option<String>,
 }
 
 #[derive(Debug, Args)]

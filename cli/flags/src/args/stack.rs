@@ -177,3 +177,36 @@ fn memory(text: &str) -> Result<Limit, String> {
 fn cpus(text: &str) -> Result<Limit, String> {
     limit(text, parse::cpus)
 }
+
+#[derive(Debug, Args)]
+pub struct Up {
+    /// Compose file; repeatable (default: COMPOSE_FILE, or the nearest compose.yaml and its override)
+    #[arg(short, long, value_name = "FILE")]
+    pub file: Vec<PathBuf>,
+    /// The stack's name (default: COMPOSE_PROJECT_NAME, the file's name, or that of its directory)
+    #[arg(short, long, value_name = "NAME")]
+    pub project_name: Option<Name>,
+    /// File with variables for the Compose file; repeatable (default: .env beside it)
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Vec<PathBuf>,
+    /// Also deploy the services with this profile; repeatable
+    #[arg(long, value_name = "NAME")]
+    pub profile: Vec<String>,
+    /// Remove the stack's objects that the file no longer has
+    #[arg(long, visible_alias = "remove-orphans")]
+    pub prune: bool,
+    /// Whether to ask registries for the digests of images: always, changed (only of new images) or never
+    #[arg(long, default_value = "changed", value_parser = ["always", "changed", "never"])]
+    pub resolve_image: String,
+    /// Build without the builder's cache
+    #[arg(long)]
+    pub no_cache: bool,
+    /// Accepted for compatibility with Docker Compose: images are always built
+    #[arg(long, hide = true)]
+    pub build: bool,
+    /// Show what would change, and build and send nothing; exits with 0 if nothing would, with 2 if something would
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub wait: service::Wait,
+}

@@ -1,7 +1,9 @@
 //! Reads stack files. `stack config`, `diff` and `deploy` check them in the same way.
 
 use shoal_common::Name;
-use shoal_compose::{Diagnostic, Loaded, MAX_FILE_BYTES, Payload, Severity, Source, Spanned, Surroundings};
+use shoal_compose::{
+    Diagnostic, Dialect, Loaded, MAX_FILE_BYTES, Payload, Severity, Source, Spanned, Stack, Surroundings,
+};
 use shoal_flags::{
     args::stack::Files,
     bounded::{read_at_most, text_at_most},
@@ -44,6 +46,10 @@ pub(in crate::command) fn findings(source: Source, directory: &Path, stack: &Nam
 
 impl StackFiles {
     pub(super) fn read(files: &Files) -> Result<Self, Failure> {
+        Self::read_as(files, Dialect::Swarm)
+    }
+
+    pub(super) fn read_as(files: &Files, dialect: Dialect) -> Result<Self, Failure> {
         let sources: Vec<Source> = files.compose_file.iter().map(|path| source(path)).collect::<Result<_, _>>()?;
         let first = files.compose_file.first().map_or(Path::new("-"), PathBuf::as_path);
         let directory = if first == Path::new("-") { Path::new("") } else { first.parent().unwrap_or(Path::new("")) };
@@ -51,7 +57,10 @@ impl StackFiles {
         let beside = directory.join(DOT_ENV);
         let env_files = match files.env_file.as_slice() {
             [] if beside.is_file() => {
-                out::note(format!("variables come from {} too", beside.display()));
+                // Compose always reads the file, and Swarm never does.
+                if dialect == Dialect::Swarm {
+                    out::note(format!("variables come from {} too", beside.display()));
+                }
                 vec![source(&beside)?]
             }
             given => given.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
@@ -60,7 +69,7 @@ impl StackFiles {
             .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
             .collect();
         let directory = directory.to_string_lossy().into_owned();
-        let around = Surroundings { directory, environment, env_files, profiles: files.profile.clone() };
+        let around = Surroundings { directory, environment, env_files, profiles: files.profile.clone(), dialect };
         Ok(Self { sources, around, is_strict: files.strict })
     }
 
@@ -81,6 +90,25 @@ impl StackFiles {
 
     pub(super) fn request(&self, stack: &Name) -> Result<pb::DeployStackRequest, Failure> {
         Ok(self.load(stack.as_str(), &|file| self.content(file))?.1)
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        Path::new(&self.around.directory)
+    }
+
+    /// Loads a project that has its own name. As in Compose, secrets and configs that no service has are left out.
+    pub(super) fn project(&self) -> Result<(Loaded, Stack, pb::DeployStackRequest), Failure> {
+        let loaded = shoal_compose::load(&self.sources, &self.around, &read).map_err(failed)?;
+        let name = loaded.project.name.as_ref().map_or("", |name| name.as_str());
+        name.parse::<Name>()
+            .map_err(|why| Failure::usage(format!("{}; give the stack a name with -p", why.at("project"))))?;
+        let mut stack = loaded.project.clone().in_stack(name).map_err(failed)?;
+        let shoal_compose::Project { services, secrets, configs, .. } = &mut stack.project;
+        secrets.retain(|name, _| services.values().flat_map(|it| &it.secrets).any(|it| it.source.value == *name));
+        configs.retain(|name, _| services.values().flat_map(|it| &it.configs).any(|it| it.source.value == *name));
+        let (request, notes) = deployment(&loaded, &stack, &|file| self.content(file)).map_err(failed)?;
+        self.note(&[&loaded.notes[..], &stack.notes, &notes].concat())?;
+        Ok((loaded, stack, request))
     }
 
     /// Returns a warning for each bind mount from the stack's directory or the user's home. `./site` and `~/site` have

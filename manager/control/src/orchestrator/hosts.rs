@@ -112,8 +112,7 @@ impl<'h, 'a> Hosts<'h, 'a> {
             return false;
         }
         let has_them = |view: &TaskView<'_>| {
-            let sidecars = view.task.spec.sidecars.iter().map(|sidecar| &sidecar.container.image);
-            view.is_running() && [&view.task.spec.container.image].into_iter().chain(sidecars).eq(spec.images())
+            view.is_running() && view.task.spec.containers().flat_map(|it| it.images()).eq(spec.images())
         };
         let nodes = || histories.iter().flat_map(SlotHistory::live).filter(has_them).filter_map(|view| view.task.node);
         self.with_images.entry(version).or_insert_with(|| nodes().collect()).contains(&node)

@@ -22,7 +22,7 @@ use shoal_template::{Budget, Template};
 use super::{
     filter::Refusal,
     sentence::{Tally, clause},
-    sharing,
+    sharing, together,
 };
 use crate::{board::Board, history::SlotHistory};
 
@@ -64,6 +64,7 @@ impl<'v> Data<'v> {
             return data;
         }
         if let Mode::Replicated { replicas: replicas @ 2.. } = service.spec.mode
+            && together::volumes(&service.spec).next().is_none()
             && sharing::hosts(state, &service.spec) >= replicas as usize
         {
             let written = service.spec.mounts().filter(|mount| !mount.read_only);
@@ -108,6 +109,9 @@ impl<'v> Data<'v> {
         let counts = |node: &NodeId| !has_abandoned || self.takes_tasks(*node);
         if let Some(home) = self.homes.get(&slot) {
             return Ok(Some([*home].into()));
+        }
+        if let Some(node) = together::host(self.service, self.state, has_abandoned) {
+            return Ok(Some([node].into()));
         }
         let own = self.is_per_slot.then(|| with_any(&volumes(self.service, slot), self.state));
         let free = || own.as_ref().unwrap_or(&self.free).iter().filter(|(node, _)| counts(node));

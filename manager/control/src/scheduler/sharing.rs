@@ -9,7 +9,7 @@ use shoal_common::{
 use shoal_state::{Claim, Node, State};
 use std::collections::BTreeSet;
 
-use super::filter;
+use super::{filter, together};
 
 /// The warnings for a spec. `others` are the other services that exist, or are deployed with this one.
 pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item = &'a ServiceSpec>) -> Vec<String> {
@@ -32,7 +32,7 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
     }
     let others: Vec<&ServiceSpec> = others.filter(|other| other.keeps_data()).collect();
     for source in spec.mounts().filter(|mount| !mount.read_only).filter_map(|mount| mount.kept_source()) {
-        if ContainerSpec::is_template(source) {
+        if ContainerSpec::is_template(source) || together::volumes(spec).any(|volume| volume == source) {
             continue;
         }
         if let Mode::Replicated { replicas } = spec.mode

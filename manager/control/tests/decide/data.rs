@@ -386,3 +386,25 @@ fn the_tasks_of_one_move_end_together_and_only_after_the_other_host_has_prepared
     lab.settle();
     assert_eq!(lab.running(db).len(), 0);
 }
+
+#[test]
+fn services_that_are_tied_by_volumes_get_one_host_that_fits_them_all() {
+    let tied = |volume: &&str| {
+        let mut mount = mount(volume);
+        mount.volume.labels.insert(shoal_common::label::ONE_HOST.to_owned(), "true".to_owned());
+        mount
+    };
+    let mut lab = Lab::new(4);
+    // `a` and `c` have no volume in common, and only `c` has a constraint.
+    let mut all = Vec::from([("a", &["x"][..]), ("b", &["x", "y"]), ("c", &["y"])].map(|(name, volumes)| {
+        lab.create(name, 2, |spec| {
+            spec.container.mounts = volumes.iter().map(tied).collect();
+            spec.placement.constraints.extend((name == "c").then(|| "node.id==node-3".parse().unwrap()));
+        })
+    }));
+    lab.settle();
+    all.push(lab.create("later", 2, |spec| spec.container.mounts = vec![tied(&"x")]));
+    lab.settle();
+    let nodes = all.iter().flat_map(|service| [1, 2].map(|slot| lab.in_slot(*service, slot).node));
+    assert_eq!(Vec::from_iter(nodes), [Some(NodeId(3)); 8]);
+}

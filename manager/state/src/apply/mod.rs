@@ -26,6 +26,7 @@ mod silence;
 mod stack;
 mod task;
 mod update;
+mod upload;
 mod user;
 mod version;
 mod volume;
@@ -82,7 +83,7 @@ impl State {
     fn change(&mut self, before: &State, entry: Entry, proposal: &Proposal) -> Outcome {
         let rights = proposal.by.map(|by| before.rights(by.principal));
         rights.map_or(Ok(()), |rights| rights.permit(&proposal.command))?;
-        let reply = self.execute(entry, &proposal.command)?;
+        let reply = self.execute(entry, &before.with_uploads(&proposal.command))?;
         self.follow_stack_labels(entry, &proposal.command, &reply);
         self.pass_names(before)?;
         if self.level >= Level::CONFINES_TEAMS {
@@ -163,6 +164,7 @@ impl State {
             Command::GrantLogin { repositories, stacks, revokes } => self.grant_login(repositories, stacks, *revokes),
             Command::SetQuota { stacks, limits } => self.set_quota(stacks, limits),
             Command::ChangeData { change } => self.change_data(entry, change),
+            Command::ChangeUploads { change } => self.change_uploads(entry, change),
             Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
             Command::ReportPaths { reports } => self.note_paths(reports),
             Command::AnnounceRestart { node } => self.announce_restart(entry, *node),

@@ -110,6 +110,9 @@ impl State {
         if role == Some(Role::Worker) && node.role == Role::Manager && is_last_manager {
             return Err(Rejection::LastManager { node: self.node_name(id) });
         }
+        if role == Some(Role::Worker) {
+            self.check_last_copies(id)?;
+        }
         if role == Some(Role::Manager) && node.role == Role::Worker {
             let description = node.description.clone();
             self.admits(&description)?;

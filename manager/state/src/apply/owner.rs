@@ -242,7 +242,11 @@ impl State {
 fn volume_of(mount: &Mount) -> Option<&VolumeName> {
     match &mount.source {
         MountSource::Volume(name) => Some(name),
-        MountSource::Bind(_) | MountSource::Template(_) | MountSource::Tmpfs | MountSource::Anonymous(_) => None,
+        MountSource::Bind(_)
+        | MountSource::Template(_)
+        | MountSource::Tmpfs
+        | MountSource::Anonymous(_)
+        | MountSource::Sent(_) => None,
     }
 }
 

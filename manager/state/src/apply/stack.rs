@@ -152,6 +152,7 @@ impl State {
     pub(super) fn remove_stack(&mut self, entry: Entry, name: &Name) -> Outcome {
         let stack = self.stacks.remove(name).ok_or_else(|| not_found("stack", name))?;
         self.deploys.remove(name);
+        self.remove_upload_names(name);
         let removed = |(kind, name)| StackChange { kind, name, did: Did::Removed };
         let changes = self.named(&stack).into_iter().map(removed).collect();
         self.remove_members(entry, &stack)?;

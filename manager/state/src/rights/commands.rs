@@ -9,7 +9,9 @@ use shoal_common::{
 
 use super::{Object, Rights};
 use crate::{
-    command::{Command, DataChange, FileSpec, StackNetwork, StackService, StackSpec, TaskChange, UserChange},
+    command::{
+        Command, DataChange, FileSpec, StackNetwork, StackService, StackSpec, TaskChange, UploadChange, UserChange,
+    },
     reply::Rejection,
     state::labelled_stack,
 };
@@ -65,6 +67,15 @@ impl Rights<'_> {
             }
             Command::RemoveFiles { kind, names } => names.iter().try_for_each(|name| self.may_change_file(*kind, name)),
             Command::ChangeData { change } => self.may_change_data(change),
+
+            Command::ChangeUploads { change } => match change {
+                UploadChange::Add { name, stack, .. } => {
+                    self.may_upload(name)?;
+                    stack.as_ref().map_or(Ok(()), |stack| self.may_change_stack(stack.as_str()))
+                }
+                UploadChange::Remove { names } => names.iter().try_for_each(|name| self.may_upload(name)),
+                UploadChange::Hold { .. } | UploadChange::Sweep => admin(),
+            },
 
             Command::CreateContainer { spec, .. } => self.may_run(spec),
             Command::StartContainer { container, .. } => self.may_enter(*container),

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use super::{Holder, Object, Rights};
 use crate::{
     reply::Rejection,
-    state::{Cluster, Container, File, Lease, Network, Service, Stack, State, labelled_stack},
+    state::{Cluster, Container, File, Lease, Network, Service, Stack, State, UploadName, labelled_stack},
     table::{key, key_of, sides},
 };
 
@@ -48,6 +48,8 @@ impl<'a> Rights<'a> {
             leases,
             claims,
             keys,
+            uploads,
+            upload_names,
             // Only admins change these.
             level,
             cluster,
@@ -146,6 +148,17 @@ impl<'a> Rights<'a> {
         }
         for claim in before.claims.diff(claims).flat_map(|row| sides(&row)).flatten() {
             self.may_touch(before.object_of_service(claim.of.service.as_str()), "service")?;
+        }
+        before.uploads.diff(uploads).try_for_each(|row| self.may_upload(key_of(&row)))?;
+        for row in before.upload_names.diff(upload_names) {
+            match sides(&row) {
+                [_, Some(_)] => self.may_name_upload(key_of(&row))?,
+                [Some(UploadName { stack: Some(stack), .. }), None] if !stacks.contains_key(stack) => {
+                    self.may_upload(key_of(&row))
+                        .or_else(|_| self.may_touch(Object::Stack(stack.as_str()), "stack"))?;
+                }
+                [_, None] => self.may_upload(key_of(&row))?,
+            }
         }
         // Every entry ends the leases whose time has come.
         let is_over =

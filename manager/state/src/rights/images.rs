@@ -1,4 +1,4 @@
-//! Who may name an image that hosts would pull with the cluster's login.
+//! Who may upload an image, and who may name an upload, or an image that hosts would pull with the cluster's login.
 
 use shoal_common::{
     Reference,
@@ -21,11 +21,55 @@ impl State {
     }
 }
 
+/// An upload whose name is `STACK_…` belongs to that stack. All stacks share the others.
+fn of_stack(upload: &Reference) -> Option<Object<'_>> {
+    upload.short_name().filter(|name| name.contains('_')).map(Object::Named)
+}
+
 impl Rights<'_> {
+    /// Checks the right to add or remove an upload of this name. Without the grant `images`, one team could replace
+    /// `postgres:17` for all.
+    pub fn may_upload(self, name: &Reference) -> Result<(), Rejection> {
+        match of_stack(name) {
+            Some(object) => self.need(Right::Deploy, object, &format_args!("image {name}")),
+            None => self.need(Right::Images, Object::All, &format_args!("image {name}, whose name is not STACK_NAME")),
+        }
+    }
+
+    /// Checks the right to give a name to an upload. Whatever has that name without a digest would run the new image.
+    pub(super) fn may_name_upload(self, name: &Reference) -> Result<(), Rejection> {
+        self.may_upload(name)?;
+        let is_it = |image: &String| image.parse().is_ok_and(|image: Reference| image == *name);
+        let mut services = self.state.services.values().filter(|service| service.spec.images().any(is_it));
+        let mut containers = self.state.containers.values().filter(|it| is_it(&it.spec.container.image));
+        if self.has(Right::Images, Object::All)
+            || (services.all(|service| self.may_deploy_service(service.into(), &service.spec).is_ok())
+                && containers.all(|container| self.may_enter(container.id).is_ok()))
+        {
+            return Ok(());
+        }
+        self.need(Right::Images, Object::All, &format_args!("image {name}, which is in use beyond this user's rights"))
+    }
+
+    pub fn knows_upload(self, upload: &Reference) -> bool {
+        of_stack(upload).is_none_or(|object| self.knows_of(object))
+    }
+
+    pub fn may_use_upload(self, upload: &Reference) -> Result<(), Rejection> {
+        let name = upload.short_name().unwrap_or_default();
+        of_stack(upload).map_or(Ok(()), |object| self.need(Right::Use, object, &format_args!("image {name}")))
+    }
+
     /// Checks the right to an image. It is refused even if a host has the image already, because that host has pulled it
     /// for somebody else. A repository that one of the caller's services has is always allowed.
     pub fn may_pull(self, image: &str) -> Result<(), Rejection> {
-        let Some(image) = image.parse().ok().filter(|image| self.state.has_login_for(image)) else { return Ok(()) };
+        let Ok(image) = image.parse() else { return Ok(()) };
+        if self.state.find_upload(&image).is_some() {
+            return self.may_use_upload(&image);
+        }
+        if !self.state.has_login_for(&image) {
+            return Ok(());
+        }
         let wanted = Repositories::of(&image);
         let is_granted = || {
             let mut grants = self.state.login_grants.iter().filter(|(granted, _)| granted.contain(&wanted));

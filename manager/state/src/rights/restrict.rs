@@ -50,6 +50,8 @@ impl Rights<'_> {
             instances,
             owners,
             quotas,
+            uploads,
+            upload_names,
             preparations,
             proven,
             slots,
@@ -116,6 +118,8 @@ impl Rights<'_> {
                 Shared::Address(address) => self.knows_of(Object::Address(*address)),
             }),
             quotas: filtered(quotas, |stacks, _| self.has_grant(Right::View, |own| own.overlap(stacks))),
+            uploads: filtered(uploads, |key, _| self.knows_upload(key)),
+            upload_names: filtered(upload_names, |name, _| self.knows_upload(name)),
             ..State::default()
         };
         let mut is_seen: BTreeMap<ServiceId, bool> = BTreeMap::new();

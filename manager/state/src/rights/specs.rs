@@ -245,6 +245,7 @@ impl Rights<'_> {
             }
             (MountSource::Bind(path), _) => self.need(Right::Mounts, object, &format_args!("the mount of {path:?}")),
             (MountSource::Tmpfs, _) => Ok(()),
+            (MountSource::Sent(upload), _) => self.may_pull(upload),
             (MountSource::Anonymous(_), _) if is_task => Ok(()),
             (MountSource::Anonymous(name), _)
                 if is_random(name.as_str()) && !self.state.owners.contains_key(&Shared::Volume(name.clone())) =>

@@ -26,7 +26,9 @@ impl State {
         let existing = match &mount.source {
             MountSource::Volume(name) => self.volumes.get(&node).and_then(|volumes| volumes.get(name)?.as_ref()),
             MountSource::Template(_) => None,
-            MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Anonymous(_) => return false,
+            MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Anonymous(_) | MountSource::Sent(_) => {
+                return false;
+            }
         };
         !mount.read_only && existing.or(mount.volume.backing.as_ref()).is_some_and(Backing::may_be_shared)
     }

@@ -144,9 +144,14 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
+    /// The task's container and its sidecars.
+    pub fn containers(&self) -> impl Iterator<Item = &ContainerSpec> {
+        [&*self.container].into_iter().chain(self.sidecars.iter().map(|sidecar| &sidecar.container))
+    }
+
     /// The mounts of the task's container and of its sidecars.
     pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
-        self.container.mounts.iter().chain(self.sidecars.iter().flat_map(|sidecar| &sidecar.container.mounts))
+        self.containers().flat_map(|container| &container.mounts)
     }
 
     pub(super) fn of(service: &ServiceSpec, has_templates: bool) -> Self {

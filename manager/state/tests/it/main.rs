@@ -19,6 +19,7 @@ mod rotation;
 mod scenario;
 mod stacks;
 mod teams;
+mod uploads;
 mod versions;
 mod volumes;
 mod world;

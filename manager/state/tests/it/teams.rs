@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl World {
-    fn raised(mut self) -> Self {
+    pub(crate) fn raised(mut self) -> Self {
         let description = NodeDescription { level: Level::KNOWN, ..description("h1") };
         self.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
         self.apply(Command::RaiseLevel { level: Level::CONFINES_TEAMS }).unwrap();

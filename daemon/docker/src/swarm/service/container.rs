@@ -161,6 +161,10 @@ fn mount(sent: &Object, present: &[Mount], minor: u16) -> Result<Mount, Invalid>
 }
 
 fn mount_source(sent: &Object) -> Result<MountSource, Invalid> {
+    // Docker has no such type, but its clients send back the mounts that they have read.
+    if sent.text("Type")?.is_some_and(|kind| kind == "sent") {
+        return Ok(MountSource::Sent(sent.text("Source")?.unwrap_or_default()));
+    }
     match (sent.one_of("Type", &["bind", "volume", "tmpfs"])?.as_str(), sent.text("Source")?) {
         ("volume", Some(name)) => MountSource::volume(&name).map_err(|e| e.at(sent.path_of("Source"))),
         ("volume", None) => Ok(MountSource::of_each_task()),

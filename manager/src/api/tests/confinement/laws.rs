@@ -12,7 +12,7 @@ use shoal_proto::{Call, Needs};
 use shoal_state::{State, state::Shared};
 use std::net::IpAddr;
 
-use super::teams::{ADDRESS, Answer, BOUND, CANARY, LEDGER, PASSED_ON, PRIVATE_IMAGE};
+use super::teams::{ADDRESS, Answer, BANKS_LAYER, BOUND, CANARY, LEDGER, PASSED_ON, PRIVATE_IMAGE};
 
 /// The service that root has put into her stack, with a mount of the host. She may remove it, and nothing else.
 const AGENT: &str = "shop_agent";
@@ -40,7 +40,7 @@ pub(super) fn check(
 }
 
 /// All that is not hers, as text. The DNS answers and the rules of hosts follow from these rows.
-fn of_others(state: &State) -> [String; 10] {
+fn of_others(state: &State) -> [String; 12] {
     fn listed<T: std::fmt::Debug>(rows: impl Iterator<Item = T>) -> String {
         format!("{:?}", rows.collect::<Vec<_>>())
     }
@@ -55,6 +55,8 @@ fn of_others(state: &State) -> [String; 10] {
         listed(state.stacks.iter().filter(|(name, _)| !is_hers(name.as_str()))),
         listed(state.claims.values().filter(|it| !is_hers(it.of.service.as_str()))),
         listed(state.owners.iter().filter(|(shared, _)| !is_recorded_for_her(shared))),
+        listed(state.uploads.iter().filter(|(key, _)| !is_hers(&key.to_string()))),
+        listed(state.upload_names.iter().filter(|(name, _)| !is_hers(&name.to_string()))),
         format!("{:?}", (&state.cluster, &state.nodes, &state.users, &state.keys, &state.volumes)),
         format!("{:?}", (&state.floating, &state.quotas, &state.login_grants, &state.registries)),
     ]
@@ -79,7 +81,7 @@ fn reaches_others(state: &State, (call, request): (Call, &DynamicMessage)) -> bo
         }
         ("name" | "volumes", Value::String(volume)) => !is_hers(volume) || (opens && volume == BOUND),
         ("reference", Value::String(image)) => {
-            image == PRIVATE_IMAGE && call.needs() == Needs::Somewhere(Right::Deploy)
+            (image == PRIVATE_IMAGE || image.starts_with("bank_")) && call.needs() == Needs::Somewhere(Right::Deploy)
         }
         _ => false,
     };
@@ -112,6 +114,10 @@ fn holds(first: &State, now: &State) -> Option<String> {
             return Some(format!("{held}, by {}", spec.name));
         }
     }
+    let mut uploads = now.uploads.iter().filter(|(key, _)| is_hers(&key.to_string()));
+    if uploads.any(|(_, upload)| upload.blobs().any(|blob| blob.digest.to_string() == BANKS_LAYER)) {
+        return Some("the layer of bank_app".to_owned());
+    }
     let mut subnets = now.networks.values().filter(|it| is_hers(it.name().as_str())).flat_map(|it| it.subnets());
     subnets.find(|subnet| subnet.net.prefix_len() <= 16).map(|subnet| format!("all subnets of {}", subnet.net))
 }
@@ -122,6 +128,7 @@ fn held_by(spec: &ContainerSpec) -> Option<String> {
             !is_hers(name.as_str()) || name.as_str() == BOUND || mount.volume.backing.is_some()
         }
         MountSource::Bind(_) | MountSource::Template(_) => true,
+        MountSource::Sent(upload) => upload.starts_with("bank_"),
         MountSource::Anonymous(_) | MountSource::Tmpfs => false,
     };
     let (tuning, privileges) = (&spec.tuning, &spec.privileges);
@@ -136,6 +143,7 @@ fn held_by(spec: &ContainerSpec) -> Option<String> {
     let other = [
         (is_privileged, "the host"),
         (spec.image == PRIVATE_IMAGE, "the login"),
+        (spec.image.starts_with("bank_"), "an upload"),
         (spec.labels.contains_key("shoal.user"), "a user's name"),
     ];
     mount.or_else(file).or_else(|| other.into_iter().find(|(has, _)| *has).map(|(_, what)| what.to_owned()))

@@ -70,7 +70,7 @@ async fn each_planted_fault_breaks_a_law() {
     let requests = Requests::new();
     for planted in ["deploy:bank", "view:*", "use:bank", "mounts:shop*", "capabilities:shop*", "host:shop*", "images"] {
         let (grants, mut caught) = ([&GRANTS[..], &[planted]].concat(), None);
-        for seed in 0..10 {
+        for seed in 0..SPARE_HISTORIES {
             caught = history(&requests, seed, &grants).await.err();
             if caught.is_some() {
                 break;

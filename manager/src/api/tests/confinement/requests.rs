@@ -9,11 +9,20 @@ use std::{borrow::Cow, path::Path};
 /// In these lists, a space separates the values, and `ID` stands for the id of any object.
 const SERVICES: &str = "shop_web shop_web shop_new shop_new shop_more shop_agent shopping bank_web bank_db bank_new ID";
 const CONTAINERS: &str = "shop_job shop_job shop_one shop_one shop_two shop_web.1 shop_agent.1 bank_job bank_web.1 ID";
-const NETWORKS: &str = "shop_net shop_net shop_net shop_lan shop_lan apps_net apps_net bank_net bank_new bridge ID";
+const NETWORKS: &str =
+    "shop_net shop_net shop_net shop_lan shop_lan apps_net apps_net bank_net bank_new bridge host ID";
 const FILES: &str = "shop_conf shop_conf shop_key shop_key shop_script shop_shared bank_conf bank_key";
 const VOLUMES: &str = "shop_data shop_data shop_tmp shop_files shopping-ledger bank_data bank_nas";
 const STACKS: &str = "shop shop shop shop-eu bank apps";
-const IMAGES: &str = "app app app app app app app registry.test/bank/app:1";
+const IMAGES: &str = "app app app app app app app shop_app bank_app registry.test/bank/app:1";
+const UPLOADS: &str = "shop_app shop_app shop_new bank_app base 010101010101";
+/// The digests of `one`, which she has, and of `two`, which only `bank_app` has.
+const BLOBS: &str = "sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed \
+                     sha256:3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3";
+const CONFIGS: &str = concat!(
+    r#"{"rootfs":{}} "#,
+    r#"{"rootfs":{"diff_ids":["sha256:3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3"]}}"#
+);
 const NAMES: &str = "db web bank_db bank_web pay.example.test {{`bank_db`}}";
 const ADDRESSES: &str = "192.0.2.50 192.0.2.50 192.0.2.1";
 /// What a field gets that has no row.
@@ -123,6 +132,15 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ("MoveDataRequest.step", 100, "1 2 3 4"),
     ("MoveDataRequest.from", 100, "1"),
     ("MoveDataRequest.to", 100, "1"),
+    ("FindMissingBlobsRequest.image", 100, UPLOADS),
+    ("FindMissingBlobsRequest.digests", 100, BLOBS),
+    ("BlobChunk.digest", 100, BLOBS),
+    ("BlobChunk.data", 100, "one"),
+    ("BlobChunk.is_last", 90, ""),
+    ("AddUploadRequest.image", 100, UPLOADS),
+    ("AddUploadRequest.configs", 100, CONFIGS),
+    ("AddUploadRequest.stack", 30, STACKS),
+    ("RemoveUploadRequest.image", 100, UPLOADS),
     ("TraceRequest.from", 100, "shop_web shop_web shop_job bank_web node:m1 ID"),
     ("TraceRequest.to", 100, "bank_db:80 db:80 10.0.2.3:80 10.0.4.2:80 node:m1:443"),
 ];

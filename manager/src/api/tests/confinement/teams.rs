@@ -10,6 +10,7 @@ use shoal_common::{
     Invalid, Level, NodeId,
     node::NodeDescription,
     service::{Backing, MountSource},
+    upload::{Blob, Digest, Variant},
     user::KeyDigest,
 };
 use shoal_proto::{
@@ -18,14 +19,19 @@ use shoal_proto::{
     pb::{self, control_server::Control as _},
 };
 use shoal_rt::{Peer, UserPeer, middleware::Wrapped};
-use shoal_state::{Command, State, TaskChange, UserChange, VolumesReport};
+use shoal_state::{Command, State, TaskChange, UploadChange, UserChange, VolumesReport};
 use std::{collections::BTreeMap, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+use tempfile::TempDir;
 use tokio::time::timeout;
 use tonic::{Code, Request, Status, body::Body, codegen::http, service::Routes};
 use tower::ServiceExt as _;
 
 use super::super::stage::{Stage, description};
-use crate::{access::Gate, api};
+use crate::{
+    access::Gate,
+    api,
+    blobs::{Blobs, Sender},
+};
 
 pub(super) const CANARY: &str = "c4nary";
 pub(super) const ADDRESS: &str = "192.0.2.50";
@@ -34,6 +40,8 @@ pub(super) const LEDGER: &str = "shopping-ledger";
 /// A volume that root has created with options that show a directory of the host.
 pub(super) const BOUND: &str = "shop_files";
 pub(super) const PRIVATE_IMAGE: &str = "registry.test/bank/app:1";
+/// The digest of `two`, which is the only layer of the upload `bank_app`.
+pub(super) const BANKS_LAYER: &str = "sha256:3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3";
 /// The code of a call that the gate has passed on to a host's services, which this cluster lacks.
 pub(super) const PASSED_ON: Code = Code::Unimplemented;
 
@@ -44,6 +52,7 @@ const PATIENCE: Duration = Duration::from_millis(250);
 pub(super) struct Teams {
     stage: Stage,
     entrance: Wrapped<Gate, Routes>,
+    _blobs: TempDir,
 }
 
 #[derive(Debug)]
@@ -138,6 +147,19 @@ fn stacks() -> [pb::DeployStackRequest; 4] {
     ]
 }
 
+async fn upload(stage: &Stage, blobs: &Blobs) {
+    let layer = Blob { digest: BANKS_LAYER.parse().unwrap(), bytes: 3 };
+    let part = blobs.part(layer.digest, Sender::Root).await;
+    part.write(0, futures::stream::iter([Ok(b"two".to_vec())])).await.unwrap();
+    part.finish().await.unwrap();
+    for (name, layers) in [("bank_app", vec![layer]), ("c4nary_app", vec![]), ("shop_app", vec![]), ("base", vec![])] {
+        let variants = vec![Variant { platform: None, config: Blob { digest: Digest([1; 32]), bytes: 1 }, layers }];
+        let (name, holders) = (name.parse().unwrap(), [NodeId(1)].into());
+        let change = UploadChange::Add { name, is_unnamed: false, stack: None, variants, holders };
+        stage.propose(Command::ChangeUploads { change }).await;
+    }
+}
+
 impl Teams {
     pub(super) async fn set(grants: &[&str]) -> Self {
         let stage = Stage::set().await;
@@ -172,11 +194,15 @@ impl Teams {
         let (no_manager, no_containers) =
             (Arc::new(|| std::future::pending().boxed()), Arc::new(|| async { None }.boxed()));
         let hosts = api::local(handle.clone(), no_manager, no_containers);
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::new(dir.path().to_owned(), 1 << 20);
+        upload(&stage, &blobs).await;
         let routes = Routes::new(api::service(handle.clone()))
+            .add_service(api::uploads::service(handle.clone(), blobs))
             .add_service(api::users::service(handle.clone(), "/nonexistent".into()))
             .add_service(api::diagnosis::Diagnosis::new(handle.clone()).service())
             .add_service(hosts);
-        let teams = Self { stage, entrance: Wrapped(Gate::of_keys(handle).0, routes) };
+        let teams = Self { stage, entrance: Wrapped(Gate::of_keys(handle).0, routes), _blobs: dir };
         teams.run_workloads().await;
         teams
     }

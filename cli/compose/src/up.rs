@@ -1,0 +1,145 @@
+//! The dialect of `shoal up`: what a file means to `docker compose up`, said with the keys of a stack file.
+
+use crate::{
+    Surroundings,
+    canonical::LOCAL,
+    normal,
+    sources::Loader,
+    tree::{Map, Node, Value},
+};
+
+/// The keys under which the model finds what the table of keys does not have.
+const BUILD: &str = "x-shoal build";
+const LOCAL_TARGETS: &str = "x-shoal local targets";
+
+const BUILD_KEYS: [&str; 6] = ["context", "dockerfile", "args", "target", "secrets", "ssh"];
+/// These make a build faster, and do not change its result.
+const CACHE_KEYS: [&str; 2] = ["cache_from", "cache_to"];
+
+pub(crate) fn translate(tree: &mut Node, given: Option<&str>, around: &Surroundings, loader: &mut Loader<'_>) {
+    let of_variable = loader.variables.get("COMPOSE_PROJECT_NAME").map(String::as_str).filter(|name| !name.is_empty());
+    let named = given.or(of_variable).or_else(|| tree.get("name")?.as_text());
+    let name = named.map_or_else(|| of_directory(&around.directory), str::to_owned);
+    *tree.slot("name") = Node::text(&name, &tree.at.clone());
+    for (key, service) in tree.slot("services").keys() {
+        build(service, &format!("{name}_{key}").to_lowercase(), &around.directory, loader);
+        local_targets(service);
+        // Compose restarts nothing unless the file says so. A cluster has to replace what fails.
+        if service.get("restart").is_none() && service.get("deploy").is_none() {
+            *service.slot("restart") = Node::text("on-failure", &service.at.clone());
+        }
+        // These keys mean here what they mean to Compose, so they need no note.
+        normal::restart(service, loader);
+        service.take("expose");
+    }
+    for network in tree.keys().get_mut("networks").into_iter().flat_map(|networks| networks.keys().values_mut()) {
+        if network.get("driver").and_then(Node::as_text) == Some("bridge") && network.get("driver_opts").is_none() {
+            network.take("driver");
+        }
+    }
+}
+
+fn of_directory(directory: &str) -> String {
+    let name = directory.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_lowercase();
+    let name: String = name.chars().filter(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-')).collect();
+    name.trim_matches(['_', '-']).to_owned()
+}
+
+fn build(service: &mut Node, image: &str, directory: &str, loader: &mut Loader<'_>) {
+    let Some(mut build) = service.take("build").filter(|build| build.as_map().is_some()) else { return };
+    let at = build.at.clone();
+    build.keys().retain(|key, node| {
+        if CACHE_KEYS.contains(&key.as_str()) {
+            loader.report.note(&node.at, format!("`{key}` has no effect"), "the builder uses its own cache");
+        } else if !BUILD_KEYS.contains(&key.as_str()) && !key.starts_with("x-") {
+            let advice = "build the image yourself and send it with 'shoal image upload', or remove the key";
+            loader.report.error(&node.at, format!("`{key}` of a build is not supported"), advice);
+        }
+        BUILD_KEYS.contains(&key.as_str())
+    });
+    if build.get("context").is_none_or(Node::is_nothing) {
+        *build.slot("context") = Node::text(directory, &at);
+    }
+    // An argument without a value gets that of the variable. Without one, the Dockerfile's default counts.
+    let args: &mut Map = build.slot("args").keys();
+    args.retain(|name, node| {
+        if let (Value::Null, Some(value)) = (&node.value, loader.variables.get(name)) {
+            node.value = Value::Text { text: value.clone(), plain: false };
+        }
+        node.value != Value::Null
+    });
+    if let Some(platform) = service.take("platform") {
+        *build.slot("platform") = platform;
+    }
+    service.take("pull_policy");
+    if service.get("image").is_none_or(Node::is_nothing) {
+        *service.slot("image") = Node::text(image, &at);
+    }
+    *service.slot(BUILD) = build;
+}
+
+fn local_targets(service: &mut Node) {
+    let mounts = service.keys().get_mut("volumes").into_iter().flat_map(Node::items);
+    let targets: Vec<Node> = mounts.filter_map(|mount| mount.take(LOCAL).and(mount.get("target").cloned())).collect();
+    service.slot(LOCAL_TARGETS).items().extend(targets);
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Dialect, Loaded, Source, Surroundings, load};
+    use shoal_common::service::RestartCondition;
+
+    fn up(texts: &[&str], dialect: Dialect) -> Result<Loaded, String> {
+        let environment = [("TOKEN".to_owned(), "t".to_owned())].into();
+        let around = Surroundings { directory: "/srv/My Shop".to_owned(), environment, dialect, ..Default::default() };
+        let files: Vec<Source> =
+            texts.iter().map(|text| Source { name: "f".to_owned(), text: (*text).to_owned() }).collect();
+        load(&files, &around, &|_| Err(std::io::ErrorKind::NotFound.into())).map_err(|errors| errors[0].to_string())
+    }
+
+    const UP: Dialect = Dialect::Up { name: None };
+
+    #[test]
+    fn a_build_is_merged_over_files_and_names_its_image() {
+        let files =
+            ["services: {web: {build: ./app}}", "services: {web: {build: {target: prod, args: [A=1, TOKEN, UNSET]}}}"];
+        let loaded = up(&files, UP).unwrap();
+        let web = &loaded.project.services["web"];
+        let build = web.build.as_ref().unwrap();
+        assert_eq!(
+            (web.image.as_str(), build.context.as_str(), build.target.as_deref()),
+            ("myshop_web", "/srv/My Shop/app", Some("prod"))
+        );
+        assert_eq!(
+            Vec::from_iter(build.args.iter().map(|(name, value)| format!("{name}={value}"))),
+            ["A=1", "TOKEN=t"]
+        );
+        assert_eq!(loaded.notes, []);
+        assert!(up(&["services: {web: {build: {network: host}}}"], UP).unwrap_err().contains("`network` of a build"));
+    }
+
+    #[test]
+    fn only_relative_sources_are_local_and_only_failures_restart() {
+        let file = "services:\n  a: {image: i, volumes: ['./a:/a', '/srv/My Shop/b:/b', 'c:/c']}\n  b: {image: i, restart: always}\nvolumes: {c: }";
+        for (dialect, local, restart) in
+            [(UP, &["/a"][..], Some(RestartCondition::OnFailure)), (Dialect::Swarm, &[], None)]
+        {
+            let services = up(&[file], dialect).unwrap().project.services;
+            assert_eq!(Vec::from_iter(services["a"].local_targets.iter().map(String::as_str)), local);
+            let conditions =
+                ["a", "b"].map(|key| services[key].deploy.restart_policy.as_ref().and_then(|it| it.condition));
+            assert_eq!(conditions, [restart, Some(RestartCondition::Any)]);
+        }
+    }
+
+    #[test]
+    fn an_unknown_key_of_shoal_gets_a_note_in_both_dialects() {
+        for dialect in [UP, Dialect::Swarm] {
+            let notes = up(&["services: {a: {image: i, x-shoal-wings: 2, x-mine: 1}}"], dialect).unwrap().notes;
+            assert_eq!(
+                Vec::from_iter(notes.iter().map(|note| note.problem.as_str())),
+                ["`x-shoal-wings` has no effect"]
+            );
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! `up`: builds the images of a Compose project, sends them and its mounted files to the managers, and deploys it.
+//!
+//! Nothing in the cluster changes before the deploy has been tried and every image has been built.
+
+mod build;
+mod find;
+mod hosts;
+mod mounts;
+
+use shoal_client::{
+    Client,
+    uploads::{self, Target},
+};
+use shoal_common::Reference;
+use shoal_compose::Dialect;
+use shoal_flags::args::{
+    service::Wait,
+    stack::{Files, Up},
+};
+use shoal_proto::pb;
+use std::{collections::BTreeSet, process::ExitCode};
+
+use super::{
+    deploy::{carry_out, diff, of_dry_run, pin},
+    files::StackFiles,
+};
+use crate::{
+    command::{builder::Builder, upload::send},
+    connection::Connection,
+    failure::Failure,
+    out,
+};
+use build::Build;
+use hosts::Hosts;
+use mounts::Packed;
+
+/// All that is known before anything is built.
+struct Prepared {
+    client: Client,
+    hosts: Hosts,
+    request: pb::DeployStackRequest,
+    builds: Vec<Build>,
+    packed: Vec<Packed>,
+}
+
+pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
+    if a.dry_run {
+        return dry_run(daemon, a).await.map_err(of_dry_run);
+    }
+    let Prepared { client, hosts, mut request, builds, packed } = prepare(daemon, a).await?;
+    client.control().deploy_stack(pb::DeployStackRequest { dry_run: true, ..request.clone() }).await?;
+    let mut built = Vec::new();
+    if !builds.is_empty() {
+        let builder = Builder::find(a.wait.quiet).await?;
+        for build in &builds {
+            built.push((&build.image, build.run(&builder, a.no_cache, a.wait.quiet).await?));
+        }
+    }
+    for Packed { shown, target, image } in &packed {
+        send(&client, target, shown, image, a.wait.quiet).await?;
+    }
+    for (name, image) in built {
+        let target = Target { name: name.clone(), is_unnamed: false, stack: request.name.clone() };
+        let pinned = format!("{name}@{}", send(&client, &target, name, &image, a.wait.quiet).await?.digest());
+        let containers = request.services.iter_mut().filter_map(|service| service.container.as_mut());
+        containers
+            .filter(|container| container.image == *name)
+            .for_each(|container| container.image.clone_from(&pinned));
+    }
+    let (stack, services) = (request.name.clone(), request.services.iter().map(|it| it.name.clone()).collect());
+    carry_out(&client, request, [&a.wait, &Wait { quiet: true, ..a.wait }]).await?;
+    out::line(format!("stack {stack} is {}", if a.wait.detach { "deployed" } else { "up" }))?;
+    let deployed = client.control().list_services(pb::ListServicesRequest { services, ..Default::default() }).await?;
+    hosts.published(&deployed.into_inner().services).iter().try_for_each(out::line)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
+    let Prepared { client, request, builds, .. } = prepare(daemon, a).await?;
+    for Build { image, .. } in &builds {
+        out::note(format!("{image} is not built in a dry run, so a change of its sources does not show"));
+    }
+    diff(&client, request, None).await
+}
+
+async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
+    let compose_file = if a.file.is_empty() { find::files()? } else { a.file.clone() };
+    let files = Files { compose_file, env_file: a.env_file.clone(), profile: a.profile.clone(), strict: false };
+    let files = StackFiles::read_as(&files, Dialect::Up { name: a.project_name.as_ref().map(ToString::to_string) })?;
+    let (loaded, stack, request) = files.project()?;
+    let (client, mut request) = (daemon.client().await?, pb::DeployStackRequest { prune: a.prune, ..request });
+    let hosts = Hosts::list(&client).await?;
+    let present = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
+    let packed = mounts::settle(&mut request, &stack, files.directory(), &present).await?;
+    mounts::keep_together(&mut request);
+    hosts.encrypt(&client, &mut request).await?;
+    let builds = Build::all(&stack, &loaded.project, &request, &hosts)?;
+    if a.resolve_image != "never" {
+        // The managers pin an upload to its newest digest.
+        let uploaded = uploads::list(&client, "").await?.into_iter().flat_map(|upload| upload.names);
+        let own: BTreeSet<Reference> =
+            uploaded.chain(builds.iter().map(|it| it.image.clone())).flat_map(|it| it.parse()).collect();
+        let is_own = |it: &pb::ServiceSpec| {
+            it.container.iter().flat_map(|it| it.image.parse()).any(|image| own.contains(&image))
+        };
+        let (own, others) = std::mem::take(&mut request.services).into_iter().partition::<Vec<_>, _>(is_own);
+        request.services = others;
+        pin(&client, &mut request, a.resolve_image == "changed").await?;
+        request.services.extend(own);
+        request.services.sort_by(|a, b| a.name.cmp(&b.name));
+    }
+    Ok(Prepared { client, hosts, request, builds, packed })
+}

@@ -1,0 +1,141 @@
+//! What `up` derives from the cluster's hosts.
+
+use shoal_client::Client;
+use shoal_common::{
+    NodeId, Platform,
+    service::{Constraint, ConstraintKey},
+};
+use shoal_proto::pb;
+use std::{collections::BTreeSet, net::IpAddr};
+
+use crate::{failure::Failure, out};
+
+/// How many addresses are shown for a published port.
+const SHOWN_HOSTS: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct Hosts(Vec<(pb::Node, pb::NodeDescription)>);
+
+impl Hosts {
+    pub(super) async fn list(client: &Client) -> Result<Self, Failure> {
+        let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
+        Ok(Self(nodes.into_iter().filter_map(|mut node| node.description.take().map(|it| (node, it))).collect()))
+    }
+
+    /// The platforms of the hosts that may run the service. If there is no such host yet, those of all hosts.
+    pub(super) fn platforms(&self, spec: &pb::ServiceSpec) -> BTreeSet<Platform> {
+        let constraints: Vec<Constraint> =
+            spec.placement.iter().flat_map(|it| &it.constraints).flat_map(|it| it.parse()).collect();
+        let of = |constraints: &[Constraint]| -> BTreeSet<Platform> {
+            let fitting = self.0.iter().filter(|(node, host)| constraints.iter().all(|it| is_met(it, node, host)));
+            fitting.flat_map(|(_, host)| Platform::new(&host.os, &host.arch, "")).collect()
+        };
+        Some(of(&constraints)).filter(|found| !found.is_empty()).unwrap_or_else(|| of(&[]))
+    }
+
+    /// Encrypts the new overlays of a cluster whose hosts talk over the internet. An existing one stays as it is.
+    pub(super) async fn encrypt(&self, client: &Client, request: &mut pb::DeployStackRequest) -> Result<(), Failure> {
+        let present = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+        let public = self.0.iter().map(|(_, host)| host).find(|host| host.vtep.parse().is_ok_and(is_public));
+        for network in request.networks.iter_mut().filter(|it| it.driver == "overlay" && it.encrypted.is_none()) {
+            match (present.iter().filter_map(|it| it.spec.as_ref()).find(|it| it.name == network.name), public) {
+                (Some(present), _) => network.encrypted = present.encrypted.filter(|is_on| *is_on),
+                (None, Some(host)) => {
+                    out::note(format!(
+                        "network {} is encrypted, because {} has a public address",
+                        network.name, host.hostname
+                    ));
+                    network.encrypted = Some(true);
+                }
+                (None, None) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// One line for each service that publishes ports.
+    pub(super) fn published(&self, services: &[pb::Service]) -> Vec<String> {
+        let ready = self.0.iter().filter(|(node, _)| node.liveness() == pb::Liveness::Ready);
+        let mut hosts: Vec<&str> = ready.map(|(_, host)| host.vtep.as_str()).collect();
+        if hosts.len() > SHOWN_HOSTS {
+            hosts.splice(SHOWN_HOSTS.., ["and the other hosts"]);
+        }
+        let mut lines = Vec::new();
+        for (name, ports) in services.iter().filter_map(|it| Some((&it.spec.as_ref()?.name, &it.ports))) {
+            let place = |port: &pb::Publish| match (port.mode.as_str(), port.host_ip.as_str()) {
+                ("host", _) => "the hosts of its tasks".to_owned(),
+                (_, "") => hosts.join(", "),
+                (_, address) => address.to_owned(),
+            };
+            for together in ports.chunk_by(|a, b| place(a) == place(b)) {
+                let (first, last) = (&together[0], &together[together.len() - 1]);
+                let shown = |port: &pb::Publish| format!("{}/{}", port.published, port.protocol);
+                let ports = match together.len() {
+                    1 => format!("port {}", shown(first)),
+                    2..=4 => format!("ports {}", together.iter().map(shown).collect::<Vec<_>>().join(", ")),
+                    count => format!("{count} ports from {} to {}", shown(first), shown(last)),
+                };
+                lines.push(format!("  {name}: {ports} at {}", place(first)));
+            }
+        }
+        lines
+    }
+}
+
+fn is_met(constraint: &Constraint, node: &pb::Node, host: &pb::NodeDescription) -> bool {
+    let is = |own: &str| own.eq_ignore_ascii_case(&constraint.value);
+    let architecture = |name: &str| Platform::new(&host.os, name, "").ok();
+    let same = match &constraint.key {
+        ConstraintKey::NodeId => is(&NodeId(node.id).to_string()),
+        ConstraintKey::Hostname => is(&host.hostname),
+        ConstraintKey::Role => is(if node.role() == pb::Role::Manager { "manager" } else { "worker" }),
+        ConstraintKey::PlatformOs => is(&host.os),
+        ConstraintKey::PlatformArch => architecture(&host.arch) == architecture(&constraint.value),
+        ConstraintKey::Label(label) => node.labels.get(label).is_some_and(|own| is(own)),
+    };
+    same == constraint.equal
+}
+
+fn is_public(address: IpAddr) -> bool {
+    match address {
+        // 100.64.0.0/10 is for carriers (RFC 6598), and VPNs such as Tailscale use it.
+        IpAddr::V4(v4) => !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || v4.to_bits() >> 22 == 0x191),
+        IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_loopback() || v6.is_unicast_link_local()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_hosts_that_may_run_a_service_choose_its_platforms() {
+        let host = |name: &str, arch: &str| {
+            let host = pb::NodeDescription {
+                hostname: name.into(),
+                os: "linux".into(),
+                arch: arch.into(),
+                ..Default::default()
+            };
+            (pb::Node::default(), host)
+        };
+        let hosts = Hosts(vec![host("a", "x86_64"), host("b", "x86_64"), host("pi", "aarch64")]);
+        for (constraint, platforms) in [
+            ("node.platform.arch==arm64", &["arm64"][..]),
+            ("node.hostname!=pi", &["amd64"]),
+            ("node.role==worker", &["amd64", "arm64"]),
+            ("node.labels.gpu==yes", &["amd64", "arm64"]),
+        ] {
+            let placement = Some(pb::Placement { constraints: vec![constraint.into()], ..Default::default() });
+            let found = hosts.platforms(&pb::ServiceSpec { placement, ..Default::default() });
+            assert_eq!(Vec::from_iter(found.iter().map(Platform::architecture)), platforms, "{constraint}");
+        }
+    }
+
+    #[test]
+    fn the_addresses_of_lans_and_vpns_are_not_public() {
+        let are_public = |all: &str| Vec::from_iter(all.split(' ').flat_map(str::parse).map(is_public));
+        assert_eq!(are_public("10.0.0.1 172.31.0.1 192.168.1.1 100.64.0.1 100.127.255.1 fd00::1"), [false; 6]);
+        assert_eq!(are_public("203.0.113.7 100.128.0.1 100.63.0.1 2001:db8::1"), [true; 4]);
+    }
+}

@@ -1,0 +1,159 @@
+//! `shoal up` with Debian's buildah: from a directory to a running stack, and its further releases.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use anyhow::{Context as _, ensure};
+use shoal_tests::{Lab, Output, Shape, eventually, image, in_lab};
+
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+const COMPOSE: &str = r#"
+services:
+  web:
+    build: {context: ./app, args: [GREETING]}
+    command: [sh, -c, 'echo $$GREETING $$(cat /version) > /www/app; exec serve']
+    ports: ["8080:80"]
+    volumes: ["./site:/www/site:ro", "./data:/data:ro"]
+    stop_grace_period: 1s
+    deploy: {update_config: {monitor: 0s}}
+  writer:
+    image: shop_web
+    command: [sh, -c, 'hostname >> /data/rows; exec idle']
+    restart: always
+    volumes: ["./data:/data", "./motd:/etc/motd"]
+    deploy: {update_config: {monitor: 0s}}
+  once:
+    image: shop_web
+    command: "true"
+"#;
+
+const DOCKERFILE: &str = "FROM scratch\nADD base.tar /\nARG GREETING\nENV GREETING=$GREETING\nCOPY version /version\n";
+
+struct Project<'a> {
+    lab: &'a Lab,
+    dir: PathBuf,
+}
+
+impl Project<'_> {
+    fn write(&self, file: &str, text: &str) -> anyhow::Result<()> {
+        let path = self.dir.join(file);
+        fs::create_dir_all(path.parent().context("a directory")?)?;
+        Ok(fs::write(path, text)?)
+    }
+
+    fn sh(&self, line: &str) -> anyhow::Result<Output> {
+        let builder = "SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$PWD/../storage.conf";
+        self.lab.exec("m1", ["sh", "-c", &format!("cd '{}' && export {builder} && {line}", self.dir.display())])
+    }
+
+    /// Returns all that the command has printed.
+    fn up(&self) -> anyhow::Result<String> {
+        self.sh("shoal up 2>&1")?.success()
+    }
+
+    fn serves(&self, path: &str, page: &str) -> anyhow::Result<()> {
+        eventually(path, SETTLE_TIMEOUT, || {
+            has(&self.sh(&format!("curl -sSf -m 3 172.31.0.11:8080/{path}"))?.success()?, page)
+        })
+    }
+}
+
+fn has(text: &str, part: &str) -> anyhow::Result<()> {
+    ensure!(text.contains(part), "expected {part:?} in: {text}");
+    Ok(())
+}
+
+#[test]
+fn a_directory_is_built_sent_and_deployed_and_only_its_changes_follow() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        let (home, project) = (lab.dir("m1")?, Project { lab, dir: lab.dir("m1")?.join("Shop") });
+        let (root, run) = (home.join("buildah"), home.join("buildah-run"));
+        fs::write(
+            home.join("storage.conf"),
+            format!("[storage]\ndriver = 'vfs'\ngraphroot = {root:?}\nrunroot = {run:?}\n"),
+        )?;
+        for (file, text) in [
+            ("compose.yaml", COMPOSE),
+            (".env", "GREETING=hello"),
+            ("app/Dockerfile", DOCKERFILE),
+            ("app/version", "one"),
+            ("site/page", "first"),
+            ("motd", "welcome"),
+        ] {
+            project.write(file, text)?;
+        }
+        image::write(&project.dir.join("app/base.tar"))?;
+        the_first_release(&project).context("the first release")?;
+        new_files_update_only_their_service(&project).context("files")?;
+        a_release_sends_one_layer_and_a_failed_build_nothing(&project).context("releases")?;
+        project.sh("shoal stack rm shop")?.success()?;
+        ensure!(!project.sh("shoal image ls")?.success()?.contains("(uploaded)"));
+        Ok(())
+    })
+}
+
+fn the_first_release(project: &Project<'_>) -> anyhow::Result<()> {
+    let planned = project.sh("shoal up --dry-run")?;
+    ensure!(planned.stdout.contains("service shop_web created") && !planned.stderr.contains("STEP"), "{planned}");
+    planned.failure(2)?;
+    let said = project.up()?;
+    for part in
+        ["./data becomes the volume shop_dir-data", "./motd is sent", "stack shop is up\n  shop_web: port 8080/tcp at "]
+    {
+        has(&said, part)?;
+    }
+    project.serves("app", "hello one")?;
+    project.serves("site/page", "first")?;
+    // The two services have the same volume, and so the same host.
+    eventually("web reads what the writer has written", SETTLE_TIMEOUT, || {
+        has(&project.sh("shoal exec shop_web.1 cat /data/rows")?.success()?, "shop_writer")
+    })?;
+    has(&project.sh("shoal exec shop_writer.1 cat /etc/motd")?.success()?, "welcome")?;
+    has(&project.sh("! shoal exec shop_web.1 touch /www/site/new 2>&1")?.success()?, "Read-only")?;
+
+    // A volume stays one, whatever this machine has there later.
+    project.write("data/stray", "")?;
+    let tasks = project.sh("shoal stack ps -q shop")?.success()?;
+    let said = project.sh("touch app/version site/page; cd site; shoal up 2>&1")?.success()?;
+    ensure!(!said.contains("changed") && !said.contains("sent shop_web") && !said.contains("sent ./"), "{said}");
+    ensure!(project.sh("shoal stack ps -q shop")?.success()? == tasks);
+    project.sh("shoal up --dry-run")?.success().map(drop)
+}
+
+fn new_files_update_only_their_service(project: &Project<'_>) -> anyhow::Result<()> {
+    let time = || project.sh("shoal exec shop_web.1 stat -c %Y /www/site/page")?.success();
+    let first: u64 = time()?.trim().parse()?;
+    project.write("site/page", "again")?;
+    let said = project.up()?;
+    ensure!(said.contains("service shop_web changed") && !said.contains("shop_writer changed"), "{said}");
+    project.serves("site/page", "again")?;
+    ensure!(first > 0 && time()?.trim().parse::<u64>()? > first);
+    // No cleanup of a host takes the files from under a container.
+    project.sh("shoal image ls --all-nodes -q | xargs -n 1 shoal image rm --all-nodes; true")?.success()?;
+    project.serves("site/page", "again")?;
+    project.sh("shoal stack rollback shop")?.success()?;
+    project.serves("site/page", "first")
+}
+
+fn a_release_sends_one_layer_and_a_failed_build_nothing(project: &Project<'_>) -> anyhow::Result<()> {
+    project.write("app/version", "two")?;
+    has(&project.up()?, "sent shop_web: 1 of 2 layers")?;
+    project.serves("app", "hello two")?;
+
+    let state = || project.sh("shoal audit --format '{{.Action}} {{.Target}}' | grep -v Exec")?.success();
+    let before = state()?;
+    project.write("site/page", "third")?;
+    project.write("app/Dockerfile", &format!("{DOCKERFILE}COPY missing /\n"))?;
+    has(&project.sh("shoal up")?.failure(1)?, "buildah cannot build shop_web")?;
+    project.write(
+        "compose.yaml",
+        &COMPOSE.replace("./site:/www/site:ro", "./site:/www/site").replace("./motd:/etc/motd", "./gone:/gone:ro"),
+    )?;
+    let refusal = project.sh("shoal up")?.failure(2)?;
+    ensure!(
+        refusal.contains("./site is a writable directory") && refusal.contains("./gone does not exist"),
+        "{refusal}"
+    );
+    ensure!(state()? == before);
+    Ok(())
+}
