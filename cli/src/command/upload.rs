@@ -47,7 +47,9 @@ fn named(mut all: Vec<Archived>, name: Option<&String>) -> Result<Vec<(String, L
         if all.iter().any(|archived| archived.names.is_empty()) {
             return Err(Failure::usage("the archive does not name its image: give a name after the flags"));
         }
-        let each = |Archived { names, image }| names.into_iter().map(move |name| (name, image.clone()));
+        // Podman and buildah put `localhost/` before the name of an image that they have built.
+        let plain = |name: String| name.strip_prefix("localhost/").unwrap_or(&name).to_owned();
+        let each = |Archived { names, image }| names.into_iter().map(move |name| (plain(name), image.clone()));
         return Ok(all.into_iter().flat_map(each).collect());
     };
     let is_it = |other: &String| other.parse::<Reference>().ok() == name.parse().ok();

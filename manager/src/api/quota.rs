@@ -34,7 +34,7 @@ pub(super) async fn list(
     let with_quota = state.quotas.keys().filter(|stacks| named.as_ref().is_none_or(|named| named.overlap(stacks)));
     let shown = |stacks: &Stacks| {
         let quota = state.quotas.get(stacks);
-        let usage = if quota.is_some() { state.whole() } else { &*state }.usage(stacks);
+        let usage = if quota.is_some() { state.whole() } else { &state }.usage(stacks);
         let limit = |resource: Resource| pb::QuotaLimit {
             resource: resource.to_string(),
             most: quota.and_then(|quota| quota.get(&resource).copied()),

@@ -191,7 +191,7 @@ pub enum Rejection {
         "stack {stacks} would exceed its quota of {resource}: it has {has}, would have {needs}, and may have {most}; see \
          'shoal stack quota'"
     )]
-    OverQuota { stacks: String, resource: String, has: String, needs: String, most: String },
+    OverQuota { stacks: String, resource: String, has: Box<str>, needs: Box<str>, most: Box<str> },
 }
 
 impl Rejection {

@@ -13,7 +13,7 @@ services:
     build: {context: ./app, args: [GREETING]}
     command: [sh, -c, 'echo $$GREETING $$(cat /version) > /www/app; exec serve']
     ports: ["8080:80"]
-    volumes: ["./site:/www/site:ro", "./data:/data:ro"]
+    volumes: ["./site:/www/site:ro", "./data:/data:ro", /www/site/cache/deep, "./motd:/www/site/motd:ro"]
     stop_grace_period: 1s
     deploy: {update_config: {monitor: 0s}}
   writer:
@@ -104,6 +104,7 @@ fn the_first_release(project: &Project<'_>) -> anyhow::Result<()> {
     }
     project.serves("app", "hello one")?;
     project.serves("site/page", "first")?;
+    project.serves("site/motd", "welcome")?;
     // The two services have the same volume, and so the same host.
     eventually("web reads what the writer has written", SETTLE_TIMEOUT, || {
         has(&project.sh("shoal exec shop_web.1 cat /data/rows")?.success()?, "shop_writer")
@@ -116,7 +117,9 @@ fn the_first_release(project: &Project<'_>) -> anyhow::Result<()> {
     let tasks = project.sh("shoal stack ps -q shop")?.success()?;
     let said = project.sh("touch app/version site/page; cd site; shoal up 2>&1")?.success()?;
     ensure!(!said.contains("changed") && !said.contains("sent shop_web") && !said.contains("sent ./"), "{said}");
+    has(&said, "no service is new or different")?;
     ensure!(project.sh("shoal stack ps -q shop")?.success()? == tasks);
+    project.sh("shoal image rm shop_web")?.success()?;
     project.sh("shoal up --dry-run")?.success().map(drop)
 }
 

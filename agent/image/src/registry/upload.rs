@@ -51,7 +51,7 @@ impl Upload {
     }
 
     /// Tries one manager after the other, also if the content of one was wrong.
-    async fn from_any<T, F>(&self, attempt: impl Fn(Arc<dyn Source>) -> F) -> Result<T, Failure>
+    async fn ask_each<T, F>(&self, attempt: impl Fn(Arc<dyn Source>) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
     {
@@ -78,7 +78,7 @@ pub(super) async fn pull(
     meter: &Meter,
 ) -> Result<Image, Failure> {
     let (variant, incoming) = (upload.variant(platform)?, images.incoming());
-    let config = upload.from_any(|source| config(source, variant.config.digest)).await?;
+    let config = upload.ask_each(|source| config(source, variant.config.digest)).await?;
     let missing = variant.layers.iter().filter(|layer| !images.has_layer(&layer.digest.to_string()));
     let missing: BTreeMap<Digest, (Blob, Arc<AtomicU64>)> =
         missing.map(|it| (it.digest, (*it, Arc::default()))).collect();
@@ -87,7 +87,7 @@ pub(super) async fn pull(
     images.request_space(missing.values().map(|(layer, _)| layer.bytes).sum()).await;
     let (store, from) = (&images, &upload);
     let one = move |(layer, done): (Blob, Arc<AtomicU64>)| {
-        from.from_any(move |source| add_layer(store.clone(), source, layer.digest, Arc::clone(&done)))
+        from.ask_each(move |source| add_layer(store.clone(), source, layer.digest, Arc::clone(&done)))
     };
     stream::iter(missing.into_values()).map(Ok).try_for_each_concurrent(LAYERS_AT_ONCE, one).await?;
     let (names, times) = ([name, upload.reference.clone()], variant.platform.is_none().then_some(upload.created));

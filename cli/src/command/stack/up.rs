@@ -9,6 +9,7 @@ mod mounts;
 
 use shoal_client::{
     Client,
+    pin::same,
     uploads::{self, Target},
 };
 use shoal_common::Reference;
@@ -41,13 +42,15 @@ struct Prepared {
     request: pb::DeployStackRequest,
     builds: Vec<Build>,
     packed: Vec<Packed>,
+    /// The cluster's services before the deploy.
+    present: Vec<pb::Service>,
 }
 
 pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
     if a.dry_run {
         return dry_run(daemon, a).await.map_err(of_dry_run);
     }
-    let Prepared { client, hosts, mut request, builds, packed } = prepare(daemon, a).await?;
+    let Prepared { client, hosts, mut request, builds, packed, present } = prepare(daemon, a).await?;
     client.control().deploy_stack(pb::DeployStackRequest { dry_run: true, ..request.clone() }).await?;
     let mut built = Vec::new();
     if !builds.is_empty() {
@@ -69,16 +72,31 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     }
     let (stack, services) = (request.name.clone(), request.services.iter().map(|it| it.name.clone()).collect());
     carry_out(&client, request, [&a.wait, &Wait { quiet: true, ..a.wait }]).await?;
-    out::line(format!("stack {stack} is {}", if a.wait.detach { "deployed" } else { "up" }))?;
     let deployed = client.control().list_services(pb::ListServicesRequest { services, ..Default::default() }).await?;
-    hosts.published(&deployed.into_inner().services).iter().try_for_each(out::line)?;
+    let deployed = deployed.into_inner().services;
+    let is_as_before =
+        deployed.iter().all(|now| present.iter().any(|was| (was.id, was.version) == (now.id, now.version)));
+    let how = if a.wait.detach { "deployed" } else { "up" };
+    out::line(format!(
+        "stack {stack} is {how}{}",
+        if is_as_before { ", and no service is new or different" } else { "" }
+    ))?;
+    hosts.published(&deployed).iter().try_for_each(out::line)?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
-    let Prepared { client, request, builds, .. } = prepare(daemon, a).await?;
+    let Prepared { client, mut request, builds, present, .. } = prepare(daemon, a).await?;
     for Build { image, .. } in &builds {
         out::note(format!("{image} is not built in a dry run, so a change of its sources does not show"));
+        // Without an upload of this name, the managers would not know its digest.
+        let before =
+            present.iter().find_map(|it| same(image, Some(it.spec.as_ref()?.container.as_ref()?.image.clone())));
+        if let (Some(before), true) = (before, uploads::list(&client, image).await?.is_empty()) {
+            let users =
+                request.services.iter_mut().filter(|it| it.container.as_ref().is_some_and(|it| it.image == *image));
+            users.for_each(|spec| before.put_into(spec));
+        }
     }
     diff(&client, request, None).await
 }
@@ -109,5 +127,5 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
         request.services.extend(own);
         request.services.sort_by(|a, b| a.name.cmp(&b.name));
     }
-    Ok(Prepared { client, hosts, request, builds, packed })
+    Ok(Prepared { client, hosts, request, builds, packed, present })
 }

@@ -7,6 +7,7 @@ use sha2::{Digest as _, Sha256};
 use shoal_archive::{Content, Entry, Kind, Writer};
 use shoal_common::upload::{Digest, SENT_ENTRY};
 use std::{
+    collections::BTreeMap,
     fs::{self, File, Metadata},
     io::{self, BufWriter},
     os::unix::{ffi::OsStrExt as _, fs::PermissionsExt as _},
@@ -21,18 +22,40 @@ const MAX_FILES: usize = 100_000;
 /// In a layer, a file with this prefix deletes another one (OCI image specification, "Whiteouts").
 const WHITEOUT: &[u8] = b".wh.";
 
+/// Where other mounts go below a sent directory, by their relative paths. The runtime cannot create those in a read-only
+/// mount, so the archive has them.
+pub type MountPoints = BTreeMap<PathBuf, MountPoint>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MountPoint {
+    File,
+    Directory,
+}
+
 /// Returns an image with one layer, and the digest that it has as an upload. This blocks.
-pub fn pack_files(path: &Path) -> io::Result<(Digest, LocalImage)> {
+pub fn pack_files(path: &Path, points: &MountPoints) -> io::Result<(Digest, LocalImage)> {
     let dir = tempfile::tempdir()?;
-    let layer = dir.path().join("layer");
-    write(path, BufWriter::new(File::create(&layer)?))?;
+    let (layer, stand_ins) = (dir.path().join("layer"), dir.path().join("points"));
+    for (below, point) in points {
+        let stand_in = stand_ins.join(below);
+        fs::create_dir_all(if *point == MountPoint::File {
+            stand_in.parent().unwrap_or(&stand_ins)
+        } else {
+            &stand_in
+        })?;
+        if !stand_in.exists() {
+            File::create(stand_in)?;
+        }
+    }
+    write(path, &stand_ins, BufWriter::new(File::create(&layer)?))?;
     let mut sha256 = Sha256::new();
     io::copy(&mut File::open(&layer)?, &mut sha256)?;
     let config = format!(r#"{{"rootfs":{{"type":"layers","diff_ids":["{}"]}}}}"#, Digest(sha256.finalize().into()));
     Ok((Digest(Sha256::digest(&config).into()), LocalImage::new(config.into(), vec![layer], Arc::new(dir))?))
 }
 
-fn write(root: &Path, to: impl io::Write) -> io::Result<()> {
+/// Whatever `stand_ins` has and `root` lacks is added.
+fn write(root: &Path, stand_ins: &Path, to: impl io::Write) -> io::Result<()> {
     // Only the root may be reached through a link, as with a bind mount.
     let mut waiting = vec![(root.to_owned(), PathBuf::from(SENT_ENTRY), fs::metadata(root)?)];
     let (mut archive, mut files, mut bytes) = (Writer::new(to), 0, 0);
@@ -45,10 +68,10 @@ fn write(root: &Path, to: impl io::Write) -> io::Result<()> {
         let mut add = || {
             let entry = entry(&path, name.clone(), &about)?;
             if about.is_dir() {
-                let mut inside = fs::read_dir(&path)?.collect::<Result<Vec<_>, _>>()?;
-                inside.sort_by_key(|it| std::cmp::Reverse(it.file_name()));
-                for it in inside {
-                    waiting.push((it.path(), name.join(it.file_name()), it.metadata()?));
+                let more = fs::read_dir(stand_ins.join(name.iter().skip(1).collect::<PathBuf>())).into_iter().flatten();
+                let inside = more.chain(fs::read_dir(&path)?).map(|it| it.map(|it| (it.file_name(), it)));
+                for (own, it) in inside.collect::<Result<BTreeMap<_, _>, _>>()?.into_iter().rev() {
+                    waiting.push((it.path(), name.join(own), it.metadata()?));
                 }
             }
             if about.is_file() { archive.append_file(&entry, &File::open(&path)?) } else { archive.append(&entry) }
@@ -84,7 +107,7 @@ mod tests {
             fs::write(dir.path().join(name), content)?;
             fs::set_permissions(dir.path().join(name), Permissions::from_mode(*mode))?;
         }
-        pack_files(dir.path()).map(|(digest, _)| digest)
+        pack_files(dir.path(), &[("b".into(), MountPoint::File)].into()).map(|(digest, _)| digest)
     }
 
     #[test]
@@ -94,6 +117,7 @@ mod tests {
         for other in [("a", "3", 0o644), ("c", "1", 0o644), ("a", "1", 0o755)] {
             assert_ne!(digest(&[other, ("b", "2", 0o755)])?, first, "{other:?}");
         }
+        assert_eq!(digest(&[])?, digest(&[("b", "", 0o644)])?, "a missing mount point is added");
         assert!(digest(&[(".wh.a", "", 0o644)]).is_err_and(|error| error.to_string().contains(".wh.a")));
         Ok(())
     }

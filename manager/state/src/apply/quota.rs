@@ -145,9 +145,9 @@ impl State {
             Some((resource, most)) => Err(Rejection::OverQuota {
                 stacks: stacks.to_string(),
                 resource: resource.to_string(),
-                has: resource.figure(has[resource]),
-                needs: resource.figure(needs[resource]),
-                most: resource.figure(*most),
+                has: resource.figure(has[resource]).into(),
+                needs: resource.figure(needs[resource]).into(),
+                most: resource.figure(*most).into(),
             }),
             None => Ok(()),
         }

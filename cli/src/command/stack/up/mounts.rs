@@ -1,7 +1,7 @@
 //! Decides what becomes of the mounts that a file gives with relative paths. They never become paths of a host, which
 //! does not have the user's directory.
 
-use shoal_client::uploads::{LocalImage, Target, pack_files};
+use shoal_client::uploads::{LocalImage, MountPoint, MountPoints, Target, pack_files};
 use shoal_common::label::ONE_HOST;
 use shoal_compose::{NAMESPACE_LABEL, Stack};
 use shoal_proto::pb;
@@ -57,6 +57,7 @@ pub(super) async fn settle(
     directory: &Path,
     present: &[pb::Service],
 ) -> Result<Vec<Packed>, Failure> {
+    let mut points = mount_points(request);
     let mut by_path: BTreeMap<PathBuf, Vec<&mut pb::Mount>> = BTreeMap::new();
     for service in &mut request.services {
         let local = stack.project.services.get(&service.name).map_or(&[][..], |it| &it.local_targets);
@@ -78,6 +79,8 @@ pub(super) async fn settle(
                 }
                 if !known.contains(volume.as_str()) {
                     out::note(format!("{shown} becomes the volume {volume}, on the host of its task"));
+                } else if matches!(found, Found::Directory | Found::File) {
+                    out::note(format!("{shown} is the volume {volume} in the cluster, so its files here are not sent"));
                 }
                 let volume_labels = [(NAMESPACE_LABEL.to_owned(), stack.name.clone())].into();
                 // Unlike a bind mount, it gets the image's files and owner, so a program that is not root can write to it.
@@ -87,7 +90,8 @@ pub(super) async fn settle(
                 if is_written {
                     out::note(format!("{shown} is sent, and so is read-only: add :ro to say so"));
                 }
-                let files = blocking(move || pack_files(&path)).await;
+                let points = points.remove(&path).unwrap_or_default();
+                let files = blocking(move || pack_files(&path, &points)).await;
                 let (digest, image) =
                     files.map_err(|why| Failure::usage(format!("cannot send {shown}: {}", why.message)))?;
                 let target = Target { name: format!("{}_files", stack.name), is_unnamed: true, stack: String::new() };
@@ -106,6 +110,26 @@ pub(super) async fn settle(
         }
     }
     if wrong.is_empty() { Ok(packed) } else { Err(Failure::usage(wrong.join("\n"))) }
+}
+
+/// For the source of each bind mount, what containers mount below it.
+fn mount_points(request: &pb::DeployStackRequest) -> BTreeMap<PathBuf, MountPoints> {
+    let mut all: BTreeMap<PathBuf, MountPoints> = BTreeMap::new();
+    for container in request.services.iter().flat_map(|service| &service.container) {
+        let point = |mount: &pb::Mount| match mount.r#type == "bind" && Path::new(&mount.source).is_file() {
+            true => MountPoint::File,
+            false => MountPoint::Directory,
+        };
+        let files = container.files.iter().map(|file| (&file.target, MountPoint::File));
+        let targets: Vec<_> = container.mounts.iter().map(|it| (&it.target, point(it))).chain(files).collect();
+        for outer in container.mounts.iter().filter(|mount| mount.r#type == "bind") {
+            let below = |target: &String| Path::new(target).strip_prefix(&outer.target).ok().map(Path::to_owned);
+            let inner = targets.iter().filter_map(|(target, point)| Some((below(target)?, *point)));
+            let is_inside = |path: &Path| path.file_name().is_some() && path.iter().all(|part| part != "..");
+            all.entry(PathBuf::from(&outer.source)).or_default().extend(inner.filter(|(path, _)| is_inside(path)));
+        }
+    }
+    all
 }
 
 fn find(path: &Path) -> io::Result<Found> {
