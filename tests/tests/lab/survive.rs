@@ -269,7 +269,11 @@ fn nodes_are_promoted_demoted_drained_removed_and_leave() -> anyhow::Result<()> 
             ensure!(left.is_empty(), "{left}");
             Ok(())
         })?;
-        ensure!(running(lab, "w1", "web")?.len() == 3, "web is whole");
+        // A drain stops the old task first, so the last successor may still be starting.
+        eventually("web is whole", SETTLE_TIMEOUT, || {
+            ensure!(running(lab, "w1", "web")?.len() == 3);
+            Ok(())
+        })?;
 
         // After `leave`, nothing of the cluster is left on the host, and the host can be removed.
         let refused = lab.shoal("w2", ["leave"])?.failure(4)?;
