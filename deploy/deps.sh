@@ -69,8 +69,13 @@ missing_for_test() {
     have ssh && have ssh-keygen || echo openssh-client
     # For the sshd that `deps` unpacks.
     ldconfig -p | grep -q libwrap.so || echo libwrap0
-    # The CA of the guide to HTTPS.
+    # A CA, and clients of routes.
     have pebble || echo pebble
+    have wrk || echo wrk
+    have h2load || echo nghttp2-client
+    # For the tutorial's images. The database's own package is only unpacked.
+    /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || echo python3-psycopg2
+    [ -e "/usr/lib/$(uname -m)-linux-gnu/libxml2.so.2" ] || echo libxml2
     # The guide to VPNs, on kernels with and without WireGuard.
     have wg-quick || echo wireguard-tools
     have wireguard-go || echo wireguard-go
@@ -111,7 +116,7 @@ install_packages() {
     apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
-# The packages of Docker, of its registry, of sshd and of Prometheus would start their services on this machine, and Docker would change
+# The packages of Docker, of its registry, of sshd, of PostgreSQL and of Prometheus would start their services on this machine, and Docker would change
 # its firewall. The tests only need the programs.
 docker_files=$deps_repo/target/docker
 PATH=$PATH:$docker_files/usr/sbin:$docker_files/usr/bin
@@ -164,6 +169,7 @@ deps() {
         have dockerd && have docker || (unpack docker.io) || { echo "deps: cannot unpack docker.io" >&2; return 1; }
         have docker-registry || (unpack docker-registry) || { echo "deps: cannot unpack docker-registry" >&2; return 1; }
         have sshd || (unpack openssh-server) || { echo "deps: cannot unpack openssh-server" >&2; return 1; }
+        [ -d "$docker_files/usr/lib/postgresql" ] || (unpack postgresql-15) || { echo "deps: cannot unpack postgresql-15" >&2; return 1; }
         have promtool && have prometheus || (unpack prometheus) || { echo "deps: cannot unpack prometheus" >&2; return 1; }
     fi
     [[ " $* " != *" build "* ]] || rust_is_new_enough || install_rust ||

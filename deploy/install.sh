@@ -106,7 +106,7 @@ program() {
 # apt may not read this script, which can be its standard input.
 apt_install() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --reinstall --allow-downgrades \
-        -o Dpkg::Options::=--force-confold "$package" </dev/null
+        -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$package" </dev/null
 }
 
 usage() { fail "usage: install.sh [--package FILE.deb | --program FILE | --from URL | --check]"; }

@@ -48,6 +48,7 @@ finish() {
 The lab is kept. To use it:
     $shoal lab --name $lab ls
     $shoal lab --name $lab exec m1 -- shoal service ls
+    $shoal lab --name $lab exec m1 -- curl -k https://web.localhost/
 To remove it:
     $shoal lab --name $lab down
 TEXT
@@ -201,6 +202,14 @@ broken() { ask trace "$near" "$far_address:80" >"$work/trace"; [ $? = 10 ] && gr
 check "$far sends no VXLAN any more, and the trace names it" within 20 broken
 sed 's/^/      /' "$work/trace"
 on "$far" ip rule del ipproto udp dport 4789 blackhole
+
+echo "== a route"
+check "web gets the name web.localhost" ask service update --detach --route web.localhost:80 web
+# The lab has no CA, so the certificate is self-signed.
+page() { on "$1" curl -sS --fail --max-time 3 --insecure --noproxy '*' https://web.localhost/; }
+every_page() { local h; for h in $hosts; do page "$h" || return 1; done; }
+check "every host serves its page over HTTPS" within 20 every_page
+ask route ls | sed 's/^/      /'
 
 echo "quickstart: $passed passed, $failed failed"
 [ "$failed" -eq 0 ]

@@ -21,6 +21,7 @@ const SHOWN: &[&str] = &[
     "PathSummary",
     "MissingRule",
     "FloatingAddress",
+    "RouteSummary",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

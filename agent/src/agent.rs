@@ -31,7 +31,7 @@ use crate::{
     },
     paths,
     probes::health_report,
-    registries,
+    proxy, registries, routes,
     session::{Session, SessionState, departures::Departures, report::Reports},
     surroundings::{self, Surroundings},
     tasks::{BlockedTasks, Tasks},
@@ -141,7 +141,12 @@ impl Agent {
         forever(owner, "agent: preparations", tasks.prepare());
         forever(owner, "agent: leases", tasks.leases().clone().run(manager_rx.clone()));
         host.health_report().send_replace(HealthReport::default());
-        forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone()));
+        let certificates = proxy::Certificates::load(host.run_dir());
+        let supervisor = routes::Supervisor::new(host.clone(), converged_rx.clone(), &certificates);
+        let proxy = supervisor.progress();
+        forever(owner, "agent: certificates", certificates.run(assignment_rx.clone(), manager_rx.clone()));
+        forever(owner, "agent: proxy", supervisor.run());
+        forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone(), proxy.clone()));
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
         let vtep = membership.description.vtep;
         forever(owner, "agent: floating", failover::run(host.clone(), known.clone()));
@@ -175,6 +180,7 @@ impl Agent {
             session_state,
             lost,
             converged: converged_rx,
+            proxy,
             reports,
             departures,
             manager,

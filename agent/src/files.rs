@@ -192,7 +192,7 @@ pub(crate) struct Renewed {
     versions: Versions,
 }
 
-fn directory(run_dir: &Path) -> PathBuf {
+pub(crate) fn directory(run_dir: &Path) -> PathBuf {
     run_dir.join("files")
 }
 
@@ -200,12 +200,18 @@ fn is_in_memory(dir: &Path) -> io::Result<bool> {
     Ok(statfs(dir)?.f_type == TMPFS)
 }
 
-/// Writes a container's files atomically: a crash leaves all of them or none.
-fn store(all: &Path, dir: &Path, files: &[FileMount], versions: &Versions, contents: &[Vec<u8>]) -> io::Result<()> {
+/// Makes the directory of all files, in memory.
+pub(crate) fn prepare(all: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(all)?;
     if !is_in_memory(all)? {
         mount("tmpfs", all, "tmpfs", MountFlags::NODEV | MountFlags::NOSUID, Some(c"mode=0700"))?;
     }
+    Ok(())
+}
+
+/// Writes a container's files atomically: a crash leaves all of them or none.
+fn store(all: &Path, dir: &Path, files: &[FileMount], versions: &Versions, contents: &[Vec<u8>]) -> io::Result<()> {
+    prepare(all)?;
     let new = dir.with_extension("new");
     match fs::remove_dir_all(&new) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

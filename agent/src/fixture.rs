@@ -27,6 +27,7 @@ fn endpoint(task: u64) -> Endpoint {
 
 pub(crate) fn task(id: u64) -> TaskAssignment {
     TaskAssignment {
+        route_ports: Default::default(),
         directories: Default::default(),
         lease: None,
         instances: Default::default(),
@@ -110,6 +111,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
         tunnels: Default::default(),
         generation: Generation(generation),
         node: Some(NodeAssignment {
+            proxy: Default::default(),
             claimed: Default::default(),
             key_turn: None,
             trust: Default::default(),

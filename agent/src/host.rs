@@ -32,6 +32,7 @@ use crate::{
     files, floating,
     health::HealthReport,
     network_check::Checks,
+    proxy,
     resolver::{self, Client},
     shutdown,
     store::{self, AssignmentStore},
@@ -52,7 +53,8 @@ pub struct HostConfig {
     /// The parent cgroup of all containers.
     pub cgroup_parent: String,
     /// The program to start as `PROGRAM supervise DIR` for each container, as `PROGRAM resolve RUN_DIR RESOLV_CONF` for the
-    /// resolver, as `PROGRAM float RUN_DIR` for floating addresses, and as `PROGRAM tunnel …` for each WireGuard link, if the
+    /// resolver, as `PROGRAM proxy …` for routes, as `PROGRAM float RUN_DIR`
+    /// for floating addresses, and as `PROGRAM tunnel …` for each WireGuard link, if the
     /// kernel has none.
     pub supervisor: PathBuf,
     /// The host's network namespace; default: that of the calling thread.
@@ -116,6 +118,7 @@ struct Inner {
     resolver: Client,
     program: PathBuf,
     run_dir: PathBuf,
+    access_log_dir: PathBuf,
     kernel_boot: String,
     boot: Boot,
     dns_listen: Option<SocketAddr>,
@@ -169,6 +172,7 @@ impl Host {
             resolver,
             program: config.supervisor,
             run_dir: config.run_dir,
+            access_log_dir: config.data_dir.join("access"),
             dns_listen: config.dns_listen,
             store,
             waiting: AttachWaiters::default(),
@@ -237,6 +241,10 @@ impl Host {
 
     pub(crate) fn run_dir(&self) -> &Path {
         &self.0.run_dir
+    }
+
+    pub(crate) fn access_log_dir(&self) -> &Path {
+        &self.0.access_log_dir
     }
 
     /// Identifies the present boot of this host.
@@ -360,6 +368,11 @@ impl Host {
     /// cluster, when no [`crate::Agent`] runs. A failure does not stop the rest; the error lists all of them.
     pub async fn clear(&self) -> Result<(), Error> {
         let mut failures = Vec::from_iter(floating::release(&self.0.run_dir, &self.0.kernel).await.err());
+        proxy::quit(&self.0.run_dir).await;
+        // The next cluster must not read the requests of this one.
+        let removed =
+            fs::remove_dir_all(&self.0.access_log_dir).err().filter(|it| it.kind() != io::ErrorKind::NotFound);
+        failures.extend(removed.map(|error| format!("cannot delete the access log: {error}")));
         let run_dir = self.0.run_dir.clone();
         match tokio::task::spawn_blocking(move || resolver::quit(&run_dir)).await {
             Ok(Ok(())) => {}

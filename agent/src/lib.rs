@@ -10,6 +10,7 @@
 //! - `paths` checks the paths that services mount.
 //! - `guests` does what containers of other runtimes need besides their network.
 //! - `resolver` keeps the process running that answers DNS queries, and sends it what has changed.
+//! - `routes` keeps the process running that serves routes, and sends it their tasks and certificates.
 //! - `failover` keeps the process running that takes floating addresses, and reports which the host has.
 //! - `probes` sends packets to a few other hosts, and examines ports and containers.
 //!
@@ -36,15 +37,18 @@ mod fixture;
 pub mod floating;
 mod guests;
 mod health;
+mod helper;
 mod host;
 mod leases;
 mod network;
 mod network_check;
 mod paths;
 mod probes;
+pub mod proxy;
 mod pulls;
 mod registries;
 pub mod resolver;
+mod routes;
 mod session;
 mod shutdown;
 mod store;

@@ -19,6 +19,8 @@ pub struct HostUsage {
     pub repairs: u64,
     pub paths_passed: usize,
     pub paths_failed: usize,
+    /// `None` if the host runs no proxy.
+    pub proxy: Option<shoal_proxy::Counts>,
 }
 
 #[derive(Debug)]
@@ -57,6 +59,7 @@ impl Host {
         let paths_passed = paths.iter().filter(|path| path.code.is_empty()).count();
         HostUsage {
             containers: all,
+            proxy: crate::proxy::counts(self.run_dir()).await,
             disk: runtime.images().space().ok(),
             name_queries: counts.queries,
             forwarded_queries: counts.forwarded,

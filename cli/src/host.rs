@@ -51,6 +51,15 @@ pub(crate) fn internal() -> Option<ExitCode> {
                 }
             }
         }
+        shoal_agent::proxy::VERB => {
+            shoal_rt::telemetry::init();
+            match (argv.next(), argv.next(), argv.next()) {
+                (Some(socket), Some(log_dir), None) => {
+                    shoal_agent::proxy::serve(Path::new(&socket), Path::new(&log_dir))
+                }
+                _ => end(&Failure::usage("proxy SOCKET LOG_DIR is an internal command: only the daemon runs it")),
+            }
+        }
         shoal_agent::floating::VERB => {
             shoal_rt::telemetry::init();
             match (argv.next(), argv.next()) {

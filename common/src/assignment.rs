@@ -4,6 +4,7 @@
 //! endpoint cross the wire, not a network of thousands.
 
 mod ingress;
+mod routes;
 mod tables;
 
 use imbl::OrdMap;
@@ -38,6 +39,7 @@ use crate::{
 
 pub use crate::delta::{MapDelta, Row, Table};
 pub use ingress::{FormerIngress, IngressAssignment, IngressHost, IngressIndex};
+pub use routes::{ProxyAssignment, RouteBackend, RoutesAssignment};
 pub use tables::Store;
 
 /// The endpoints of one network. Clones share their common rows, so cloning and comparing cost only as much as they
@@ -67,7 +69,7 @@ tables::assignment! {
     b'c' containers: BTreeMap<WorkloadId, Arc<ContainerAssignment>>,
     /// The containers of other runtimes on this node.
     b'g' guests: BTreeMap<WorkloadId, Arc<GuestAssignment>>,
-    /// The services that have ports on every host of the cluster.
+    /// The services that have ports on every host of the cluster, or routes.
     b'i' ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
     /// The hosts with WireGuard links, this one included. Empty if this node sends nothing encrypted.
     b'w' tunnels: OrdMap<NodeId, Arc<TunnelAssignment>>,
@@ -125,6 +127,9 @@ pub struct NodeAssignment {
     pub mesh: Option<MeshConfig>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub floating: BTreeMap<IpAddr, Duty>,
+    /// `None`: the cluster has no route, or this host runs no proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<ProxyAssignment>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -259,6 +264,9 @@ pub struct TaskAssignment {
     /// If set, the task may run only for this long after its host last asked the managers and was confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Duration>,
+    /// For each port of the container that has a route, the port by which proxies reach it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub route_ports: BTreeMap<u16, u16>,
 }
 
 /// What this host needs for a new task, while the old task still runs.
@@ -435,6 +443,7 @@ mod tests {
 
     fn node() -> NodeAssignment {
         NodeAssignment {
+            proxy: Default::default(),
             claimed: Default::default(),
             id: NodeId(1),
             role: Role::Worker,

@@ -208,6 +208,22 @@ codes! {
         "Another program on a host uses a port that Shoal should publish there, or the host does not have the address \
          of that port.",
         "publish another port or address, or stop the program that uses it";
+    ProxyDown: Error,
+        "A host should serve the routes, and its proxy does not listen or does not answer; or no host meets the \
+         constraints for proxies.",
+        "stop the program that the message names, or open TCP ports 80 and 443 in the firewall of HOST; 'shoal cluster \
+         update --proxy-constraint' chooses the hosts";
+    CertificateMissing: Error,
+        "A routed name lacks the certificate that it should have, so clients refuse it. The message has the reason.",
+        "point the name's DNS records at hosts with a proxy, and let port 80 through to them; or correct the secret that \
+         the route names";
+    RenewalFailing: Warning,
+        "A routed name has a valid certificate, but gets no new one. The message has the reason.",
+        "check that the name's DNS records lead to hosts with a proxy, and that port 80 is open there; or update the \
+         secret that the route names";
+    DnsRecordMissing: Error,
+        "A routed name has no address in DNS, so no client finds its proxies.",
+        "give NAME an A or AAAA record with the address of each host that has a proxy, or with a floating address";
     NothingListens: Error,
         "Packets reach their destination, but no program there listens at the port.",
         "use the port at which the program listens, or see why it does not";

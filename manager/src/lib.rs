@@ -21,6 +21,7 @@ mod others;
 mod peer;
 mod propose;
 mod refusal;
+mod routes;
 mod schedule;
 
 pub use dispatcher::Heard;

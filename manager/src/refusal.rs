@@ -120,6 +120,7 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::UnderlayOverlap { .. }
         | Rejection::AddressTaken { .. }
         | Rejection::PortTaken { .. }
+        | Rejection::RouteTaken { .. }
         | Rejection::ConnectedAlready { .. } => Code::AlreadyExists,
         Rejection::PoolExhausted { .. }
         | Rejection::VniExhausted
@@ -240,6 +241,7 @@ mod tests {
             (Rejection::NoParent { network: name("lan"), node: text("w1") }, Code::FailedPrecondition),
             (Rejection::AddressTaken { address: text("10.0.0.9"), holder: text("container a") }, Code::AlreadyExists),
             (Rejection::PortTaken { port: text("80/tcp"), holder: text("container a") }, Code::AlreadyExists),
+            (Rejection::RouteTaken { route: text("a.test"), holder: text("service a") }, Code::AlreadyExists),
             (Rejection::PortsExhausted { node: NodeId(2) }, Code::ResourceExhausted),
             (Rejection::IngressExhausted, Code::ResourceExhausted),
             (Rejection::PredefinedNetwork { network: text("bridge") }, Code::FailedPrecondition),

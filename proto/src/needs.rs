@@ -38,6 +38,7 @@ impl Call {
             | Call::DispatcherRelayHeartbeats
             | Call::DispatcherGetEpoch
             | Call::DispatcherGetFiles
+            | Call::DispatcherGetCertificates
             | Call::DispatcherGetLogin
             | Call::DispatcherFindUpload
             | Call::BlobsGetBlob
@@ -78,6 +79,8 @@ impl Call {
             | Call::ControlWatchService
             | Call::ControlListTasks
             | Call::ControlServiceLogs
+            | Call::ControlListRoutes
+            | Call::ControlRouteLogs
             | Call::ControlListFiles
             | Call::ControlListClaims
             | Call::ControlSuggestPolicy

@@ -6,6 +6,7 @@
 #   tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
 #   tests/scripts/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
 #   tests/scripts/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
+#   tests/scripts/bench.sh proxy                              the proxy of routes beside nginx, HAProxy, Caddy and Traefik
 #   tests/scripts/bench.sh list                               which rows there are
 #
 # For example: tests/scripts/bench.sh overlay=100,200,400,800 writes --peer etcd
@@ -36,6 +37,14 @@ if [ "${1:-}" = pull ]; then
     for program in containerd docker-registry; do have $program || (unpack $program); done
     PATH=$PWD/$built:$PATH exec sh tests/bench/pull.sh
 fi
+if [ "${1:-}" = proxy ]; then
+    peers=$PWD/target/proxies
+    [ -e "$peers/bin/traefik" ] || micromamba create -y -q -p "$peers" -c conda-forge traefik=3
+    ldconfig -p | grep -q libopentracing-c || install_packages liblua5.3-0 libopentracing-c-wrapper0
+    for peer in nginx haproxy caddy; do compgen -G "$peers/usr/*bin/$peer" >/dev/null || (docker_files=$peers && unpack $peer); done
+    exec tests/bench/proxy.sh "$built/shoal" "$peers"
+fi
+
 rows=("$@")
 [ $# -gt 0 ] || rows=(replicas stack traffic front names guests agents tasks overlay scale together failover burn writes)
 # Installs a program if a row or peer of this name was asked for: needs NAME PROGRAM PACKAGE…

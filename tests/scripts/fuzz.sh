@@ -19,7 +19,7 @@ out=$(realpath -m "${CARGO_TARGET_DIR:-target}/fuzz")
 programs=$(
     SHOAL_FUZZ_LIBRARY=$(libfuzzer) RUSTC_WORKSPACE_WRAPPER=$PWD/tests/fuzz/rustc.sh \
         cargo test --locked --no-run --lib --bin shoal --message-format=json-render-diagnostics \
-        --package=shoal{,-compose,-dns,-guest,-image,-manager,-raft,-template,-tests} | jq -r '.executable // empty'
+        --package=shoal{,-compose,-dns,-guest,-image,-manager,-proxy,-raft,-template,-tests} | jq -r '.executable // empty'
 )
 
 # A target is a test in a module `fuzz`.

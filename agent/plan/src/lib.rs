@@ -22,7 +22,7 @@ pub mod self_managed;
 mod shared;
 pub mod world;
 
-pub use desired::{Desired, HostFacts, desired, is_same_network, link_of, mesh_port};
+pub use desired::{Desired, HostFacts, desired, is_same_network, link_of, mesh_port, route_target};
 pub use expected::{expected, lost_leads, recognise};
 pub use link_record::LinkRecord;
 pub use listen::{Listener, ListenerTargets, Listeners, Publisher};

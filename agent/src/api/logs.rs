@@ -1,4 +1,4 @@
-//! Serves the output of this host's containers to managers, for `shoal service logs`.
+//! Serves the output of this host's containers to managers, for `shoal service logs`; and its access log.
 
 use futures::{StreamExt, stream, stream::BoxStream};
 use shoal_common::{
@@ -14,7 +14,7 @@ use shoal_runtime::{LogOptions, LogStream};
 use std::{sync::Arc, time::Duration};
 use tonic::{Code, Request, Response, Status};
 
-use crate::{Host, containers};
+use crate::{Host, containers, proxy};
 
 /// How often to check whether a followed task has got its container.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -37,7 +37,11 @@ impl node_logs_server::NodeLogs for Logs {
 
     async fn task_logs(&self, request: Request<pb::TaskLogsRequest>) -> Result<Response<Self::TaskLogsStream>, Status> {
         managers_only(&request)?;
-        read(&self.host, request.into_inner()).map(Response::new)
+        let mut asked = request.into_inner();
+        match asked.access.take() {
+            Some(filter) => Ok(Response::new(proxy::lines(self.host.access_log_dir().to_owned(), asked, filter))),
+            None => read(&self.host, asked).map(Response::new),
+        }
     }
 }
 

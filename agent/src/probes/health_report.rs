@@ -42,7 +42,11 @@ const UPSTREAM_FAILURES: u32 = 3;
 const MAX_CONDITIONS: usize = 64;
 
 /// Keeps the host's health report up to date. Never returns.
-pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
+pub(crate) async fn run(
+    host: Host,
+    converged: watch::Receiver<Converged>,
+    proxy: watch::Receiver<crate::routes::Progress>,
+) {
     let (mut paths, mut upstream_failures, mut of_containers) = (Paths::default(), 0, Vec::new());
     let mut ports = Ports::default();
     // The random delay keeps hosts that start together from probing at the same moment.
@@ -68,6 +72,8 @@ pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
             of_containers = examine_containers(host, &assignment).await;
         }
         let mut conditions = of_network(&converged.borrow());
+        let unserved = proxy.borrow().problem.as_ref().map(|why| Condition::warning(Code::ProxyDown, why));
+        conditions.extend(unserved.map(|condition| WorkloadCondition { subject: None, condition }));
         conditions.extend(ports.conditions(|node| paths.fails_to(node)));
         conditions.extend(of_containers.iter().cloned());
         conditions.truncate(MAX_CONDITIONS);
@@ -169,6 +175,7 @@ fn published(assignment: &Assignment, id: WorkloadId) -> BTreeSet<(Protocol, u16
         let ingress =
             ingress.flat_map(|it| it.former.get(&task.spec_version).map_or(&it.ports, |former| &former.ports));
         ports.extend(ingress.map(|port| (port.protocol, port.target)).chain(task.ports.iter().map(inner)));
+        ports.extend(task.route_ports.keys().map(|port| (Protocol::Tcp, *port)));
     }
     ports
 }

@@ -14,7 +14,7 @@ use std::{
 };
 use tokio::{sync::watch, time::timeout};
 
-use super::process::Process;
+use crate::helper::process::Process;
 
 /// How long a daemon that is ending waits for the handover.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,11 +13,10 @@ mod client;
 mod handover;
 mod names;
 mod ports;
-mod process;
 mod served;
 mod server;
 mod supervisor;
-mod wire;
+pub(crate) mod wire;
 
 use std::{
     io,
@@ -26,7 +25,7 @@ use std::{
 };
 
 pub(crate) use client::{Client, Error, ListenAddress};
-pub(crate) use ports::{PortError, check as check_ports};
+pub(crate) use ports::{PortError, check as check_ports, listening_socket};
 
 /// The subcommand of the resolver: `shoal resolve RUN_DIR RESOLV_CONF`.
 pub const VERB: &str = "resolve";

@@ -17,9 +17,9 @@ use tokio::{
 
 use super::{
     handover::Handover,
-    process::Process,
     wire::{self, BUILD, Connection, Reply, Request},
 };
+use crate::helper::process::Process;
 
 /// How long a new process may take until it answers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);

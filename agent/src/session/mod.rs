@@ -83,6 +83,7 @@ pub(crate) struct Session {
     /// Why the last session ended, or the last attempt failed.
     pub(crate) lost: watch::Sender<String>,
     pub(crate) converged: watch::Receiver<Converged>,
+    pub(crate) proxy: watch::Receiver<crate::routes::Progress>,
     pub(crate) reports: Reports,
     pub(crate) departures: Departures,
     /// The client of this session's manager, for other parts of the agent that need to call it.
@@ -357,7 +358,7 @@ impl Session {
     /// twice.
     async fn drop_assignment(&self) {
         let present = self.assignment.borrow().clone();
-        let node = present.node.clone().map(|node| NodeAssignment { floating: BTreeMap::new(), ..node });
+        let node = present.node.clone().map(|node| NodeAssignment { floating: BTreeMap::new(), proxy: None, ..node });
         let empty = Assignment { generation: present.generation, node, ..Assignment::default() };
         if empty == *present {
             return;
@@ -400,7 +401,7 @@ impl Session {
             let request = {
                 let converged = self.converged.borrow();
                 pb::HeartbeatRequest {
-                    applied_generation: converged.seen.0,
+                    applied_generation: self.proxy.borrow().limit(converged.seen).0,
                     failed_operations: converged.failed_operations,
                     checkup: health_report,
                 }
@@ -415,7 +416,10 @@ impl Session {
             let applied = async {
                 let owed = owes.wait_for(|owed| *owed > acknowledged).await.map(|owed| *owed);
                 match owed {
-                    Ok(owed) => drop(self.converged.clone().wait_for(|converged| converged.seen >= owed).await),
+                    Ok(owed) => {
+                        drop(self.converged.clone().wait_for(|converged| converged.seen >= owed).await);
+                        drop(self.proxy.clone().wait_for(|proxy| proxy.limit(owed) == owed).await);
+                    }
                     // The stream of assignments has ended, and so does the session.
                     Err(_) => std::future::pending().await,
                 }

@@ -6,17 +6,26 @@
 
 use futures::StreamExt;
 use shoal_common::{
-    chain,
+    WorkloadId, chain,
     health::{CHECK_FAILED, Health, Probe},
 };
 use shoal_runtime::{ExecConfig, Runtime};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 use tokio::time::Instant;
+
+use crate::{Host, probes};
 
 /// How much of a probe's output is kept, as in Docker.
 const OUTPUT_BYTES: usize = 4096;
 /// How long after its timeout a probe may take to be killed. Then it counts as failed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The first pause between two checks of routed ports, for how long that holds, and the later pause.
+const PORT_CHECKS: (Duration, Duration, Duration) =
+    (Duration::from_millis(50), Duration::from_secs(5), Duration::from_millis(500));
 
 /// The checks of one container from one start to its end.
 #[derive(Debug, Clone)]
@@ -29,6 +38,8 @@ pub(crate) struct HealthMonitor {
     /// When the next probe is due. `None` while a probe runs.
     due: Option<Instant>,
     why: String,
+    /// Whether it only waits for the routed ports of a task that has no health check.
+    awaits_ports: bool,
 }
 
 /// The result of one probe: why it failed, if it did.
@@ -37,16 +48,29 @@ pub(crate) type Probed = Result<(), String>;
 impl HealthMonitor {
     /// `known` is the health that an earlier daemon reported.
     pub(crate) fn new(probe: Probe, started: Instant, now: Instant, known: Health) -> Self {
-        let mut watch = Self { probe, started, health: known, failures: 0, due: None, why: String::new() };
+        let mut watch =
+            Self { probe, started, health: known, failures: 0, due: None, why: String::new(), awaits_ports: false };
         watch.due = Some(now + watch.interval(now));
         watch
+    }
+
+    /// The task counts as starting until its routed ports accept connections. It is not checked after that.
+    pub(crate) fn of_ports(now: Instant) -> Self {
+        let (start_interval, start_period, interval) = PORT_CHECKS;
+        let probe =
+            Probe { args: Vec::new(), interval, timeout: interval, start_period, start_interval, retries: u32::MAX };
+        Self { awaits_ports: true, ..Self::new(probe, now, now, Health::Starting) }
+    }
+
+    pub(crate) fn awaits_ports(&self) -> bool {
+        self.awaits_ports
     }
 
     pub(crate) fn health(&self) -> Health {
         self.health
     }
 
-    /// Why the container is unhealthy, if it is.
+    /// Why the container is unhealthy, or what is wrong with the port that it awaits.
     pub(crate) fn why(&self) -> &str {
         &self.why
     }
@@ -67,6 +91,7 @@ impl HealthMonitor {
                 self.health = Health::Healthy;
                 self.why.clear();
             }
+            Err(why) if self.awaits_ports => self.why = why,
             Err(_) if self.is_excused(now) => {}
             Err(why) => {
                 self.failures = self.failures.saturating_add(1);
@@ -76,7 +101,7 @@ impl HealthMonitor {
                 }
             }
         }
-        self.due = Some(now + self.interval(now));
+        self.due = (!self.awaits_ports || self.health == Health::Starting).then(|| now + self.interval(now));
     }
 
     /// Notes a probe that says nothing, because the container was frozen. A start period begins again.
@@ -99,6 +124,22 @@ impl HealthMonitor {
 pub(crate) fn started(at_ms: u64, now: Instant) -> Instant {
     let age = SystemTime::now().duration_since(UNIX_EPOCH + Duration::from_millis(at_ms)).unwrap_or_default();
     now.checked_sub(age).unwrap_or(now)
+}
+
+/// Connects to each routed port of a task, from inside its network namespace.
+pub(crate) async fn probe_ports(host: Host, id: WorkloadId, limit: Duration) -> Option<Probed> {
+    let task = host.assignment().tasks.get(&id).cloned()?;
+    let own = task.endpoints.iter().flat_map(|it| it.addresses()).find(IpAddr::is_ipv4)?;
+    let ns = probes::namespace(&host, Some(id)).ok()?;
+    for &port in task.route_ports.keys() {
+        if ns.tcp_stream((own, port).into(), limit).await.is_err() {
+            let is_inside = ns.tcp_stream((Ipv4Addr::LOCALHOST, port).into(), limit).await.is_ok();
+            let state =
+                if is_inside { "it listens only at 127.0.0.1, and should at 0.0.0.0" } else { "nothing listens there" };
+            return Some(Err(format!("its routed port {port}: {state}")));
+        }
+    }
+    Some(Ok(()))
 }
 
 /// Runs one probe in a container. `None` if it has failed while the container was frozen for want of a lease.

@@ -24,6 +24,7 @@ mod volumes;
 mod wait;
 mod work;
 
+use futures::future::Either;
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, ContainerAssignment, TaskAssignment},
@@ -282,11 +283,17 @@ impl Tasks {
             let known = if life.health.is_none() { known } else { Health::Starting };
             let probe = self.host.runtime().status(&containers::id(id)).ok().and_then(|status| status.probe);
             let watch = probe.map(|p| HealthMonitor::new(p, health::started(started_at_ms, now), now, known));
+            let is_routed = self.assignment.borrow().tasks.get(&id).is_some_and(|task| !task.route_ports.is_empty());
+            let watch =
+                watch.or_else(|| (is_routed && known == Health::Starting).then(|| HealthMonitor::of_ports(now)));
             life.health = Some(Checks { started_at_ms, watch });
         }
         let watch = life.health.as_mut().and_then(|checks| checks.watch.as_mut());
-        if let Some(probe) = watch.and_then(|watch| watch.begin(now)) {
-            let probing = health::probe(self.host.runtime().clone(), containers::id(id), probe);
+        if let Some((probe, of_ports)) = watch.and_then(|watch| Some((watch.begin(now)?, watch.awaits_ports()))) {
+            let probing = match of_ports {
+                true => Either::Left(health::probe_ports(self.host.clone(), id, probe.timeout)),
+                false => Either::Right(health::probe(self.host.runtime().clone(), containers::id(id), probe)),
+            };
             self.probes.spawn(async move {
                 let probed = caught(probing).await.unwrap_or_else(|panic| Some(Err(panic.to_string())));
                 (id, started_at_ms, probed)

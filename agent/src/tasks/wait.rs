@@ -43,7 +43,8 @@ impl Life {
         } else {
             match (readiness.container, self.watch().map(|watch| watch.health())) {
                 (Some(ContainerState::Running { .. }), Some(Health::Starting)) => {
-                    "waiting for its first successful health check".to_owned()
+                    let port = self.watch().filter(|watch| watch.awaits_ports()).map(|watch| watch.why());
+                    format!("waiting for {}", port.unwrap_or("its first successful health check"))
                 }
                 (Some(_), _) => "waiting for its first process".to_owned(),
                 (None, _) if !readiness.wired => match readiness.network {

@@ -271,6 +271,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.x-shoal-allow-to", List, Done),
     key("services.*.x-shoal-docker-api", Text, Done),
     key("services.*.x-shoal-resolve-early", Text, Done),
+    key("services.*.x-shoal-routes", List, Done),
     key("networks", Named, Done),
     key("networks.*", Object, Done),
     key("networks.*.attachable", Text, Done),

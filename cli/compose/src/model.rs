@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use shoal_common::{
     port::{Protocol, PublishMode},
+    route::Route,
     service::HostAddress,
 };
 
@@ -62,6 +63,7 @@ keys! {
         pub extra_hosts: Vec<Spanned<ExtraHost>>,
         pub allow_from: Vec<Spanned<String>> as "x-shoal-allow-from",
         pub allow_to: Vec<Spanned<String>> as "x-shoal-allow-to",
+        pub routes: Vec<Spanned<String>> as "x-shoal-routes",
         pub resolve_early: bool as "x-shoal-resolve-early",
 
         /// The mounts, including those of the key `tmpfs`.
@@ -168,6 +170,14 @@ words! {
         Started = "service_started",
         Healthy = "service_healthy",
         Completed = "service_completed_successfully",
+    }
+}
+
+impl Service {
+    /// Whether it mounts the secret, or a route has it as its certificate.
+    pub fn uses_secret(&self, name: &str) -> bool {
+        let mut certificates = self.routes.iter().filter_map(|route| route.parse::<Route>().ok()?.certificate);
+        self.secrets.iter().any(|it| it.source.value == name) || certificates.any(|secret| secret.as_str() == name)
     }
 }
 

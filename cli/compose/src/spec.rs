@@ -46,6 +46,7 @@ impl Stack {
                 from: service.allow_from.iter().map(|rule| parsed(rule, &rule.at)).collect::<Result<_, _>>()?,
                 to: service.allow_to.iter().map(|rule| parsed(rule, &rule.at)).collect::<Result<_, _>>()?,
             },
+            routes: service.routes.iter().map(|route| parsed(route, &route.at)).collect::<Result<_, _>>()?,
             resolve_early: service.resolve_early,
             ..ServiceSpec::new(parsed(name, &service.at)?, service.image.value.clone(), mode, is_job)
         };

@@ -1,6 +1,6 @@
 //! The names that a project's objects have in the cluster. They are those of `docker stack deploy`.
 
-use shoal_common::Name;
+use shoal_common::{Name, route::Route};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
@@ -75,6 +75,13 @@ impl Project {
             for rule in this.allow_from.iter_mut().filter(|rule| keys.contains(&client_of(rule))) {
                 let (client, ports) = rule.split_at(rule.find(':').unwrap_or(rule.len()));
                 rule.value = service_name(client) + &ports.to_lowercase();
+            }
+            for text in &mut this.routes {
+                if let Ok(route @ Route { certificate: Some(_), .. }) = text.parse() {
+                    let certificate =
+                        route.certificate.iter().find_map(|key| final_name(&secret_names, key.as_str()).parse().ok());
+                    text.value = Route { certificate: certificate.or(route.certificate.clone()), ..route }.to_string();
+                }
             }
             this.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
             this.deploy.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());

@@ -31,10 +31,29 @@ pub(crate) fn translate(tree: &mut Node, given: Option<&str>, around: &Surroundi
         // These keys mean here what they mean to Compose, so they need no note.
         normal::restart(service, loader);
         service.take("expose");
+        start_first(service);
     }
     for network in tree.keys().get_mut("networks").into_iter().flat_map(|networks| networks.keys().values_mut()) {
         if network.get("driver").and_then(Node::as_text) == Some("bridge") && network.get("driver_opts").is_none() {
             network.take("driver");
+        }
+    }
+}
+
+/// A routed service is updated without a pause, unless two of its tasks would get in each other's way.
+fn start_first(service: &mut Node) {
+    let mut any =
+        |key: &str, is: &dyn Fn(&Node) -> bool| service.keys().get_mut(key).is_some_and(|it| it.items().iter().any(is));
+    let has = |node: &Node, key: &str, value: &str| node.get(key).and_then(Node::as_text) == Some(value);
+    let writes = |mount: &Node| !has(mount, "type", "tmpfs") && !has(mount, "read_only", "true");
+    if !any("x-shoal-routes", &|_| true) || any("volumes", &writes) || any("ports", &|port| has(port, "mode", "host")) {
+        return;
+    }
+    let at = service.at.clone();
+    for config in ["update_config", "rollback_config"] {
+        let order = service.slot("deploy").slot(config).slot("order");
+        if order.is_nothing() {
+            *order = Node::text("start-first", &at);
         }
     }
 }
@@ -116,6 +135,20 @@ mod tests {
         );
         assert_eq!(loaded.notes, []);
         assert!(up(&["services: {web: {build: {network: host}}}"], UP).unwrap_err().contains("`network` of a build"));
+    }
+
+    #[test]
+    fn a_routed_service_starts_first_unless_its_tasks_would_meet() {
+        for (keys, order) in [
+            ("volumes: ['./a:/a:ro'], ports: ['81:80']", Some("start-first")),
+            ("deploy: {update_config: {order: stop-first}}", Some("stop-first")),
+            ("volumes: ['/srv:/a']", None),
+            ("ports: [{target: 80, published: 81, mode: host}]", None),
+        ] {
+            let file = format!("services: {{web: {{image: i, x-shoal-routes: ['a.test:80'], {keys}}}}}");
+            let config = up(&[&file], UP).unwrap().project.services["web"].deploy.update_config.clone();
+            assert_eq!(config.map(|it| it.order.to_string()).as_deref(), order, "{keys}");
+        }
     }
 
     #[test]

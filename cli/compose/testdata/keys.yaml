@@ -144,6 +144,7 @@ services:
     x-shoal-allow-from: ["db:80"]
     x-shoal-allow-to: ["203.0.113.0/24:443"]
     x-shoal-resolve-early: true
+    x-shoal-routes: ["shop.example.com/api:8000"]
   db:
     extends: {file: keys/base.yaml, service: base}
     cpus: 0.5

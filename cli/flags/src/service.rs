@@ -4,6 +4,7 @@ use shoal_common::{
     Invalid, Name,
     file::FileKind,
     port::{NamedPort, Publish},
+    route::{Route, split_address},
     service::{ContainerSpec, Dns, Mode, NetworkAttachment, Placement, ServiceSpec, generic::Need},
 };
 use shoal_docker::host::name;
@@ -51,6 +52,7 @@ pub fn create(c: &Create, random: u64) -> Result<Spec, Usage> {
             ..usual.placement
         },
         publish: published(&c.publish)?,
+        routes: c.route.clone(),
         sidecars: c.sidecar.iter().map(sidecar).collect::<Result<_, _>>()?,
         ..usual
     };
@@ -85,6 +87,12 @@ pub fn update(mut spec: Spec, u: &Update, networks_gone: &[String]) -> Result<Sp
     spec.forced += u64::from(u.force);
     unpublish(&mut spec.publish, &u.publish_rm)?;
     add(&mut spec.publish, &published(&u.publish_add)?);
+    for text in &u.route_rm {
+        let (host, path) = text.parse().map(|it: Route| (it.host, it.path)).or_else(|_| split_address(text))?;
+        remove(&mut spec.routes, |it| it.host == host && it.path == path, "route-rm", format!("route {host}{path}"))?;
+    }
+    spec.routes.retain(|old| !u.route_add.iter().any(|new| new.has_address_of(old)));
+    spec.routes.extend(u.route_add.iter().cloned());
     for name in &u.sidecar_rm {
         remove(&mut spec.sidecars, |sidecar| sidecar.name.as_str() == name, "sidecar-rm", format!("sidecar {name}"))?;
     }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Cluster", "init join join-token leave node cluster info events backup restore unlock unlock-key swarm"),
-    ("Service", "up stack service secret config network policy address volume ipam"),
+    ("Service", "up stack service route secret config network policy address volume ipam"),
     (
         "Container",
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
@@ -20,7 +20,7 @@ const GROUPS: [(&str, &str); 8] = [
 const START: &str = "\
 Start here:
   shoal lab up                            a cluster on this machine, to try Shoal
-  shoal init                              a cluster of real hosts
+  shoal cluster create NAME ssh://HOST…   a cluster of real hosts
   shoal up                                run the Compose file of this directory on it
   shoal doctor                            what is wrong, and what to do
   shoal help COMMAND                      more about a command";
@@ -32,7 +32,7 @@ const SECTIONS: [(&str, &str); 7] = [
     ("Updates", "update rollback force"),
     (
         "Network",
-        "network publish expose dns add-host host-add host-rm hostname ip6 mac-address link endpoint-mode service-port",
+        "network publish route expose dns add-host host-add host-rm hostname ip6 mac-address link endpoint-mode service-port",
     ),
     ("Storage", "volume mount tmpfs secret config read-only shm-size log-"),
     ("Resources", "cpu memory limit reserve pids-limit ulimit oom generic-resource device"),

@@ -15,7 +15,7 @@ use shoal_client::endpoint::Endpoint;
 use shoal_common::Name;
 use shoal_flags::args::{
     Format, address, cluster, container, context, diagnosis, events, image, import, ipam, login, network, node, pod,
-    policy, registry, secret, service, stack, system, user, volume,
+    policy, registry, route, secret, service, stack, system, user, volume,
 };
 use std::{any::TypeId, time::Duration};
 
@@ -73,7 +73,7 @@ pub(crate) enum Command {
     /// Same as init, join, join-token and leave, as in Docker
     #[command(subcommand)]
     Swarm(cluster::Swarm),
-    /// Upgrade the cluster host by host
+    /// Create a cluster over ssh, change its settings, and upgrade it
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Manage users, and what they may do
@@ -87,7 +87,7 @@ pub(crate) enum Command {
     /// Manage the cluster's certificate authority
     #[command(subcommand)]
     Ca(user::Ca),
-    /// Send a real packet, and name the first hop that it does not pass
+    /// Send a real packet or request, and name the first hop that it does not pass
     Trace(diagnosis::Trace),
     /// Check all hosts for current and imminent faults, and show remedies
     Doctor(diagnosis::Doctor),
@@ -113,6 +113,9 @@ pub(crate) enum Command {
     /// Manage floating addresses, which fail over to another host when theirs is lost
     #[command(subcommand)]
     Address(address::Address),
+    /// Show the names that the hosts serve over HTTP and HTTPS, and their requests
+    #[command(subcommand)]
+    Route(route::Route),
     /// Derive a network's allow rules from the connections that it has observed
     #[command(subcommand)]
     Policy(policy::Policy),

@@ -133,10 +133,12 @@ pub(super) async fn join_token(client: &Client, a: &JoinToken) -> Result<(), Fai
 
 pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
     let names = a.names.as_ref().map(ToString::to_string);
-    client
-        .control()
-        .update_cluster(pb::UpdateClusterRequest { names, autolock: None, task_history_limit: a.task_history_limit })
-        .await?;
+    let proxy = a.acme.change(&a.proxy_constraint, &a.proxy_trust)?;
+    let request = pb::UpdateClusterRequest { names, autolock: None, task_history_limit: a.task_history_limit, proxy };
+    if request == pb::UpdateClusterRequest::default() && a.autolock.is_none() {
+        return Err(Failure::usage("nothing to change: see 'shoal cluster update --help'"));
+    }
+    client.control().update_cluster(request).await?;
     match a.autolock {
         Some(true) => lock(client).await,
         Some(false) => {
@@ -259,6 +261,12 @@ fn words(info: &shoal_docker::cluster::Info, has_quorum: bool) -> Result<(), Fai
         if !c.names.is_empty() {
             lines.push(("Names also as", c.names.clone()));
         }
+        let of_routes = [
+            ("Certificates from", c.acme_directory.clone()),
+            ("Proxies only on", c.proxy_constraints.join(", ")),
+            ("Proxies trust", c.proxy_trusted.join(" ")),
+        ];
+        lines.extend(of_routes.into_iter().filter(|(_, value)| !value.is_empty()));
         if !c.keys_since.is_empty() {
             lines.push(("Tunnel keys since", c.keys_since.clone()));
         }

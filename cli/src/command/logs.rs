@@ -25,7 +25,17 @@ pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {
         sidecar: a.sidecar.clone(),
     };
     let client = daemon.client().await?;
-    let mut stream = client.control().service_logs(request).await?.into_inner();
+    let stream = client.control().service_logs(request).await?.into_inner();
+    print(stream, &a.lines, note_waiting(&client, &a.service)).await
+}
+
+/// `explain_silence` runs if no line comes at first.
+pub(super) async fn print(
+    mut stream: tonic::Streaming<pb::ServiceLogsReply>,
+    lines: &Lines,
+    explain_silence: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let mut explain_silence = std::pin::pin!(explain_silence);
     // Grows with the longest name seen, so that the `|` of most lines are aligned.
     let mut width = 0;
     let mut output = LogOutput::default();
@@ -36,24 +46,24 @@ pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {
             signal = tokio::signal::ctrl_c() => return Ok(signal?),
             () = tokio::time::sleep(SILENCE), if silent => {
                 silent = false;
-                note_waiting(&client, &a.service).await;
+                explain_silence.as_mut().await;
                 continue;
             }
         };
         let Some(reply) = reply else {
             if silent {
-                note_waiting(&client, &a.service).await;
+                explain_silence.as_mut().await;
             }
             return output.finish();
         };
         silent = false;
         // A followed host that returns sends the lines of its gap.
-        output.is_incomplete |= reply.missed || !(reply.gap.is_empty() || a.lines.follow);
+        output.is_incomplete |= reply.missed || !(reply.gap.is_empty() || lines.follow);
         if !reply.gap.is_empty() {
             out::note(format!("shoal: lines of node {} are missing: {}", reply.node, reply.gap));
             continue;
         }
-        let prefix = &prefix(&reply, &a.lines, &mut width);
+        let prefix = &prefix(&reply, lines, &mut width);
         let pb::ServiceLogsReply { task_id: source, stderr, partial, .. } = reply;
         output.print(Line { source, prefix, text: &reply.line, stderr, partial })?;
     }

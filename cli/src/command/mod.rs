@@ -29,6 +29,8 @@ mod pod;
 mod policy;
 mod prune;
 mod registry;
+mod route;
+mod servers;
 mod service;
 pub(crate) mod show;
 mod stack;
@@ -77,6 +79,7 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Cluster(Cluster::Update(a)) | Command::Swarm(Swarm::Update(a)) => {
             cluster::update(&client().await?, &a).await
         }
+        Command::Cluster(Cluster::Create(a)) => return servers::create(daemon, &a).await,
         Command::Cluster(Cluster::Upgrade(a)) => upgrade::run(&client().await?, &a).await,
         Command::User(verb) => user::run(&client().await?, &verb).await,
         Command::Token(verb) => user::token(&client().await?, &verb).await,
@@ -88,6 +91,7 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Support(a) => support::run(&client().await?, &a).await,
         Command::Ui(a) => crate::ui::serve(client().await?, &a).await,
         Command::Address(verb) => address::run(&client().await?, &verb).await,
+        Command::Route(verb) => route::run(&client().await?, &verb).await,
         Command::Policy(verb) => policy::run(&client().await?, &verb).await,
         Command::Ipam(verb) => ipam::run(&client().await?, &verb).await,
         Command::Info(f) | Command::System(System::Info(f)) => cluster::info(&client().await?, &f).await,

@@ -15,13 +15,17 @@ use crate::{
 const HOST_COLUMNS: usize = 16;
 
 pub(super) async fn run(client: &Client, a: &Trace) -> Result<ExitCode, Failure> {
-    let request = pb::TraceRequest { from: a.from.clone(), to: a.to.clone() };
+    if a.to.is_none() && !a.from.contains("://") {
+        return Err(Failure::usage("expected a source and a destination, or a URL such as https://shop.example.com"));
+    }
+    let request = pb::TraceRequest { from: a.from.clone(), to: a.to.clone().unwrap_or_default() };
     let trace = client.diagnosis().trace(request).await?.into_inner();
-    show::one(a.format.as_ref(), &trace, || print(&trace, a.verbose))?;
+    show::one(a.format.as_ref(), &trace, || print(&trace, a))?;
     Ok(if trace.arrived { ExitCode::SUCCESS } else { ExitCode::from(Exit::Broken as u8) })
 }
 
-fn print(trace: &pb::TraceReply, verbose: bool) -> Result<(), Failure> {
+fn print(trace: &pb::TraceReply, a: &Trace) -> Result<(), Failure> {
+    let verbose = a.verbose;
     out::row(format!("{} -> {}", trace.from, trace.to))?;
     let width = trace.hops.iter().map(|hop| hop.host.chars().count()).max().unwrap_or(0).min(HOST_COLUMNS);
     for hop in trace.hops.iter().filter(|hop| verbose || HopState::of(hop) != Some(HopState::Unreached)) {
@@ -51,7 +55,9 @@ fn print(trace: &pb::TraceReply, verbose: bool) -> Result<(), Failure> {
         .filter(|it| !it.code.is_empty())
         .map(|it| format!("{} on {}", it.name, it.host))
         .collect();
-    if trace.arrived {
+    if trace.arrived && a.to.is_none() {
+        return out::row("Each proxy has answered.");
+    } else if trace.arrived {
         let untried =
             if trace.untried > 0 { format!("; {} more were not tried", trace.untried) } else { String::new() };
         return out::row(if tried > 1 {

@@ -132,7 +132,13 @@ pub(super) fn container_logs(client: Client, container: String, node: String) ->
             let found = client.hosts().list_containers(request).await?.into_inner().containers.pop();
             let found = found.ok_or_else(|| Status::not_found("there is no such container"))?;
             let name = found.spec.map(|spec| spec.name).unwrap_or_default();
-            let request = pb::TaskLogsRequest { task: found.id, follow: true, tail: Some(TAIL), since_ms: 0 };
+            let request = pb::TaskLogsRequest {
+                access: Default::default(),
+                task: found.id,
+                follow: true,
+                tail: Some(TAIL),
+                since_ms: 0,
+            };
             let mut lines = client.containers(Some(found.node)).container_logs(request).await?.into_inner();
             while let Some(it) = lines.message().await? {
                 browser.line(&name, &found.node_name, it.time_ms, it.stderr, &it.line).await;

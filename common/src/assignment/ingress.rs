@@ -6,6 +6,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
+use super::RoutesAssignment;
 use crate::{
     LogIndex, NodeId,
     mesh::MeshBackend,
@@ -29,6 +30,8 @@ pub struct IngressAssignment {
     /// The former versions of the service whose ports differ from `ports`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub former: BTreeMap<LogIndex, FormerIngress>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routes: Option<RoutesAssignment>,
 }
 
 /// The ports that lead to the tasks of a former version.

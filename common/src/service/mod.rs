@@ -19,7 +19,7 @@ mod update;
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, fmt, str::FromStr};
 
-use crate::{Alias, Invalid, Name, NetworkId, file::FileMount, name::Labels, policy::Allowed};
+use crate::{Alias, Invalid, Name, NetworkId, file::FileMount, name::Labels, policy::Allowed, route::Route};
 
 pub use crate::port::{IngressPort, NamedPort, Protocol, Publish, PublishMode};
 pub use container::{ContainerSpec, Dns, HostAddress, Privileges, Terminal};
@@ -77,6 +77,8 @@ pub struct ServiceSpec<N = NetworkId> {
     /// DNS names resolve to the tasks before they are healthy, so that the tasks can find each other.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resolve_early: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<Route>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -85,8 +87,8 @@ fn is_zero(n: &u64) -> bool {
 }
 
 impl ServiceSpec {
-    /// Whether an update from `self` to `next` replaces the tasks. A change of scale, placement, policies or ingress
-    /// ports does not.
+    /// Whether an update from `self` to `next` replaces the tasks. A change of scale, placement, policies, routes or
+    /// ingress ports does not.
     pub fn needs_new_tasks(&self, next: &ServiceSpec) -> bool {
         let next = &*next.with_live_files_of(self);
         self.container != next.container

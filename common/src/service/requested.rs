@@ -28,6 +28,7 @@ impl ServiceSpec<String> {
             generic: Default::default(),
             allowed: Default::default(),
             resolve_early: false,
+            routes: Vec::new(),
         }
     }
 
@@ -78,6 +79,7 @@ impl ServiceSpec<String> {
             generic: self.generic,
             allowed: self.allowed,
             resolve_early: self.resolve_early,
+            routes: self.routes,
         })
     }
 }

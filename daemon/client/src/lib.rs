@@ -15,6 +15,7 @@ pub mod nodes;
 pub mod pin;
 pub mod prune;
 pub mod recovery;
+pub mod servers;
 pub mod services;
 pub mod state;
 pub mod uploads;

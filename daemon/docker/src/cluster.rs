@@ -113,6 +113,9 @@ pub struct ClusterInfo {
     pub key_life_seconds: u64,
     pub keys_since: String,
     pub names: String,
+    pub acme_directory: String,
+    pub proxy_constraints: Vec<String>,
+    pub proxy_trusted: Vec<String>,
     pub auto_lock_managers: bool,
     pub task_history_retention_limit: u32,
 }
@@ -174,6 +177,9 @@ impl Cluster {
             key_life_seconds: self.key_life_ms / 1000,
             keys_since: self.keys_since.clone(),
             names: self.names.clone(),
+            acme_directory: self.acme_directory.clone(),
+            proxy_constraints: self.proxy_constraints.clone(),
+            proxy_trusted: self.proxy_trusted.clone(),
             auto_lock_managers: self.autolock,
             task_history_retention_limit: self.task_history_limit,
         }
@@ -235,6 +241,10 @@ pub struct Cluster {
     /// Whether managers need an unlock key after each start.
     pub autolock: bool,
     pub task_history_limit: u32,
+    /// Empty if no CA is contacted for the certificates of routes.
+    pub acme_directory: String,
+    pub proxy_constraints: Vec<String>,
+    pub proxy_trusted: Vec<String>,
 }
 
 impl From<pb::GetClusterReply> for Cluster {
@@ -255,6 +265,9 @@ impl From<pb::GetClusterReply> for Cluster {
             data_path_port: c.data_path_port,
             ca_sha256: c.ca_sha256,
             names: c.names,
+            acme_directory: c.acme_directory,
+            proxy_constraints: c.proxy_constraints,
+            proxy_trusted: c.proxy_trusted,
             autolock: c.autolock,
             task_history_limit: c.task_history_limit,
             encrypted: c.encrypted,

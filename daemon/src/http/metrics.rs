@@ -14,7 +14,10 @@ use prometheus_client::{
     metrics::MetricType::{self, Counter, Gauge},
     registry::Registry,
 };
-use shoal_agent::{ContainerUsage, HostUsage};
+use shoal_agent::{
+    ContainerUsage, HostUsage,
+    proxy::{BUCKETS_SECONDS, RouteCounts},
+};
 use shoal_manager::api::diagnosis::{Diagnosis, Figures};
 use shoal_proto::pb;
 use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc};
@@ -52,6 +55,7 @@ async fn scrape(State(source): State<Arc<Source>>) -> Response {
     figures.iter().for_each(|figures| metrics.manager(figures));
     let (mut registry, mut text) = (Registry::with_prefix("shoal"), String::new());
     registry.register_collector(Box::new(metrics));
+    registry.register_collector(Box::new(Durations(usage.proxy.map(|it| it.routes).unwrap_or_default())));
     match prometheus_text::encode(&mut text, &registry) {
         Ok(()) => ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
@@ -102,6 +106,20 @@ impl Metrics {
         let paths = [("passed", usage.paths_passed), ("failed", usage.paths_failed)];
         let paths = paths.map(|(result, paths)| (vec![("result", result.to_owned())], paths as f64));
         self.family(Gauge, "probed_paths", "The paths to other hosts that this host probes", paths);
+        if let Some(proxy) = &usage.proxy {
+            self.one(
+                Gauge,
+                "proxy_connections",
+                "Connections of clients to this host's proxy",
+                proxy.connections as f64,
+            );
+            self.one(Counter, "proxy_dropped_log_lines", "Lines that the access log lacks", proxy.dropped_lines as f64);
+            let requests = proxy.routes.iter().flat_map(|it| {
+                let labels = |class| [route_labels(it), vec![("status", format!("{class}xx"))]].concat();
+                (1..).zip(it.classes).map(move |(class, count): (u8, _)| (labels(class), count as f64))
+            });
+            self.family(Counter, "route_requests", "Requests that this host's proxy has answered", requests);
+        }
         let mut each = |kind, name, help, value: fn(&ContainerUsage) -> Option<f64>| {
             let series = usage.containers.iter().filter_map(|(name, it)| {
                 Some((
@@ -198,6 +216,37 @@ impl Metrics {
             (labels.map(|(name, value)| (name, value.clone())).into(), 1.0)
         };
         self.family(Gauge, "finding", "1 for each finding of shoal doctor", figures.findings.iter().map(finding));
+    }
+}
+
+fn route_labels(of: &RouteCounts) -> Labels {
+    vec![("route", of.route.clone()), ("service", of.service.clone())]
+}
+
+/// The histograms of the durations of requests.
+#[derive(Debug)]
+struct Durations(Vec<RouteCounts>);
+
+impl Collector for Durations {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let help = "From the head of a request to the end of its answer";
+        let mut family =
+            encoder.encode_descriptor("route_request_duration_seconds", help, None, MetricType::Histogram)?;
+        for it in &self.0 {
+            // The library writes the largest number as `+Inf`.
+            let buckets = Vec::from_iter(BUCKETS_SECONDS.into_iter().chain([f64::MAX]).zip(it.buckets));
+            let (labels, seconds) = (route_labels(it), it.micros as f64 / 1e6);
+            family.encode_family(&labels)?.encode_histogram::<NoLabelSet>(
+                seconds,
+                it.buckets.iter().sum(),
+                &buckets,
+                None,
+            )?;
+        }
+        Ok(())
     }
 }
 

@@ -15,6 +15,7 @@
 extern crate self as shoal_control;
 
 mod board;
+pub mod certificates;
 mod draft;
 pub mod drain;
 pub mod floating;

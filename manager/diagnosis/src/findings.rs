@@ -19,6 +19,7 @@ pub use crate::slots::failing_slots;
 use crate::{
     ClusterSnapshot, floating, names,
     policy::warnings::unmatched,
+    routes,
     show::host_name,
     slots::{self, CRASH_LOOP_FAILURES, STEADY},
 };
@@ -46,6 +47,7 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     it.state.services.values().filter(|service| rights.sees(*service)).for_each(|service| found.service(service));
     found.containers();
     found.uploads();
+    found.all.extend(routes::findings(&it.state, rights, it.now));
     let order = |it: &pb::Finding| (it.severity.clone(), it.code.clone(), it.host.clone(), it.object.clone());
     found.all.sort_by_cached_key(order);
     found.all

@@ -3,7 +3,7 @@
 //!
 //! - [`findings`] and [`overview`] read a [`ClusterSnapshot`]. They serve `shoal doctor`, `shoal ui` and the metrics.
 //! - [`trace`] predicts the path of a packet, and names the hop at which it was lost.
-//! - [`floating`], [`policy`] and [`names`] explain the state of floating addresses, network policies and DNS names.
+//! - [`floating`], [`routes`], [`policy`] and [`names`] explain the state of floating addresses, routes, network policies and DNS names.
 //!
 //! The inputs from hosts and the results are protobuf messages, because nothing stores them and no decision reads them. A
 //! result contains only what the caller's rights let it see.
@@ -17,6 +17,7 @@ pub mod floating;
 pub mod names;
 pub mod overview;
 pub mod policy;
+pub mod routes;
 mod show;
 mod slots;
 mod snapshot;

@@ -1,10 +1,10 @@
 //! The cluster as a whole, and its join tokens.
 
 use data_encoding::HEXLOWER;
-use shoal_common::{UnlockKey, node::Role};
+use shoal_common::{Invalid, UnlockKey, node::Role, proxy::ProxySettings};
 use shoal_proto::{convert::enumerated, pb};
 use shoal_rt::{JoinToken, token::CaDigest};
-use shoal_state::{CaStep, ClusterSettings, Command, Rejection, State};
+use shoal_state::{CaStep, ClusterSettings, Command, Rejection, RouteChange, State};
 
 use super::{
     caller::Caller,
@@ -12,7 +12,7 @@ use super::{
     view::count,
     write::{new_request, write},
 };
-use crate::{Manager, ca, refusal::Refusal};
+use crate::{Manager, ca, refusal::Refusal, routes};
 
 pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusal> {
     let state = manager.consensus.read().await?;
@@ -47,6 +47,9 @@ pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusa
         }
         .to_owned(),
         ca_behind: state.behind_in_trust().map(|node| node.id.0).collect(),
+        acme_directory: state.proxy.settings.directory().unwrap_or_default().to_owned(),
+        proxy_constraints: state.proxy.settings.constraints.iter().map(ToString::to_string).collect(),
+        proxy_trusted: state.proxy.settings.trusted.iter().map(ToString::to_string).collect(),
         task_history_limit: cluster.history_limit.unwrap_or(count(shoal_control::HISTORY_PER_SLOT)),
     })
 }
@@ -56,6 +59,13 @@ pub(super) async fn update(
     caller: Caller,
     asked: pb::UpdateClusterRequest,
 ) -> Result<pb::UpdateClusterReply, Refusal> {
+    if let Some(change) = asked.proxy {
+        let settings = change.applied_to(ProxySettings::clone(&manager.consensus.read().await?.proxy.settings))?;
+        if let Some(pem) = &settings.acme_ca {
+            routes::pem::roots(pem).map_err(|why| Invalid::because("acme-ca", "(its content)", why))?;
+        }
+        write(manager, caller, new_request(), RouteChange::Configure { settings }.into()).await?;
+    }
     if let Some(names) = asked.names {
         write(manager, caller, new_request(), Command::ShowNames { views: names.parse()? }).await?;
     }

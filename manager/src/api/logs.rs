@@ -1,4 +1,4 @@
-//! The logs of a service's containers, from all hosts that run or ran one.
+//! The logs of a service's containers, from all hosts that run or ran one; and the access logs of the proxies.
 
 mod ask;
 mod follow;
@@ -7,10 +7,14 @@ mod subject;
 
 use futures::{StreamExt, future::ready, stream::BoxStream};
 use shoal_proto::pb;
+use shoal_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
-use self::{ask::Hosts, subject::Subject};
+use self::{
+    ask::Hosts,
+    subject::{Source, Subject},
+};
 use super::caller::Caller;
 use crate::{Manager, refusal::Refusal};
 
@@ -38,14 +42,41 @@ pub(super) async fn service(
             sources.first().map_or("", |s| s.name.as_str()),
         )));
     }
-    let hosts = Hosts::new(manager.credentials.clone(), &asked);
-    let lines = if asked.follow {
+    let request =
+        pb::TaskLogsRequest { follow: asked.follow, tail: asked.tail, since_ms: asked.since_ms, ..Default::default() };
+    Ok(read(manager, subject, sources, request))
+}
+
+/// The lines of the hosts' access logs that pass the filter.
+pub(super) fn of_proxies(
+    manager: &Manager,
+    state: &State,
+    asked: &pb::RouteLogsRequest,
+    filter: pb::AccessFilter,
+) -> Result<Lines, Refusal> {
+    let subject = Subject::proxies();
+    let sources = subject.sources(state, true);
+    let most = if asked.follow { MAX_FOLLOWED } else { MAX_MERGED };
+    if sources.len() > most {
+        let hosts = sources.len();
+        return Err(Refusal::TooMuch(format!(
+            "{hosts} hosts run a proxy, but at most {most} can be read at once; choose fewer with --proxy-constraint"
+        )));
+    }
+    let pb::RouteLogsRequest { follow, tail, since_ms, .. } = *asked;
+    Ok(read(manager, subject, sources, pb::TaskLogsRequest { task: 0, follow, tail, since_ms, access: Some(filter) }))
+}
+
+fn read(manager: &Manager, subject: Subject, sources: Vec<Source>, request: pb::TaskLogsRequest) -> Lines {
+    let is_followed = request.follow;
+    let hosts = Hosts::new(manager.credentials.clone(), request);
+    let lines = if is_followed {
         follow::follow(subject, hosts, manager.consensus.state())
     } else {
         let mut hosts = hosts;
         merge::in_order_of_time(sources.into_iter().map(|s| hosts.lines(s, None)).collect())
     };
-    Ok(each_gap_once(lines).map(Ok).boxed())
+    each_gap_once(lines).map(Ok).boxed()
 }
 
 /// Reports an unreachable host once, not for each task or attempt. If a line of the host arrives in between, the next

@@ -19,6 +19,7 @@ mod policy;
 mod quota;
 mod reasons;
 mod registry;
+mod route;
 mod service;
 mod stack;
 mod task;
@@ -78,6 +79,7 @@ type Answer<T> = Result<Response<T>, Status>;
 impl control_server::Control for Control {
     type WatchServiceStream = watch::Changes;
     type ServiceLogsStream = logs::Lines;
+    type RouteLogsStream = logs::Lines;
     type BackupStream = backup::Pieces;
 
     async fn get_cluster(&self, _: Request<pb::GetClusterRequest>) -> Answer<pb::GetClusterReply> {
@@ -218,6 +220,14 @@ impl control_server::Control for Control {
 
     async fn remove_address(&self, r: Request<pb::RemoveAddressRequest>) -> Answer<pb::RemoveAddressReply> {
         answer!(self, address::remove, for caller of r)
+    }
+
+    async fn list_routes(&self, r: Request<pb::ListRoutesRequest>) -> Answer<pb::ListRoutesReply> {
+        answer!(self, route::list, for caller of r)
+    }
+
+    async fn route_logs(&self, r: Request<pb::RouteLogsRequest>) -> Answer<logs::Lines> {
+        answer!(self, route::logs, for caller of r)
     }
 
     async fn list_claims(&self, r: Request<pb::ListClaimsRequest>) -> Answer<pb::ListClaimsReply> {

@@ -151,7 +151,7 @@ fn some(rows: impl Iterator<Item = Rows>) -> Vec<Bytes> {
     rows.map(|rows| rows.bytes).filter(|bytes| !bytes.is_empty()).collect()
 }
 
-/// Whether a published port leads to fewer tasks of some host than before.
+/// Whether a published port leads to fewer tasks of some host than before, or a route has lost a task.
 fn loses_hosts(before: &Assignment, now: &Assignment) -> bool {
     before.ingress.iter().any(|(service, old)| {
         let new = now.ingress.get(service);
@@ -159,6 +159,7 @@ fn loses_hosts(before: &Assignment, now: &Assignment) -> bool {
             let (had, has) = (old.index(), new.map(|new| new.index()));
             let is_less = |port, node| has.as_ref().map_or(0, |has| has.serving(port, node)) < had.serving(port, node);
             old.all_ports().into_iter().any(|port| old.hosts.keys().any(|node| is_less(port, *node)))
+                || old.routes.as_ref().is_some_and(|it| it.loses_backends(new.and_then(|new| new.routes.as_ref())))
         }
     })
 }

@@ -3,6 +3,7 @@
 
 mod assignments;
 mod balance;
+mod certificates;
 mod departure;
 mod encoded;
 mod feed;
@@ -269,6 +270,14 @@ impl Dispatcher for Dispatch {
             Ok(files) => files,
         };
         Ok(Response::new(pb::GetFilesReply { files }))
+    }
+
+    async fn get_certificates(
+        &self,
+        request: Request<pb::GetCertificatesRequest>,
+    ) -> Result<Response<pb::GetCertificatesReply>, Status> {
+        let state = self.handle.manager()?.consensus.state().borrow().clone();
+        certificates::after(&state, peer::node(&request)?.node, LogIndex(request.get_ref().after)).map(Response::new)
     }
 
     async fn get_login(&self, request: Request<pb::GetLoginRequest>) -> Result<Response<pb::GetLoginReply>, Status> {

@@ -3,6 +3,7 @@
 //! Each loop compares the state with what is wanted and proposes changes. All loops end with the leadership, and start
 //! from zero on the next leader.
 
+mod certificates;
 mod floating;
 mod forward;
 mod jobs;
@@ -10,6 +11,7 @@ mod keys;
 mod liveness;
 mod membership;
 mod orchestrate;
+mod orders;
 mod rotation;
 mod uploads;
 
@@ -48,6 +50,9 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
             begin(&duties, "leader: floating addresses", floating::run(manager.clone()));
             begin(&duties, "leader: rotation of the CA", rotation::run(manager.clone()));
             begin(&duties, "leader: uploads", uploads::run(manager.clone()));
+            begin(&duties, "leader: certificates", certificates::run(manager.clone()));
+            begin(&duties, "leader: orders of certificates", orders::run(manager.clone()));
+            begin(&duties, "leader: times of renewals", orders::reschedule(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {
             begin(&duties, "forwarding of heartbeats", forward::run(manager.clone(), heard.clone()));

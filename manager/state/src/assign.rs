@@ -4,7 +4,8 @@ use shoal_common::{
     Level, Mtu, Name, NetworkId, NodeId, ServiceId, WorkloadId,
     assignment::{
         ContainerAssignment, EndpointAssignment, FormerIngress, GuestAssignment, IngressAssignment, IngressHost,
-        LinkAssignment, NetworkAssignment, NetworkKind, ServiceAssignment, TaskAssignment, TunnelAssignment,
+        LinkAssignment, NetworkAssignment, NetworkKind, ProxyAssignment, RouteBackend, RoutesAssignment,
+        ServiceAssignment, TaskAssignment, TunnelAssignment,
     },
     container::{ContainerLink, ExposedPort, Kind, Networking, Phase, RestartMode, RunSpec, RunStatus, Wanted},
     mesh::{MeshBackend, MeshPeer},
@@ -292,7 +293,31 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
             }
         }
     }
+    row.routes = routes(state, service);
     row
+}
+
+fn routes(state: &State, service: &Service) -> Option<RoutesAssignment> {
+    let backend = |task: &Task, route| {
+        let ((node, serves), route) = (task.ingress_backend()?, service.route_for(task, route));
+        let port = *task.route_ports.get(&route.port)?;
+        Some(RouteBackend { slot: task.slot, node, port, is_h2c: route.is_h2c, serves })
+    };
+    let backends = |route| state.tasks_of_service(service.id).filter_map(|task| backend(task, route)).collect();
+    let routes: Vec<_> = service.spec.routes.iter().map(|route| (route.clone(), backends(route))).collect();
+    (!routes.is_empty()).then(|| RoutesAssignment { service: service.spec.name.clone(), routes })
+}
+
+/// The settings of all proxies, or `None` if the cluster has no route.
+pub(crate) fn proxy(state: &State) -> Option<ProxyAssignment> {
+    let cluster = state.cluster.as_ref().filter(|_| state.has_routes())?;
+    Some(ProxyAssignment {
+        cluster: cluster.settings.id.clone(),
+        authority: state.proxy.settings.authority(),
+        thumbprint: state.proxy.present_account().map(|account| account.thumbprint.clone()),
+        trusted: state.proxy.settings.trusted.clone(),
+        certificates: state.proxy.certificates,
+    })
 }
 
 fn encrypts_mesh(state: &State, networks: impl Iterator<Item = NetworkId>) -> bool {
@@ -361,5 +386,6 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         resumes: task.resumes,
         directories: task.directories.clone(),
         lease: task.lease,
+        route_ports: task.route_ports.clone(),
     }
 }

@@ -11,7 +11,7 @@ use shoal_common::{
 use std::{fmt::Display, sync::Arc};
 
 use crate::{
-    command::{CaStep, Command, DataChange, Entry, TaskChange, UploadChange, UserChange},
+    command::{CaStep, Command, DataChange, Entry, RouteChange, TaskChange, UploadChange, UserChange},
     reply::{Outcome, Rejection},
     state::{Record, State},
 };
@@ -93,6 +93,10 @@ impl State {
             }
             Command::ChangeUploads { change: UploadChange::Remove { names } } => {
                 return Some(("RemoveUpload", listed(names)));
+            }
+            Command::ChangeRoutes { change } => {
+                let RouteChange::Configure { settings } = &**change else { return None };
+                return Some(("ConfigureProxies", settings.directory().unwrap_or_default().to_owned()));
             }
             Command::Orchestrate { changes } => {
                 return match changes.first()? {

@@ -181,6 +181,8 @@ impl State {
         }
         touched.nodes.extend(self.with_other_mesh(before.visible(), visible, &stale.mesh_peers));
         touched.all |= before.visible().key_turn(before) != visible.key_turn(self);
+        // The first route and the last one have changed the ingress rows, which touches all nodes anyway.
+        touched.all |= before.proxy != self.proxy && self.has_routes();
         let views = |state: &State| state.cluster.as_ref().map(|cluster| cluster.views.clone());
         touched.all |= views(before) != views(self);
         let trust = |state: &State| state.cluster.as_ref().map(|cluster| cluster.trust.step);
@@ -232,7 +234,6 @@ impl State {
     }
 
     fn task(&self, before: &State, sides: [Option<&Arc<Task>>; 2], touched: &mut Touched, stale: &mut Stale) {
-        let [old, new] = sides;
         let is_shown = |task: &&Arc<Task>| task.node.is_some() && !task.status.state.is_terminal();
         let differs = match sides.map(|task| task.filter(is_shown)) {
             // A projection has to copy names and addresses, so the cheap and common differences are checked first.
@@ -246,8 +247,8 @@ impl State {
             touched.nodes.extend(both(sides).filter_map(|task| task.node));
         }
         stale.endpoints.extend(both(sides).flat_map(|task| task.endpoints.iter().map(|e| (e.network, task.id))));
-        let place = |task: Option<&Arc<Task>>| task.and_then(|task| task.ingress_backend());
-        if place(old) != place(new) {
+        let [was, is] = sides.map(|task| task.and_then(|task| Some((task.ingress_backend()?, &task.route_ports))));
+        if was != is {
             let publishes = |id: &ServiceId| self.publishing.contains(id) || before.publishing.contains(id);
             stale.ingress.extend(both(sides).map(|task| task.service).filter(publishes));
         }
@@ -260,6 +261,9 @@ impl State {
             |node: Option<&Node>| node.filter(|n| n.role == Role::Manager).map(|n| n.description.control_addr);
         stale.managers |= manager(old) != manager(new);
         if old.map(|n| (n.role, for_templates(before, n))) != new.map(|n| (n.role, for_templates(self, n))) {
+            touched.nodes.insert(id);
+        }
+        if old.map(|n| self.is_proxy_host(n)) != new.map(|n| self.is_proxy_host(n)) && self.has_routes() {
             touched.nodes.insert(id);
         }
         #[cfg(feature = "next-level")]
@@ -312,9 +316,10 @@ impl State {
             stale.endpoints.extend(both(sides).take(1).flat_map(|service| self.endpoints_of_service(service.id)));
         }
         let published = |service: Option<&Service>| {
-            let service = service.filter(|service| service.all_ingress().next().is_some())?;
+            let service = service.filter(|service| service.is_published())?;
             let former = Vec::from_iter(service.former.iter().map(|(version, it)| (*version, it.ingress.clone())));
-            Some((service.ingress.clone(), former, service.spec.networks.clone()))
+            let routes = Vec::from_iter(service.specs().map(|spec| spec.routes.clone()));
+            Some((service.ingress.clone(), former, service.spec.networks.clone(), routes, service.spec_version))
         };
         if published(old) != published(new) {
             stale.ingress.extend(both(sides).map(|service| service.id));

@@ -25,6 +25,7 @@ pub fn violations(state: &State) -> Vec<String> {
     addresses(state, &mut found);
     tasks(state, &mut found);
     ports(state, &mut found);
+    routes(state, &mut found);
     files(state, &mut found);
     indexes(state, &mut found);
     let indexes: Vec<_> = state.nodes.values().filter_map(|node| node.index).collect();
@@ -236,6 +237,30 @@ fn tasks(state: &State, found: &mut Vec<String>) {
     }
 }
 
+/// Each routed name has its row, each placed task has a port for each route, and no such port leads to two places.
+fn routes(state: &State, found: &mut Vec<String>) {
+    let used: BTreeSet<_> = state.routes().map(|(_, route)| &route.host).collect();
+    if !used.iter().copied().eq(state.domains.iter().filter(|(_, it)| it.unused_since.is_none()).map(|(host, _)| host))
+    {
+        found.push(format!("the names in use are not the routed ones, {used:?}"));
+    }
+    for (service, route) in state.routes() {
+        let placed =
+            state.tasks_of_service(service.id).filter(|it| it.node.is_some() && !it.status.state.is_terminal());
+        let unreached = placed.filter(|task| !task.route_ports.contains_key(&service.route_for(task, route).port));
+        found.extend(unreached.map(|task| format!("{} has no port for route {route}", task.id)));
+    }
+    let published = state.services.values().flat_map(|it| it.all_ingress()).flat_map(|port| port.on_a_host());
+    let published = published.filter(|port| port.protocol == shoal_common::port::Protocol::Tcp);
+    let (published, mut seen): (BTreeSet<u16>, BTreeSet<_>) =
+        (published.map(|port| port.host_port).collect(), BTreeSet::new());
+    for (task, port) in state.tasks.values().flat_map(|task| task.route_ports.values().map(move |port| (task, port))) {
+        if !seen.insert((task.node, port)) || published.contains(port) {
+            found.push(format!("port {port} leads to {} and to something else", task.id));
+        }
+    }
+}
+
 /// No port of a host has two holders.
 fn ports(state: &State, found: &mut Vec<String>) {
     for node in state.nodes.keys() {
@@ -293,8 +318,7 @@ fn indexes(state: &State, found: &mut Vec<String>) {
         state.services.values().flat_map(|s| s.networks().into_iter().map(|network| (network, s.id))).collect();
     agree("services by network", &services, state.services_by_network.iter(), found);
     let live = |t: &&std::sync::Arc<Task>| t.is_live();
-    let publishing: BTreeSet<ServiceId> =
-        state.services.values().filter(|s| s.all_ingress().next().is_some()).map(|s| s.id).collect();
+    let publishing: BTreeSet<ServiceId> = state.services.values().filter(|s| s.is_published()).map(|s| s.id).collect();
     agree("services that publish", &publishing, state.publishing.iter(), found);
     let slots: BTreeSet<((ServiceId, Slot), WorkloadId)> =
         tasks().filter(live).map(|t| ((t.service, t.slot), t.id)).collect();

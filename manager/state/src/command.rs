@@ -4,6 +4,7 @@ mod authority;
 mod change;
 mod data;
 mod report;
+mod route;
 mod upload;
 mod user;
 
@@ -37,6 +38,7 @@ pub use authority::{CaSecrets, CaStep};
 pub use change::{Contact, TaskChange};
 pub use data::DataChange;
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
+pub use route::{AcmeAccount, Certificate, CertificateSource, RouteChange};
 pub use upload::UploadChange;
 pub use user::UserChange;
 
@@ -297,6 +299,9 @@ pub enum Command {
     },
     ChangeUploads {
         change: UploadChange,
+    },
+    ChangeRoutes {
+        change: Box<RouteChange>,
     },
     /// `shoal stack deploy`.
     DeployStack {

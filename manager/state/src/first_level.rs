@@ -86,6 +86,7 @@ impl From<FirstState> for State {
                 contact: Default::default(),
                 lease: None,
                 directories: Default::default(),
+                route_ports: Default::default(),
                 id: old.id,
                 service: old.service,
                 service_name: old.service_name,

@@ -38,6 +38,7 @@ impl Command {
             }
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
+            Command::ChangeRoutes { .. } => Level::HAS_ROUTES,
             Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
@@ -185,6 +186,7 @@ impl Command {
             Command::GrantLogin { revokes: true, .. } => "RevokeLogin",
             Command::SetQuota { .. } => "SetQuota",
             Command::ChangeData { .. } => "ChangeData",
+            Command::ChangeRoutes { .. } => "ChangeRoutes",
             Command::ChangeUploads { .. } => "ChangeUploads",
             Command::ReportPreparations { .. } => "ReportPulls",
             Command::ReportPaths { .. } => "ReportPaths",
@@ -213,6 +215,7 @@ fn of_service(spec: &ServiceSpec) -> Level {
         && spec.job.is_none()
         && spec.generic.is_empty();
     let own = match is_basic {
+        _ if !spec.routes.is_empty() => Level::HAS_ROUTES,
         _ if spec.placement.replace_after.is_some() => Level::KNOWS_SILENCE,
         _ if !spec.allowed.is_empty() => Level::HAS_POLICIES,
         _ if spec.resolve_early => Level::NAMES_EARLY,

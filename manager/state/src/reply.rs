@@ -139,6 +139,8 @@ pub enum Rejection {
     AddressTaken { address: String, holder: String },
     #[error("port {port} of the host is in use by {holder}")]
     PortTaken { port: String, holder: String },
+    #[error("route {route} is in use by {holder}")]
+    RouteTaken { route: String, holder: String },
     #[error("host {node} has too few {kind} left")]
     ResourceTaken { node: String, kind: String },
     #[error("the host has no free port left")]

@@ -1,6 +1,7 @@
 //! The state itself, and functions to search it.
 
 mod claim;
+mod constraint;
 mod container;
 mod deploy;
 pub(crate) mod derived;
@@ -13,6 +14,7 @@ mod owner;
 mod preparation;
 mod reach;
 mod record;
+mod route;
 mod service;
 mod silence;
 mod specs;
@@ -40,6 +42,7 @@ use shoal_common::{
     node::Role,
     quota::Quota,
     registry::{RegistryName, RegistrySettings, Repositories},
+    route::HostName,
     service::{
         HostVolumes,
         generic::{Given, Need, Offer},
@@ -72,6 +75,7 @@ pub(crate) use owner::labelled_stack;
 pub use preparation::Preparation;
 pub use reach::{Floating, Policy};
 pub use record::Record;
+pub use route::{Attempts, Domain, Proxy};
 pub use service::{Earlier, Former, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub(crate) use silence::lease_of;
 pub use task::{Task, TaskSpec};
@@ -157,6 +161,13 @@ pub struct State {
     pub uploads: Table<Reference, Arc<Upload>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub upload_names: Table<Reference, UploadName>,
+    #[serde(default, skip_serializing_if = "Proxy::is_unused")]
+    pub proxy: Proxy,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub domains: Table<HostName, Arc<Domain>>,
+    /// Where the next of [`Task::route_ports`] is searched from, on each node.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub(crate) last_route_ports: Table<NodeId, u16>,
     /// The newest records, oldest first.
     #[serde(default, skip_serializing_if = "imbl::Vector::is_empty")]
     pub audit: imbl::Vector<Arc<Record>>,
@@ -203,7 +214,7 @@ pub struct State {
     pub(crate) tasks_by_network: Index<(NetworkId, WorkloadId)>,
     /// Services whose spec names the network.
     pub(crate) services_by_network: Index<(NetworkId, ServiceId)>,
-    /// Services that have ports on every host.
+    /// Services that have ports on every host, or routes.
     #[serde(default)]
     pub(crate) publishing: Index<ServiceId>,
     /// The live task of each slot.

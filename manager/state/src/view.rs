@@ -17,7 +17,7 @@ use std::{
 
 use crate::{
     assign::{
-        container_assignment, for_templates, gateways, network_assignment, services, sidecar_assignment,
+        container_assignment, for_templates, gateways, network_assignment, proxy, services, sidecar_assignment,
         task_assignment,
     },
     state::{Container, Network, State, Task},
@@ -177,6 +177,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             claimed: state.claimed_on(node),
             mesh,
             floating: state.duties_of(node),
+            proxy: proxy(state).filter(|_| state.is_proxy_host(of)),
         }),
         networks: networks().filter_map(|n| Some((n.id, network_assignment(state, n, node)?))).collect(),
         endpoints: BTreeMap::new(),

@@ -33,6 +33,7 @@ use super::{
     network::{bridge_options, mtu},
     preparation::{paths, paths_entry, preparation, preparation_entry},
     reach::{addresses, allowed, duties, mesh_config, mesh_peer, mesh_peer_entry, texts, with_duty},
+    route::{route_entries, routes},
     run::{exposed, published, recorded},
     tasks::{task_entries, tasks},
     tunnel::{tunnel, tunnel_entry},
@@ -58,6 +59,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             labels: n.labels,
             claimed: claimed(n.claimed)?,
             trust: super::trust(n.trust),
+            proxy: n.proxy.map(TryInto::try_into).transpose().inside("proxy")?,
         })
     }
 }
@@ -92,6 +94,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             relay_underlay: n.mesh.map_or(0, |own| own.underlay.get()),
             holds: with_duty(&n.floating, Duty::Hold),
             stands_by: with_duty(&n.floating, Duty::StandBy),
+            proxy: n.proxy.map(Into::into),
         }
     }
 }
@@ -230,6 +233,7 @@ fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment
             Ok((LogIndex(former.spec_version), FormerIngress { ports, tasks }))
         })?,
         encrypted: a.encrypted,
+        routes: routes(&a.name, a.routes)?,
     };
     Ok((id("service", a.service, ServiceId)?, Arc::new(value)))
 }
@@ -250,8 +254,11 @@ fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAs
         ports: former.ports.into_iter().map(Into::into).collect(),
         tasks: former.tasks.into_iter().map(|(node, tasks)| (node.0, tasks)).collect(),
     };
+    let (name, routes) = route_entries(a.routes);
     pb::IngressAssignment {
         service: key.0,
+        name,
+        routes,
         former: a.former.into_iter().map(former).collect(),
         ports: a.ports.into_iter().map(Into::into).collect(),
         hosts: a.hosts.into_iter().map(host).collect(),

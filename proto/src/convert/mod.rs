@@ -23,6 +23,7 @@ mod reach;
 mod registry;
 mod report;
 mod resources;
+mod route;
 mod run;
 mod service;
 mod task;

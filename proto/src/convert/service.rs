@@ -81,6 +81,7 @@ impl TryFrom<pb::ServiceSpec> for ServiceSpec<String> {
             generic: s.generic.parse()?,
             allowed: allowed(&s.allow_from, &s.allow_to)?,
             resolve_early: s.resolve_early,
+            routes: s.routes.iter().map(|route| route.parse()).collect::<Result<_, _>>()?,
         };
         for (n, pb::NetworkAttachment { network, aliases }) in s.networks.into_iter().enumerate() {
             let aliases = each(&format!("networks[{n}].aliases"), aliases, |field, alias| parsed(field, &alias))?;
@@ -242,6 +243,7 @@ impl<N: ToString> From<ServiceSpec<N>> for pb::ServiceSpec {
             allow_from: texts(s.allowed.from),
             allow_to: texts(s.allowed.to),
             resolve_early: s.resolve_early,
+            routes: texts(s.routes),
         }
     }
 }

@@ -48,6 +48,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         ports: published("ports", t.ports)?,
         instances: instances(&t.copies)?,
         resumes: t.resumes,
+        route_ports: super::route::route_ports(&t.route_ports)?,
         directories: t.directories.into_iter().collect(),
         lease: (t.lease_ms != 0).then(|| Duration::from_millis(t.lease_ms)),
     };
@@ -82,6 +83,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         ports: t.ports.iter().copied().map(Into::into).collect(),
         copies: t.instances.iter().map(|(volume, id)| (volume.to_string(), id.0)).collect(),
         resumes: t.resumes,
+        route_ports: t.route_ports.iter().map(|(target, own)| ((*target).into(), (*own).into())).collect(),
         directories: t.directories.iter().cloned().collect(),
         lease_ms: t.lease.map_or(0, millis),
     }

@@ -1,6 +1,7 @@
 //! Runs the pages of `docs/guides`: their files are written, and their commands run, as they stand there.
 
 mod swarm;
+mod tutorial;
 mod vpn;
 
 use std::{
@@ -30,7 +31,7 @@ struct Guide<'l> {
 impl<'l> Guide<'l> {
     fn open(lab: &'l Lab, name: &str) -> anyhow::Result<Self> {
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/guides/{name}.md")))?;
-        let mut guide = Self { lab, dir: lab.dir("m1")?.join(name), blocks: VecDeque::new() };
+        let mut guide = Self { lab, dir: lab.dir("m1")?.join(name.trim_start_matches("../")), blocks: VecDeque::new() };
         fs::create_dir(&guide.dir)?;
         for block in text.split("```").skip(1).step_by(2) {
             match block.split_once('\n').context("a block has lines")? {

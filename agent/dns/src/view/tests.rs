@@ -33,6 +33,7 @@ pub(super) fn host() -> Assignment {
     put(&mut host, 70, on_green);
     let managers = [1, 2].map(|n| (NodeId(n.into()), ([192, 0, 2, n], 2377).into()));
     host.node = Some(NodeAssignment {
+        proxy: Default::default(),
         claimed: Default::default(),
         id: NodeId(1),
         role: Role::Worker,

@@ -43,7 +43,14 @@ fn cluster() -> Cluster {
     let hosts = [(NodeId(2), IngressHost { v4: Some(THERE), v6: None, tasks: 1, mesh: None })].into();
     cluster.ingress.insert(
         WEB,
-        IngressAssignment { former: Default::default(), ports, hosts, encrypted: false, own: Default::default() },
+        IngressAssignment {
+            routes: Default::default(),
+            former: Default::default(),
+            ports,
+            hosts,
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     cluster
 }

@@ -55,7 +55,14 @@ fn published(mut cluster: Cluster, hosts: &[u64]) -> Cluster {
     let hosts = hosts.iter().map(host).collect();
     cluster.ingress.insert(
         WEB,
-        IngressAssignment { former: Default::default(), ports, hosts, encrypted: false, own: Default::default() },
+        IngressAssignment {
+            routes: Default::default(),
+            former: Default::default(),
+            ports,
+            hosts,
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     cluster
 }

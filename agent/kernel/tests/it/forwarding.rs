@@ -191,6 +191,7 @@ async fn a_host_of_an_ipv4_cluster_forwards_no_ipv6_for_a_published_port() {
     cluster.ingress.insert(
         crate::fixture::cluster::WEB,
         IngressAssignment {
+            routes: Default::default(),
             former: Default::default(),
             ports,
             hosts: [(NodeId(2), other)].into(),

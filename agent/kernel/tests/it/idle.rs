@@ -42,7 +42,14 @@ fn ingress(mut cluster: Cluster, port: u16, hosts: &[(u64, Ipv4Addr)]) -> Cluste
         .collect();
     cluster.ingress.insert(
         WEB,
-        IngressAssignment { former: Default::default(), ports, hosts, encrypted: false, own: Default::default() },
+        IngressAssignment {
+            routes: Default::default(),
+            former: Default::default(),
+            ports,
+            hosts,
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     cluster
 }

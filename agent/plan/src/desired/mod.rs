@@ -29,7 +29,7 @@ use std::{
     net::IpAddr,
 };
 
-pub use ports::mesh_port;
+pub use ports::{mesh_port, route_target};
 pub use same::is_same_network;
 
 use crate::{

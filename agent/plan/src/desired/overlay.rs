@@ -33,6 +33,7 @@ pub(super) struct Inputs {
     here: Vec<(WorkloadId, Endpoint)>,
     vips: Vec<(ServiceId, Option<Ipv4Addr>, Option<Ipv6Addr>)>,
     ports: Shared<Vec<nft::Publication>>,
+    routed: std::collections::BTreeSet<std::net::SocketAddr>,
     /// The policy's rules. `None` unless the network enforces them.
     rules: Option<Rules>,
 }
@@ -47,6 +48,7 @@ impl Inputs {
             here: cx.on(id).map(|(task, endpoint)| (task, endpoint.clone())).collect(),
             vips: vips.map(|((_, service), s)| (*service, s.vip4, s.vip6)).collect(),
             ports: ports.sandboxes.get(&id).cloned().unwrap_or_default(),
+            routed: ports.routed.get(&id).cloned().unwrap_or_default(),
             rules: cx.network(id).filter(|it| it.policy == PolicyMode::Enforce).map(|_| Rules::of(cx, id)),
         }
     }
@@ -193,6 +195,7 @@ pub(super) fn namespace(
         leads: members.leads.clone(),
         here: inputs.here.iter().flat_map(|(_, endpoint)| endpoint.addresses()).collect(),
         ports: inputs.ports.to_vec(),
+        routed: Some((Transit::of(vni).host4.into(), inputs.routed.clone())).filter(|(_, to)| !to.is_empty()),
         masquerade: !network.internal,
         pools: network.subnets.iter().map(|s| s.net).collect(),
         alive: members.alive.clone(),

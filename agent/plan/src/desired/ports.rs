@@ -1,6 +1,7 @@
 //! Published ports: which port of the host leads to which container, and over which link.
 
 mod ingress;
+mod routes;
 
 use shoal_common::{
     LinkName, NetworkId, ServiceId, WorkloadId,
@@ -26,6 +27,7 @@ use crate::{
 };
 
 pub use ingress::mesh_port;
+pub use routes::route_target;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Ports {
@@ -41,7 +43,9 @@ pub(super) struct Ports {
     /// the container does, so they are in place before a rule of the host sends connections there.
     pub(super) sandboxes: BTreeMap<NetworkId, Shared<Vec<Publication>>>,
     /// The same rules, by their target: the port at the sandbox's end of the uplink.
-    entrances: BTreeMap<(NetworkId, Protocol, SocketAddr), u16>,
+    entrances: BTreeMap<(NetworkId, Way, SocketAddr), u16>,
+    /// The ports of containers on each overlay to which routes lead.
+    pub(super) routed: BTreeMap<NetworkId, BTreeSet<SocketAddr>>,
     taken: BTreeSet<(Protocol, SocketAddr)>,
     /// The ports at each address on this host to which the host's own rules lead.
     pub(super) targets: BTreeMap<IpAddr, BTreeSet<(Protocol, u16)>>,
@@ -80,7 +84,9 @@ impl Inputs {
         Self {
             ingress: ingress.clone(),
             containers: rows(cx, &cx.assignment.containers, |it| !it.ports.is_empty()),
-            tasks: rows(cx, &cx.assignment.tasks, |it| !it.ports.is_empty() || ingress.contains_key(&it.service)),
+            tasks: rows(cx, &cx.assignment.tasks, |it| {
+                !it.ports.is_empty() || !it.route_ports.is_empty() || ingress.contains_key(&it.service)
+            }),
             guests: rows(cx, &cx.assignment.guests, |it| !it.ports.is_empty()),
             closed: cx.host.closed.clone(),
             index: cx.node.mesh.map(|own| own.index),
@@ -100,7 +106,7 @@ pub(super) fn of(cx: &Context<'_>) -> Ports {
                 if is_wanted {
                     ports.publish(cx, id, port, is_v4);
                 } else {
-                    ports.inwards(cx, id, port.container_port, is_v4, port.protocol);
+                    ports.inwards(cx, id, port.container_port, is_v4, Way::Published(port.protocol));
                 }
             }
         }
@@ -115,12 +121,22 @@ pub(super) fn of(cx: &Context<'_>) -> Ports {
     for (transport, to) in targets_here(&ports.host, &ports.ingress) {
         ports.targets.entry(to.ip()).or_default().insert((transport, to.port()));
     }
+    for (id, task) in &cx.assignment.tasks {
+        ports.route(cx, *id, task);
+    }
     ports
 }
 
 /// The multiplier that turns a task's ID into a port offset in the sandbox. It is odd, so 65,536 consecutive tasks get
 /// different ports. It is large, so tasks with adjacent IDs and adjacent ports do not collide.
 const PORT_STRIDE: u16 = 40_503;
+
+/// How connections come to a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Way {
+    Published(Protocol),
+    Route,
+}
 
 /// A port of the host.
 #[derive(Clone, Copy)]
@@ -139,10 +155,12 @@ impl Ports {
     fn publish(&mut self, cx: &Context<'_>, id: WorkloadId, port: &PublishedPort, is_v4: bool) {
         let Some(host_ip) = host_ip(port, is_v4) else { return };
         let entry = Entry { transport: port.protocol, port: port.host_port };
-        let inwards = self.inwards(cx, id, port.container_port, is_v4, entry.transport);
+        let inwards = self.inwards(cx, id, port.container_port, is_v4, Way::Published(entry.transport));
         let behind = match &inwards {
             Some(inwards) => Some(inwards.to),
-            None => self.inwards(cx, id, port.container_port, !is_v4, entry.transport).map(|other| other.to),
+            None => {
+                self.inwards(cx, id, port.container_port, !is_v4, Way::Published(entry.transport)).map(|other| other.to)
+            }
         };
         let Some(behind) = behind else { return };
         let at = SocketAddr::new(host_ip.unwrap_or(unspecified(is_v4)), entry.port);
@@ -158,14 +176,7 @@ impl Ports {
         }
     }
 
-    fn inwards(
-        &mut self,
-        cx: &Context<'_>,
-        id: WorkloadId,
-        port: u16,
-        is_v4: bool,
-        transport: Protocol,
-    ) -> Option<LocalTarget> {
+    fn inwards(&mut self, cx: &Context<'_>, id: WorkloadId, port: u16, is_v4: bool, by: Way) -> Option<LocalTarget> {
         // Use only the network of the default route, because the answer must return the way that the request came.
         let way = cx.way_out(cx.local.get(&id)?, is_v4)?;
         let to = SocketAddr::new(way.own, port);
@@ -173,7 +184,7 @@ impl Ports {
             NetworkKind::Overlay { vni, .. } => {
                 let pair = Transit::of(*vni);
                 let transit = if is_v4 { pair.sandbox4.into() } else { pair.sandbox6.into() };
-                let to = self.by_sandbox(way.endpoint.network, transit, id, transport, to)?;
+                let to = self.by_sandbox(way.endpoint.network, transit, id, by, to)?;
                 LocalTarget { to, link: names::host_uplink(*vni) }
             }
             NetworkKind::Bridge(options) => LocalTarget { to, link: names::bridge_of(way.endpoint.network, options) },
@@ -200,18 +211,25 @@ impl Ports {
         network: NetworkId,
         transit: IpAddr,
         id: WorkloadId,
-        transport: Protocol,
+        by: Way,
         to: SocketAddr,
     ) -> Option<SocketAddr> {
-        if let Some(port) = self.entrances.get(&(network, transport, to)) {
+        if let Some(port) = self.entrances.get(&(network, by, to)) {
             return Some(SocketAddr::new(transit, *port));
         }
         // The port depends only on the container and its port. So connections keep their way when another container is
         // removed. Two containers collide about once in 65,000 times; then the second takes the next port.
-        let first = to.port().wrapping_add((id.0 as u16).wrapping_mul(PORT_STRIDE)).max(1);
+        let (transport, offset) = match by {
+            Way::Published(transport) => (transport, 0),
+            Way::Route => {
+                self.routed.entry(network).or_default().insert(to);
+                (Protocol::Tcp, 1 << 15)
+            }
+        };
+        let first = to.port().wrapping_add((id.0 as u16).wrapping_mul(PORT_STRIDE)).wrapping_add(offset).max(1);
         let mut candidates = (first..=u16::MAX).chain(1..first);
         let port = candidates.find(|port| self.taken.insert((transport, SocketAddr::new(transit, *port))))?;
-        self.entrances.insert((network, transport, to), port);
+        self.entrances.insert((network, by, to), port);
         self.sandboxes.entry(network).or_default().push(Publication { host_ip: Some(transit), transport, port, to });
         Some(SocketAddr::new(transit, port))
     }

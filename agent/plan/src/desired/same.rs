@@ -35,7 +35,7 @@ fn of_node(node: &NodeAssignment) -> impl PartialEq {
 }
 
 fn of_task(task: &TaskAssignment) -> impl PartialEq + '_ {
-    (task.service, &task.endpoints, &task.ports, task.desired == DesiredState::Running, serves(task))
+    (task.service, &task.endpoints, &task.ports, &task.route_ports, task.desired == DesiredState::Running, serves(task))
 }
 
 fn of_container(container: &ContainerAssignment) -> impl PartialEq + '_ {

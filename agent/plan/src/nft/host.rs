@@ -41,7 +41,8 @@ pub struct HostRules {
 }
 
 /// Connections to published ports whose answers would bypass this host, because the container takes the client for a
-/// neighbour. For each of the container's subnets, it has the targets on this host.
+/// neighbour. For each of the container's subnets, it has the targets on this host. The targets of routes are
+/// under `0.0.0.0/0`, because all of their connections are masqueraded.
 pub type Detours = BTreeMap<IpNet, BTreeSet<SocketAddr>>;
 
 /// Who may send VXLAN to the cluster's port, and for which network.
@@ -265,7 +266,9 @@ fn post(of: &HostRules) -> Vec<Rule> {
     let hosts = [v4, v6].into_iter().filter(|hosts| !hosts.is_empty());
     rules.extend(hosts.map(|hosts| rule([Match::Translated, Match::To(hosts)], Action::Masquerade)));
     rules.extend(of.detours.iter().map(|(subnet, to)| {
-        rule([Match::Translated, Match::FromNet(*subnet), Match::ToOneOf(to.clone())], Action::Masquerade)
+        let from = (subnet.prefix_len() > 0).then_some(Match::FromNet(*subnet));
+        let matches = [Match::Translated].into_iter().chain(from).chain([Match::ToOneOf(to.clone())]);
+        rule(Vec::from_iter(matches), Action::Masquerade)
     }));
     if let Some(mesh) = &of.mesh {
         let bridges = Some(of.which(|_| true)).filter(|these| !these.is_empty()).map(Interface::OneOf);

@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::LazyLock,
 };
 
@@ -82,6 +82,8 @@ pub struct Sandbox {
     pub here: BTreeSet<IpAddr>,
     /// Published ports of containers. Their connections arrive over the uplink, at its address in the sandbox.
     pub ports: Vec<Publication>,
+    /// The host's end of the uplink, and the ports of containers that proxies reach from there. They see the gateway instead.
+    pub routed: Option<(IpAddr, BTreeSet<SocketAddr>)>,
     /// Whether packets that leave over the uplink get the uplink's address.
     pub masquerade: bool,
     /// The network's subnets.
@@ -119,6 +121,12 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
         }
     }
     pre.extend(publish(&of.ports, false));
+    if let Some((host, to)) = &of.routed {
+        post.push(rule(
+            [Match::Translated, Match::From([*host].into()), Match::ToOneOf(to.clone())],
+            Action::Masquerade,
+        ));
+    }
     if of.masquerade {
         post.push(rule([Match::Out(Interface::Named(names::uplink().to_string()))], Action::Masquerade));
     }

@@ -272,6 +272,7 @@ fn ports_of_services_prefer_tasks_of_this_host() {
     far.ingress.insert(
         WEB,
         IngressAssignment {
+            routes: Default::default(),
             former: Default::default(),
             ports: ports.clone(),
             hosts: [host(2, 2), host(3, 1)].into(),
@@ -284,6 +285,7 @@ fn ports_of_services_prefer_tasks_of_this_host() {
     near.ingress.insert(
         WEB,
         IngressAssignment {
+            routes: Default::default(),
             former: Default::default(),
             ports,
             hosts: [host(1, 3), host(2, 2)].into(),

@@ -74,6 +74,7 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     far.ingress.insert(
         WEB,
         IngressAssignment {
+            routes: Default::default(),
             former: Default::default(),
             ports: ports.clone(),
             hosts: [host(2), host(3)].into(),
@@ -90,6 +91,7 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     near.ingress.insert(
         WEB,
         IngressAssignment {
+            routes: Default::default(),
             former: Default::default(),
             ports: ports.clone(),
             hosts: [host(1), host(2)].into(),
@@ -106,6 +108,7 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     four.ingress.insert(
         WEB,
         IngressAssignment {
+            routes: Default::default(),
             former: Default::default(),
             ports,
             hosts: [of_both(host(1)), of_both(host(2))].into(),
@@ -175,6 +178,7 @@ fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
         cluster.ingress.insert(
             WEB,
             IngressAssignment {
+                routes: Default::default(),
                 former: Default::default(),
                 ports: ports.clone(),
                 hosts: hosts.into_iter().collect(),

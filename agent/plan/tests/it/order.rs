@@ -144,6 +144,7 @@ fn clusters() -> impl Strategy<Value = [Cluster; 2]> {
         [(
             WEB,
             IngressAssignment {
+                routes: Default::default(),
                 former: Default::default(),
                 ports,
                 hosts: hosts.into_iter().map(host).collect(),
@@ -228,6 +229,7 @@ fn the_law_notices_a_missing_namespace() {
     let web = |last| Cluster::default().with(last, 1, WEB, &[BLUE]);
     let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
     let ingress = IngressAssignment {
+        routes: Default::default(),
         former: Default::default(),
         ports,
         hosts: BTreeMap::new(),

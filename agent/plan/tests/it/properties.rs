@@ -57,6 +57,7 @@ fn ingress() -> impl Strategy<Value = BTreeMap<ServiceId, IngressAssignment>> {
     let hosts = collection::vec((1u64..4, 1u32..3).prop_map(host), 0..3);
     let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
     let one = (hosts, any::<bool>()).prop_map(move |(hosts, encrypted)| IngressAssignment {
+        routes: Default::default(),
         former: Default::default(),
         ports: ports.clone(),
         hosts: hosts.into_iter().collect(),

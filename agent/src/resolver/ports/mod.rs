@@ -175,6 +175,19 @@ fn listen(listener: Listener, floats: bool, to: Vec<SocketAddr>) -> io::Result<O
     Ok(Open { to, listening, floats })
 }
 
+/// Listens at a TCP port for another process. `None` if the kernel lacks the address family. This call blocks.
+pub(crate) fn listening_socket(at: SocketAddr) -> Result<Option<Socket>, String> {
+    let listener = Listener { transport: Protocol::Tcp, at };
+    match socket(listener, false) {
+        Ok(socket) => Ok(Some(socket)),
+        Err(error) if error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT) => Ok(None),
+        Err(error) => Err(match owner::of(&[listener]).remove(&listener) {
+            Some(owner) => format!("{listener} is in use by {owner}"),
+            None => format!("cannot listen at {listener}: {error}"),
+        }),
+    }
+}
+
 fn socket(Listener { transport, at }: Listener, floats: bool) -> io::Result<Socket> {
     let (kind, protocol) = match transport {
         Protocol::Tcp => (Type::STREAM, socket2::Protocol::TCP),

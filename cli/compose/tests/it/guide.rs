@@ -11,7 +11,7 @@ const OF_A_SERVICE: &str = "services.*.";
 const EXTENSION: &str = "x-shoal-";
 
 /// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
-const EXTENSIONS: [(&str, &str); 13] = [
+const EXTENSIONS: [(&str, &str); 14] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
     ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
@@ -23,6 +23,7 @@ const EXTENSIONS: [(&str, &str); 13] = [
     ("rebalance", "[whether tasks move to hosts that become available](../services.md#rebalance)"),
     ("replace-after", "[how long a host may be silent before its tasks are replaced](../services.md), or `never`"),
     ("resolve-early", "[whether tasks have names before they are healthy](../services.md#clustered-applications)"),
+    ("routes", "[the names under which every host serves it over HTTPS](../routes.md)"),
     ("schedule", "[when a job runs](../services.md#scheduled-jobs-cron)"),
     ("uid", "the owner of the tmpfs"),
 ];

@@ -1,11 +1,11 @@
 //! `init`, `join`, `join-token`, `leave`, `backup`, `restore`, `cluster …`.
 
-use super::Format;
+use super::{Format, route::Acme};
 use crate::units::{duration, subnet};
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
 use shoal_common::{
-    Views,
+    Name, Views,
     node::{Availability, Role},
 };
 use std::{path::PathBuf, time::Duration};
@@ -30,14 +30,37 @@ pub enum Swarm {
 
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
-    /// Show which host to upgrade next, and whether it can be upgraded now
+    /// Install Shoal on servers over ssh, make them a cluster, and use it as the current context
+    Create(Create),
+    /// Upgrade all hosts over ssh, one at a time; or only show which one is next
     Upgrade(Upgrade),
     /// Change settings of the whole cluster
     Update(Update),
 }
 
 #[derive(Debug, Args)]
-#[group(required = true, multiple = true)]
+pub struct Create {
+    /// The name of the new context
+    pub name: Name,
+    #[command(flatten)]
+    pub servers: Servers,
+    #[command(flatten)]
+    pub acme: Acme,
+}
+
+/// The servers on which a command installs Shoal.
+#[derive(Debug, Args)]
+pub struct Servers {
+    /// The servers. The user must be root, or may use sudo without a password
+    #[arg(required = true, value_name = "ssh://[USER@]HOST[:PORT]")]
+    pub hosts: Vec<String>,
+    /// Shoal's Debian package; repeatable, once for each architecture (default: the servers have Shoal already)
+    #[arg(long, value_name = "FILE")]
+    pub package: Vec<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true)]
 pub struct Update {
     /// Also answer DNS queries in the naming schema of kubernetes, mesos or both, each with an optional domain:
     /// kubernetes=cluster.local,mesos=mesos. '' turns them off
@@ -49,6 +72,16 @@ pub struct Update {
     /// Number of ended tasks to keep for each slot, up to 100; the last one is always kept [default: 5]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..=100))]
     pub task_history_limit: Option<u32>,
+    #[command(flatten)]
+    pub acme: Acme,
+    /// Serve routes only on the hosts that meet this condition, such as node.labels.edge==true; repeatable. It replaces
+    /// the earlier conditions, and '' leaves none
+    #[arg(long, value_name = "CONSTRAINT")]
+    pub proxy_constraint: Vec<String>,
+    /// Believe the X-Forwarded-* headers of these senders, such as a load balancer; repeatable. It replaces the earlier
+    /// subnets, and '' leaves none
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    pub proxy_trust: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -70,6 +103,13 @@ pub struct Upgrade {
     /// Compare all hosts. The exit status is 0 if the next host may be upgraded now, and 5 if it has to wait
     #[arg(long)]
     pub check: bool,
+    /// Install this Debian package on each host, at the ssh address in its label shoal.ssh; repeatable, once for each
+    /// architecture
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["check", "format"])]
+    pub package: Vec<PathBuf>,
+    /// Do not ask before the last host, after which there may be no way back
+    #[arg(short, long, requires = "package")]
+    pub yes: bool,
     #[command(flatten)]
     pub format: Format,
 }

@@ -8,11 +8,12 @@ use super::Form;
 
 #[derive(Debug, Clone, Args)]
 pub struct Trace {
-    /// A task, a container, a service, or node:NAME
+    /// A task, a container, a service, or node:NAME; or, by itself, the URL of a route
+    #[arg(value_name = "FROM|URL")]
     pub from: String,
     /// A name, an address, or node:NAME; then :PORT, and /udp if it is not TCP
     #[arg(value_name = "TO[:PORT][/udp]")]
-    pub to: String,
+    pub to: Option<String>,
     /// Show for every hop the expected state, the actual state, and what happened to the packet
     #[arg(short, long)]
     pub verbose: bool,

@@ -16,6 +16,7 @@ pub mod node;
 pub mod pod;
 pub mod policy;
 pub mod registry;
+pub mod route;
 pub mod secret;
 pub mod service;
 pub mod stack;

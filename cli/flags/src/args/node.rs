@@ -11,6 +11,8 @@ pub enum Node {
     /// List hosts
     #[command(visible_alias = "list")]
     Ls(Rows),
+    /// Install Shoal on servers over ssh, and join them to the cluster
+    Add(Add),
     /// Show all details of hosts
     Inspect(Inspect),
     /// Turn workers into managers
@@ -24,6 +26,15 @@ pub enum Node {
     Rm(Rm),
     /// List the tasks of hosts
     Ps(Ps),
+}
+
+#[derive(Debug, Args)]
+pub struct Add {
+    #[command(flatten)]
+    pub servers: super::cluster::Servers,
+    /// Role of the new hosts: worker or manager
+    #[arg(long, default_value_t = Role::Worker)]
+    pub role: Role,
 }
 
 #[derive(Debug, Args)]

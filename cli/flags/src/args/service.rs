@@ -234,6 +234,10 @@ pub struct Create {
     /// such as '--name proxy envoy:1'; repeatable
     #[arg(long, value_name = "ARGUMENTS", value_parser = words, allow_hyphen_values = true)]
     pub sidecar: Vec<Words>,
+    /// Serve this name and path over HTTP and HTTPS on every host, from a port of the containers; or
+    /// host=…,path=…,port=…,protocol=h2c,cert=SECRET,weight=PERCENT; repeatable
+    #[arg(long, value_name = "HOST[/PATH]:PORT")]
+    pub route: Vec<shoal_common::route::Route>,
     #[command(flatten)]
     pub rules: policy::Rules,
     #[command(flatten)]
@@ -362,6 +366,12 @@ pub struct Update {
     /// Sidecar to remove: NAME; repeatable
     #[arg(long, value_name = "NAME")]
     pub sidecar_rm: Vec<String>,
+    /// Route to add, as for 'service create'; it replaces one with the same name and path; repeatable
+    #[arg(long, visible_alias = "route", value_name = "HOST[/PATH]:PORT")]
+    pub route_add: Vec<shoal_common::route::Route>,
+    /// Route to remove; repeatable
+    #[arg(long, value_name = "HOST[/PATH]")]
+    pub route_rm: Vec<String>,
     #[command(flatten)]
     pub rules: policy::RuleChanges,
     /// Replace all tasks, even if nothing has changed

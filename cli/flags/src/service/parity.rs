@@ -59,6 +59,12 @@ const SETTINGS: &[(&str, &str, &str, &[&str])] = &[
     ("--mount=type=volume,target=$", "volumes", r#"["$"]"#, &["/data"]),
     ("--allow-from=$", "x-shoal-allow-from", r#"["$"]"#, &["proxy", "other_web:80", "dns:53/udp"]),
     ("--allow-to=$", "x-shoal-allow-to", r#"["$"]"#, &["0.0.0.0/0", "192.0.2.7:443", "[2001:db8::1]:53/udp"]),
+    (
+        "--route=$",
+        "x-shoal-routes",
+        r#"["$"]"#,
+        &["A.test/api/:80", "host=a.test,port=9,protocol=h2c,cert=key,weight=5"],
+    ),
     ("--resolve-early=$", "x-shoal-resolve-early", "$", &["true", "false"]),
 ];
 const TEXTS: &[&str] = &["", "b c", "{{upstreams 80}}"];

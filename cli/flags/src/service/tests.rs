@@ -328,3 +328,12 @@ fn rules_are_added_and_removed_in_any_spelling() {
     let refusal = updated(spec, "--allow-from-rm web").unwrap_err();
     assert_eq!(refusal.message, "allow-from-rm: the service has no rule web");
 }
+
+#[test]
+fn a_route_is_replaced_and_removed_by_its_name_and_path() {
+    let spec = created("--name web --route a.test:80 --route a.test/api:81 web").unwrap();
+    let routes = |flags| updated(spec.clone(), flags).map(|it| it.routes.join(" ")).map_err(|it| it.message);
+    assert_eq!(routes("--route a.test:90").unwrap(), "a.test/api:81 a.test:90");
+    assert_eq!(routes("--route-rm A.test/api/ --route-rm a.test:80").unwrap(), "");
+    assert_eq!(routes("--route-rm b.test").unwrap_err(), "route-rm: the service has no route b.test");
+}

@@ -39,8 +39,13 @@ impl LogOptions {
             // The container has never run, so there is no output.
             return Ok(stream::empty().boxed());
         }
-        let request =
-            pb::TaskLogsRequest { task: of.id, follow: self.follow, tail: self.tail, since_ms: self.since_ms };
+        let request = pb::TaskLogsRequest {
+            access: Default::default(),
+            task: of.id,
+            follow: self.follow,
+            tail: self.tail,
+            since_ms: self.since_ms,
+        };
         let is_unstarted = of.status.as_ref().is_some_and(|status| status.unstarted);
         let lines = match client.containers(Some(of.node)).container_logs(request).await {
             // The container's first start has failed, so it has no log.

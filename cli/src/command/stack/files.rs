@@ -104,7 +104,7 @@ impl StackFiles {
             .map_err(|why| Failure::usage(format!("{}; give the stack a name with -p", why.at("project"))))?;
         let mut stack = loaded.project.clone().in_stack(name).map_err(failed)?;
         let shoal_compose::Project { services, secrets, configs, .. } = &mut stack.project;
-        secrets.retain(|name, _| services.values().flat_map(|it| &it.secrets).any(|it| it.source.value == *name));
+        secrets.retain(|name, _| services.values().any(|service| service.uses_secret(name)));
         configs.retain(|name, _| services.values().flat_map(|it| &it.configs).any(|it| it.source.value == *name));
         let (request, notes) = deployment(&loaded, &stack, &|file| self.content(file)).map_err(failed)?;
         self.note(&[&loaded.notes[..], &stack.notes, &notes].concat())?;

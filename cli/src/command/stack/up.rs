@@ -26,7 +26,7 @@ use super::{
     files::StackFiles,
 };
 use crate::{
-    command::{builder::Builder, upload::send},
+    command::{builder::Builder, route, upload::send},
     connection::Connection,
     failure::Failure,
     out,
@@ -76,12 +76,14 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     let deployed = deployed.into_inner().services;
     let is_as_before =
         deployed.iter().all(|now| present.iter().any(|was| (was.id, was.version) == (now.id, now.version)));
+    let routes = route::of_services(&client, &deployed, !a.wait.detach).await?;
     let how = if a.wait.detach { "deployed" } else { "up" };
     out::line(format!(
         "stack {stack} is {how}{}",
         if is_as_before { ", and no service is new or different" } else { "" }
     ))?;
     hosts.published(&deployed).iter().try_for_each(out::line)?;
+    route::print_urls(&routes)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -15,7 +15,7 @@ const MAX_RULES = 6;
  * @param {State} state
  * @param {Overview} overview
  */
-export function stacksPage({ route }, { Services }) {
+export function stacksPage({ route }, { Services, Routes }) {
   const found = selectServices(Services, route.filter);
   const stacks = new Set(Services.map((service) => service.Stack).filter(Boolean));
   const cards = [...groupBy(found.slice(0, MAX_ROWS), (service) => service.Stack)].map(([stack, services]) =>
@@ -34,6 +34,7 @@ export function stacksPage({ route }, { Services }) {
   const summary = facts(count(stacks.size, 'stack'), count(Services.length, 'service'));
   return [
     heading('Stacks', summary, filterBox(route, 'Filter services')),
+    routesCard(Routes.filter(({ Service }) => found.some(({ Name }) => Name === Service))),
     ...cards,
     found.length === 0 && card('', note('No services.')),
     omitted(found.length, MAX_ROWS),
@@ -65,9 +66,22 @@ export function servicePage(state, overview) {
     heading(service.Name, summary, filterBox(route, 'Filter tasks')),
     h('div.card.details', {}, details),
     findingsCard(overview, (finding) => finding.Object === service.Name),
+    routesCard(overview.Routes.filter(({ Service }) => Service === service.Name)),
     // The logs of a chosen task come first, so that they are in view.
     ...(route.task ? [logs, tasks] : [tasks, logs]),
   ];
+}
+
+/** @param {RouteSummary[]} routes */
+function routesCard(routes) {
+  const rows = table(routes.slice(0, MAX_ROWS), (it) => `${it.Route} ${it.Service}`, {
+    Route: (it) => h('b', {}, it.Route),
+    Service: (it) => link({ page: 'service', name: it.Service }, `${it.Service}:${it.Port}`),
+    Share: (it) => `${it.Weight} %`,
+    Tasks: (it) => String(it.Tasks),
+    Certificate: (it) => it.Error || (it.IsPending ? 'being ordered' : it.Certificate),
+  });
+  return routes.length > 0 && card('Routes', rows, omitted(routes.length, MAX_ROWS));
 }
 
 /** @param {Service} service */

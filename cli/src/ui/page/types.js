@@ -13,6 +13,7 @@
  * @property {Path[]} Paths
  * @property {Finding[]} Findings
  * @property {FloatingAddress[]} Addresses
+ * @property {RouteSummary[]} Routes
  * @property {number} AllFindings
  * @property {number} AllTasks
  */
@@ -88,6 +89,19 @@
  * @property {Hop[]} Hops
  * @property {Backend[]} Backends
  * @property {number} Untried
+ */
+
+/**
+ * One route of one service.
+ * @typedef {object} RouteSummary
+ * @property {string} Route
+ * @property {string} Service
+ * @property {number} Port
+ * @property {number} Weight
+ * @property {number} Tasks
+ * @property {string} Certificate
+ * @property {boolean} IsPending
+ * @property {string} Error
  */
 
 /** @typedef {{Address: string, Service: string, Holder: string, Standby: string}} FloatingAddress */

@@ -48,6 +48,9 @@ const OPTIONS: [&str; 3] = [
 /// its input does.
 const WITHOUT_SIGNALS: &str = r#"command -v ssh >/dev/null || { echo 'ssh is not installed here' >&2; exit 255; }; trap '' HUP INT QUIT TERM; exec ssh "$@""#;
 
+/// Runs the words that follow as root. The login shell only has to understand single quotes.
+const AS_ROOT: &str = r#"sh -c 'set -- env "SSH_CONNECTION=$SSH_CONNECTION" "$@"; [ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"' sh"#;
+
 /// `[USER@]HOST[:PORT][/SOCKET]`. No part can be taken for an option by ssh, or means anything to a shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destination {
@@ -55,6 +58,8 @@ pub struct Destination {
     host: String,
     port: Option<NonZeroU16>,
     socket: Option<String>,
+    /// Whether commands run as root there, through sudo if need be.
+    is_root: bool,
 }
 
 /// Why ssh gave no connection. The messages of ssh and of the remote command have been shown already.
@@ -98,6 +103,19 @@ impl Error {
 type Stream = Join<BufReader<ChildStdout>, ChildStdin>;
 
 impl Destination {
+    pub(crate) fn as_root(&self) -> Self {
+        Self { is_root: true, ..self.clone() }
+    }
+
+    /// The ssh that has the remote shell run this line.
+    pub(crate) async fn command(&self, line: &str, attendance: Attendance) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.args((!self.has_own_timeout(attendance).await).then_some(CONNECT_TIMEOUT))
+            .args(self.login(attendance))
+            .arg(line);
+        ssh
+    }
+
     pub(super) async fn connect(&self, attendance: Attendance) -> Result<Client, Error> {
         // Open the first stream here: tonic would hide the cause of a failure.
         let (mut first, to) = (Some(self.open(attendance).await?), self.clone());
@@ -151,13 +169,20 @@ impl Destination {
     }
 
     fn arguments(&self, attendance: Attendance) -> Vec<String> {
+        let mut words = self.login(attendance);
+        words.extend(["shoal", "dial-stdio"].map(str::to_owned));
+        words.extend(self.socket.iter().map(|socket| format!("--host={socket}")));
+        words
+    }
+
+    /// The arguments before the remote command.
+    fn login(&self, attendance: Attendance) -> Vec<String> {
         let batch = matches!(attendance, Attendance::Unattended).then_some("BatchMode=yes");
         let mut words = vec!["-T".to_owned()];
         words.extend(OPTIONS.into_iter().chain(batch).map(|option| format!("-o{option}")));
         words.extend(self.user.iter().map(|user| format!("-l{user}")));
         words.extend(self.port.map(|port| format!("-p{port}")));
-        words.extend(["--", &self.host, "shoal", "dial-stdio"].map(str::to_owned));
-        words.extend(self.socket.iter().map(|socket| format!("--host={socket}")));
+        words.extend(["--", &self.host].into_iter().chain(self.is_root.then_some(AS_ROOT)).map(str::to_owned));
         words
     }
 }
@@ -209,7 +234,13 @@ impl FromStr for Destination {
         if socket.is_some_and(|socket| !is_plain(socket, "/")) {
             return Err("expected the path of a socket, of letters, digits and ._-/".to_owned());
         }
-        Ok(Self { user: user.map(str::to_owned), host: host.to_owned(), port, socket: socket.map(str::to_owned) })
+        Ok(Self {
+            user: user.map(str::to_owned),
+            host: host.to_owned(),
+            port,
+            socket: socket.map(str::to_owned),
+            is_root: false,
+        })
     }
 }
 

@@ -21,6 +21,7 @@ pub struct ServiceSpec {
     pub allow_from: Vec<String>,
     pub allow_to: Vec<String>,
     pub resolve_early: bool,
+    pub routes: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -320,6 +321,7 @@ impl From<pb::ServiceSpec> for ServiceSpec {
             allow_from: spec.allow_from,
             allow_to: spec.allow_to,
             resolve_early: spec.resolve_early,
+            routes: spec.routes,
         }
     }
 }

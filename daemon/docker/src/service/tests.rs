@@ -61,6 +61,7 @@ fn web() -> pb::Service {
         allow_from: Default::default(),
         allow_to: Default::default(),
         resolve_early: false,
+        routes: Vec::new(),
     };
     pb::Service {
         id: 12,
@@ -110,7 +111,7 @@ fn inspect_has_dockers_shape_and_our_own_fields() {
         "CreatedAt": "1970-01-01T00:00:01.000Z",
         "UpdatedAt": "1970-01-01T00:00:02.000Z",
         "Spec": {
-            "AllowFrom": [], "AllowTo": [], "ResolveEarly": false,
+            "AllowFrom": [], "AllowTo": [], "ResolveEarly": false, "Routes": [],
             "Name": "web",
             "Labels": { "a": "1" },
             "TaskTemplate": {

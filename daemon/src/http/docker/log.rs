@@ -177,7 +177,7 @@ impl Engine {
             return Ok(wanted.reply(stream::empty().boxed(), version));
         }
         let LogOptions { follow, tail, since_ms, .. } = wanted;
-        let request = pb::TaskLogsRequest { task: found.id, follow, tail, since_ms };
+        let request = pb::TaskLogsRequest { access: Default::default(), task: found.id, follow, tail, since_ms };
         let replies = self.client.containers(Some(found.node)).container_logs(request).await?.into_inner();
         let line = |reply: pb::TaskLogsReply| Line {
             time_ms: reply.time_ms,

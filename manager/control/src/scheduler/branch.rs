@@ -14,13 +14,13 @@ use shoal_common::{
 };
 use shoal_state::Node;
 
-use super::{choice::Choice, filter};
+use super::choice::Choice;
 
 /// The values of a node, one for each preference. `None` if it lacks the label.
 pub(crate) type Path = Vec<Option<String>>;
 
 pub(crate) fn path(node: &Node, placement: &Placement) -> Path {
-    let value = |preference: &Preference| Some(filter::value_of(&preference.spread, node)?.into_owned());
+    let value = |preference: &Preference| Some(node.value_of(&preference.spread)?.into_owned());
     placement.preferences.iter().map(value).collect()
 }
 

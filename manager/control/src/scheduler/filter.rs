@@ -1,14 +1,12 @@
 //! The rules for the nodes on which a task may run, each with its refusal.
 
-use std::borrow::Cow;
-
 use shoal_common::{
     Level, NetworkId,
     limits::TASKS_PER_HOST_MAX,
     network::Driver,
     node::{Availability, Liveness},
     port::Protocol,
-    service::{Constraint, ConstraintKey, Mount, Placement, ServiceSpec},
+    service::{Mount, Placement, ServiceSpec},
 };
 use shoal_state::{Node, State};
 
@@ -119,44 +117,5 @@ pub(crate) fn check_paths(state: &State, node: &Node, spec: &ServiceSpec) -> Res
 
 /// The first constraint that the node does not meet.
 pub(crate) fn unmet(node: &Node, placement: &Placement) -> Option<usize> {
-    placement.constraints.iter().position(|constraint| !is_met(constraint, node))
-}
-
-/// Whether the node meets the constraint. A missing label differs from every value. As in Swarm, case is ignored.
-fn is_met(constraint: &Constraint, node: &Node) -> bool {
-    let value = match constraint.key {
-        ConstraintKey::PlatformArch => arch(&constraint.value),
-        ConstraintKey::NodeId
-        | ConstraintKey::Hostname
-        | ConstraintKey::Role
-        | ConstraintKey::PlatformOs
-        | ConstraintKey::Label(_) => &constraint.value,
-    };
-    let same = value_of(&constraint.key, node).is_some_and(|own| lower(&own).eq(lower(value)));
-    same == constraint.equal
-}
-
-fn lower(text: &str) -> impl Iterator<Item = char> {
-    text.chars().flat_map(char::to_lowercase)
-}
-
-/// The node's value for the key, or `None` if it lacks the label.
-pub(crate) fn value_of<'n>(key: &ConstraintKey, node: &'n Node) -> Option<Cow<'n, str>> {
-    Some(match key {
-        ConstraintKey::NodeId => node.id.to_string().into(),
-        ConstraintKey::Hostname => node.description.hostname.as_str().into(),
-        ConstraintKey::Role => node.role.to_string().into(),
-        ConstraintKey::PlatformOs => node.description.os.as_str().into(),
-        ConstraintKey::PlatformArch => arch(&node.description.arch).into(),
-        ConstraintKey::Label(label) => node.labels.get(label)?.as_str().into(),
-    })
-}
-
-/// Images and Go say `amd64` where the kernel says `x86_64`.
-fn arch(name: &str) -> &str {
-    match name {
-        "amd64" => "x86_64",
-        "arm64" => "aarch64",
-        other => other,
-    }
+    placement.constraints.iter().position(|constraint| !node.meets(constraint))
 }

@@ -378,6 +378,7 @@ fn report(task: &Task, state: TaskState) -> TaskReport {
 /// Without networks, so that only the subject of a test can refuse a task.
 pub fn spec(name: &str, replicas: u32) -> ServiceSpec {
     ServiceSpec {
+        routes: Default::default(),
         name: name.parse().unwrap(),
         labels: Labels::new(),
         mode: Mode::Replicated { replicas },

@@ -4,6 +4,8 @@
 //! 2. [`Route::to`] predicts from the state which hosts and backends the packets should reach.
 //! 3. The manager has these hosts send and capture the packets. The result is the [`Evidence`].
 //! 4. [`judge()`] compares the evidence with the hops of the route, and returns a [`Verdict`].
+//!
+//! The trace of a [`url`] follows requests through the hosts' proxies instead.
 
 mod destination;
 mod end;
@@ -13,6 +15,7 @@ mod judge;
 pub mod name;
 mod policy;
 mod route;
+pub mod url;
 mod verdict;
 
 pub use destination::{Destination, Target};

@@ -2,6 +2,7 @@
 
 mod snapshot;
 mod trace;
+mod url;
 
 use shoal_common::user::Principal;
 use shoal_diagnosis::{ClusterSnapshot, findings, overview};
@@ -78,7 +79,11 @@ impl diagnosis_server::Diagnosis for Diagnosis {
     async fn trace(&self, request: Request<pb::TraceRequest>) -> Answer<pb::TraceReply> {
         let manager = self.handle.manager_once_known().await?;
         let caller = Caller::user(&manager, &request);
-        Ok(Response::new(trace::trace(&manager, caller, request.into_inner()).await?))
+        let asked = request.into_inner();
+        Ok(Response::new(match asked.to.is_empty() {
+            true => url::trace(&manager, caller, &asked.from).await?,
+            false => trace::trace(&manager, caller, asked).await?,
+        }))
     }
 
     async fn list_findings(&self, request: Request<pb::ListFindingsRequest>) -> Answer<pb::ListFindingsReply> {

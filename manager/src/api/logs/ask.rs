@@ -27,22 +27,15 @@ type Connecting = Shared<BoxFuture<'static, Result<Channel, String>>>;
 /// The hosts with logs, and what to request from them.
 pub(super) struct Hosts {
     credentials: Credentials,
-    follow: bool,
-    tail: Option<u32>,
-    since_ms: u64,
+    /// The request to each host, apart from its task.
+    request: pb::TaskLogsRequest,
     /// The newest connection to each host, and its number of streams.
     connections: BTreeMap<NodeId, (usize, Connecting)>,
 }
 
 impl Hosts {
-    pub(super) fn new(credentials: Credentials, asked: &pb::ServiceLogsRequest) -> Self {
-        Self {
-            credentials,
-            follow: asked.follow,
-            tail: asked.tail,
-            since_ms: asked.since_ms,
-            connections: BTreeMap::new(),
-        }
+    pub(super) fn new(credentials: Credentials, request: pb::TaskLogsRequest) -> Self {
+        Self { credentials, request, connections: BTreeMap::new() }
     }
 
     /// The lines of the task, oldest first; with `heard`, only those after that time. The host is asked when the stream
@@ -56,9 +49,8 @@ impl Hosts {
         let connecting = self.connection(source.node, addr);
         let request = pb::TaskLogsRequest {
             task: source.task.0,
-            follow: self.follow,
-            tail: self.tail,
-            since_ms: heard.map_or(self.since_ms, |at| at.saturating_add(1)),
+            since_ms: heard.map_or(self.request.since_ms, |at| at.saturating_add(1)),
+            ..self.request.clone()
         };
         let lines = async move {
             match open(connecting, request).await {
@@ -72,12 +64,12 @@ impl Hosts {
 
     /// From now on, requests all lines and not only the last ones.
     pub(super) fn without_tail(&mut self) {
-        self.tail = None;
+        self.request.tail = None;
     }
 
     fn connection(&mut self, node: NodeId, addr: SocketAddr) -> Connecting {
         if let Some((streams, connecting)) = self.connections.get_mut(&node)
-            && (self.follow || *streams < MERGED_PER_CONNECTION)
+            && (self.request.follow || *streams < MERGED_PER_CONNECTION)
             && !matches!(connecting.peek(), Some(Err(_)))
         {
             *streams += 1;

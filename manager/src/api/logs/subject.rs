@@ -1,7 +1,7 @@
-//! The subject of a log request: the containers of a service or of one task, or their sidecars.
+//! The subject of a log request: the containers of a service or of one task, their sidecars, or the proxies.
 
 use shoal_common::{
-    Level, Name, NodeId, ServiceId, TaskId,
+    Level, Name, NodeId, ServiceId, TaskId, WorkloadId,
     node::Liveness,
     task::{Slot, TaskState},
 };
@@ -27,12 +27,13 @@ enum Of {
         slot: Slot,
     },
     Task(TaskId),
+    Proxies,
 }
 
 /// A container that may have written something, and its host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Source {
-    /// The container's id, which is that of the task or of a sidecar.
+    /// The container's id, which is that of the task or of a sidecar. A proxy has the number of its node.
     pub(super) task: TaskId,
     pub(super) name: String,
     pub(super) node: NodeId,
@@ -43,6 +44,10 @@ pub(super) struct Source {
 }
 
 impl Subject {
+    pub(super) fn proxies() -> Self {
+        Self { of: Of::Proxies, sidecar: String::new() }
+    }
+
     pub(super) fn find(state: &State, name: &str, sidecar: &str) -> Result<Self, Rejection> {
         let found = Self { of: Of::find(state, name)?, sidecar: sidecar.to_owned() };
         let has_it = |task: &&Task| task.sidecars().any(|(_, s)| s.name.as_str() == sidecar);
@@ -55,6 +60,12 @@ impl Subject {
     /// The containers whose logs to read, oldest first. With `early`, the list also has containers that may not exist
     /// yet, such as the sidecars of a task that is still starting.
     pub(super) fn sources(&self, state: &State, early: bool) -> Vec<Source> {
+        if self.of == Of::Proxies {
+            return state
+                .proxy_hosts()
+                .map(|it| on_host(state, it.id, WorkloadId(it.id.0), "proxy".to_owned()))
+                .collect();
+        }
         let begins = |task: &Task| matches!(task.status.state, TaskState::Preparing | TaskState::Starting);
         // A task counts as starting until its first health check passes, so it may already have a log. Below `PULLS_FIRST`, a
         // host does not wait for the container of a followed task, so asking too early would lose the log.
@@ -78,6 +89,7 @@ impl Subject {
         match &self.of {
             Of::Service(service) | Of::Slot { service, .. } => state.services.contains_key(service),
             Of::Task(id) => state.tasks.get(id).is_some_and(|t| !has_started(t) && t.is_live()),
+            Of::Proxies => true,
         }
     }
 }
@@ -101,20 +113,24 @@ impl Of {
             Self::Service(id) => state.tasks_of_service(*id).collect(),
             Self::Slot { service, slot, .. } => state.tasks_of_service(*service).filter(|t| t.slot == *slot).collect(),
             Self::Task(id) => state.tasks.get(id).map(AsRef::as_ref).into_iter().collect(),
+            Self::Proxies => Vec::new(),
         }
     }
 }
 
 fn source(state: &State, task: &Task) -> Option<Source> {
-    let node = task.node?;
-    Some(Source {
-        task: task.id,
-        name: task.name(),
+    Some(on_host(state, task.node?, task.id, task.name()))
+}
+
+fn on_host(state: &State, node: NodeId, task: TaskId, name: String) -> Source {
+    Source {
+        task,
+        name,
         node,
         host_name: view::host_name(state, Some(node)),
         addr: state.nodes.get(&node).map(|n| n.description.control_addr),
         is_down: state.nodes.get(&node).is_some_and(|n| n.liveness == Liveness::Down),
-    })
+    }
 }
 
 /// Whether the host has reported that the process runs or ran. Before that there may be no container to read from.

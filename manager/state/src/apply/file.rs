@@ -122,7 +122,9 @@ impl State {
             let key = (kind, name.clone());
             let is_needed = |service: &&Service| {
                 let former = self.wanted_versions(service).into_iter().filter_map(|version| service.spec_at(version));
+                let mut certificates = service.spec.routes.iter().filter_map(|route| route.certificate.as_ref());
                 former.chain([&service.spec]).any(|spec| mounts(spec, &key))
+                    || (kind == FileKind::Secret && certificates.any(|secret| secret == name))
             };
             let users: Vec<&str> = self.services.values().filter(is_needed).map(|it| it.spec.name.as_str()).collect();
             if !users.is_empty() {

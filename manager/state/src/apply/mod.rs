@@ -20,6 +20,7 @@ mod reach;
 mod registry;
 mod report;
 mod restart;
+mod route;
 mod service;
 mod shared;
 mod silence;
@@ -62,6 +63,7 @@ impl State {
             *self = before;
         } else {
             self.remove_leaving(entry);
+            self.settle_route_ports(&before, entry);
             self.settle_owners(&before, proposal.by.map(|by| before.rights(by.principal)));
             self.note_changes(&before, index);
             self.note_events(&before, entry, record.clone());
@@ -86,6 +88,7 @@ impl State {
         let reply = self.execute(entry, &before.with_uploads(&proposal.command))?;
         self.follow_stack_labels(entry, &proposal.command, &reply);
         self.pass_names(before)?;
+        self.settle_names(before, entry, &proposal.command)?;
         if self.level >= Level::CONFINES_TEAMS {
             rights.map_or(Ok(()), |rights| rights.permit_effect(self, entry.at))?;
             self.own_defined_volumes(before, &proposal.command, rights)?;
@@ -164,6 +167,7 @@ impl State {
             Command::GrantLogin { repositories, stacks, revokes } => self.grant_login(repositories, stacks, *revokes),
             Command::SetQuota { stacks, limits } => self.set_quota(stacks, limits),
             Command::ChangeData { change } => self.change_data(entry, change),
+            Command::ChangeRoutes { change } => self.change_routes(entry, change),
             Command::ChangeUploads { change } => self.change_uploads(entry, change),
             Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
             Command::ReportPaths { reports } => self.note_paths(reports),

@@ -1,9 +1,10 @@
 //! Ports of hosts: which are taken, by what, and which ones a new container, task or service gets.
 
 use shoal_common::{
-    Invalid, NodeId,
+    Invalid, NodeId, ServiceId,
     container::{PortSpec, PublishedPort},
     port::Binding,
+    route::{HTTP_PORT, HTTPS_PORT},
     service::{IngressPort, Protocol, Publish, PublishMode, ServiceSpec},
     task::Endpoint,
 };
@@ -49,7 +50,7 @@ impl Taken {
 }
 
 impl State {
-    /// The services that every host publishes ports for.
+    /// The services that every host publishes ports for, and those with routes.
     pub fn publishing(&self) -> impl Iterator<Item = &Service> {
         self.publishing.iter().filter_map(|id| self.services.get(id))
     }
@@ -171,9 +172,9 @@ impl State {
     }
 
     pub(super) fn note_publishing(&mut self, service: &Service) {
-        match service.all_ingress().next() {
-            None => drop(self.publishing.remove(&service.id)),
-            Some(_) => drop(self.publishing.insert(service.id)),
+        match service.is_published() {
+            false => drop(self.publishing.remove(&service.id)),
+            true => drop(self.publishing.insert(service.id)),
         }
     }
 
@@ -194,7 +195,40 @@ impl State {
         let own = self.own_ports(self.nodes.get(&node).into_iter());
         let guests = self.guests_of_node(node).flat_map(ports_of_guest);
         let services = self.publishing().flat_map(|service| ports_of_service(service, service.all_ingress()));
-        containers.chain(tasks).chain(guests).chain(services).chain(own).collect()
+        containers.chain(tasks).chain(guests).chain(services).chain(own).chain(self.proxy_ports(None)).collect()
+    }
+
+    pub(super) fn tcp_ports_on(&self, node: NodeId) -> BTreeSet<u16> {
+        let taken = self.taken_on(node, |_| false).0.into_keys();
+        taken.filter(|(protocol, _)| *protocol == Protocol::Tcp).map(|(_, port)| port).collect()
+    }
+
+    /// The ports of the proxies, if a service other than `besides` has a route.
+    fn proxy_ports(&self, besides: Option<ServiceId>) -> impl Iterator<Item = (PublishedPort, String)> {
+        let routed = self.routed().find(|service| Some(service.id) != besides);
+        let holder = routed.map(|service| format!("the proxy, for the routes of service {}", service.spec.name));
+        holder.into_iter().flat_map(|holder| [HTTP_PORT, HTTPS_PORT].map(|port| (tcp(port), holder.clone())))
+    }
+
+    /// Refuses a service whose tasks would take a port of the proxies on their hosts.
+    pub(super) fn check_host_ports(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
+        let taken: Taken = self.proxy_ports(None).collect();
+        let held = on_hosts(spec).find_map(|(port, _)| Some((port.host_port, taken.holder(&port)?.to_string())));
+        held.map_or(Ok(()), |(port, holder)| Err(Rejection::PortTaken { port: format!("{port}/tcp"), holder }))
+    }
+
+    /// Refuses a service with routes if it has a port of the proxies. With the cluster's first route, nothing else may have
+    /// one either.
+    pub(super) fn check_proxy_ports(&self, id: ServiceId, spec: &ServiceSpec, is_first: bool) -> Result<(), Rejection> {
+        let own = spec.publish.iter().filter_map(|it| Some(publish_at(it, it.host_ip, it.published?)));
+        let mut taken: Taken = own.map(|port| (port, format!("service {}", spec.name))).collect();
+        if is_first {
+            self.held_anywhere(id, spec).for_each(|(port, holder)| taken.add(port, holder));
+        }
+        let held = [HTTP_PORT, HTTPS_PORT].into_iter().find_map(|port| Some((port, taken.holder(&tcp(port))?)));
+        held.map_or(Ok(()), |(port, holder)| {
+            Err(Rejection::PortTaken { port: format!("{port}/tcp"), holder: format!("{holder}, and routes need it") })
+        })
     }
 
     /// The ports on which Shoal itself listens on these hosts: for other hosts, for VXLAN, and for tunnels if there are
@@ -216,19 +250,40 @@ impl State {
 
     /// The ports, on any host, that an ingress port of this service must not clash with.
     fn taken_anywhere(&self, service: &Service) -> Taken {
-        let others = self.publishing().filter(|other| other.id != service.id);
+        let routed = self
+            .tasks
+            .values()
+            .flat_map(|t| t.route_ports.values().map(|port| (tcp(*port), format!("task {}", t.name()))));
+        let of_routes = routed.chain(self.proxy_ports(Some(service.id)));
+        self.held_anywhere(service.id, &service.spec).chain(of_routes).collect()
+    }
+
+    /// The published ports on any host, except the ingress ports of this service.
+    fn held_anywhere<'s>(
+        &'s self,
+        id: ServiceId,
+        spec: &'s ServiceSpec,
+    ) -> impl Iterator<Item = (PublishedPort, String)> {
+        let others = self.publishing().filter(move |other| other.id != id);
         let others = others.flat_map(|other| ports_of_service(other, other.ingress.iter()));
         let containers = self.containers.values().flat_map(|c| ports_of_container(c));
-        let services = self.services.values().filter(|other| other.id != service.id).map(|other| &other.spec);
-        let on_hosts = services.chain([&service.spec]).flat_map(|spec| {
-            let named = spec.published(PublishMode::Host).filter_map(|p| Some(publish_at(p, p.host_ip, p.published?)));
-            named.map(|port| (port, format!("service {}", spec.name)))
-        });
+        let specs = self.services.values().filter(move |other| other.id != id).map(|other| &other.spec);
+        let on_hosts = specs.chain([spec]).flat_map(on_hosts);
         let tasks = self.tasks.values().flat_map(|t| t.ports.iter().map(|p| (*p, format!("task {}", t.name()))));
         let own = self.own_ports(self.nodes.values());
         let guests = self.guests.values().flat_map(ports_of_guest);
-        others.chain(containers).chain(guests).chain(on_hosts).chain(tasks).chain(own).collect()
+        others.chain(containers).chain(guests).chain(on_hosts).chain(tasks).chain(own)
     }
+}
+
+/// The ports that a spec names for the hosts of its tasks.
+fn on_hosts(spec: &ServiceSpec) -> impl Iterator<Item = (PublishedPort, String)> {
+    let named = spec.published(PublishMode::Host).filter_map(|p| Some(publish_at(p, p.host_ip, p.published?)));
+    named.map(|port| (port, format!("service {}", spec.name)))
+}
+
+fn tcp(host_port: u16) -> PublishedPort {
+    PublishedPort { host_ip: None, host_port, container_port: 0, protocol: Protocol::Tcp }
 }
 
 /// The ports that a task names by their number, whoever has them now.

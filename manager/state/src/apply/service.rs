@@ -85,6 +85,9 @@ impl State {
         let spec = self.with_versions(spec)?;
         let spec = &*spec;
         self.check_service(spec)?;
+        if rollback && old.routes != spec.routes {
+            self.check_routes(self, id, spec)?;
+        }
         let before = service.clone();
         if old.needs_new_tasks(spec) {
             let live = self.version_of_live_tasks(&before, spec);
@@ -236,6 +239,7 @@ impl State {
             return Err(Invalid::new("image", "", "the name of an image").into());
         }
         self.check_networks(spec)?;
+        self.check_route_targets(spec)?;
         self.check_publish(spec)
     }
 }

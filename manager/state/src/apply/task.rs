@@ -193,6 +193,7 @@ impl State {
             status: TaskStatus { state: TaskState::Pending, since: entry.at, message: String::new(), exit_code: None },
             endpoints: Vec::new(),
             ports: Vec::new(),
+            route_ports: Default::default(),
             given: Default::default(),
             hostname: None,
             instances: VolumeInstances::new(),

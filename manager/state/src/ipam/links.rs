@@ -37,7 +37,7 @@ impl State {
     }
 
     /// The subnets that the hosts (or only the host `on`) have routes to. They are disjoint and sorted.
-    pub(crate) fn routes(&self, on: Option<NodeId>) -> Vec<IpNet> {
+    pub(crate) fn routed_subnets(&self, on: Option<NodeId>) -> Vec<IpNet> {
         let nodes = self.nodes.values().filter(|node| !node.left && on.is_none_or(|on| on == node.id));
         IpNet::aggregate(&nodes.flat_map(|node| &node.description.routes).copied().collect())
     }

@@ -136,7 +136,7 @@ impl State {
     /// last resort, because containers could not reach what is there. It is still allowed, so that a wide route does
     /// not leave the cluster without subnets.
     fn first_free(&self, places: &[(Ipv4Net, u8, u64)], on: Option<NodeId>) -> Option<Ipv4Net> {
-        let (taken, routes) = (self.obstacles(on), self.routes(on));
+        let (taken, routes) = (self.obstacles(on), self.routed_subnets(on));
         let routed = |net: IpNet| {
             let next = routes.partition_point(|route| route.broadcast() < net.network());
             routes.get(next).copied().filter(|route| overlap(net, *route))

@@ -117,6 +117,7 @@ impl Rights<'_> {
             | Command::RemoveRegistry { .. }
             | Command::GrantLogin { .. }
             | Command::SetQuota { .. }
+            | Command::ChangeRoutes { .. }
             | Command::TakeGuest { .. }
             | Command::ReleaseGuests { .. }
             | Command::RaiseLevel { .. }

@@ -7,6 +7,7 @@ use imbl::ordmap::DiffItem;
 use shoal_common::{
     NetworkId, Timestamp, UserId,
     container::Wanted,
+    route::Route,
     service::{ContainerSpec, ServiceSpec},
     user::{Grant, Right, Stacks},
 };
@@ -67,8 +68,11 @@ impl<'a> Rights<'a> {
             confirmed,
             checkpoints,
             outage,
+            proxy,
             // These change only with a service, a container, a task, a network, a file or a stack.
             former_stacks: _,
+            domains: _,
+            last_route_ports: _,
             preparations: _,
             preparations_by_node: _,
             proven: _,
@@ -120,6 +124,7 @@ impl<'a> Rights<'a> {
             before.confirmed.diff(confirmed).next().is_some(),
             before.checkpoints.diff(checkpoints).next().is_some(),
             *outage != before.outage,
+            *proxy != before.proxy,
             before.keys.diff(keys).flat_map(|row| sides(&row)).flatten().any(|key| !self.is_user(key.user)),
         ];
         if of_admins.contains(&true) {
@@ -215,6 +220,8 @@ impl Effect<'_> {
         let had: Vec<&ServiceSpec> = old.into_iter().flat_map(Service::all_specs).collect();
         let is_new = |name: &(NetworkId, &str)| had.iter().all(|had| !names_of_service(had).any(|had| had == *name));
         names_of_service(spec).filter(is_new).try_for_each(|(network, name)| self.is.may_name(network, name))?;
+        let is_new = |route: &&Route| old.is_none_or(|old| !old.spec.routes.contains(route));
+        spec.routes.iter().filter(is_new).try_for_each(|route| self.was.may_route(&route.host))?;
         spec.images().try_for_each(|image| self.was.may_pull(image))
     }
 

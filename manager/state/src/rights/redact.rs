@@ -69,6 +69,7 @@ impl HiddenNames {
             | Rejection::NetworkInUse { users: text, .. }
             | Rejection::AddressTaken { holder: text, .. }
             | Rejection::PortTaken { holder: text, .. }
+            | Rejection::RouteTaken { holder: text, .. }
             | Rejection::MoveOvertaken { slot: text, .. } => self.redact(text),
             Rejection::FileInUse { users, .. } => {
                 *users = Vec::from_iter(users.split(", ").map(|it| if is_hidden(it) { HIDDEN } else { it })).join(", ");

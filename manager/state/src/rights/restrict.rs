@@ -69,6 +69,9 @@ impl Rights<'_> {
             // Only MTUs are read from this.
             visible,
             // These are left out.
+            proxy: _,
+            domains: _,
+            last_route_ports: _,
             guests: _,
             guests_by_node: _,
             registries: _,

@@ -6,8 +6,9 @@ use shoal_common::{
     NetworkId, WorkloadId,
     container::{Attachment, Networking, PortSpec, RunSpec},
     docker_socket::DockerSocket,
-    file::FileMount,
+    file::{FileKind, FileMount},
     network::{Driver, NetworkSpec},
+    route::{HostName, Route},
     service::{
         ContainerSpec, HostNamespaces, Mount, MountSource, NetworkAttachment, Privileges, Publish, ServiceSpec,
         Sidecar, Tuning, VolumeName, VolumeOptions,
@@ -66,6 +67,7 @@ impl Rights<'_> {
             sidecars,
             networks,
             publish,
+            routes,
             // The label of a stack is judged with the command, and resources by the quotas.
             labels: _,
             mode: _,
@@ -86,6 +88,12 @@ impl Rights<'_> {
         self.need(Right::Deploy, object, &format_args!("service {name}"))?;
         let sidecars = sidecars.iter().map(|Sidecar { container, name: _, resources: _ }| container);
         [container].into_iter().chain(sidecars).try_for_each(|container| self.may_have(object, container, true))?;
+        // The effect of a command shows which routes are new.
+        for Route { certificate, host: _, path: _, port: _, is_h2c: _, weight: _ } in routes {
+            if let Some(name) = certificate {
+                self.need(Right::Use, Object::File(&(FileKind::Secret, name.clone())), &format_args!("secret {name}"))?;
+            }
+        }
         // The effect of a command shows which aliases are new.
         networks.iter().try_for_each(|NetworkAttachment { network, aliases: _ }| self.may_join(*network))?;
         publish
@@ -157,6 +165,17 @@ impl Rights<'_> {
             return Ok(());
         }
         self.need(Right::Deploy, Object::Named(&name), &format_args!("the DNS name {name}"))
+    }
+
+    /// A name, with all its paths, belongs to the stack that has routed it first.
+    pub(super) fn may_route(self, host: &HostName) -> Checked {
+        let Some(domain) = self.state.domains.get(host) else { return Ok(()) };
+        let stacks = || domain.stacks.iter().map(|stack| Object::Stack(stack.as_str()));
+        if stacks().any(|stack| self.has(Right::Use, stack)) {
+            return Ok(());
+        }
+        let known = stacks().find(|stack| self.sees(*stack)).unwrap_or(Object::All);
+        self.need(Right::Use, known, &format_args!("the name {host}, which another stack has routed"))
     }
 
     /// Checks the right to publish a port at one address.

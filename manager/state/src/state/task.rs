@@ -12,7 +12,11 @@ use shoal_common::{
     },
     task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
 };
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use crate::command::Contact;
 
@@ -71,6 +75,9 @@ pub struct Task {
     /// The sources of the directories that the slot had claimed when the task got its node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub directories: BTreeSet<String>,
+    /// See [`shoal_common::assignment::TaskAssignment::route_ports`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub route_ports: BTreeMap<u16, u16>,
 }
 
 impl Task {

@@ -16,6 +16,7 @@ mod projection;
 mod properties;
 mod rights;
 mod rotation;
+mod routes;
 mod scenario;
 mod stacks;
 mod teams;

@@ -172,6 +172,7 @@ pub(crate) fn network(name: &str, subnets: &[&str]) -> NetworkSpec {
 
 pub(crate) fn service(name: &str, replicas: u32, networks: &[NetworkId]) -> ServiceSpec {
     ServiceSpec {
+        routes: Default::default(),
         name: name.parse().unwrap(),
         labels: BTreeMap::new(),
         mode: Mode::Replicated { replicas },

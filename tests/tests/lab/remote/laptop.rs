@@ -33,7 +33,7 @@ AuthorizedKeysFile /run/remote/key.pub
 StrictModes no
 UsePAM no
 PidFile none
-SetEnv PATH=/run/remote/bin
+SetEnv PATH=/run/remote/bin:/usr/sbin:/usr/bin:/sbin:/bin
 ";
 
 /// Gives sshd its own users, and the paths of an installed Shoal. `$0` is the lab's directory of the host, `$1` the program.
@@ -67,7 +67,8 @@ impl<'l> Laptop<'l> {
         this.sh(r#"echo "lab $(cat host_key.pub)" > known_hosts"#)?.success()?;
         let mut config = SSH_CONFIG.to_owned();
         for host in servers {
-            let address = lab.shoal("m1", ["node", "inspect", "--format", "{{.Status.Addr}}", host])?.success()?;
+            let address =
+                lab.exec(host, ["sh", "-c", "ip -j route get 172.31.0.1 | jq -r '.[0].prefsrc'"])?.success()?;
             config += &format!("Host {host}\n  HostName {address}");
             this.start_sshd(host)?;
         }

@@ -8,7 +8,7 @@ use shoal_common::{
 };
 use std::net::{IpAddr, SocketAddr};
 
-use super::{Context, LocalTarget, Ports, serves, unspecified};
+use super::{Context, LocalTarget, Ports, Way, serves, unspecified};
 use crate::{
     listen::{Listener, ListenerTargets, Publisher},
     mesh::{self, Side},
@@ -85,7 +85,7 @@ impl Ports {
             .iter()
             .filter_map(|(id, task)| {
                 let target = service.index.target(port, task.spec_version)?;
-                self.inwards(cx, *id, target, ip == Ip::V4, port.protocol).filter(|_| serves(task))
+                self.inwards(cx, *id, target, ip == Ip::V4, Way::Published(port.protocol)).filter(|_| serves(task))
             })
             .collect()
     }

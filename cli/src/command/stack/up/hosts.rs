@@ -1,12 +1,12 @@
 //! What `up` derives from the cluster's hosts.
 
-use shoal_client::Client;
+use shoal_client::{Client, servers::is_public};
 use shoal_common::{
     NodeId, Platform,
     service::{Constraint, ConstraintKey},
 };
 use shoal_proto::pb;
-use std::{collections::BTreeSet, net::IpAddr};
+use std::collections::BTreeSet;
 
 use crate::{failure::Failure, out};
 
@@ -94,14 +94,6 @@ fn is_met(constraint: &Constraint, node: &pb::Node, host: &pb::NodeDescription) 
         ConstraintKey::Label(label) => node.labels.get(label).is_some_and(|own| is(own)),
     };
     same == constraint.equal
-}
-
-fn is_public(address: IpAddr) -> bool {
-    match address {
-        // 100.64.0.0/10 is for carriers (RFC 6598), and VPNs such as Tailscale use it.
-        IpAddr::V4(v4) => !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || v4.to_bits() >> 22 == 0x191),
-        IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_loopback() || v6.is_unicast_link_local()),
-    }
 }
 
 #[cfg(test)]

@@ -170,12 +170,20 @@ fn a_service_of_a_stack_has_the_image_as_its_file_names_it_and_no_spelling() {
 fn an_update_keeps_rules_whether_or_not_its_client_sends_them_back() {
     let basic = create(&json!({ "TaskTemplate": { "ContainerSpec": { "Image": "web" } } })).unwrap();
     let (allow_from, allow_to) = (vec!["web:5432".to_owned()], vec!["192.0.2.0/24".to_owned()]);
-    let present = unspelled(pb::ServiceSpec { allow_from, allow_to, resolve_early: true, ..basic });
+    let present = unspelled(pb::ServiceSpec {
+        allow_from,
+        allow_to,
+        resolve_early: true,
+        routes: vec!["a.test:80".to_owned()],
+        ..basic
+    });
     let update = |sent: &Value| parse_update(sent.to_string().as_bytes(), &present, LATEST_MINOR).map(unspelled);
     let mut sent = shown_spec(&present);
     assert_eq!((&sent["AllowFrom"], update(&sent)), (&json!(["web:5432"]), Ok(present.clone())));
     sent["AllowFrom"][0] = "other".into();
     assert!(update(&sent).is_err());
-    sent.as_object_mut().unwrap().retain(|key, _| !["AllowFrom", "AllowTo", "ResolveEarly"].contains(&key.as_str()));
+    sent.as_object_mut()
+        .unwrap()
+        .retain(|key, _| !["AllowFrom", "AllowTo", "ResolveEarly", "Routes"].contains(&key.as_str()));
     assert_eq!(update(&sent), Ok(present.clone()));
 }

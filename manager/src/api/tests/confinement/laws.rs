@@ -5,6 +5,7 @@ use shoal_common::{
     NetworkId, WorkloadId,
     container::Networking,
     owner::Owner,
+    route::Route,
     service::{ContainerSpec, Mount, MountSource},
     user::Right,
 };
@@ -58,7 +59,10 @@ fn of_others(state: &State) -> [String; 12] {
         listed(state.uploads.iter().filter(|(key, _)| !is_hers(&key.to_string()))),
         listed(state.upload_names.iter().filter(|(name, _)| !is_hers(&name.to_string()))),
         format!("{:?}", (&state.cluster, &state.nodes, &state.users, &state.keys, &state.volumes)),
-        format!("{:?}", (&state.floating, &state.quotas, &state.login_grants, &state.registries)),
+        format!(
+            "{:?}",
+            (&state.floating, &state.quotas, &state.login_grants, &state.registries, &state.proxy.settings)
+        ),
     ]
 }
 
@@ -98,6 +102,11 @@ fn holds(first: &State, now: &State) -> Option<String> {
         let held = held.or_else(|| spec.networks.iter().find_map(|it| on_network(now, it.network)));
         let held = held.or_else(|| names.clone().find_map(|(network, name)| as_name(now, network, name)));
         let held = held.or_else(|| spec.publish.iter().find_map(|it| at_address(it.host_ip)));
+        let is_foreign = |it: &&Route| {
+            ["bank.localhost", "api.localhost"].contains(&it.host.as_str())
+                || it.certificate.as_ref().is_some_and(|it| !is_hers(it.as_str()))
+        };
+        let held = held.or_else(|| spec.routes.iter().find(is_foreign).map(|route| format!("the route {route}")));
         if let Some(held) = held.or_else(|| owned_by(service.owner.as_ref())) {
             return Some(format!("{held}, by {}", spec.name));
         }

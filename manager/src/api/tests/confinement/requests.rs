@@ -71,6 +71,13 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ("ulimits", 3, "rtprio=99 nofile=100"),
     ("cap_add", 2, "SYS_ADMIN"),
     ("allow_from", 5, "bank_web:80 shop_web:80"),
+    (
+        "routes",
+        20,
+        "shop.localhost:80 shop.localhost/a:80 bank.localhost:80 bank.localhost/a:80 api.localhost/a:80 \
+         host=api.localhost,port=80,weight=50 host=new.localhost,port=80,cert=bank_key",
+    ),
+    ("route", 60, "shop.localhost bank.localhost api.localhost bank_web ID"),
     ("ServiceSpec.name", 100, SERVICES),
     ("ServiceSpec.replicas", 100, "0 1 2"),
     ("ServiceSpec.networks", 50, ""),
@@ -86,7 +93,7 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ),
     ("Mount.target", 100, "/data"),
     ("Mount.anonymous", 10, ""),
-    ("Publish.published", 90, "443 8080 8443"),
+    ("Publish.published", 90, "443 444 8080 8443"),
     ("Publish.target", 100, "80"),
     ("Publish.mode", 20, "host"),
     ("RunSpec.name", 100, CONTAINERS),
@@ -96,7 +103,7 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ("RunSpec.ipc_of", 4, CONTAINERS),
     ("RunSpec.networks", 50, ""),
     ("RunSpec.ports", 20, ""),
-    ("PortSpec.host_port", 90, "443 9090"),
+    ("PortSpec.host_port", 90, "443 444 9090"),
     ("PortSpec.container_port", 100, "80"),
     ("ContainerLink.alias", 100, "db"),
     ("Attachment.v4", 10, "10.0.2.3 10.0.2.4 10.0.2.5 10.0.2.6 10.0.1.3"),
@@ -142,7 +149,7 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ("AddUploadRequest.stack", 30, STACKS),
     ("RemoveUploadRequest.image", 100, UPLOADS),
     ("TraceRequest.from", 100, "shop_web shop_web shop_job bank_web node:m1 ID"),
-    ("TraceRequest.to", 100, "bank_db:80 db:80 10.0.2.3:80 10.0.4.2:80 node:m1:443"),
+    ("TraceRequest.to", 100, "bank_db:80 db:80 10.0.2.3:80 10.0.4.2:80 node:m1:444"),
 ];
 
 pub(super) struct Requests(DescriptorPool);

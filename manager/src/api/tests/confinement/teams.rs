@@ -122,7 +122,7 @@ fn stacks() -> [pb::DeployStackRequest; 4] {
         service("shop_web", &["shop_net", "apps_net"], |it| it.mounts.push(volume("shop", "shop_data"))),
         service("shop_agent", &[], |it| (it.mounts, it.files) = (vec![bind], vec![config("shop_script")])),
     ];
-    let bank = vec![
+    let mut bank = vec![
         service("bank_web", &["apps_net", "bank_net"], |it| it.image = PRIVATE_IMAGE.into()),
         service("bank_db", &["bank_net"], |it| {
             (it.mounts, it.files) = (vec![volume("bank", "bank_data")], vec![config("bank_conf")])
@@ -132,7 +132,9 @@ fn stacks() -> [pb::DeployStackRequest; 4] {
         (it.mounts, it.files) = (vec![volume(CANARY, LEDGER)], vec![config("shop_shared")]);
         it.env.insert("PASSWORD".into(), CANARY.into());
     });
-    hidden.publish = vec![pb::Publish { published: 443, target: 80, protocol: "tcp".into(), ..Default::default() }];
+    bank[0].routes = vec!["bank.localhost:80".into()];
+    hidden.routes = vec!["api.localhost:80".into()];
+    hidden.publish = vec![pb::Publish { published: 444, target: 80, protocol: "tcp".into(), ..Default::default() }];
     let configs = ["shop_conf", "shop_script", "shop_shared"].map(|name| file("config", name, "first"));
     [
         stack("apps", vec![network("apps_net", "10.0.1.0/24")], vec![], vec![]),

@@ -117,6 +117,14 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             let after = [ReplaceAfter::Never, ReplaceAfter::Silence(Duration::from_secs(30))];
             spec.placement.replace_after = after.get(n as usize % 3).copied();
         }
+        if state.level >= Level::HAS_ROUTES && a % 3 == 1 {
+            let weight = if flag { ",weight=60" } else { "" };
+            spec.routes.push(format!("host=r{}.test,port={}{weight}", b % 2, 80 + n % 2).parse().unwrap());
+            spec.publish
+                .iter_mut()
+                .filter(|_| b == 3)
+                .for_each(|it| it.published = Some(if flag { 443 } else { 61_000 }));
+        }
         spec
     };
     match kind {

@@ -1,4 +1,4 @@
-//! The resolver's process, held by a pidfd. So a signal never reaches another process that has been given the same PID
+//! A helper's process, held by a pidfd. So a signal never reaches another process that has been given the same PID
 //! since.
 
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
@@ -18,7 +18,7 @@ use std::{
 };
 
 #[derive(Debug)]
-pub(super) struct Process {
+pub(crate) struct Process {
     pid: Pid,
     fd: OwnedFd,
 }
@@ -32,7 +32,7 @@ impl fmt::Display for Process {
 impl Process {
     /// The process that listens at the other end of a connection, even if it has not accepted the connection yet.
     /// `None` if it has ended, or if this process cannot see its PID namespace.
-    pub(super) fn behind(connection: &impl AsFd) -> io::Result<Option<Self>> {
+    pub(crate) fn behind(connection: &impl AsFd) -> io::Result<Option<Self>> {
         let Some(pid) = Pid::from_raw(getsockopt(connection, PeerCredentials)?.pid()) else { return Ok(None) };
         let fd = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(fd) => fd,
@@ -49,7 +49,7 @@ impl Process {
 
     /// Duplicates the process's sockets that are bound to this address, and returns them by inode. They stay open when
     /// the process ends, and keep their queued packets.
-    pub(super) fn sockets_at(&self, at: SocketAddr) -> io::Result<BTreeMap<u64, OwnedFd>> {
+    pub(crate) fn sockets_at(&self, at: SocketAddr) -> io::Result<BTreeMap<u64, OwnedFd>> {
         let mut found = BTreeMap::new();
         for entry in fs::read_dir(format!("/proc/{}/fd", self.pid.as_raw_nonzero()))? {
             let Some(number) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
@@ -64,7 +64,7 @@ impl Process {
     }
 
     /// Sends SIGKILL, which ends a stopped process too, and waits. Returns whether it has ended. Blocks.
-    pub(super) fn kill(&self, limit: Duration) -> io::Result<bool> {
+    pub(crate) fn kill(&self, limit: Duration) -> io::Result<bool> {
         match pidfd_send_signal(&self.fd, Signal::KILL) {
             Ok(()) | Err(Errno::SRCH) => self.ends_within(limit),
             Err(errno) => Err(errno.into()),
@@ -72,7 +72,7 @@ impl Process {
     }
 
     /// Waits up to `limit` for the process to end. Returns whether it has ended. Blocks.
-    pub(super) fn ends_within(&self, limit: Duration) -> io::Result<bool> {
+    pub(crate) fn ends_within(&self, limit: Duration) -> io::Result<bool> {
         let end = Instant::now() + limit;
         loop {
             let left = Timespec::try_from(end.saturating_duration_since(Instant::now())).map_err(io::Error::other)?;

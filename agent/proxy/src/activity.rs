@@ -1,0 +1,168 @@
+//! The time limits of a client's connection. There are two: for the head of a request, and for making no progress.
+//!
+//! Nothing limits a whole request, because a large upload or a stream of events may take any time.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::{Duration, Instant},
+};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// From the first byte of a request, or from the handshake, to the end of the request's head.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a connection may pass no request, no answer and no part of a body.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often each connection checks its limits.
+pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+/// Milliseconds on a monotonic clock, so that a time fits into an atomic number. It is never 0.
+pub(crate) fn now_ms() -> u64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    millis(START.elapsed()) + 1
+}
+
+pub(crate) const fn millis(duration: Duration) -> u64 {
+    duration.as_secs() * 1000 + duration.subsec_millis() as u64
+}
+
+#[derive(Debug)]
+pub(crate) struct Activity {
+    last_ms: AtomicU64,
+    /// When the head began that is being read. 0: none is.
+    head_ms: AtomicU64,
+    requests: AtomicU32,
+    /// HTTP/2 has bytes that belong to no request.
+    is_h2: bool,
+    is_upgraded: AtomicBool,
+}
+
+impl Activity {
+    pub(crate) fn new(is_h2: bool, now: u64) -> Self {
+        Self { last_ms: now.into(), head_ms: now.into(), requests: 0.into(), is_h2, is_upgraded: false.into() }
+    }
+
+    pub(crate) fn progress(&self) {
+        self.last_ms.store(now_ms(), Relaxed);
+    }
+
+    pub(crate) fn begin_request(&self, now: u64) {
+        self.requests.fetch_add(1, Relaxed);
+        self.head_ms.store(0, Relaxed);
+        self.last_ms.store(now, Relaxed);
+    }
+
+    pub(crate) fn end_request(&self) {
+        self.requests.fetch_sub(1, Relaxed);
+    }
+
+    /// From now on, each byte counts as progress.
+    pub(crate) fn upgrade(&self) {
+        self.is_upgraded.store(true, Relaxed);
+    }
+
+    fn has_read(&self, now: impl FnOnce() -> u64) {
+        if self.is_upgraded.load(Relaxed) {
+            self.last_ms.store(now(), Relaxed);
+        } else if !self.is_h2 && self.requests.load(Relaxed) == 0 && self.head_ms.load(Relaxed) == 0 {
+            self.head_ms.store(now(), Relaxed);
+        }
+    }
+
+    fn has_written(&self) {
+        if self.is_upgraded.load(Relaxed) {
+            self.progress();
+        }
+    }
+
+    pub(crate) fn is_overdue(&self, now: u64) -> bool {
+        let head = self.head_ms.load(Relaxed);
+        (head != 0 && now >= head + millis(HEAD_TIMEOUT)) || now >= self.last_ms.load(Relaxed) + millis(IDLE_TIMEOUT)
+    }
+
+    /// Whether the client is unlikely to be sending a request at this moment.
+    pub(crate) fn is_quiet(&self, now: u64) -> bool {
+        self.head_ms.load(Relaxed) == 0 && now >= self.last_ms.load(Relaxed) + millis(CHECK_EVERY)
+    }
+}
+
+/// A client's connection, which tells its [`Activity`] of its bytes. It holds the admission `A`, also after an upgrade.
+pub(crate) struct Watched<T, A> {
+    pub(crate) io: T,
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) _admission: A,
+}
+
+impl<T: AsyncRead + Unpin, A: Unpin> AsyncRead for Watched<T, A> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.io).poll_read(cx, buf);
+        if buf.filled().len() > before {
+            self.activity.has_read(now_ms);
+        }
+        read
+    }
+}
+
+impl<T: AsyncWrite + Unpin, A: Unpin> AsyncWrite for Watched<T, A> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(cx, buf).map(|written| written.inspect(|_| self.activity.has_written()))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io)
+            .poll_write_vectored(cx, bufs)
+            .map(|written| written.inspect(|_| self.activity.has_written()))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_head_that_trickles_ends_after_30_s_and_silence_after_5_min() {
+        for is_h2 in [false, true] {
+            let activity = Activity::new(is_h2, 1);
+            activity.has_read(|| 29_000);
+            assert_eq!([30_000, 30_001].map(|now| activity.is_overdue(now)), [false, true]);
+            activity.begin_request(29_500);
+            activity.has_read(|| 40_000);
+            activity.end_request();
+            assert_eq!([329_499, 329_500].map(|now| activity.is_overdue(now)), [false, true]);
+            [100_000, 120_000].into_iter().for_each(|now| activity.has_read(|| now));
+            assert_eq!(activity.is_overdue(130_000), !is_h2);
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_a_websocket_keep_it_open() {
+        let activity = Activity::new(false, 1);
+        activity.begin_request(2);
+        activity.upgrade();
+        activity.end_request();
+        activity.has_read(|| 290_000);
+        assert_eq!([589_000, 590_000].map(|now| activity.is_overdue(now)), [false, true]);
+    }
+}

@@ -1,0 +1,59 @@
+//! Chooses a certificate by the name in a client's handshake (SNI).
+
+use rustls::{
+    ServerConfig,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+use serde::{Deserialize, Serialize};
+use shoal_common::{file::Content, route::HostName};
+use shoal_rt::mutex::lock;
+use std::{
+    collections::{BTreeMap, HashMap},
+    error::Error,
+    sync::{Arc, Mutex},
+};
+
+pub(crate) const H2: &[u8] = b"h2";
+
+/// A certificate chain and its key, as PEM.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyPair {
+    pub chain: String,
+    pub key: Content,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Certificates(Mutex<HashMap<HostName, Arc<CertifiedKey>>>);
+
+impl Certificates {
+    pub(crate) fn replace(&self, all: &BTreeMap<HostName, KeyPair>) {
+        let usable = all.iter().filter_map(|(host, pair)| {
+            let key = load(pair).inspect_err(|error| tracing::warn!(%host, %error, "cannot use a certificate"));
+            Some((host.clone(), Arc::new(key.ok()?)))
+        });
+        let usable = usable.collect();
+        *lock(&self.0) = usable;
+    }
+
+    pub(crate) fn server(self: Arc<Self>) -> Result<ServerConfig, rustls::Error> {
+        let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let mut config = builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_cert_resolver(self);
+        config.alpn_protocols = vec![H2.to_vec(), b"http/1.1".to_vec()];
+        config.ticketer = ring::Ticketer::new()?;
+        Ok(config)
+    }
+}
+
+fn load(pair: &KeyPair) -> Result<CertifiedKey, Box<dyn Error>> {
+    let chain = CertificateDer::pem_slice_iter(pair.chain.as_bytes()).collect::<Result<_, _>>()?;
+    Ok(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(&pair.key.0)?, &ring::default_provider())?)
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        lock(&self.0).get(hello.server_name()?.trim_end_matches('.')).cloned()
+    }
+}

@@ -1,0 +1,101 @@
+//! The HTTP proxy of a host: serves the cluster's routes at ports 80 and 443, and passes each request to a task.
+//!
+//! It knows nothing of clusters or kernels. It is given listening sockets, a [`Config`] and certificates, and any of
+//! them may be replaced at any time without closing a connection.
+//!
+//! - `head` judges and rewrites the head of a request, and `table` chooses its task. Both only compute.
+//! - `connection` accepts clients, and limits what each may take and how long.
+//! - `forward` carries one request to a task and its answer back, over the connections of `task`.
+//! - [`access`] and `meter` record what has happened.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod access;
+mod activity;
+mod body;
+mod certificates;
+mod config;
+mod connection;
+mod forward;
+#[cfg(test)]
+mod fuzz;
+mod head;
+mod meter;
+mod shared;
+mod table;
+mod task;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::TcpListener,
+    sync::{Arc, atomic::Ordering},
+    thread,
+};
+use tokio::runtime::{Builder, Handle};
+
+use shoal_common::route::HostName;
+
+pub use certificates::KeyPair;
+pub use config::{Backend, Config, Share, Site};
+pub use meter::{BUCKETS_SECONDS, Counts, RouteCounts};
+
+use access::AccessLog;
+use shared::Shared;
+use table::Table;
+
+/// Clones are handles of the same proxy.
+#[derive(Debug, Clone)]
+pub struct Proxy {
+    shared: Arc<Shared>,
+    workers: Arc<[Handle]>,
+}
+
+impl Proxy {
+    /// Starts the threads that serve connections. Each has its own connections to tasks, so a request never changes its
+    /// thread. They run until the process ends.
+    pub fn start(threads: usize, max_connections: usize, log: AccessLog) -> io::Result<Self> {
+        let worker = |_| {
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let handle = runtime.handle().clone();
+            thread::Builder::new()
+                .name("proxy".to_owned())
+                .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+            Ok(handle)
+        };
+        let workers = (0..threads.max(1)).map(worker).collect::<io::Result<_>>()?;
+        Ok(Self { shared: Arc::new(Shared::new(max_connections, log)?), workers })
+    }
+
+    pub fn configure(&self, config: Config) {
+        self.shared.table.send_modify(|table| *table = Arc::new(Table::after(table, config, self.workers.len())));
+    }
+
+    /// Replaces all certificates. One that cannot be used is left out, and logged.
+    pub fn set_certificates(&self, all: &BTreeMap<HostName, KeyPair>) {
+        self.shared.certificates.replace(all);
+    }
+
+    /// Accepts connections until the future is dropped. Accepted ones go on after that.
+    pub async fn serve(self, listener: TcpListener, is_tls: bool) -> io::Result<()> {
+        connection::accept(&self.shared, &self.workers, listener, is_tls).await
+    }
+
+    /// Whether a task that has just stopped serving still has a request from here.
+    pub fn is_draining(&self) -> bool {
+        self.shared.table.borrow().is_draining()
+    }
+
+    /// Asks clients to connect again, because another process serves now. Requests and WebSockets go on.
+    pub fn retire(&self) {
+        self.shared.is_retiring.store(true, Ordering::Relaxed);
+    }
+
+    pub fn counts(&self) -> Counts {
+        Counts {
+            connections: self.shared.connections(),
+            dropped_lines: self.shared.log.dropped(),
+            routes: self.shared.table.borrow().counts(),
+        }
+    }
+}

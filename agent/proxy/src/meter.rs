@@ -1,0 +1,61 @@
+//! Counts the requests of each route and service. No label comes from a request, so clients cannot add series.
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+/// The upper bounds of the histogram of durations. A last bucket has all longer ones.
+pub const BUCKETS_SECONDS: [f64; 10] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    pub connections: usize,
+    /// Lines of the access log that the disk was too slow or too full for.
+    pub dropped_lines: u64,
+    pub routes: Vec<RouteCounts>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteCounts {
+    pub route: String,
+    pub service: String,
+    /// The answers with 1xx, 2xx and so on.
+    pub classes: [u64; 5],
+    /// Each request counts in one bucket.
+    pub buckets: [u64; BUCKETS_SECONDS.len() + 1],
+    pub micros: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    pub(crate) route: String,
+    pub(crate) service: String,
+    classes: [AtomicU64; 5],
+    buckets: [AtomicU64; BUCKETS_SECONDS.len() + 1],
+    micros: AtomicU64,
+}
+
+impl Meter {
+    pub(crate) fn new(route: String, service: String) -> Self {
+        Self { route, service, ..Self::default() }
+    }
+
+    pub(crate) fn count(&self, status: StatusCode, took: Duration) {
+        self.classes[usize::from(status.as_u16() / 100).clamp(1, 5) - 1].fetch_add(1, Relaxed);
+        self.buckets[BUCKETS_SECONDS.partition_point(|bound| *bound < took.as_secs_f64())].fetch_add(1, Relaxed);
+        self.micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(0), Relaxed);
+    }
+
+    pub(crate) fn counts(&self) -> RouteCounts {
+        RouteCounts {
+            route: self.route.clone(),
+            service: self.service.clone(),
+            classes: self.classes.each_ref().map(|count| count.load(Relaxed)),
+            buckets: self.buckets.each_ref().map(|count| count.load(Relaxed)),
+            micros: self.micros.load(Relaxed),
+        }
+    }
+}

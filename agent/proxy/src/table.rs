@@ -1,0 +1,236 @@
+//! The routes as requests use them: finds a request's route, and chooses its task.
+
+use ipnet::IpNet;
+use shoal_common::route::{HostName, is_below};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, HashMap},
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use crate::{
+    activity::{millis, now_ms},
+    config::{self, Backend, Config},
+    meter::{Meter, RouteCounts},
+    task::Task,
+};
+
+/// How long the requests at a task may delay its end. The managers wait 3 s for a host.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+
+type TaskKey = (String, SocketAddr, bool);
+
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    pub(crate) cluster: String,
+    pub(crate) thumbprint: Option<String>,
+    trusted: Vec<IpNet>,
+    sites: HashMap<HostName, Site>,
+    /// Each task, and since when it has not served. It keeps its connections and its load from one table to the next.
+    tasks: HashMap<TaskKey, (Arc<Task>, Option<u64>)>,
+    meters: BTreeMap<(String, String), Arc<Meter>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) is_ordered: bool,
+    pub(crate) redirects: bool,
+    /// The longest path comes first.
+    routes: Vec<Route>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Route {
+    path: String,
+    /// There is at least one. Those without a weight come first.
+    shares: Vec<Share>,
+}
+
+#[derive(Debug)]
+struct Share {
+    meter: Arc<Meter>,
+    /// In thousandths of a percent.
+    weight: u32,
+    serving: Vec<Arc<Task>>,
+}
+
+impl Table {
+    /// The table that follows `before`. It tells the tasks that are no longer in it.
+    pub(crate) fn after(before: &Table, config: Config, workers: usize) -> Self {
+        let Config { cluster, thumbprint, trusted, sites } = config;
+        let mut table = Self { cluster, thumbprint, trusted, ..Self::default() };
+        for (host, config::Site { is_ordered, redirects, mut shares }) in sites {
+            shares.sort_by(|a, b| {
+                (Reverse(a.path.len()), &a.path, a.weight).cmp(&(Reverse(b.path.len()), &b.path, b.weight))
+            });
+            let routes = shares.chunk_by(|a, b| a.path == b.path).map(|same| table.route(before, &host, same, workers));
+            let routes = routes.collect();
+            table.sites.insert(host, Site { is_ordered, redirects, routes });
+        }
+        let gone = before.tasks.iter().filter(|(key, _)| !table.tasks.contains_key(*key));
+        gone.for_each(|(_, (task, _))| task.gone.cancel());
+        table
+    }
+
+    fn route(&mut self, before: &Table, host: &HostName, same: &[config::Share], workers: usize) -> Route {
+        let path = same[0].path.clone();
+        let taken: u32 = same.iter().filter_map(|share| share.weight).map(u32::from).sum();
+        let unweighted = u32::try_from(same.iter().filter(|share| share.weight.is_none()).count()).unwrap_or(1).max(1);
+        let shares = same.iter().map(|share| {
+            let key = (format!("{host}{path}"), share.service.clone());
+            let meter =
+                before.meters.get(&key).cloned().unwrap_or_else(|| Meter::new(key.0.clone(), key.1.clone()).into());
+            self.meters.insert(key, Arc::clone(&meter));
+            // With nothing left over, a service without a weight still takes over when the others have no task.
+            let rest = (100_u32.saturating_sub(taken) * 1000 / unweighted).max(1);
+            let serving = share.backends.iter().filter_map(|backend| self.task(before, backend, workers)).collect();
+            Share { meter, weight: share.weight.map_or(rest, |percent| u32::from(percent) * 1000), serving }
+        });
+        let shares = shares.collect();
+        Route { path, shares }
+    }
+
+    /// Adds a task, and returns it if it serves.
+    fn task(&mut self, before: &Table, backend: &Backend, workers: usize) -> Option<Arc<Task>> {
+        let (task, _) =
+            self.tasks.entry((backend.name.clone(), backend.addr, backend.is_h2c)).or_insert_with_key(|key| {
+                let (task, left) =
+                    before.tasks.get(key).cloned().unwrap_or_else(|| (Task::new(backend, workers).into(), None));
+                (task, (!backend.serves).then(|| left.unwrap_or_else(now_ms)))
+            });
+        backend.serves.then(|| Arc::clone(task))
+    }
+
+    pub(crate) fn trusts(&self, peer: IpAddr) -> bool {
+        self.trusted.iter().any(|net| net.contains(&peer))
+    }
+
+    pub(crate) fn site(&self, name: &str) -> Option<&Site> {
+        self.sites.get(name)
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        let is_recent = |left: u64| now_ms() < left + millis(DRAIN_TIMEOUT);
+        self.tasks.values().any(|(task, left)| task.load() > 0 && left.is_some_and(is_recent))
+    }
+
+    pub(crate) fn counts(&self) -> Vec<RouteCounts> {
+        self.meters.values().map(|meter| meter.counts()).collect()
+    }
+}
+
+impl Site {
+    pub(crate) fn route(&self, path: &[u8]) -> Option<&Route> {
+        self.routes.iter().find(|route| is_below(path, &route.path))
+    }
+}
+
+impl Route {
+    /// The meter for requests that reach no task.
+    pub(crate) fn meter(&self) -> &Arc<Meter> {
+        &self.shares[0].meter
+    }
+
+    /// Chooses a service by the weights, and then the less busy of two of its tasks. Only `is_usable` tasks count.
+    pub(crate) fn choose(
+        &self,
+        chance: [u32; 3],
+        is_usable: impl Fn(&Task) -> bool,
+    ) -> Option<(&Arc<Meter>, &Arc<Task>)> {
+        let able = || self.shares.iter().filter(|share| share.serving.iter().any(|task| is_usable(task)));
+        let mut point = chance[0].checked_rem(able().map(|share| share.weight).sum())?;
+        let share = able().find(|share| point.checked_sub(share.weight).map(|rest| point = rest).is_none())?;
+        let (tasks, count) = (&share.serving, share.serving.len());
+        let first = chance[1] as usize % count;
+        let second = (first + 1 + chance[2] as usize % (count - 1).max(1)) % count;
+        let from = |start: usize| tasks[start..].iter().chain(&tasks[..start]).find(|task| is_usable(task));
+        [from(first)?, from(second)?].into_iter().min_by_key(|task| task.load()).map(|task| (&share.meter, task))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::task::Lease;
+    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+
+    /// Each share has a path, a service, a weight, and its tasks: `+` serves, `-` is ending.
+    fn config(shares: &[(&str, &str, Option<u8>, &str)]) -> Config {
+        let shares = shares.iter().map(|(path, service, weight, tasks)| {
+            let backends = tasks.chars().zip(1..).map(|(sign, n)| Backend {
+                name: format!("{service}.{n}"),
+                addr: ([127, 0, 0, 1], n).into(),
+                is_h2c: false,
+                serves: sign == '+',
+            });
+            config::Share {
+                path: (*path).into(),
+                service: (*service).into(),
+                weight: *weight,
+                backends: backends.collect(),
+            }
+        });
+        let site = config::Site { shares: shares.collect(), ..Default::default() };
+        Config { sites: [("a".parse().unwrap(), site)].into(), ..Config::default() }
+    }
+
+    fn percentages(table: &Table, is_usable: impl Fn(&Task) -> bool) -> Vec<(String, u32)> {
+        let (route, mut dice) = (table.site("a").unwrap().route(b"/").unwrap(), StdRng::seed_from_u64(1));
+        let mut counts: BTreeMap<String, u32> = BTreeMap::new();
+        for (_, task) in (0..100_000).filter_map(|_| route.choose(dice.random(), &is_usable)) {
+            *counts.entry(task.name.clone()).or_default() += 1;
+        }
+        counts.into_iter().map(|(name, count)| (name, (count + 500) / 1000)).filter(|(_, share)| *share > 0).collect()
+    }
+
+    #[test]
+    fn the_longest_path_of_whole_segments_wins() {
+        let table = Table::after(
+            &Table::default(),
+            config(&[("/api", "b", None, ""), ("", "a", None, ""), ("/api/v2", "c", None, "")]),
+            1,
+        );
+        let service = |path: &str| table.site("a").unwrap().route(path.as_bytes()).unwrap().meter().service.clone();
+        assert_eq!(
+            ["/", "/apis", "/api", "/api/", "/api/v2x", "/api/v2/x"].map(service),
+            ["a", "a", "b", "b", "b", "c"]
+        );
+    }
+
+    #[test]
+    fn weights_are_shares_among_the_services_that_have_a_task() {
+        let shares = |main, canary, weight| {
+            let table = Table::after(
+                &Table::default(),
+                config(&[("", "new", Some(weight), canary), ("", "old", None, main)]),
+                1,
+            );
+            Vec::from_iter(percentages(&table, |_| true).iter().map(|(name, share)| format!("{name}={share}")))
+                .join(" ")
+        };
+        assert_eq!(shares("++-", "+", 10), "new.1=10 old.1=45 old.2=45");
+        assert_eq!(shares("+", "-", 10), "old.1=100");
+        assert_eq!(shares("", "+", 10), "new.1=100");
+        assert_eq!(shares("+", "+", 100), "new.1=100");
+        assert_eq!(shares("+", "", 100), "old.1=100");
+        assert_eq!(shares("", "+", 0), "");
+    }
+
+    #[test]
+    fn a_task_keeps_its_load_over_tables_and_drains() {
+        let first = Table::after(&Table::default(), config(&[("", "a", None, "++")]), 1);
+        let (_, busy) = first.site("a").unwrap().route(b"/").unwrap().choose([0; 3], |_| true).unwrap();
+        let lease = Lease::new(Arc::clone(busy), 0);
+        let second = Table::after(&first, config(&[("", "a", None, "++")]), 1);
+        assert_eq!(percentages(&second, |_| true), [("a.2".to_owned(), 100)]);
+        assert_eq!(percentages(&second, |task| task.name == "a.1"), [("a.1".to_owned(), 100)]);
+        let third = Table::after(&second, config(&[("", "a", None, "-+")]), 1);
+        assert!(!second.is_draining() && third.is_draining() && !busy.gone.is_cancelled());
+        drop(lease);
+        assert!(!third.is_draining());
+        Table::after(&third, Config::default(), 1);
+        assert!(busy.gone.is_cancelled());
+    }
+}

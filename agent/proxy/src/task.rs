@@ -1,0 +1,207 @@
+//! One task of a route: its load, and the connections to it.
+
+use hyper::{
+    Request, Response,
+    body::Incoming,
+    client::conn::{TrySendError, http1, http2},
+};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use shoal_rt::mutex::lock;
+use socket2::{SockRef, TcpKeepalive};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    activity::{millis, now_ms},
+    body::Upload,
+    config::Backend,
+};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a task is avoided after a connection to it has failed.
+const AVOIDED_FOR: Duration = Duration::from_secs(5);
+/// How long an idle connection is kept. Servers close theirs after 2 s or more, and a request that meets such a close
+/// cannot always be repeated.
+const KEPT_FOR: Duration = Duration::from_secs(1);
+/// Notices a host that is gone while an answer is awaited or streamed.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5)).with_retries(3);
+/// The most that is buffered of a body, in each direction, and the largest head.
+pub(crate) const BUFFER_BYTES: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(crate) struct Task {
+    pub(crate) name: String,
+    pub(crate) is_h2c: bool,
+    /// Cancelled once the task has ended, or its host counts as down.
+    pub(crate) gone: CancellationToken,
+    addr: SocketAddr,
+    load: AtomicU32,
+    avoided_until_ms: AtomicU64,
+    /// One for each thread.
+    pools: Box<[Mutex<Pool>]>,
+}
+
+#[derive(Debug, Default)]
+struct Pool {
+    /// Each connection with the time of its last use, the latest last.
+    idle: Vec<(Connection, u64)>,
+    is_swept: bool,
+}
+
+#[derive(Debug)]
+enum Connection {
+    H1(http1::SendRequest<Upload>),
+    H2(http2::SendRequest<Upload>),
+}
+
+impl Task {
+    pub(crate) fn new(backend: &Backend, workers: usize) -> Self {
+        Self {
+            name: backend.name.clone(),
+            is_h2c: backend.is_h2c,
+            gone: CancellationToken::new(),
+            addr: backend.addr,
+            load: 0.into(),
+            avoided_until_ms: 0.into(),
+            pools: (0..workers).map(|_| Mutex::default()).collect(),
+        }
+    }
+
+    /// How many requests the task has from this proxy.
+    pub(crate) fn load(&self) -> u32 {
+        self.load.load(Relaxed)
+    }
+
+    pub(crate) fn is_avoided(&self, now: u64) -> bool {
+        now < self.avoided_until_ms.load(Relaxed)
+    }
+
+    async fn connect(&self) -> io::Result<Connection> {
+        let stream = TcpStream::connect(self.addr).await?;
+        stream.set_nodelay(true)?;
+        SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
+        if self.is_h2c {
+            let mut builder = http2::Builder::new(TokioExecutor::new());
+            let handshake = builder.max_send_buf_size(BUFFER_BYTES).handshake(TokioIo::new(stream));
+            let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+            tokio::spawn(connection);
+            return Ok(Connection::H2(sender));
+        }
+        let mut builder = http1::Builder::new();
+        let handshake = builder.max_buf_size(BUFFER_BYTES).handshake(TokioIo::new(stream));
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        tokio::spawn(connection.with_upgrades());
+        Ok(Connection::H1(sender))
+    }
+
+    fn take(&self, worker: usize, now: u64) -> Option<Connection> {
+        let idle = &mut lock(&self.pools[worker]).idle;
+        while let Some((connection, _)) = idle.pop().filter(|(_, since)| now < since + millis(KEPT_FOR)) {
+            match connection {
+                Connection::H1(sender) if sender.is_ready() => return Some(Connection::H1(sender)),
+                Connection::H2(sender) if !sender.is_closed() => {
+                    idle.push((Connection::H2(sender.clone()), now));
+                    return Some(Connection::H2(sender));
+                }
+                Connection::H1(_) | Connection::H2(_) => {}
+            }
+        }
+        None
+    }
+
+    fn keep(self: &Arc<Self>, worker: usize, connection: Connection) {
+        let mut pool = lock(&self.pools[worker]);
+        pool.idle.push((connection, now_ms()));
+        if !std::mem::replace(&mut pool.is_swept, true) {
+            tokio::spawn(Arc::clone(self).sweep(worker));
+        }
+    }
+
+    /// Closes the connections that stay idle, until there are none.
+    async fn sweep(self: Arc<Self>, worker: usize) {
+        loop {
+            sleep(KEPT_FOR).await;
+            let (mut pool, now) = (lock(&self.pools[worker]), now_ms());
+            pool.idle.retain(|(_, since)| now < since + millis(KEPT_FOR));
+            pool.is_swept = !pool.idle.is_empty();
+            if !pool.is_swept {
+                return;
+            }
+        }
+    }
+}
+
+/// One request at a task. Dropping it gives its connection back.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    pub(crate) task: Arc<Task>,
+    worker: usize,
+    connection: Option<Connection>,
+}
+
+impl Lease {
+    pub(crate) fn new(task: Arc<Task>, worker: usize) -> Self {
+        task.load.fetch_add(1, Relaxed);
+        Self { task, worker, connection: None }
+    }
+
+    /// Returns whether there is a connection now. If not, the task is avoided for a while.
+    pub(crate) async fn connect(&mut self, now: u64) -> bool {
+        self.connection = self.task.take(self.worker, now);
+        if self.connection.is_none() {
+            // Most requests find a connection, so this future must not make each of them larger.
+            self.connection = Box::pin(timeout(CONNECT_TIMEOUT, self.task.connect())).await.ok().and_then(Result::ok);
+            let until = if self.connection.is_some() { 0 } else { now_ms() + millis(AVOIDED_FOR) };
+            self.task.avoided_until_ms.store(until, Relaxed);
+            if let Some(Connection::H2(sender)) = &self.connection {
+                self.task.keep(self.worker, Connection::H2(sender.clone()));
+            }
+        }
+        self.connection.is_some()
+    }
+
+    /// Sends a request. The error has the request if no byte of it was written.
+    pub(crate) async fn send(
+        &mut self,
+        request: Request<Upload>,
+    ) -> Result<Response<Incoming>, Option<Box<Request<Upload>>>> {
+        let unsent = |mut error: TrySendError<Request<Upload>>| error.take_message().map(Box::new);
+        match &mut self.connection {
+            Some(Connection::H1(sender)) => sender.try_send_request(request).await.map_err(unsent),
+            Some(Connection::H2(sender)) => Box::pin(sender.try_send_request(request)).await.map_err(unsent),
+            None => Err(Some(Box::new(request))),
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.task.load.fetch_sub(1, Relaxed);
+        match self.connection.take() {
+            Some(Connection::H1(sender)) if sender.is_ready() => self.task.keep(self.worker, Connection::H1(sender)),
+            // The connection may not have noticed yet that its answer is complete. If that was cut off, it closes.
+            Some(Connection::H1(mut sender)) if !sender.is_closed() => {
+                let (task, worker) = (Arc::clone(&self.task), self.worker);
+                tokio::spawn(async move {
+                    if let Ok(Ok(())) = timeout(KEPT_FOR, sender.ready()).await {
+                        task.keep(worker, Connection::H1(sender));
+                    }
+                });
+            }
+            Some(Connection::H1(_) | Connection::H2(_)) | None => {}
+        }
+    }
+}

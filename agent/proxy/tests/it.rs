@@ -1,0 +1,231 @@
+//! A proxy on the loopback link, between clients and tasks that speak HTTP by hand or with hyper.
+#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::{HeaderMap, Request, Response, body::Frame, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use shoal_common::file::Content;
+use shoal_proxy::{Backend, Config, KeyPair, Proxy, Share, Site};
+use std::{convert::Infallible, net::SocketAddr, sync::Arc};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpListener, TcpSocket, TcpStream},
+    task::JoinHandle,
+};
+
+const NAME: &str = "shop.test";
+const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
+
+struct Front {
+    proxy: Proxy,
+    socket: std::net::TcpListener,
+    accepting: JoinHandle<std::io::Result<()>>,
+}
+
+impl Front {
+    fn start(is_tls: bool) -> Self {
+        Self::at(std::net::TcpListener::bind("127.0.0.1:0").unwrap(), is_tls)
+    }
+
+    fn at(socket: std::net::TcpListener, is_tls: bool) -> Self {
+        let proxy = Proxy::start(1, 100, Default::default()).unwrap();
+        Self { accepting: tokio::spawn(proxy.clone().serve(socket.try_clone().unwrap(), is_tls)), proxy, socket }
+    }
+
+    fn lead_to(&self, backends: impl IntoIterator<Item = Backend>) {
+        let shares =
+            vec![Share { service: "web".into(), backends: backends.into_iter().collect(), ..Share::default() }];
+        let sites = [(NAME.parse().unwrap(), Site { shares, ..Site::default() })].into();
+        self.proxy.configure(Config { sites, ..Config::default() });
+    }
+
+    async fn connect(&self) -> Wire {
+        Wire(TcpStream::connect(self.socket.local_addr().unwrap()).await.unwrap())
+    }
+
+    async fn ask(&self, method: &str, rest: &str) -> Wire {
+        let mut client = self.connect().await;
+        client.say(&request(method, rest)).await;
+        client
+    }
+}
+
+fn request(method: &str, rest: &str) -> String {
+    format!("{method} / HTTP/1.1\r\nhost: {NAME}\r\n{rest}")
+}
+
+fn backend(addr: SocketAddr) -> Backend {
+    Backend { name: format!("web.{}", addr.port()), addr, is_h2c: false, serves: true }
+}
+
+struct Task(TcpListener);
+
+impl Task {
+    async fn listen() -> (Self, Backend) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let backend = backend(listener.local_addr().unwrap());
+        (Self(listener), backend)
+    }
+
+    /// Accepts a connection, and reads the head of its request.
+    async fn next(&self) -> (Wire, String) {
+        let mut wire = Wire(self.0.accept().await.unwrap().0);
+        let head = wire.hear("\r\n\r\n").await;
+        (wire, head)
+    }
+}
+
+struct Wire(TcpStream);
+
+impl Wire {
+    async fn say(&mut self, text: &str) {
+        self.0.write_all(text.as_bytes()).await.unwrap();
+    }
+
+    /// Reads up to the end of this text.
+    async fn hear(&mut self, end: &str) -> String {
+        let mut text = String::new();
+        while !text.ends_with(end) {
+            text.push(self.0.read_u8().await.unwrap_or_else(|_| panic!("no {end:?} in {text:?}")).into());
+        }
+        text
+    }
+}
+
+#[tokio::test]
+async fn bodies_stream_in_both_directions_at_once() {
+    let (front, (task, backend)) = (Front::start(false), Task::listen().await);
+    front.lead_to([backend]);
+    let mut client = front.ask("POST", "transfer-encoding: chunked\r\n\r\n3\r\none\r\n").await;
+    let (mut server, head) = task.next().await;
+    assert!(head.contains("x-forwarded-for: 127.0.0.1\r\n") && head.contains("host: shop.test\r\n"), "{head}");
+    server.hear("one").await;
+    server.say("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\ntwo\r\n").await;
+    client.hear("two").await;
+    client.say("5\r\nthree\r\n0\r\n\r\n").await;
+    server.hear("three\r\n0\r\n\r\n").await;
+    // An answer that breaks off must not look complete.
+    drop(server);
+    let mut rest = String::new();
+    let _ = client.0.read_to_string(&mut rest).await;
+    assert_eq!(rest.trim(), "");
+}
+
+#[tokio::test]
+async fn a_websocket_outlives_its_table_and_a_busy_client_moves_to_the_next_process() {
+    let (old, (task, backend)) = (Front::start(false), Task::listen().await);
+    old.lead_to([backend.clone()]);
+    let mut socket = old.ask("GET", "connection: Upgrade\r\nupgrade: websocket\r\n\r\n").await;
+    let (mut server, head) = task.next().await;
+    assert!(head.contains("upgrade: websocket"), "{head}");
+    server.say("HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n").await;
+    assert!(socket.hear("\r\n\r\n").await.starts_with("HTTP/1.1 101"));
+    let mut busy = old.ask("GET", "\r\n").await;
+    let (mut answering, _) = task.next().await;
+
+    let new = Front::at(old.socket.try_clone().unwrap(), false);
+    new.lead_to([backend]);
+    old.accepting.abort();
+    old.proxy.retire();
+    answering.say(OK).await;
+    assert!(busy.hear("ok").await.contains("connection: close"));
+    old.lead_to([]);
+    socket.say("ping").await;
+    server.hear("ping").await;
+    server.say("pong").await;
+    socket.hear("pong").await;
+    let mut next = new.ask("GET", "\r\n").await;
+    task.next().await.0.say(OK).await;
+    assert!(!next.hear("ok").await.contains("connection: close"));
+}
+
+#[tokio::test]
+async fn only_a_request_that_cannot_do_harm_is_written_twice() {
+    for (method, rest, is_repeated) in [
+        ("GET", "\r\n", true),
+        ("POST", "content-length: 0\r\n\r\n", false),
+        ("PUT", "content-length: 1\r\n\r\nx", false),
+    ] {
+        let (front, (task, backend)) = (Front::start(false), Task::listen().await);
+        front.lead_to([backend]);
+        let mut client = front.ask(method, rest).await;
+        drop(task.next().await);
+        if is_repeated {
+            task.next().await.0.say(OK).await;
+        }
+        assert_eq!(
+            client.hear("\r\n").await.split(' ').nth(1),
+            Some(if is_repeated { "200" } else { "502" }),
+            "{method}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_request_waits_for_a_task_that_takes_it_and_delays_the_end_of_that_task() {
+    let (front, (task, live)) = (Front::start(false), Task::listen().await);
+    let refusing = TcpSocket::new_v4().unwrap();
+    refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let dead = backend(refusing.local_addr().unwrap());
+    front.lead_to([dead.clone()]);
+    let mut client = front.ask("POST", "content-length: 4\r\n\r\nbody").await;
+    while front.proxy.counts().connections == 0 {
+        tokio::task::yield_now().await;
+    }
+    front.lead_to([dead, live.clone()]);
+    let (mut server, _) = task.next().await;
+    server.hear("body").await;
+    front.lead_to([Backend { serves: false, ..live }]);
+    assert!(front.proxy.is_draining());
+    server.say(OK).await;
+    client.hear("ok").await;
+    while front.proxy.counts().routes[0].classes != [0, 1, 0, 0, 0] || front.proxy.is_draining() {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
+async fn a_head_has_a_limit_and_an_unknown_name_no_route() {
+    let front = Front::start(false);
+    let mut client = front.ask("GET", "\r\n").await;
+    assert!(client.hear("\r\n").await.contains("404"));
+    let mut client = front.connect().await;
+    let _ = client.0.write_all(request("GET", &format!("x: {}\r\n\r\n", "x".repeat(200 << 10))).as_bytes()).await;
+    assert!(client.hear("\r\n").await.contains("431"));
+}
+
+#[tokio::test]
+async fn grpc_passes_from_tls_to_h2c_with_its_trailers() {
+    let (front, (task, backend)) = (Front::start(true), Task::listen().await);
+    front.lead_to([Backend { is_h2c: true, ..backend }]);
+    let own = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
+    let pair = KeyPair { chain: own.cert.pem(), key: Content(own.signing_key.serialize_pem().into()) };
+    front.proxy.set_certificates(&[(NAME.parse().unwrap(), pair)].into());
+    tokio::spawn(async move {
+        let echo = service_fn(|request: Request<hyper::body::Incoming>| async move {
+            assert_eq!((request.uri().host(), &request.headers()["te"]), (Some(NAME), &"trailers".parse().unwrap()));
+            let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), "5".parse().unwrap())]);
+            let frames =
+                [Frame::data(request.into_body().collect().await.unwrap().to_bytes()), Frame::trailers(trailers)];
+            Ok::<_, Infallible>(Response::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>)))))
+        });
+        let stream = TokioIo::new(task.0.accept().await.unwrap().0);
+        hyper::server::conn::http2::Builder::new(TokioExecutor::new()).serve_connection(stream, echo).await
+    });
+
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(own.cert.der().clone()).unwrap();
+    let mut tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    tls.alpn_protocols = vec![b"h2".to_vec()];
+    let stream =
+        tokio_rustls::TlsConnector::from(Arc::new(tls)).connect(NAME.try_into().unwrap(), front.connect().await.0);
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream.await.unwrap()));
+    let (mut sender, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    let request =
+        Request::post("https://shop.test/a.B/C").header("te", "trailers").body(Full::new(Bytes::from("message")));
+    let body = sender.send_request(request.unwrap()).await.unwrap().into_body().collect().await.unwrap();
+    assert_eq!(body.trailers().unwrap()["grpc-status"], "5");
+    assert_eq!(body.to_bytes(), "message");
+}

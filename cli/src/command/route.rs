@@ -1,0 +1,122 @@
+//! `route …`, and the URLs that `up` prints.
+
+use shoal_client::Client;
+use shoal_docker::text::approximately;
+use shoal_flags::args::{route::Route, service::Lines};
+use shoal_proto::pb;
+use shoal_rt::clock::now;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::{Instant, sleep};
+
+use super::{logs, show};
+use crate::{failure::Failure, out};
+
+/// How long `up` waits for certificates.
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(60);
+const CERTIFICATE_POLL: Duration = Duration::from_millis(250);
+
+pub(super) async fn run(client: &Client, verb: &Route) -> Result<(), Failure> {
+    match verb {
+        Route::Ls(listing) => {
+            let routes = list(client).await?;
+            if listing.quiet {
+                return BTreeSet::from_iter(routes.iter().map(|it| &it.route)).into_iter().try_for_each(out::line);
+            }
+            show::rows(listing.format.as_ref(), "ROUTE", &routes, || print(&routes))
+        }
+        Route::Logs(a) => {
+            let Lines { follow, tail, since, .. } = &a.lines;
+            let since_ms = since.map_or(0, |since| since.first_ms(now()));
+            let request = pb::RouteLogsRequest {
+                route: a.route.clone().unwrap_or_default(),
+                follow: *follow,
+                tail: tail.0,
+                since_ms,
+            };
+            logs::print(client.control().route_logs(request).await?.into_inner(), &a.lines, async {}).await
+        }
+    }
+}
+
+async fn list(client: &Client) -> Result<Vec<pb::RouteSummary>, Failure> {
+    Ok(client.control().list_routes(pb::ListRoutesRequest {}).await?.into_inner().routes)
+}
+
+fn print(routes: &[pb::RouteSummary]) -> Result<(), Failure> {
+    let cells = routes.iter().map(|it| {
+        let port = if it.protocol == "http" { it.port.to_string() } else { format!("{}/{}", it.port, it.protocol) };
+        vec![
+            it.route.clone(),
+            it.service.clone(),
+            port,
+            format!("{}%", it.weight),
+            it.tasks.to_string(),
+            certificate(it),
+        ]
+    });
+    out::table(&["ROUTE", "SERVICE", "PORT", "SHARE", "TASKS", "CERTIFICATE"], cells.collect())?;
+    for (name, problem) in problems(routes) {
+        out::line("")?;
+        out::wrapped(&format!("{name}: "), &problem)?;
+    }
+    Ok(())
+}
+
+fn until(epoch_ms: u64) -> Option<String> {
+    epoch_ms.checked_sub(now().0).map(|ms| approximately(Duration::from_millis(ms)).to_lowercase())
+}
+
+fn certificate(of: &pb::RouteSummary) -> String {
+    match (of.is_pending, of.error.is_empty(), until(of.expires_ms)) {
+        (true, true, _) => "being ordered".to_owned(),
+        (true, false, _) => "missing".to_owned(),
+        (false, _, None) => "expired".to_owned(),
+        (false, true, Some(left)) => format!("{}, valid for {left}", of.certificate),
+        (false, false, Some(left)) => format!("{}, valid for {left}, not renewed", of.certificate),
+    }
+}
+
+/// Each name whose last attempt to get a certificate has failed, with the reason.
+fn problems(routes: &[pb::RouteSummary]) -> BTreeSet<(&str, String)> {
+    let failed = routes.iter().filter(|it| !it.error.is_empty()).map(|it| {
+        let next = until(it.next_attempt_ms).map(|left| format!("; the next attempt is in {left}"));
+        (it.route.split('/').next().unwrap_or_default(), format!("{}{}", it.error, next.unwrap_or_default()))
+    });
+    failed.collect()
+}
+
+/// The routes of these services. With `waits`, it first gives their certificates some time.
+pub(super) async fn of_services(
+    client: &Client,
+    services: &[pb::Service],
+    waits: bool,
+) -> Result<Vec<pb::RouteSummary>, Failure> {
+    let routed = services.iter().filter_map(|it| it.spec.as_ref()).filter(|spec| !spec.routes.is_empty());
+    let (names, end) = (BTreeSet::from_iter(routed.map(|spec| &spec.name)), Instant::now() + CERTIFICATE_TIMEOUT);
+    let mut is_said = false;
+    while !names.is_empty() {
+        let mut routes = list(client).await?;
+        routes.retain(|it| names.contains(&it.service));
+        let awaited = routes.iter().find(|it| it.is_pending && it.error.is_empty());
+        let Some(awaited) = awaited.filter(|_| waits && Instant::now() < end) else { return Ok(routes) };
+        if !awaited.certificate.is_empty() && !std::mem::replace(&mut is_said, true) {
+            out::note(format!("waiting for the certificate of {}", awaited.route));
+        }
+        sleep(CERTIFICATE_POLL).await;
+    }
+    Ok(Vec::new())
+}
+
+pub(super) fn print_urls(routes: &[pb::RouteSummary]) -> Result<(), Failure> {
+    for pb::RouteSummary { service, route, certificate, is_pending, .. } in routes {
+        out::line(match (is_pending, certificate.as_str()) {
+            (true, _) => format!("  {service}: https://{route}, which has no certificate yet: see 'shoal route ls'"),
+            (false, "self-signed") => {
+                format!("  {service}: http://{route}, or https://{route} with a self-signed certificate")
+            }
+            (false, _) => format!("  {service}: https://{route}"),
+        })?;
+    }
+    problems(routes).iter().for_each(|(name, problem)| out::note(format!("warning: {name}: {problem}")));
+    Ok(())
+}

@@ -1,0 +1,262 @@
+//! Routes: the names and paths under which the hosts' proxies serve services over HTTP and HTTPS.
+
+use serde::{Deserialize, Serialize};
+use std::{borrow::Borrow, collections::BTreeSet, fmt, ops::RangeInclusive, str::FromStr};
+
+use crate::{Invalid, file::FileName, text::cut};
+
+pub const HTTP_PORT: u16 = 80;
+pub const HTTPS_PORT: u16 = 443;
+/// The ports by which proxies reach tasks. They exist only inside the routing mesh and on the loopback link.
+pub const TASK_PORTS: RangeInclusive<u16> = 61_000..=65_535;
+pub const MAX_PER_SERVICE: usize = 32;
+/// How many names a cluster may have, including those that it keeps after their last route.
+pub const MAX_NAMES: usize = 4096;
+/// Where a CA looks for the answer to a challenge (RFC 8555 §8.3).
+pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+/// A request with the cluster's id in this header gets the name of its task in the same header of the answer.
+pub const TRACE_HEADER: &str = "shoal-trace";
+const PATH_MAX_BYTES: usize = 255;
+const SHOWN_BYTES: usize = 300;
+
+/// A DNS name in lower case, without a final dot.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct HostName(String);
+
+impl HostName {
+    pub const MAX_BYTES: usize = 253;
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Whether clients take it for their own host, without asking DNS (RFC 6761 §6.3).
+    pub fn is_localhost(&self) -> bool {
+        self.0.rsplit('.').next() == Some("localhost")
+    }
+
+    /// Whether its certificate comes from the cluster's ACME CA.
+    pub fn is_ordered(&self, from: Option<Authority>) -> bool {
+        let (is_single, last) = self.0.rsplit_once('.').map_or((true, self.as_str()), |(_, last)| (false, last));
+        match from {
+            _ if self.is_localhost() => false,
+            Some(Authority::Public) => !is_single && !["internal", "local", "test"].contains(&last),
+            Some(Authority::Chosen) => true,
+            None => false,
+        }
+    }
+}
+
+impl FromStr for HostName {
+    type Err = Invalid;
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        let name = s.strip_suffix('.').unwrap_or(s).to_ascii_lowercase();
+        let is_label = |label: &str| {
+            (1..=63).contains(&label.len())
+                && !label.starts_with('-')
+                && !label.ends_with('-')
+                && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+        };
+        let is_address = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|b| b.is_ascii_digit()));
+        if name.len() <= Self::MAX_BYTES && name.split('.').all(is_label) && !is_address {
+            return Ok(Self(name));
+        }
+        let expected = "a DNS name such as shop.example.com, of a-z, 0-9 and '-': no address, wildcard or scheme";
+        Err(Invalid::new("host", cut(s.to_owned(), SHOWN_BYTES), expected))
+    }
+}
+
+impl TryFrom<String> for HostName {
+    type Error = Invalid;
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<HostName> for String {
+    fn from(name: HostName) -> Self {
+        name.0
+    }
+}
+
+impl Borrow<str> for HostName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for HostName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+/// `--route`: the requests for a name and a path go to a port of the service's tasks.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Route {
+    pub host: HostName,
+    /// Whole segments, each after a slash. Empty: all paths.
+    pub path: String,
+    pub port: u16,
+    /// Whether the tasks speak HTTP/2 without TLS, as for gRPC.
+    pub is_h2c: bool,
+    /// The secret with the certificate chain and the key of the name.
+    pub certificate: Option<FileName>,
+    /// The percentage of the route's requests. `None`: all that no other service takes.
+    pub weight: Option<u8>,
+}
+
+impl Route {
+    /// `HOST[/PATH]`.
+    pub fn address(&self) -> String {
+        format!("{}{}", self.host, self.path)
+    }
+
+    pub fn has_address_of(&self, other: &Route) -> bool {
+        (&self.host, &self.path) == (&other.host, &other.path)
+    }
+
+    fn short(s: &str) -> Result<Self, String> {
+        let expected = "expected HOST[/PATH]:PORT, such as shop.example.com:8000, with the port of the container";
+        let (address, port) = s.rsplit_once(':').filter(|_| !s.contains("://")).ok_or(expected)?;
+        let (host, path) = split_address(address).map_err(|invalid| invalid.reason)?;
+        Ok(Self { host, path, port: parse_port(port)?, is_h2c: false, certificate: None, weight: None })
+    }
+
+    fn long(s: &str) -> Result<Self, String> {
+        let (mut host, mut port, mut path) = (None, None, String::new());
+        let (mut is_h2c, mut certificate, mut weight, mut seen) = (false, None, None, BTreeSet::new());
+        for field in s.split(',') {
+            let (key, value) = field.trim().split_once('=').ok_or("expected KEY=VALUE between the commas")?;
+            match (key, value) {
+                _ if !seen.insert(key) => return Err(format!("{key} is given twice")),
+                ("host", _) => host = Some(value.parse().map_err(|invalid: Invalid| invalid.reason)?),
+                ("path", _) => path = parse_path(value).map_err(|invalid| invalid.reason)?,
+                ("port", _) => port = Some(parse_port(value)?),
+                ("protocol", "http" | "h2c") => is_h2c = value == "h2c",
+                ("protocol", _) => return Err("expected protocol=http or protocol=h2c".to_owned()),
+                ("cert", _) => certificate = Some(value.parse().map_err(|_| "expected the name of a secret as cert")?),
+                ("weight", _) => {
+                    let percent = value.parse().ok().filter(|percent| *percent <= 100);
+                    weight = Some(percent.ok_or("expected a weight from 0 to 100")?);
+                }
+                _ => return Err("expected the keys host, path, port, protocol, cert and weight".to_owned()),
+            }
+        }
+        let (host, port) = host.zip(port).ok_or("expected at least host=NAME and port=PORT")?;
+        Ok(Self { host, path, port, is_h2c, certificate, weight })
+    }
+}
+
+/// Reads `HOST[/PATH]`.
+pub fn split_address(text: &str) -> Result<(HostName, String), Invalid> {
+    let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    Ok((host.parse()?, parse_path(path)?))
+}
+
+/// Whether `path` is `prefix`, or lies below it.
+pub fn is_below(path: &[u8], prefix: &str) -> bool {
+    path.strip_prefix(prefix.as_bytes()).is_some_and(|rest| rest.first().is_none_or(|next| *next == b'/'))
+}
+
+fn parse_path(text: &str) -> Result<String, Invalid> {
+    let path = text.strip_suffix('/').unwrap_or(text);
+    let is_segment = |segment: &str| {
+        !["", ".", ".."].contains(&segment)
+            && segment.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~".contains(&b))
+    };
+    let fits = path.is_empty() || path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_segment));
+    if fits && path.len() <= PATH_MAX_BYTES {
+        return Ok(path.to_owned());
+    }
+    let expected = format!("a path such as /api/v1: up to {PATH_MAX_BYTES} letters, digits and -._~ with slashes");
+    Err(Invalid::new("path", cut(text.to_owned(), SHOWN_BYTES), expected))
+}
+
+fn parse_port(text: &str) -> Result<u16, &'static str> {
+    text.parse().ok().filter(|port| *port > 0).ok_or("expected the port of the container, from 1 to 65535")
+}
+
+impl FromStr for Route {
+    type Err = Invalid;
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        let read = if s.contains('=') { Self::long(s) } else { Self::short(s) };
+        read.map_err(|reason| Invalid::because("route", cut(s.to_owned(), SHOWN_BYTES), reason))
+    }
+}
+
+impl fmt::Display for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, path, port, is_h2c, certificate, weight } = self;
+        if !is_h2c && certificate.is_none() && weight.is_none() {
+            return write!(f, "{host}{path}:{port}");
+        }
+        let fields = [
+            Some(format!("host={host}")),
+            (!path.is_empty()).then(|| format!("path={path}")),
+            Some(format!("port={port}")),
+            is_h2c.then(|| "protocol=h2c".to_owned()),
+            certificate.as_ref().map(|secret| format!("cert={secret}")),
+            weight.map(|percent| format!("weight={percent}")),
+        ];
+        f.write_str(&Vec::from_iter(fields.into_iter().flatten()).join(","))
+    }
+}
+
+impl TryFrom<String> for Route {
+    type Error = Invalid;
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<Route> for String {
+    fn from(route: Route) -> Self {
+        route.to_string()
+    }
+}
+
+/// The kind of CA that a cluster orders certificates from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Authority {
+    /// Let's Encrypt, which serves only public names.
+    Public,
+    /// The user has named its directory.
+    Chosen,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOOD: [(&str, &str); 4] = [
+        ("Shop.Example.com.:8000", "shop.example.com:8000"),
+        ("a.test/api/v1/:80", "a.test/api/v1:80"),
+        ("port=80,host=a,path=/,protocol=http", "a:80"),
+        (
+            "weight=0,cert=tls.pem,protocol=h2c,port=9,path=/x,host=a",
+            "host=a,path=/x,port=9,protocol=h2c,cert=tls.pem,weight=0",
+        ),
+    ];
+
+    #[test]
+    fn a_route_has_one_spelling() {
+        for (given, shown) in GOOD {
+            assert_eq!(given.parse::<Route>().unwrap().to_string(), shown);
+        }
+        let bad = "a a:0 a:x *.a:80 10.0.0.1:80 https://a:80 a/../b:80 a//b:80 a/%2e:80 a_b:80 host=a host=a,port=1,port=2 \
+                   host=a,port=1,weight=101 host=a,port=1,path=x host=a,port=1,strip=1 :80";
+        for text in bad.split(' ') {
+            assert!(text.parse::<Route>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn private_names_are_ordered_only_from_a_chosen_ca() {
+        let names = ["a.example.com", "a.test", "a.internal", "shop", "a.localhost", "localhost"];
+        let ordered = |from| names.into_iter().filter(|it| it.parse::<HostName>().unwrap().is_ordered(from)).count();
+        assert_eq!([None, Some(Authority::Public), Some(Authority::Chosen)].map(ordered), [0, 1, 4]);
+    }
+}

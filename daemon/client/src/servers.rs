@@ -1,0 +1,242 @@
+//! Turns servers into hosts of a cluster, over ssh.
+//!
+//! All servers are checked before one is changed. Each step looks at what is there first, so a second run continues the
+//! first.
+
+mod address;
+mod server;
+
+use futures::{StreamExt as _, stream};
+use shoal_common::{Name, node::Role};
+use shoal_proto::pb;
+use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use crate::{
+    Client,
+    context::{
+        Context,
+        store::{self, Store},
+    },
+    endpoint::{self, Attendance, Endpoint, ssh::Destination},
+    nodes, request_id,
+    state::NodeExt as _,
+};
+
+pub use address::is_public;
+pub use server::Server;
+
+/// The node label with the address at which ssh reaches a host.
+pub const SSH_LABEL: &str = "shoal.ssh";
+/// How many servers install their package at a time.
+const AT_ONCE: usize = 8;
+/// How long a host may take from its join until it is ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const READY_POLL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{0} {1}")]
+    Server(Destination, String),
+    #[error("no server was changed\n{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("\n"))]
+    Unfit(Vec<Error>),
+    #[error("cannot read {}: {}", .0.display(), .1)]
+    Package(PathBuf, io::Error),
+    #[error("cannot run ssh: {0}")]
+    Ssh(io::Error),
+    #[error(transparent)]
+    Dial(#[from] endpoint::Error),
+    #[error("{}", .0.message())]
+    Call(#[from] Status),
+    #[error(transparent)]
+    Store(#[from] store::Error),
+}
+
+/// Reads `ssh://[USER@]HOST[:PORT]`.
+pub fn destination(text: &str) -> Result<Destination, String> {
+    text.strip_prefix("ssh://").ok_or("expected ssh://[USER@]HOST[:PORT]")?.parse()
+}
+
+/// Examines one server after the other, because ssh may have questions for the user. If one is unfit, the packages are
+/// deleted again.
+pub async fn examine(
+    all: Vec<Destination>,
+    packages: &[PathBuf],
+    attendance: Attendance,
+) -> Result<Vec<Server>, Error> {
+    for path in packages {
+        std::fs::File::open(path).map_err(|error| Error::Package(path.clone(), error))?;
+    }
+    let (mut servers, mut problems) = (Vec::<Server>::new(), Vec::new());
+    for to in all {
+        attendance.note(&format!("checking {to}"));
+        match Server::examine(to, packages, attendance).await {
+            Ok(server) => servers.push(server),
+            Err(problem) => problems.push(problem),
+        }
+    }
+    refuse(&servers, problems).await.map(|()| servers)
+}
+
+/// Fails if there are problems, and deletes the packages that were sent.
+pub async fn refuse(servers: &[Server], problems: Vec<Error>) -> Result<(), Error> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    for server in servers.iter().filter(|server| server.needs_package) {
+        server.clean().await;
+    }
+    Err(Error::Unfit(problems))
+}
+
+/// The first three servers become managers. Of two, only one does, because two managers are less available than one.
+fn role(index: usize, servers: usize) -> Role {
+    if index < if servers < 3 { 1 } else { 3 } { Role::Manager } else { Role::Worker }
+}
+
+/// Makes a cluster of the servers, and stores it as a context. Returns a connection to its first manager.
+pub async fn create(
+    store: &Store,
+    name: &Name,
+    mut servers: Vec<Server>,
+    proxy: Option<pb::ProxyChange>,
+    attendance: Attendance,
+) -> Result<Client, Error> {
+    let stored = store.check_free(name).is_err().then(|| store.get(name)).transpose()?;
+    let nodes = match resumed(&servers[0], name, stored.as_ref()).await {
+        Ok(nodes) => nodes,
+        Err(problem) => refuse(&servers, vec![problem]).await.map(|()| Vec::new())?,
+    };
+    prepare(&mut servers, &nodes).await?;
+    let (first, client) = (&servers[0], servers[0].daemon().await?);
+    if first.member.is_none() {
+        let address = address::of_first(&Vec::from_iter(servers.iter().map(|it| &it.facts)));
+        let request = pb::InitRequest {
+            advertise_addr: address.map(|ip| ip.to_string()).unwrap_or_default(),
+            ..Default::default()
+        };
+        let reply = client
+            .local()
+            .init(request)
+            .await
+            .map_err(|it| first.refused(format!("cannot create the cluster: {}", it.message())))?;
+        attendance.note(&format!("{}: the first manager, at {}", first.facts.hostname, reply.get_ref().manager_addr));
+    }
+    let count = servers.len();
+    if stored.is_none() {
+        let managers = servers.iter().enumerate().filter(|(index, _)| role(*index, count) == Role::Manager);
+        let cluster = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().id;
+        store.create(
+            name,
+            &Context { cluster, endpoints: managers.map(|(_, it)| Endpoint::Ssh(it.to.clone())).collect() },
+        )?;
+    }
+    for (index, server) in servers.iter().enumerate() {
+        join(&client, server, role(index, count), attendance).await?;
+    }
+    if proxy.is_some() {
+        client.control().update_cluster(pb::UpdateClusterRequest { proxy, ..Default::default() }).await?;
+    }
+    Ok(client)
+}
+
+/// The hosts of the cluster that an earlier run has begun with this server. Any other cluster is refused.
+async fn resumed(first: &Server, name: &Name, stored: Option<&Context>) -> Result<Vec<pb::Node>, Error> {
+    let in_another =
+        || first.refused("is in another cluster: run 'shoal leave' there, or reach it with 'shoal context create'");
+    match (&first.member, stored) {
+        (None, None) => return Ok(Vec::new()),
+        (None, Some(_)) => return Err(store::Error::Exists(name.clone()).into()),
+        (Some(member), _) if member.role() != pb::Role::Manager => return Err(in_another()),
+        (Some(_), _) => {}
+    }
+    let client = first.daemon().await?;
+    let id = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().id;
+    let nodes = nodes::list(&client, &[]).await?;
+    let services = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
+    // The earlier run may have ended before it stored the context.
+    let is_ours = stored.map_or(nodes.len() == 1 && services.is_empty(), |context| context.cluster == id);
+    if is_ours { Ok(nodes) } else { Err(in_another()) }
+}
+
+/// Joins the servers to the client's cluster.
+pub async fn add(client: &Client, mut servers: Vec<Server>, role: Role, attendance: Attendance) -> Result<(), Error> {
+    prepare(&mut servers, &nodes::list(client, &[]).await?).await?;
+    for server in &servers {
+        join(client, server, role, attendance).await?;
+    }
+    Ok(())
+}
+
+/// Whether the server is this node. Another cluster has the same ids, so the address must agree too.
+pub fn is_node(server: &Server, node: &pb::Node) -> bool {
+    let pair = server.member.as_ref().zip(node.description.as_ref());
+    pair.is_some_and(|(own, known)| own.node == node.id && own.advertise_addr == known.control_addr)
+}
+
+/// Checks that the servers can join these nodes, and then installs Shoal on them.
+async fn prepare(servers: &mut [Server], nodes: &[pb::Node]) -> Result<(), Error> {
+    let mut names =
+        BTreeSet::from_iter(nodes.iter().filter_map(|node| Some(node.description.as_ref()?.hostname.clone())));
+    let problems =
+        servers.iter().filter(|server| !nodes.iter().any(|node| is_node(server, node))).filter_map(|server| {
+            let name = &server.facts.hostname;
+            match server.member {
+                Some(_) => Some(server.refused("is in another cluster: run 'shoal leave' there")),
+                None if names.insert(name.clone()) => None,
+                None => {
+                    Some(server.refused(format!("has the name {name}, like another host: change it with hostnamectl")))
+                }
+            }
+        });
+    refuse(servers, problems.collect()).await?;
+    let mut installations = Vec::new();
+    for server in servers {
+        installations.push(async move {
+            // A member changes its version only in the order of an upgrade.
+            if server.member.is_none() {
+                server.install().await?;
+            } else if server.needs_package {
+                server.clean().await;
+            }
+            server.admit_user().await
+        });
+    }
+    // No installation is cut off because another one has failed.
+    stream::iter(installations).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
+}
+
+/// Returns once the server is a ready host of the client's cluster, and has its label.
+async fn join(client: &Client, server: &Server, role: Role, attendance: Attendance) -> Result<(), Error> {
+    let own = server.daemon().await?;
+    let mut id = own.local().status(pb::StatusRequest {}).await?.into_inner().node;
+    if id == 0 {
+        let request = pb::GetJoinTokenRequest { role: pb::Role::from(role).into(), rotate: false };
+        let pb::GetJoinTokenReply { token, manager_addr } =
+            client.control().get_join_token(request).await?.into_inner();
+        let request = pb::JoinClusterRequest { token, remote: manager_addr, ..Default::default() };
+        let joined = own
+            .local()
+            .join_cluster(request)
+            .await
+            .map_err(|it| server.refused(format!("cannot join: {}", it.message())))?;
+        let pb::JoinClusterReply { node, warnings, .. } = joined.into_inner();
+        attendance.note(&format!("{}: joined as a {role}", server.facts.hostname));
+        warnings.iter().for_each(|warning| attendance.note(&format!("warning: {warning}")));
+        id = node;
+    }
+    let (node, end) = (shoal_common::NodeId(id).to_string(), Instant::now() + READY_TIMEOUT);
+    let labels_add = [(SSH_LABEL.to_owned(), server.to.to_string())].into();
+    let label =
+        pb::UpdateNodeRequest { node: node.clone(), labels_add, request_id: request_id(), ..Default::default() };
+    let is_ready =
+        |it: &pb::Node| it.liveness() == pb::Liveness::Ready && (it.role() == pb::Role::Worker || it.is_voter());
+    while !nodes::list(client, std::slice::from_ref(&node)).await.is_ok_and(|found| found.iter().all(is_ready)) {
+        if Instant::now() >= end {
+            return Err(server.refused("has joined, but does not become ready: see 'shoal doctor'"));
+        }
+        sleep(READY_POLL).await;
+    }
+    Ok(client.control().update_node(label).await.map(drop)?)
+}

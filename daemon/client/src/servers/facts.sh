@@ -1,0 +1,11 @@
+#!/bin/sh
+# Prints what a client must know about this server before it installs Shoal here. It runs as root, and changes nothing.
+echo "fact hostname $(uname -n)"
+echo "fact reached $(echo "${SSH_CONNECTION:-}" | cut -d' ' -f3)"
+[ ! -d /run/systemd/system ] || echo "fact architecture $(dpkg --print-architecture 2>/dev/null)"
+! command -v shoal >/dev/null || echo "fact shoal yes"
+[ ! -e /var/lib/shoal/cluster.json ] || echo "fact member yes"
+! grep -qs '^advertise-addr' /etc/shoal/daemon.toml || echo "fact advertises yes"
+ip -o address show scope global 2>/dev/null | while read -r _ link _ address _; do
+    [ -d "/sys/class/net/$link/bridge" ] || echo "fact address $link $address"
+done

@@ -1,0 +1,118 @@
+//! The state of routes and of their certificates.
+
+use shoal_common::{Timestamp, finding::Code, route::HostName};
+use shoal_proto::pb;
+use shoal_state::{Attempts, CertificateSource, Domain, Rights, State};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
+
+use crate::show::count;
+
+/// How long before its end the certificate of a secret is reported. Nothing renews it.
+const SECRET_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// The routes of the services that the caller may see, in the order of their names and paths.
+pub fn summaries(state: &State, rights: Rights<'_>) -> Vec<pb::RouteSummary> {
+    let (sources, mut taken) = (state.certificate_sources(), BTreeMap::<String, u32>::new());
+    for (_, route) in state.routes() {
+        *taken.entry(route.address()).or_default() += u32::from(route.weight.unwrap_or(0));
+    }
+    let mut rows = Vec::new();
+    for service in state.routed().filter(|service| rights.sees(*service)) {
+        let tasks = count(state.tasks_of_service(service.id).filter(|task| task.gets_traffic()).count());
+        for route in &service.spec.routes {
+            let Some((domain, wanted)) = state.domains.get(&route.host).zip(sources.get(&route.host)) else { continue };
+            let (certificate, attempts) = (domain.certificate(), domain.attempts_at(wanted));
+            let is_ordered = matches!(wanted, CertificateSource::Acme(_));
+            rows.push(pb::RouteSummary {
+                route: route.address(),
+                service: service.spec.name.to_string(),
+                port: route.port.into(),
+                protocol: if route.is_h2c { "h2c" } else { "http" }.to_owned(),
+                weight: route.weight.map_or(100_u32.saturating_sub(taken[&route.address()]), u32::from),
+                tasks,
+                certificate: certificate.map_or("", |it| kind(&it.source)).to_owned(),
+                expires_ms: certificate.map_or(0, |it| it.not_after.0),
+                is_pending: is_pending(domain, wanted),
+                error: attempts.and_then(|it| failure(state, &route.host, it)).unwrap_or_default(),
+                next_attempt_ms: attempts.filter(|it| is_ordered && !it.error.is_empty()).map_or(0, |it| it.next().0),
+            });
+        }
+    }
+    rows.sort_by(|a, b| (&a.route, &a.service).cmp(&(&b.route, &b.service)));
+    rows
+}
+
+pub fn kind(source: &CertificateSource) -> &'static str {
+    match source {
+        CertificateSource::SelfSigned => "self-signed",
+        CertificateSource::Acme(_) => "acme",
+        CertificateSource::Secret(..) => "secret",
+    }
+}
+
+fn is_pending(domain: &Domain, wanted: &CertificateSource) -> bool {
+    domain.certificate().is_none_or(|it| it.source != *wanted && *wanted != CertificateSource::SelfSigned)
+}
+
+/// Whether a host has this address, or would take it. A router may translate others.
+pub fn is_address_of_cluster(state: &State, ip: IpAddr) -> bool {
+    let mut hosts = state.nodes.values().map(|node| &node.description);
+    state.floating.contains_key(&ip)
+        || hosts.any(|it| it.vtep == ip || it.own.contains(&ip) || it.addresses.contains(&ip))
+}
+
+/// Says what is wrong with the addresses of a name, if anything seems to be.
+pub fn wrong_addresses(state: &State, host: &HostName, addresses: &BTreeSet<IpAddr>) -> Option<String> {
+    if addresses.is_empty() {
+        return Some(format!("{host} has no address in DNS"));
+    }
+    let foreign = addresses.iter().find(|ip| !is_address_of_cluster(state, **ip))?;
+    Some(format!("DNS leads {host} to {foreign}, which no host has"))
+}
+
+/// Why the last attempt has failed. What the name resolved to comes first, because it is the usual cause.
+fn failure(state: &State, host: &HostName, attempts: &Attempts) -> Option<String> {
+    let error = Some(&attempts.error).filter(|error| !error.is_empty())?;
+    let is_ordered = matches!(attempts.source, CertificateSource::Acme(_));
+    let dns = wrong_addresses(state, host, &attempts.addresses).filter(|_| is_ordered);
+    Some(dns.map_or_else(|| error.clone(), |dns| format!("{dns}; {error}")))
+}
+
+/// One finding for each name whose certificate is wrong, or soon will be.
+pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec<pb::Finding> {
+    let seen: BTreeSet<&HostName> = state.routes().filter(|(it, _)| rights.sees(*it)).map(|(_, it)| &it.host).collect();
+    let of_name = |(host, wanted): (&HostName, CertificateSource)| {
+        let domain = state.domains.get(host).filter(|_| seen.contains(host))?;
+        let present = domain.certificate().filter(|it| it.source != CertificateSource::SelfSigned);
+        let left = present.map_or(Duration::ZERO, |it| it.not_after.since(now));
+        let why = match (domain.attempts_at(&wanted).and_then(|it| failure(state, host, it)), &wanted) {
+            (Some(why), _) => why,
+            (None, CertificateSource::Secret(name, _)) if !is_pending(domain, &wanted) && left < SECRET_NOTICE => {
+                format!("secret {name} needs a newer certificate")
+            }
+            (None, _) => return None,
+        };
+        let (code, message) = match present {
+            None => (Code::CertificateMissing, why),
+            Some(_) if left.is_zero() => (Code::CertificateMissing, format!("its certificate has expired: {why}")),
+            Some(_) => {
+                (Code::RenewalFailing, format!("its certificate expires in {} hours: {why}", left.as_secs() / 3600))
+            }
+        };
+        Some(pb::Finding::new(code.as_str(), "", host.as_str(), message))
+    };
+    let mut found: Vec<pb::Finding> = state.certificate_sources().into_iter().filter_map(of_name).collect();
+    if !seen.is_empty() && state.proxy_hosts().next().is_none() {
+        found.push(pb::Finding::new(
+            Code::ProxyDown.as_str(),
+            "",
+            "",
+            "no host meets the constraints for proxies".to_owned(),
+        ));
+    }
+    found
+}

@@ -1,0 +1,78 @@
+//! Sends requests to the hosts' proxies, as a client would.
+
+use futures::future::join_all;
+use reqwest::{Client, Response, redirect::Policy, tls::TlsInfo};
+use shoal_common::{
+    node::Liveness,
+    route::{CHALLENGE_PATH, HostName, TRACE_HEADER},
+};
+use shoal_diagnosis::trace::url::{Answer, Url};
+use shoal_rt::connect::root_cause;
+use shoal_state::{Node, State};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A proxy holds a request for 10 s if no task takes it.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
+/// How long an order waits for the proxies. It goes ahead after that, because DNS may not lead to the missing ones.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const READY_POLL: Duration = Duration::from_millis(200);
+/// How many proxies are asked.
+const MAX_ASKED: usize = 16;
+
+/// The first of the hosts that are up and should run a proxy.
+pub(crate) fn asked(state: &State) -> impl Iterator<Item = &Node> {
+    state.proxy_hosts().filter(|node| node.liveness == Liveness::Ready).take(MAX_ASKED)
+}
+
+async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, String> {
+    // This fails only if it has been done before.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let client = Client::builder()
+        .no_proxy()
+        .redirect(Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(ANSWER_TIMEOUT)
+        .resolve(url.host.as_str(), (node.description.control_addr.ip(), 0).into())
+        // The certificate is compared with the state instead.
+        .tls_certs_only([])
+        .tls_danger_accept_invalid_certs(true)
+        .tls_info(true)
+        .user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")));
+    let cluster = state.cluster.as_ref().map_or("", |cluster| &cluster.settings.id);
+    let request =
+        client.build().map_err(|error| root_cause(&error))?.get(url.to_string()).header(TRACE_HEADER, cluster);
+    request.send().await.map_err(|error| root_cause(&error))
+}
+
+pub(crate) async fn ask(state: &State, node: &Node, url: &Url) -> Result<Answer, String> {
+    let response = get(state, node, url).await?;
+    let stored = state.domains.get(&url.host).and_then(|it| super::pem::chain(it.certificate()?.chain.as_bytes()).ok());
+    let shown = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);
+    Ok(Answer {
+        status: response.status().as_u16(),
+        task: response.headers().get(TRACE_HEADER).and_then(|task| task.to_str().ok()).map(str::to_owned),
+        has_other_certificate: shown.is_some_and(|shown| stored.is_none_or(|chain| *chain[0] != *shown)),
+    })
+}
+
+async fn first_bytes(state: &State, node: &Node, url: &Url) -> Option<prost::bytes::Bytes> {
+    get(state, node, url).await.ok()?.chunk().await.ok()?
+}
+
+/// Waits until the proxies answer challenges for the name with this thumbprint.
+pub(crate) async fn answer_challenges(state: &State, host: &HostName, thumbprint: &str) {
+    let url = &Url { is_tls: false, host: host.clone(), path: format!("{CHALLENGE_PATH}ready") };
+    let mut all = Vec::new();
+    for node in asked(state) {
+        all.push(async move {
+            while first_bytes(state, node, url).await.is_none_or(|it| !it.ends_with(thumbprint.as_bytes())) {
+                sleep(READY_POLL).await;
+            }
+        });
+    }
+    if timeout(READY_TIMEOUT, join_all(all)).await.is_err() {
+        tracing::warn!(%host, "some proxies do not answer the challenges for this name; ordering its certificate anyway");
+    }
+}

@@ -1,0 +1,251 @@
+//! Routes. The names, and the ports by which proxies reach tasks, follow from what an entry has changed, so no command can
+//! forget them.
+
+use shoal_common::{
+    Invalid, NodeId, ServiceId, TaskId,
+    file::FileKind,
+    network::Driver,
+    route::{self, HostName, Route, TASK_PORTS},
+    service::ServiceSpec,
+    text::cut,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{Entry, not_found};
+use crate::{
+    command::{Command, RouteChange},
+    reply::{Outcome, Rejection, Reply},
+    state::{Attempts, Domain, Service, State, Task},
+    table::{key, sides},
+};
+
+impl State {
+    pub(super) fn change_routes(&mut self, entry: Entry, change: &RouteChange) -> Outcome {
+        match change {
+            RouteChange::Configure { settings } => {
+                settings.check()?;
+                // Other settings may remove the cause of a failure, so the next attempt comes at once.
+                if *settings != *self.proxy.settings {
+                    for host in self.domains.keys().cloned().collect::<Vec<_>>() {
+                        self.change_domain(&host, |domain| domain.attempts = None);
+                    }
+                }
+                self.proxy.settings = Arc::new(settings.clone());
+            }
+            RouteChange::Register { account } => self.proxy.account = Some(Arc::new(account.clone())),
+            RouteChange::Attempt { host, source, addresses } => self.change_domain(host, |domain| {
+                let before = domain.attempts_at(source);
+                domain.attempts = Some(Attempts {
+                    source: source.clone(),
+                    count: before.map_or(0, |before| before.count).saturating_add(1),
+                    last: entry.at,
+                    addresses: addresses.clone(),
+                    error: before.map(|before| before.error.clone()).unwrap_or_default(),
+                    retry_after: None,
+                });
+            }),
+            RouteChange::Fail { host, error, retry_after } => self.change_domain(host, |domain| {
+                if let Some(attempts) = &mut domain.attempts {
+                    attempts.error = cut(error.clone(), Attempts::ERROR_MAX_BYTES);
+                    (attempts.last, attempts.retry_after) = (entry.at, *retry_after);
+                }
+            }),
+            RouteChange::Store { host, certificate } => {
+                self.proxy.certificates = entry.index;
+                self.change_domain(host, |domain| {
+                    domain.attempts.take_if(|attempts| attempts.source == certificate.source);
+                    domain.certificate = Some((Arc::new(certificate.clone()), entry.index));
+                });
+            }
+            RouteChange::Reschedule { host, not_after, renewal } => self.change_domain(host, |domain| {
+                if let Some((certificate, _)) = domain.certificate.as_mut().filter(|(it, _)| it.not_after == *not_after)
+                {
+                    Arc::make_mut(certificate).suggested_renewal = Some(*renewal);
+                }
+            }),
+            RouteChange::Forget { host } => {
+                if self.domains.get(host).is_some_and(|domain| domain.unused_since.is_some()) {
+                    self.domains.remove(host);
+                }
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    fn change_domain(&mut self, host: &HostName, change: impl FnOnce(&mut Domain)) {
+        if let Some(domain) = self.domains.get_mut(host) {
+            change(Arc::make_mut(domain));
+        }
+    }
+
+    /// Checks what the routes of a spec need by themselves.
+    pub(super) fn check_route_targets(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
+        let Some(first) = spec.routes.first() else { return Ok(()) };
+        let networks = spec.networks.iter().filter_map(|attachment| self.networks.get(&attachment.network));
+        let mut ways_out = networks.filter(|it| !it.spec.internal && it.subnets().any(|it| it.net.addr().is_ipv4()));
+        if !spec.networks.is_empty() && ways_out.next().is_none_or(|first| first.spec.driver != Driver::Overlay) {
+            let reason =
+                "a proxy reaches a task over its first IPv4 network that is not internal, which must be an overlay";
+            return Err(Invalid::because("route", first, reason).into());
+        }
+        let mut secrets = spec.routes.iter().filter_map(|route| route.certificate.as_ref());
+        let unknown = secrets.find(|name| !self.files.contains_key(&(FileKind::Secret, (*name).clone())));
+        unknown.map_or(Ok(()), |name| Err(not_found("secret", name)))
+    }
+
+    /// Refuses routes that other services are in the way of. `before` is the state before the command.
+    pub(super) fn check_routes(&self, before: &State, id: ServiceId, spec: &ServiceSpec) -> Result<(), Rejection> {
+        if spec.routes.is_empty() {
+            return Ok(());
+        }
+        self.check_proxy_ports(id, spec, !before.has_routes())?;
+        // A pruned service shares its routes with its successor, until the rest of its stack runs.
+        let stacks = self.stacks.values().filter_map(|stack| stack.leaving.as_ref());
+        let leaving: BTreeSet<ServiceId> = stacks.flat_map(|stack| stack.services.iter().copied()).collect();
+        if leaving.contains(&id) {
+            return Ok(());
+        }
+        let others = self.routes().filter(|(service, _)| service.id != id && !leaving.contains(&service.id));
+        let others: Vec<(&Service, &Route)> = others.collect();
+        for route in &spec.routes {
+            let mut weights = u32::from(route.weight.unwrap_or(0));
+            let own = spec.routes.iter().map(|other| (&spec.name, other)).filter(|(_, other)| *other != route);
+            let all = others.iter().map(|(service, other)| (&service.spec.name, *other)).chain(own);
+            for (name, other) in all.filter(|(_, other)| other.host == route.host) {
+                let taken = |how: &str| {
+                    Err(Rejection::RouteTaken { route: route.address(), holder: format!("service {name}{how}") })
+                };
+                if route.certificate.as_ref().zip(other.certificate.as_ref()).is_some_and(|(own, other)| own != other) {
+                    return taken(", which gives the name another cert");
+                }
+                if other.has_address_of(route) {
+                    weights += u32::from(other.weight.unwrap_or(0));
+                    if route.weight.is_none() && other.weight.is_none() {
+                        return taken("; to take a share of its requests, give this one a weight");
+                    } else if weights > 100 {
+                        return taken(", and the weights would add up to more than 100");
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the routes after a whole command, so that one deploy can move a route between services. Then gives each new
+    /// name its row.
+    pub(super) fn settle_names(&mut self, before: &State, entry: Entry, command: &Command) -> Result<(), Rejection> {
+        let has_other_routes = |[old, new]: [Option<&Service>; 2]| routes_of(old) != routes_of(new);
+        let changed = before.services.diff(&self.services).filter(|row| has_other_routes(sides(row)));
+        let mut changed: BTreeSet<ServiceId> = changed.map(|row| key(&row)).collect();
+        // The leader's rollback of a service has been checked by itself, because a refusal here would stop all its decisions.
+        let is_refusable = !matches!(command, Command::Orchestrate { .. });
+        if is_refusable && !self.domains.is_empty() {
+            // A service that was about to be pruned may stay after all.
+            let stacks = before.stacks.diff(&self.stacks).filter_map(|row| sides(&row)[0]?.leaving.clone());
+            changed.extend(stacks.flat_map(|leaving| leaving.services.clone()));
+            let rows = before.services.diff(&self.services).map(|row| sides(&row));
+            let mut publishing = rows
+                .filter_map(|[old, new]| new.filter(|new| old.is_none_or(|old| old.spec.publish != new.spec.publish)));
+            publishing.try_for_each(|service| self.check_host_ports(&service.spec))?;
+        }
+        let mut new = BTreeMap::new();
+        for service in changed.iter().filter_map(|id| self.services.get(id)) {
+            if is_refusable {
+                self.check_routes(before, service.id, &service.spec)?;
+            }
+            for route in service.spec.routes.iter().filter(|route| !self.domains.contains_key(&route.host)) {
+                let stacks = self.stacks_of(service.into()).into_iter().flat_map(str::parse).collect();
+                new.entry(route.host.clone()).or_insert(Domain { stacks, ..Domain::default() });
+            }
+        }
+        if let Some(host) =
+            new.keys().next().filter(|_| is_refusable && self.domains.len() + new.len() > route::MAX_NAMES)
+        {
+            let reason = format!("a cluster has at most {} names, with those of the last 30 days", route::MAX_NAMES);
+            return Err(Invalid::because("route", host, reason).into());
+        }
+        self.domains.extend(new.into_iter().map(|(host, domain)| (host, Arc::new(domain))));
+        self.note_unused_names(before, entry);
+        Ok(())
+    }
+
+    fn note_unused_names(&mut self, before: &State, entry: Entry) {
+        let rows = before.services.diff(&self.services).map(|row| sides(&row).map(routes_of));
+        let hosts = rows.filter(|[old, new]| old != new).flatten().flatten().map(|route| route.host.clone());
+        let hosts: BTreeSet<HostName> = hosts.collect();
+        if hosts.is_empty() {
+            return;
+        }
+        let used: BTreeSet<HostName> =
+            self.routes().map(|(_, route)| &route.host).filter(|it| hosts.contains(*it)).cloned().collect();
+        for host in &hosts {
+            self.change_domain(host, |domain| {
+                domain.unused_since = (!used.contains(host)).then(|| domain.unused_since.unwrap_or(entry.at));
+            });
+        }
+    }
+
+    /// Runs last in an entry. Gives each task that has a host a port for each routed port of its container.
+    pub(super) fn settle_route_ports(&mut self, before: &State, entry: Entry) {
+        if self.domains.is_empty() {
+            return;
+        }
+        // Pruned services are removed after the command itself.
+        self.note_unused_names(before, entry);
+        let is_routed = |id: &ServiceId| !routes_of(self.services.get(id)).is_empty();
+        let mut tasks: BTreeSet<TaskId> = BTreeSet::new();
+        for row in
+            before.services.diff(&self.services).filter(|row| sides(row).iter().any(|it| !routes_of(*it).is_empty()))
+        {
+            tasks.extend(self.tasks_of_service(key(&row)).map(|task| task.id));
+        }
+        let changed = before.tasks.diff(&self.tasks).filter_map(|row| sides(&row)[1]);
+        tasks.extend(
+            changed.filter(|task| !task.route_ports.is_empty() || is_routed(&task.service)).map(|task| task.id),
+        );
+        tasks.into_iter().for_each(|task| self.settle_ports_of(task));
+        for node in before.nodes.diff(&self.nodes.clone()).filter(|row| sides(row)[1].is_none()).map(|row| key(&row)) {
+            self.last_route_ports.remove(&node);
+        }
+    }
+
+    fn settle_ports_of(&mut self, id: TaskId) {
+        let Some(task) = self.tasks.get(&id).cloned() else { return };
+        let Some(node) = task.node else { return };
+        let targets: BTreeSet<u16> = match self.services.get(&task.service) {
+            _ if task.status.state.is_terminal() => BTreeSet::new(),
+            Some(service) => service.spec.routes.iter().map(|route| service.route_for(&task, route).port).collect(),
+            // The task of a removed service finishes its requests.
+            None => return,
+        };
+        if targets.iter().eq(task.route_ports.keys()) {
+            return;
+        }
+        let mut route_ports = task.route_ports.clone();
+        route_ports.retain(|target, _| targets.contains(target));
+        for target in targets.into_iter().filter(|target| !task.route_ports.contains_key(target)) {
+            let port = self.next_route_port(node, &route_ports);
+            route_ports.extend(port.map(|port| (target, port)));
+        }
+        self.tasks.insert(id, Arc::new(Task { route_ports, ..Task::clone(&task) }));
+    }
+
+    /// A freed port is given out again only after all others of its host, because a proxy without its daemon keeps an old
+    /// table.
+    fn next_route_port(&mut self, node: NodeId, besides: &BTreeMap<u16, u16>) -> Option<u16> {
+        let last = self.last_route_ports.get(&node).copied().unwrap_or(*TASK_PORTS.end());
+        let mut taken = self.tcp_ports_on(node);
+        taken
+            .extend(self.tasks_of_node(node).map(|task| &task.route_ports).chain([besides]).flat_map(BTreeMap::values));
+        let port = (last..=*TASK_PORTS.end()).skip(1).chain(TASK_PORTS).find(|port| !taken.contains(port))?;
+        self.last_route_ports.insert(node, port);
+        Some(port)
+    }
+}
+
+fn routes_of(service: Option<&Service>) -> &[Route] {
+    service.map_or(&[], |service| &service.spec.routes)
+}

@@ -1,0 +1,152 @@
+//! Routed names, their certificates, and the settings of proxies.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::{
+    LogIndex, Name, Timestamp,
+    file::FileKind,
+    proxy::ProxySettings,
+    route::{HostName, Route},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use super::{Node, Service, State, Task};
+use crate::command::{AcmeAccount, Certificate, CertificateSource};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Proxy {
+    pub settings: Arc<ProxySettings>,
+    pub account: Option<Arc<AcmeAccount>>,
+    /// The entry that last stored a certificate.
+    pub certificates: LogIndex,
+}
+
+impl Proxy {
+    pub(super) fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The account at the CA that the settings name.
+    pub fn present_account(&self) -> Option<&AcmeAccount> {
+        self.account.as_deref().filter(|account| Some(account.directory.as_str()) == self.settings.directory())
+    }
+}
+
+/// A name that has a route, or had one lately.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Domain {
+    /// The stacks of the service that routed it first. A grant for any of them is enough.
+    pub stacks: Vec<Name>,
+    /// Set while it has no route.
+    pub unused_since: Option<Timestamp>,
+    /// The certificate, and the entry that stored it.
+    pub certificate: Option<(Arc<Certificate>, LogIndex)>,
+    /// The attempts since the last certificate.
+    pub attempts: Option<Attempts>,
+}
+
+impl Domain {
+    /// How long a name keeps its owner and its certificate without a route.
+    pub const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
+
+    pub fn certificate(&self) -> Option<&Certificate> {
+        self.certificate.as_ref().map(|(certificate, _)| &**certificate)
+    }
+
+    /// The attempts, unless they were made for another source.
+    pub fn attempts_at(&self, source: &CertificateSource) -> Option<&Attempts> {
+        self.attempts.as_ref().filter(|attempts| attempts.source == *source)
+    }
+}
+
+/// Attempts to get a certificate that have not succeeded yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Attempts {
+    pub source: CertificateSource,
+    pub count: u32,
+    /// When the last attempt began, or failed.
+    pub last: Timestamp,
+    /// What the name resolved to at the last attempt.
+    pub addresses: BTreeSet<IpAddr>,
+    /// Why the last finished attempt has failed. Empty during the first one.
+    pub error: String,
+    /// The CA's `Retry-After`.
+    pub retry_after: Option<Timestamp>,
+}
+
+impl Attempts {
+    pub const ERROR_MAX_BYTES: usize = 1024;
+    /// The pause after the third attempt, and after any later one if the name's addresses have changed.
+    pub const LONG_PAUSE: Duration = Duration::from_secs(15 * 60);
+
+    /// When to try again. Let's Encrypt allows five failures in an hour.
+    pub fn next(&self) -> Timestamp {
+        let pause = match self.count {
+            0 | 1 => Duration::from_secs(15),
+            2 => Duration::from_secs(120),
+            more => (Self::LONG_PAUSE * (1 << (more - 3).min(8))).min(Duration::from_secs(24 * 3600)),
+        };
+        (self.last + pause).max(self.retry_after.unwrap_or_default())
+    }
+}
+
+impl Service {
+    /// A route as the task's version has it, because the tasks of an earlier version may listen at another port.
+    pub(crate) fn route_for<'s>(&'s self, task: &Task, route: &'s Route) -> &'s Route {
+        let own = self.spec_at(task.spec_version).into_iter().flat_map(|spec| &spec.routes);
+        own.into_iter().find(|own| own.has_address_of(route)).unwrap_or(route)
+    }
+
+    /// Whether every host needs to know where the service's tasks are.
+    pub(crate) fn is_published(&self) -> bool {
+        self.all_ingress().next().is_some() || !self.spec.routes.is_empty()
+    }
+}
+
+impl State {
+    /// The services that have routes.
+    pub fn routed(&self) -> impl Iterator<Item = &Service> {
+        self.publishing().filter(|service| !service.spec.routes.is_empty())
+    }
+
+    pub fn routes(&self) -> impl Iterator<Item = (&Service, &Route)> {
+        self.routed().flat_map(|service| service.spec.routes.iter().map(move |route| (service, route)))
+    }
+
+    pub fn has_routes(&self) -> bool {
+        !self.domains.is_empty() && self.routed().next().is_some()
+    }
+
+    /// Whether the node runs a proxy while the cluster has routes.
+    pub fn is_proxy_host(&self, node: &Node) -> bool {
+        !node.left && self.proxy.settings.constraints.iter().all(|constraint| node.meets(constraint))
+    }
+
+    pub fn proxy_hosts(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().filter(|node| self.is_proxy_host(node))
+    }
+
+    /// Where the certificate of each routed name should come from.
+    pub fn certificate_sources(&self) -> BTreeMap<&HostName, CertificateSource> {
+        let (settings, mut sources) = (&self.proxy.settings, BTreeMap::new());
+        for (_, route) in self.routes() {
+            if let Some(secret) = &route.certificate {
+                let version = self.files.get(&(FileKind::Secret, secret.clone())).map_or(0, |file| file.newest());
+                sources.insert(&route.host, CertificateSource::Secret(secret.clone(), version));
+            } else {
+                let directory = settings.directory().filter(|_| route.host.is_ordered(settings.authority()));
+                let source =
+                    || directory.map_or(CertificateSource::SelfSigned, |it| CertificateSource::Acme(it.to_owned()));
+                sources.entry(&route.host).or_insert_with(source);
+            }
+        }
+        sources
+    }
+}

@@ -1,0 +1,106 @@
+//! Converts routes, and the settings of proxies.
+
+use crate::pb;
+use shoal_common::{
+    Invalid, LogIndex, NodeId,
+    assignment::{ProxyAssignment, RouteBackend, RoutesAssignment},
+    proxy::ProxySettings,
+    route::Authority,
+};
+use std::collections::BTreeMap;
+
+use super::{
+    field::{each, id, message, parsed, port, subnet},
+    reach::texts,
+};
+
+impl TryFrom<pb::ProxyAssignment> for ProxyAssignment {
+    type Error = Invalid;
+    fn try_from(p: pb::ProxyAssignment) -> Result<Self, Invalid> {
+        Ok(Self {
+            cluster: p.cluster,
+            authority: match p.authority.as_str() {
+                "" => None,
+                "public" => Some(Authority::Public),
+                "chosen" => Some(Authority::Chosen),
+                other => return Err(Invalid::new("authority", other, "public or chosen")),
+            },
+            thumbprint: Some(p.thumbprint).filter(|it| !it.is_empty()),
+            trusted: each("trusted", p.trusted, |field, net| subnet(field, &net))?,
+            certificates: LogIndex(p.certificates),
+        })
+    }
+}
+
+impl From<ProxyAssignment> for pb::ProxyAssignment {
+    fn from(p: ProxyAssignment) -> Self {
+        let authority = match p.authority {
+            None => "",
+            Some(Authority::Public) => "public",
+            Some(Authority::Chosen) => "chosen",
+        };
+        Self {
+            cluster: p.cluster,
+            authority: authority.to_owned(),
+            thumbprint: p.thumbprint.unwrap_or_default(),
+            trusted: texts(p.trusted),
+            certificates: p.certificates.0,
+        }
+    }
+}
+
+pub(super) fn routes(service: &str, all: Vec<pb::RouteAssignment>) -> Result<Option<RoutesAssignment>, Invalid> {
+    if all.is_empty() {
+        return Ok(None);
+    }
+    let backend = |_, b: pb::RouteBackend| {
+        let (slot, node) = (message("slot", b.slot)?, id("node", b.node, NodeId)?);
+        Ok(RouteBackend { slot, node, port: port("port", b.port)?, is_h2c: b.is_h2c, serves: b.serves })
+    };
+    let routes = each("routes", all, |field, r| Ok((parsed(&*field, &r.route)?, each(&field, r.backends, backend)?)))?;
+    Ok(Some(RoutesAssignment { service: parsed("name", service)?, routes }))
+}
+
+pub(super) fn route_entries(of: Option<RoutesAssignment>) -> (String, Vec<pb::RouteAssignment>) {
+    let Some(RoutesAssignment { service, routes }) = of else { return Default::default() };
+    let backend = |RouteBackend { slot, node, port, is_h2c, serves }| pb::RouteBackend {
+        slot: Some(slot.into()),
+        node: node.0,
+        port: port.into(),
+        is_h2c,
+        serves,
+    };
+    let routes = routes.into_iter().map(|(route, backends)| pb::RouteAssignment {
+        route: route.into(),
+        backends: backends.into_iter().map(backend).collect(),
+    });
+    (service.into(), routes.collect())
+}
+
+pub(super) fn route_ports(ports: &BTreeMap<u32, u32>) -> Result<BTreeMap<u16, u16>, Invalid> {
+    ports.iter().map(|(target, own)| Ok((port("route_ports", *target)?, port("route_ports", *own)?))).collect()
+}
+
+impl pb::ProxyChange {
+    /// The settings after this change.
+    pub fn applied_to(&self, mut settings: ProxySettings) -> Result<ProxySettings, Invalid> {
+        let texts = [
+            (&self.acme_email, &mut settings.acme_email),
+            (&self.acme_directory, &mut settings.acme_directory),
+            (&self.acme_ca, &mut settings.acme_ca),
+        ];
+        for (given, setting) in texts {
+            if let Some(given) = given {
+                *setting = Some(given.clone()).filter(|text| !text.is_empty());
+            }
+        }
+        if let Some(list) = &self.constraints {
+            settings.constraints =
+                list.texts.iter().map(|it| parsed("proxy-constraint", it)).collect::<Result<_, _>>()?;
+        }
+        if let Some(list) = &self.trusted {
+            settings.trusted = list.texts.iter().map(|it| subnet("proxy-trust", it)).collect::<Result<_, _>>()?;
+        }
+        settings.check().map(|()| settings)
+    }
+}
