@@ -211,12 +211,15 @@ codes! {
     ProxyDown: Error,
         "A host should serve the routes, and its proxy does not listen or does not answer; or no host meets the \
          constraints for proxies.",
-        "stop the program that the message names, or open TCP ports 80 and 443 in the firewall of HOST; 'shoal cluster \
+        "stop the program that the message names, or open TCP ports 80 and 443 in the host's firewall; 'shoal cluster \
          update --proxy-constraint' chooses the hosts";
+    RouteUnanswered: Error,
+        "A proxy reaches no task of a route, or the task's answer is not in the protocol of the route.",
+        "check the port and the protocol of the route, and see 'shoal service logs NAME' and 'shoal doctor'";
     CertificateMissing: Error,
         "A routed name lacks the certificate that it should have, so clients refuse it. The message has the reason.",
-        "point the name's DNS records at hosts with a proxy, and let port 80 through to them; or correct the secret that \
-         the route names";
+        "point the name's DNS records at hosts with a proxy, and let port 80 through to them; or correct the ACME \
+         settings of 'shoal cluster update', or the secret that the route names";
     RenewalFailing: Warning,
         "A routed name has a valid certificate, but gets no new one. The message has the reason.",
         "check that the name's DNS records lead to hosts with a proxy, and that port 80 is open there; or update the \

@@ -91,7 +91,7 @@ row() {
 printf '%-34s%9s%9s%9s%9s%9s\n' 'requests for each second of CPU' "${all[@]}"
 row 'HTTP/1.1, 64 connections' wrk -t 1 -c 64 -d "${seconds}s"
 row 'HTTP/2, 8 connections of 8 streams' h2load -c 8 -m 8 -D "$seconds"
-row 'a new connection for each request' wrk -t 1 -c 16 -d "${seconds}s" -H "'Connection: close'"
+row 'a new connection for each request' h2load --h1 -n $((seconds * 400)) -c $((seconds * 400)) -r 8 --rate-period 20ms
 
 # A new process, so that the memory of the rows above does not count.
 renew() { on "kill \$(pgrep -f '${command[Shoal]}'); curl -sfk --noproxy '*' --retry 3 --retry-all-errors -o /dev/null https://bench.test/"; }

@@ -3,15 +3,21 @@
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::{
+    future::poll_fn,
     pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
+    time::Duration,
 };
+use tokio::time::timeout;
 
 use crate::activity::Activity;
+
+/// How long the rest of a body is read after its request has been answered.
+const LINGER: Duration = Duration::from_secs(10);
 
 /// The default is an empty body.
 #[derive(Debug, Default)]
@@ -34,6 +40,9 @@ impl Body for Upload {
         let frame = ready!(Pin::new(body).poll_frame(cx));
         activity.progress();
         is_broken.fetch_or(matches!(frame, Some(Err(_))), Relaxed);
+        if !matches!(frame, Some(Ok(_))) {
+            self.0 = None;
+        }
         Poll::Ready(frame)
     }
 
@@ -43,5 +52,16 @@ impl Body for Upload {
 
     fn size_hint(&self) -> SizeHint {
         self.0.as_ref().map_or(SizeHint::with_exact(0), |(body, ..)| body.size_hint())
+    }
+}
+
+/// Many clients read no answer before they have sent their body, and lose it if their connection or stream is reset.
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if let Some((mut body, ..)) = self.0.take().filter(|(body, ..)| !body.is_end_stream()) {
+            tokio::spawn(timeout(LINGER, async move {
+                while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {}
+            }));
+        }
     }
 }

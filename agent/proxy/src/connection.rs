@@ -23,6 +23,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::{
     activity::{Activity, CHECK_EVERY, Watched, now_ms},
+    batch::Batched,
     certificates::H2,
     forward::{Client, answer},
     shared::{Admission, Shared},
@@ -91,7 +92,7 @@ impl Accepted {
     fn serve(self, io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, is_h2: bool) -> io::Result<()> {
         let Self { shared, admission, peer, worker, is_tls } = self;
         let activity = Arc::new(Activity::new(is_h2, now_ms()));
-        let io = TokioIo::new(Watched { io, activity: Arc::clone(&activity), _admission: admission });
+        let io = Watched { io, activity: Arc::clone(&activity), _admission: admission };
         let address = peer.to_string().try_into().map_err(io::Error::other)?;
         let client = Arc::new(Client { shared, activity, peer, address, worker, is_tls });
         let own = Arc::clone(&client);
@@ -105,12 +106,12 @@ impl Accepted {
                 .max_concurrent_streams(MAX_STREAMS)
                 .max_header_list_size(BUFFER_BYTES as u32)
                 .max_send_buf_size(BUFFER_BYTES);
-            let connection = Box::pin(builder.serve_connection(io, service));
+            let connection = Box::pin(builder.serve_connection(TokioIo::new(Batched::new(io)), service));
             tokio::spawn(watch(client, connection, |connection, _| connection.graceful_shutdown()));
         } else {
             let mut builder = http1::Builder::new();
             builder.header_read_timeout(None).max_buf_size(BUFFER_BYTES);
-            let connection = Box::pin(builder.serve_connection(io, service).with_upgrades());
+            let connection = Box::pin(builder.serve_connection(TokioIo::new(io), service).with_upgrades());
             // A busy client is told to close with its next answer, so that none of its requests meets a closed connection.
             tokio::spawn(watch(client, connection, |connection, activity| {
                 if activity.is_quiet(now_ms()) {

@@ -9,7 +9,7 @@ use hyper::{
     body::{Body, Frame, Incoming, SizeHint},
     header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderValue, LOCATION, TRANSFER_ENCODING},
     http::request::Parts,
-    upgrade::OnUpgrade,
+    upgrade::{OnUpgrade, Parts as Upgraded},
 };
 use hyper_util::rt::TokioIo;
 use shoal_common::route::TRACE_HEADER;
@@ -20,7 +20,10 @@ use std::{
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    io::AsyncWriteExt as _,
+    time::{sleep, timeout},
+};
 
 use crate::{
     access::Line,
@@ -31,6 +34,7 @@ use crate::{
     shared::Shared,
     table::Table,
     task::Lease,
+    upstream::Upstream,
 };
 
 /// How long a request waits for a task that takes it.
@@ -124,13 +128,14 @@ impl Exchange {
         now: u64,
     ) -> Result<Response<Content>, Refusal> {
         let (mut head, body) = request.into_parts();
+        let (body, is_broken) = Upload::new(body, &self.client.activity);
         let authority = head::authority(&head)?;
         if let Some(response) = self.by_itself(&table, &head, &authority)? {
             return Ok(response);
         }
         let is_websocket = head.method == Method::GET && head::is_websocket(&head.headers);
         let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| is_websocket);
-        let Client { address, is_tls, peer, activity, .. } = &*self.client;
+        let Client { address, is_tls, peer, .. } = &*self.client;
         head::for_task(
             &mut head.headers,
             &authority,
@@ -139,7 +144,6 @@ impl Exchange {
         if upgrade.is_some() {
             head::ask_for_websocket(&mut head.headers);
         }
-        let (body, is_broken) = Upload::new(body, activity);
         let mut response = match self.pass_on(table, &authority, Request::from_parts(head, body), now).await {
             Err(_) if is_broken.is_some_and(|flag| flag.load(Relaxed)) => return Err(BROKEN_BODY),
             response => response?,
@@ -293,7 +297,11 @@ async fn tunnel((client, task): (OnUpgrade, OnUpgrade), activity: Arc<Activity>)
     activity.upgrade();
     let copied = async {
         let (client, task) = tokio::try_join!(client, task).ok()?;
-        tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(task)).await.ok()
+        // From here on, a failed write must end the connection.
+        let Upgraded { io, read_buf, .. } = task.downcast::<TokioIo<Upstream>>().ok()?;
+        let mut client = TokioIo::new(client);
+        client.write_all(&read_buf).await.and(client.flush().await).ok()?;
+        tokio::io::copy_bidirectional(&mut client, &mut io.into_inner().0).await.ok()
     };
     let overdue = async {
         while !activity.is_overdue(now_ms()) {

@@ -12,6 +12,7 @@
 
 pub mod access;
 mod activity;
+mod batch;
 mod body;
 mod certificates;
 mod config;
@@ -24,6 +25,7 @@ mod meter;
 mod shared;
 mod table;
 mod task;
+mod upstream;
 
 use std::{
     collections::BTreeMap,

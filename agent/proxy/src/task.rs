@@ -27,6 +27,7 @@ use crate::{
     activity::{millis, now_ms},
     body::Upload,
     config::Backend,
+    upstream::Upstream,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -101,7 +102,7 @@ impl Task {
             return Ok(Connection::H2(sender));
         }
         let mut builder = http1::Builder::new();
-        let handshake = builder.max_buf_size(BUFFER_BYTES).handshake(TokioIo::new(stream));
+        let handshake = builder.max_buf_size(BUFFER_BYTES).handshake(TokioIo::new(Upstream(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection.with_upgrades());
         Ok(Connection::H1(sender))

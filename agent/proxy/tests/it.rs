@@ -186,6 +186,18 @@ async fn a_request_waits_for_a_task_that_takes_it_and_delays_the_end_of_that_tas
 }
 
 #[tokio::test]
+async fn the_early_answer_of_a_task_reaches_a_client_that_reads_only_after_its_upload() {
+    let (front, (task, backend), body) = (Front::start(false), Task::listen().await, "x".repeat(16 << 20));
+    front.lead_to([backend]);
+    for _ in 0..20 {
+        let mut client = front.ask("PUT", &format!("content-length: {}\r\n\r\n", body.len())).await;
+        let refuse = async { task.next().await.0.say("HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n").await };
+        tokio::join!(client.say(&body), refuse);
+        assert!(client.hear("\r\n").await.contains("413"));
+    }
+}
+
+#[tokio::test]
 async fn a_head_has_a_limit_and_an_unknown_name_no_route() {
     let front = Front::start(false);
     let mut client = front.ask("GET", "\r\n").await;
@@ -223,9 +235,10 @@ async fn grpc_passes_from_tls_to_h2c_with_its_trailers() {
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream.await.unwrap()));
     let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
-    let request =
-        Request::post("https://shop.test/a.B/C").header("te", "trailers").body(Full::new(Bytes::from("message")));
+    // It is larger than any buffer or window on its way.
+    let message = Bytes::from_iter((0..8_u32 << 20).map(|n| (n % 251) as u8));
+    let request = Request::post("https://shop.test/a.B/C").header("te", "trailers").body(Full::new(message.clone()));
     let body = sender.send_request(request.unwrap()).await.unwrap().into_body().collect().await.unwrap();
     assert_eq!(body.trailers().unwrap()["grpc-status"], "5");
-    assert_eq!(body.to_bytes(), "message");
+    assert!(body.to_bytes() == message);
 }

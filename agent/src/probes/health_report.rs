@@ -157,8 +157,11 @@ async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<Workloa
             // reported.
             let heard: BTreeSet<u16> =
                 sockets.iter().filter(|at| !at.ip().is_loopback()).map(SocketAddr::port).collect();
-            let deaf =
-                ports.iter().find(|port| !heard.contains(port)).and_then(|port| unheard(*port, protocol, &sockets));
+            let is_routed = |port| assignment.tasks.get(&id).is_some_and(|task| task.route_ports.contains_key(port));
+            let deaf = ports.iter().find(|port| !heard.contains(port));
+            let deaf = deaf.and_then(|port| {
+                unheard(*port, protocol, if is_routed(port) { "routed" } else { "published" }, &sockets)
+            });
             found.extend(deaf.map(|condition| WorkloadCondition::of_container(id, condition)));
         }
     }
@@ -180,7 +183,7 @@ fn published(assignment: &Assignment, id: WorkloadId) -> BTreeSet<(Protocol, u16
     ports
 }
 
-fn unheard(port: u16, protocol: Protocol, sockets: &[SocketAddr]) -> Option<Condition> {
+fn unheard(port: u16, protocol: Protocol, role: &str, sockets: &[SocketAddr]) -> Option<Condition> {
     let at_port = || sockets.iter().filter(|at| at.port() == port);
     if at_port().any(|at| !at.ip().is_loopback()) {
         return None;
@@ -188,11 +191,11 @@ fn unheard(port: u16, protocol: Protocol, sockets: &[SocketAddr]) -> Option<Cond
     Some(match at_port().next() {
         Some(at) => Condition::warning(
             Code::ListensOnLoopback,
-            &format!("its port {port}/{protocol} is published, and it listens only at {at}"),
+            &format!("its port {port}/{protocol} is {role}, and it listens only at {at}"),
         ),
         None => Condition::warning(
             Code::NothingListens,
-            &format!("its port {port}/{protocol} is published, and nothing listens there"),
+            &format!("its port {port}/{protocol} is {role}, and nothing listens there"),
         ),
     })
 }

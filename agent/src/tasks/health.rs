@@ -59,7 +59,7 @@ impl HealthMonitor {
         let (start_interval, start_period, interval) = PORT_CHECKS;
         let probe =
             Probe { args: Vec::new(), interval, timeout: interval, start_period, start_interval, retries: u32::MAX };
-        Self { awaits_ports: true, ..Self::new(probe, now, now, Health::Starting) }
+        Self { awaits_ports: true, why: "its routed ports".to_owned(), ..Self::new(probe, now, now, Health::Starting) }
     }
 
     pub(crate) fn awaits_ports(&self) -> bool {

@@ -49,7 +49,11 @@ pub const KEYS: &[Key] = &[
     key("services.*.annotations", Pairs, Ignored("no part of Shoal reads annotations; use labels")),
     key("services.*.attach", Text, Ignored("'stack deploy' shows no output of containers")),
     key("services.*.blkio_config", Any, Refused(UNLIMITED)),
-    key("services.*.build", Any, Ignored("images are pulled, not built; build and push this one before the deploy")),
+    key(
+        "services.*.build",
+        Any,
+        Ignored("images are pulled, not built; build and push this one before the deploy, or use 'shoal up'"),
+    ),
     key("services.*.cap_add", List, Done),
     key("services.*.cap_drop", List, Done),
     key("services.*.cgroup", Text, Ignored(OWN_NAMESPACE)),

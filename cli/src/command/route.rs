@@ -72,7 +72,7 @@ fn certificate(of: &pb::RouteSummary) -> String {
         (true, false, _) => "missing".to_owned(),
         (false, _, None) => "expired".to_owned(),
         (false, true, Some(left)) => format!("{}, valid for {left}", of.certificate),
-        (false, false, Some(left)) => format!("{}, valid for {left}, not renewed", of.certificate),
+        (false, false, Some(left)) => format!("{}, valid for {left}, not replaced", of.certificate),
     }
 }
 

@@ -54,8 +54,9 @@ pub fn kind(source: &CertificateSource) -> &'static str {
     }
 }
 
+/// Whether the name has at most a self-signed certificate, and should have a better one.
 fn is_pending(domain: &Domain, wanted: &CertificateSource) -> bool {
-    domain.certificate().is_none_or(|it| it.source != *wanted && *wanted != CertificateSource::SelfSigned)
+    domain.certificate().is_none_or(|it| it.source == CertificateSource::SelfSigned && *wanted != it.source)
 }
 
 /// Whether a host has this address, or would take it. A router may translate others.

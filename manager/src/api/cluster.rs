@@ -4,7 +4,7 @@ use data_encoding::HEXLOWER;
 use shoal_common::{Invalid, UnlockKey, node::Role, proxy::ProxySettings};
 use shoal_proto::{convert::enumerated, pb};
 use shoal_rt::{JoinToken, token::CaDigest};
-use shoal_state::{CaStep, ClusterSettings, Command, Rejection, RouteChange, State};
+use shoal_state::{CaStep, ClusterSettings, Command, Node, Rejection, RouteChange, State};
 
 use super::{
     caller::Caller,
@@ -60,7 +60,13 @@ pub(super) async fn update(
     asked: pb::UpdateClusterRequest,
 ) -> Result<pb::UpdateClusterReply, Refusal> {
     if let Some(change) = asked.proxy {
-        let settings = change.applied_to(ProxySettings::clone(&manager.consensus.read().await?.proxy.settings))?;
+        let state = manager.consensus.read().await?;
+        let settings = change.applied_to(ProxySettings::clone(&state.proxy.settings))?;
+        let fits = |node: &Node| !node.left && settings.constraints.iter().all(|constraint| node.meets(constraint));
+        if let Some(given) = change.constraints.filter(|_| state.has_routes() && !state.nodes.values().any(fits)) {
+            let why = "no host meets this, so no route would be served: label a host first";
+            return Err(Invalid::because("proxy-constraint", given.texts.join(", "), why).into());
+        }
         if let Some(pem) = &settings.acme_ca {
             routes::pem::roots(pem).map_err(|why| Invalid::because("acme-ca", "(its content)", why))?;
         }

@@ -78,6 +78,10 @@ impl Order<'_> {
         if if_moved && (addresses.is_empty() || last.is_some_and(|last| last.addresses == addresses)) {
             return;
         }
+        // A failure with the former settings must not delay an attempt with the new ones.
+        if self.manager.consensus.state().borrow().proxy.settings != self.state.proxy.settings {
+            return;
+        }
         if !propose(self.manager, RouteChange::Attempt { host: host.clone(), source, addresses }.into()).await {
             return;
         }

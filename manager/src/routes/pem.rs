@@ -46,8 +46,10 @@ pub(crate) fn read(host: &HostName, source: CertificateSource, pem: &[u8]) -> Re
         _ => "PRIVATE KEY",
     };
     let key_text = encode(label, key.secret_der());
-    let pair = CertifiedKey::from_der(chain(pem)?, key, &ring::default_provider())
-        .map_err(|error| format!("its key cannot be used with its first certificate: {error}"))?;
+    let pair = CertifiedKey::from_der(chain(pem)?, key, &ring::default_provider()).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => "its key is not that of its first certificate".to_owned(),
+        other => format!("its key or its first certificate cannot be used: {other}"),
+    })?;
     let own = pair.end_entity_cert().map_err(|error| error.to_string())?;
     let name = ServerName::try_from(host.as_str()).map_err(|error| error.to_string())?;
     let is_for_name = ParsedCertificate::try_from(own).and_then(|own| verify_server_name(&own, &name));
@@ -95,7 +97,7 @@ mod tests {
         let with = |host, key: &[u8]| read(host, CertificateSource::SelfSigned, &[key, own.chain.as_bytes()].concat());
         assert_eq!(with(&a, &own.key.0), Ok(own.clone()));
         assert_eq!(with(&b, &own.key.0).unwrap_err(), "its first certificate is not for b.test");
-        assert!(with(&a, &other.key.0).unwrap_err().starts_with("its key cannot be used"));
+        assert!(with(&a, &other.key.0).unwrap_err().starts_with("its key is not that of"));
         assert!(with(&a, b"").unwrap_err().starts_with("it has no private key"));
         assert!(read(&a, CertificateSource::SelfSigned, &own.key.0).unwrap_err().starts_with("it has no certificate"));
     }

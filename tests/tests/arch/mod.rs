@@ -349,6 +349,7 @@ fn assert_none(wrong: Vec<String>) {
 const MAY_SPAWN: &[(&str, &str)] = &[
     ("agent/dns/src/server.rs", "the resolver's process: one container, served again after a panic"),
     ("agent/kernel/src/monitor.rs", "notifications from one namespace: the periodic checks remain"),
+    ("agent/proxy/src/body.rs", "the proxy's process: the rest of one body"),
     ("agent/proxy/src/connection.rs", "the proxy's process: one client"),
     ("agent/proxy/src/forward.rs", "the proxy's process: one WebSocket"),
     ("agent/proxy/src/task.rs", "the proxy's process: the connections to one task"),

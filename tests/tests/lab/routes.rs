@@ -239,6 +239,10 @@ fn without_routes(site: &Site<'_>) -> anyhow::Result<()> {
     let has_none = |host| {
         eventually("the proxy ends", SETTLE_TIMEOUT, || site.proxy(host)?.is_empty().then_some(()).context(host))
     };
+    has(
+        &site.on("m1", "shoal cluster update --proxy-constraint node.labels.edge==true")?.failure(2)?,
+        "no host meets",
+    )?;
     site.shows(
         "shoal cluster update --proxy-constraint node.hostname==m1; shoal info",
         "Proxies only on: node.hostname",

@@ -13,7 +13,7 @@ pub enum Route {
     /// List routes with their services, tasks and certificates
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Show the requests that the hosts' proxies have answered, as lines of JSON
+    /// Show the requests that the hosts' proxies have answered, as lines of JSON; --tail counts for each host
     Logs(Logs),
 }
 

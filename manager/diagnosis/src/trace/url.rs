@@ -165,9 +165,9 @@ fn proxy(answer: &Result<Answer, String>) -> (String, Option<Code>) {
         _ if *has_other_certificate => ("the proxy shows an outdated certificate".to_owned(), Some(Code::ProxyDown)),
         (Some(""), 308) => ("the proxy redirects to HTTPS".to_owned(), None),
         (Some(""), 404) => ("the proxy does not know the route".to_owned(), Some(Code::ProxyDown)),
-        (Some(""), 503) => ("the proxy reaches no task".to_owned(), Some(Code::NoAnswer)),
+        (Some(""), 503) => ("the proxy reaches no task".to_owned(), Some(Code::RouteUnanswered)),
         (Some(""), _) => (format!("the proxy answers by itself, with {status}"), None),
-        (Some(task), 502) => (format!("{task} gives no valid answer (502)"), Some(Code::NoAnswer)),
+        (Some(task), 502) => (format!("{task} gives no valid answer (502)"), Some(Code::RouteUnanswered)),
         (Some(task), _) => (format!("{task} answers with {status}"), None),
     }
 }

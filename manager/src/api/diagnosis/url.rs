@@ -27,7 +27,7 @@ pub(super) async fn trace(manager: &Manager, caller: Caller, url: &str) -> Resul
     let ends = pb::TraceReply { from: url.to_string(), to: routed.address().to_owned(), ..Default::default() };
     let mut reply = routed.judge(&answers, &addresses, clock::now()).reply(ends);
     let failed = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).find(|it| it.status >= 502);
-    if reply.code == Code::NoAnswer.as_str()
+    if reply.code == Code::RouteUnanswered.as_str()
         && let Some((task, port)) = routed.task(failed.and_then(|it| it.task.as_deref()).unwrap_or_default())
         && let Some(address) = task.endpoints.iter().flat_map(|it| it.addresses()).find(|ip| ip.is_ipv4())
     {

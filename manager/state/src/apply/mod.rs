@@ -88,13 +88,14 @@ impl State {
         let reply = self.execute(entry, &before.with_uploads(&proposal.command))?;
         self.follow_stack_labels(entry, &proposal.command, &reply);
         self.pass_names(before)?;
-        self.settle_names(before, entry, &proposal.command)?;
         if self.level >= Level::CONFINES_TEAMS {
             rights.map_or(Ok(()), |rights| rights.permit_effect(self, entry.at))?;
             self.own_defined_volumes(before, &proposal.command, rights)?;
             // What Shoal does by itself, such as a rollback, is never refused.
             rights.map_or(Ok(()), |_| self.check_quotas(before))?;
         }
+        // This comes after the rights, because its refusals tell of the routes of others.
+        self.settle_names(before, entry, &proposal.command)?;
         Ok(reply)
     }
 

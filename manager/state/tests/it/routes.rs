@@ -63,6 +63,7 @@ fn a_name_stays_with_its_stack_after_its_last_route() {
     let blog = || deploy("blog", routed("blog_web", &["a.test/blog:80"]));
     w.by(ana, None, deploy("shop", routed("shop_web", &["a.test:80"]))).unwrap();
     assert!(lacking(w.by(bob, None, blog())).is_some());
+    assert!(lacking(w.by(bob, None, deploy("blog", routed("blog_web", &["a.test:80"])))).is_some());
     w.by(ana, None, remove("shop")).unwrap();
     assert!(lacking(w.by(bob, None, blog())).is_some());
     w.by(guest, None, blog()).unwrap();
