@@ -19,7 +19,7 @@ switch=/proc/$(cut -d' ' -f1 "/var/lib/shoal-lab/$name/switch/init.pid")/ns/net
 
 # outside ADDRESS COMMAND…: runs a client on the lab's router, for which the name has this address.
 outside() {
-    echo "$1 shop.example" >"$work/hosts-$1"
+    [ -e "$work/hosts-$1" ] || echo "$1 shop.example" >"$work/hosts-$1"
     # shellcheck disable=SC2016 # for the inner shell
     nsenter --net="$switch" unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' "$work/hosts-$1" "${@:2}"
 }
