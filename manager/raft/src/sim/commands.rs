@@ -178,6 +178,7 @@ fn create_service(dice: &mut Dice, network: NetworkId) -> Command {
         generic: Default::default(),
         allowed: Default::default(),
         resolve_early: false,
+        routes: Vec::new(),
     };
     Command::CreateService { spec: Box::new(spec) }
 }
