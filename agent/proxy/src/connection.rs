@@ -112,7 +112,7 @@ impl Accepted {
             let mut builder = http1::Builder::new();
             builder.header_read_timeout(None).max_buf_size(BUFFER_BYTES);
             let connection = Box::pin(builder.serve_connection(TokioIo::new(io), service).with_upgrades());
-            // A busy client is told to close with its next answer, so that none of its requests meets a closed connection.
+            // Only idle connections are closed here. A busy one gets `Connection: close` with its next response.
             tokio::spawn(watch(client, connection, |connection, activity| {
                 if activity.is_quiet(now_ms()) {
                     connection.graceful_shutdown();

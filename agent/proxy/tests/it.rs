@@ -1,4 +1,4 @@
-//! A proxy on the loopback link, between clients and tasks that speak HTTP by hand or with hyper.
+//! Tests a proxy on the loopback link. Its clients and tasks write raw HTTP/1.1, or use hyper for HTTP/2.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use bytes::Bytes;
