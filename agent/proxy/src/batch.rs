@@ -63,6 +63,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Batched<T> {
             ready!(self.poll_send(cx))?;
         }
         let before = self.pending.len();
+        // Growing step by step would copy the batch again and again.
+        self.pending.reserve_exact(BATCH_BYTES - before);
         for buf in bufs {
             let room = BATCH_BYTES - self.pending.len();
             self.pending.extend_from_slice(&buf[..buf.len().min(room)]);

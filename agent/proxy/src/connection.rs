@@ -6,7 +6,6 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::{
-    convert::Infallible,
     io,
     net::{IpAddr, TcpListener},
     pin::{Pin, pin},
@@ -96,10 +95,7 @@ impl Accepted {
         let address = peer.to_string().try_into().map_err(io::Error::other)?;
         let client = Arc::new(Client { shared, activity, peer, address, worker, is_tls });
         let own = Arc::clone(&client);
-        let service = service_fn(move |request| {
-            let client = Arc::clone(&own);
-            Box::pin(async move { Ok::<_, Infallible>(answer(client, request).await) })
-        });
+        let service = service_fn(move |request| Box::pin(answer(Arc::clone(&own), request)));
         if is_h2 {
             let mut builder = http2::Builder::new(TokioExecutor::new());
             builder

@@ -14,6 +14,7 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use shoal_common::route::TRACE_HEADER;
 use std::{
+    convert::Infallible,
     net::IpAddr,
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -84,20 +85,20 @@ enum Content {
     OfTask(Incoming),
 }
 
-/// The body of an answer.
+/// The body of an answer. It is small, because hyper copies it many times.
 #[derive(Debug)]
 pub(crate) struct Download {
     content: Content,
-    exchange: Exchange,
+    exchange: Box<Exchange>,
 }
 
-pub(crate) async fn answer(client: Arc<Client>, request: Request<Incoming>) -> Response<Download> {
+pub(crate) async fn answer(client: Arc<Client>, request: Request<Incoming>) -> Result<Response<Download>, Infallible> {
     let (now, table) = (now_ms(), client.shared.table());
     client.activity.begin_request(now);
     let (method, uri, version) = (request.method().clone(), request.uri().clone(), request.version());
     let is_traced = request.headers().get(&head::TRACE).is_some_and(|id| *id == *table.cluster);
     let mut exchange =
-        Exchange { client, begun: Instant::now(), method, uri, status: None, bytes: 0, meter: None, lease: None };
+        Box::new(Exchange { client, begun: Instant::now(), method, uri, status: None, bytes: 0, meter: None, lease: None });
     let answered = exchange.respond(table, request, now).await;
     let mut response = answered.unwrap_or_else(|Refusal(status, text)| own(status, text));
     let is_last = exchange.client.shared.is_retiring.load(Relaxed) && version != Version::HTTP_2;
@@ -110,7 +111,7 @@ pub(crate) async fn answer(client: Arc<Client>, request: Request<Incoming>) -> R
     }
     exchange.status = Some(response.status());
     exchange.client.activity.progress();
-    response.map(|content| Download { content, exchange })
+    Ok(response.map(|content| Download { content, exchange }))
 }
 
 fn own(status: StatusCode, text: impl Into<Bytes>) -> Response<Content> {
