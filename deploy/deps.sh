@@ -35,6 +35,7 @@ missing_for_lab() {
     have jq || echo jq
     have dig || echo dnsutils
     have curl || echo curl
+    have restic || echo restic
 }
 
 missing_for_test() {

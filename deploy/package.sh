@@ -94,7 +94,7 @@ Architecture: $architecture
 Maintainer: The Shoal authors <shoal@example.invalid>
 Installed-Size: $(du -sk "$root" | cut -f1)
 Depends: $libraries, ca-certificates, init-system-helpers, kmod
-Recommends: apparmor
+Recommends: apparmor, restic
 Section: admin
 Priority: optional
 Description: containers and networks over many hosts

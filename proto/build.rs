@@ -22,6 +22,7 @@ const SHOWN: &[&str] = &[
     "MissingRule",
     "FloatingAddress",
     "RouteSummary",
+    "SnapshotSummary",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -33,6 +33,7 @@ use crate::{
     probes::health_report,
     proxy, registries, routes,
     session::{Session, SessionState, departures::Departures, report::Reports},
+    snapshots,
     surroundings::{self, Surroundings},
     tasks::{BlockedTasks, Tasks},
     uploads,
@@ -140,6 +141,10 @@ impl Agent {
         forever(owner, "agent: paths", paths::run(assignment_rx.clone(), host.runtime().changes(), checked));
         forever(owner, "agent: preparations", tasks.prepare());
         forever(owner, "agent: leases", tasks.leases().clone().run(manager_rx.clone()));
+        let orders =
+            snapshots::Orders { host: host.clone(), pulls: tasks.pulls().clone(), manager: manager_rx.clone() };
+        forever(owner, "agent: snapshots", orders.run(assignment_rx.clone()));
+        forever(owner, "agent: names of volumes", snapshots::settle(host.runtime().clone(), assignment_rx.clone()));
         host.health_report().send_replace(HealthReport::default());
         let certificates = proxy::Certificates::load(host.run_dir());
         let supervisor = routes::Supervisor::new(host.clone(), converged_rx.clone(), &certificates);

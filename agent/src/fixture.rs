@@ -113,6 +113,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
         node: Some(NodeAssignment {
             proxy: Default::default(),
             claimed: Default::default(),
+            snapshots: Default::default(),
             key_turn: None,
             trust: Default::default(),
             views: Default::default(),

@@ -11,6 +11,7 @@ use shoal_common::{
 };
 use shoal_kernel::{Kernel, KernelConfig, load_br_netfilter};
 use shoal_plan::{Namespace, Ns, World, names, plan};
+use shoal_restic::Restic;
 use shoal_runtime::{ContainerState, Runtime, RuntimeConfig, boot_id};
 use std::{
     collections::BTreeSet,
@@ -63,6 +64,8 @@ pub struct HostConfig {
     pub resolv_conf: PathBuf,
     /// An address of the host at which the resolver also answers clients that are not containers.
     pub dns_listen: Option<SocketAddr>,
+    /// How long containers may be frozen for a snapshot.
+    pub snapshot_pause_max: Duration,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -122,6 +125,8 @@ struct Inner {
     kernel_boot: String,
     boot: Boot,
     dns_listen: Option<SocketAddr>,
+    restic: Restic,
+    snapshot_pause_max: Duration,
     store: AssignmentStore,
     waiting: AttachWaiters,
     checks: Checks,
@@ -174,6 +179,8 @@ impl Host {
             run_dir: config.run_dir,
             access_log_dir: config.data_dir.join("access"),
             dns_listen: config.dns_listen,
+            restic: Restic::new(&config.data_dir),
+            snapshot_pause_max: config.snapshot_pause_max,
             store,
             waiting: AttachWaiters::default(),
             checks: Checks::default(),
@@ -183,6 +190,14 @@ impl Host {
             released: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
         })))
+    }
+
+    pub fn restic(&self) -> &Restic {
+        &self.0.restic
+    }
+
+    pub(crate) fn snapshot_pause_max(&self) -> Duration {
+        self.0.snapshot_pause_max
     }
 
     pub fn runtime(&self) -> &Runtime {
@@ -388,6 +403,8 @@ impl Host {
             self.0.runtime.remove(&c.id).await.map_err(|e| format!("container {}: {e}", c.id))
         });
         failures.extend(join_all(removals).await.into_iter().filter_map(Result::err));
+        let mirrors = self.0.runtime.keep_mirrors(BTreeSet::new()).await;
+        failures.extend(mirrors.err().map(|error| chain(&error)));
         if let Err(error) = files::clear(&self.0.run_dir) {
             failures.push(format!("cannot delete secrets and configs: {error}"));
         }

@@ -8,6 +8,7 @@
 //! - `tasks` does the same for the containers, and prepares for those that will replace others.
 //! - `leases` renews the leases of single writers on shared storage.
 //! - `paths` checks the paths that services mount.
+//! - `snapshots` takes and fetches snapshots of volumes, and renames volumes after a restore.
 //! - `guests` does what containers of other runtimes need besides their network.
 //! - `resolver` keeps the process running that answers DNS queries, and sends it what has changed.
 //! - `routes` keeps the process running that serves routes, and sends it their tasks and certificates.
@@ -51,6 +52,7 @@ pub mod resolver;
 mod routes;
 mod session;
 mod shutdown;
+mod snapshots;
 mod store;
 mod surroundings;
 mod tasks;

@@ -31,6 +31,7 @@ use crate::{
     policy::{Allowed, PolicyMode},
     port::{ExposedPort, NamedPort, PublishedPort},
     service::{ContainerSpec, EndpointMode, Resources},
+    snapshot::SnapshotAssignment,
     task::{DesiredState, Endpoint, Slot, TaskState},
     trust::Trust,
     tunnel::{PublicKey, Turn},
@@ -130,6 +131,8 @@ pub struct NodeAssignment {
     /// `None`: the cluster has no route, or this host runs no proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<ProxyAssignment>,
+    #[serde(default, skip_serializing_if = "SnapshotAssignment::is_empty")]
+    pub snapshots: SnapshotAssignment,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -445,6 +448,7 @@ mod tests {
         NodeAssignment {
             proxy: Default::default(),
             claimed: Default::default(),
+            snapshots: Default::default(),
             id: NodeId(1),
             role: Role::Worker,
             data_path_port: 4789,

@@ -181,9 +181,30 @@ codes! {
         "upload it again, with 'shoal up' or 'shoal image upload'; 'shoal image rm' gives its name up";
     DataUnavailable: Error,
         "A task needs a volume or a directory of a host that is down or gone, takes no task, or no longer has it.",
-        "make HOST and its data available again; while it answers, 'shoal volume move' takes a volume off it; otherwise \
-         first restore the data on another host ('shoal volume import', or copy the directory), and only then run \
-         'shoal volume abandon' for the task";
+        "make HOST and its data available again; while it answers, 'shoal volume move' takes a volume off it; if it is \
+         lost, 'shoal snapshot restore NAME' brings the newest snapshot back; without one, first bring a copy to another \
+         host ('shoal volume import', or copy the directory), and only then run 'shoal volume abandon' for the task";
+    SnapshotFailing: Error,
+        "The last attempt to take, fetch, check or prune snapshots has failed, or to save the cluster's state. The \
+         message has the reason.",
+        "remove the cause; Shoal tries again by itself, and at once after 'shoal snapshot create NAME' or 'shoal snapshot \
+         check'";
+    SnapshotLate: Error,
+        "The newest snapshot of a slot is older than twice its interval plus five minutes.",
+        "'shoal snapshot create NAME' takes one now, or says why it cannot";
+    NoSnapshots: Warning,
+        "The cluster has a repository for snapshots, and a service with data has no schedule.",
+        "shoal service update --snapshot-every 1h NAME; or give 0 if the data may be lost";
+    SnapshotUnchecked: Warning,
+        "No snapshot of a repository has been read back for 14 days.",
+        "shoal snapshot check";
+    SnapshotsReadOnly: Warning,
+        "The cluster was restored from a backup, so it takes no snapshots and deletes none. A drill thus leaves the \
+         repository of the original as it is.",
+        "if this cluster replaces the original for good, run 'shoal snapshot setup' again";
+    DataReplaced: Warning,
+        "A host still has a volume that a restore has replaced. It may have writes that the snapshot lacked.",
+        "save what you need with 'shoal volume export', and then remove it: shoal volume rm --node HOST NAME";
     LeaseMissing: Warning,
         "The single writer of shared storage has no lease, because it started before an upgrade or a change of its \
          service. It is not replaced if its host falls silent.",

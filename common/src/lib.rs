@@ -40,6 +40,7 @@ pub mod registry;
 pub mod route;
 pub mod service;
 pub mod signal;
+pub mod snapshot;
 pub mod subnet;
 pub mod task;
 pub mod text;

@@ -143,6 +143,7 @@ async fn open(config: &Config) -> anyhow::Result<(Host, Flock<File>)> {
         host_ns: None,
         resolv_conf: "/etc/resolv.conf".into(),
         dns_listen: config.dns_listen,
+        snapshot_pause_max: config.snapshot_pause_max,
     })
     .await?;
     Ok((host, lock))
@@ -195,6 +196,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     let routes = Routes::new(shoal_manager::api::service(cluster.handle()))
         .add_service(shoal_manager::api::users::service(cluster.handle(), config.data_dir.join(AUDIT)))
         .add_service(shoal_manager::api::uploads::service(cluster.handle(), cluster.blobs()))
+        .add_service(shoal_manager::api::snapshots::service(diagnosis.clone(), cluster.host().restic().clone()))
         .add_service(managers)
         .add_service(diagnosis.clone().service())
         .add_service(GuestsServer::new(guests.clone()))

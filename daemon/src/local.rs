@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use ipnet::Ipv4Net;
-use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement};
+use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement, snapshot::Access};
 use shoal_image::{Credentials, Login};
 use shoal_manager::access::KeepsImages;
 use shoal_manager::{Encryption, membership::backup};
@@ -117,8 +117,41 @@ impl LocalNode for Local {
         };
         let backup = chunks::into_reader(all, read).await?;
         let cluster = Arc::clone(&self.cluster);
-        let restoring = async move { cluster.restore(backup, &first.advertise_addr, availability).await };
+        let restoring = async move { cluster.restore(backup, None, &first.advertise_addr, availability).await };
         Ok(Response::new(initialised(&whole(restoring).await?)))
+    }
+
+    async fn restore_from(
+        &self,
+        request: Request<pb::RestoreFromRequest>,
+    ) -> Result<Response<pb::RestoreFromReply>, Status> {
+        let r = request.into_inner();
+        let access =
+            Access::try_from(r.access.unwrap_or_default()).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let (availability, storage, mut warnings) =
+            (availability(&r.availability)?, self.cluster.storage(), Vec::new());
+        if !r.dry_run {
+            self.cluster.may_restore().await?;
+        }
+        let unread = |why| Status::failed_precondition(format!("cannot restore from {access}: {why}"));
+        let backup = storage.read_state(&access, &mut warnings).await.map_err(unread)?;
+        let ((nodes, networks, services), head) = (backup.counts(), backup.head.clone());
+        let (taken, uploads) = (shoal_docker::text::rfc3339(head.taken.0), backup.uploads());
+        let age = shoal_docker::text::ago(head.taken.0, shoal_rt::clock::now().0).to_lowercase();
+        let summary = format!(
+            "Cluster: {}\nTaken: {taken} ({age})\nNodes: {nodes}\nNetworks: {networks}\nServices: {services}\nUploads: {uploads}",
+            head.cluster
+        );
+        if r.dry_run {
+            return Ok(Response::new(pb::RestoreFromReply { manager: None, summary, warnings }));
+        }
+        if let Err(why) = storage.read_images(&access, &head.cluster).await {
+            warnings.push(format!("the uploaded images are not restored, and 'shoal doctor' lists them: {why}"));
+        }
+        let cluster = Arc::clone(&self.cluster);
+        let done =
+            whole(async move { cluster.restore(backup, Some(access), &r.advertise_addr, availability).await }).await?;
+        Ok(Response::new(pb::RestoreFromReply { manager: Some(initialised(&done)), summary, warnings }))
     }
 
     async fn join_cluster(

@@ -116,3 +116,17 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "w1", severity: "warning" }
             exp_annotations: { summary: "Another program keeps changing the network of w1" }
+  - interval: 1m
+    input_series:
+      - { series: 'shoal_finding{code="SnapshotLate",severity="error",host="w1",object="db"}', values: 1+0x20 }
+      - { series: 'shoal_finding{code="SnapshotFailing",severity="error"}', values: 1+0x20 }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: ShoalSnapshotsAtRisk }
+      - { eval_time: 15m, alertname: ShoalError }
+      - eval_time: 15m
+        alertname: ShoalSnapshotsAtRisk
+        exp_alerts:
+          - exp_labels: { object: "db", severity: "critical" }
+            exp_annotations: { summary: "The snapshots of db fail or are late" }
+          - exp_labels: { severity: "critical" }
+            exp_annotations: { summary: "The snapshots of the cluster fail or are late" }

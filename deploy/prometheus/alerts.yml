@@ -31,8 +31,13 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.instance }} reaches no manager" }
+      - alert: ShoalSnapshotsAtRisk
+        expr: max by (object) (shoal_finding{code=~"SnapshotFailing|SnapshotLate"})
+        for: 10m
+        labels: { severity: critical }
+        annotations: { summary: 'The snapshots of {{ or $labels.object "the cluster" }} fail or are late' }
       - alert: ShoalError
-        expr: max by (code, host, object) (shoal_finding{severity="error", code!~"HostDown|NoQuorum"})
+        expr: max by (code, host, object) (shoal_finding{severity="error", code!~"HostDown|NoQuorum|Snapshot.*"})
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "shoal doctor finds {{ $labels.code }}" }

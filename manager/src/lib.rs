@@ -23,6 +23,7 @@ mod propose;
 mod refusal;
 mod routes;
 mod schedule;
+pub mod snapshots;
 
 pub use dispatcher::Heard;
 pub use handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};

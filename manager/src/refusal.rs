@@ -151,6 +151,9 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::NodeIsManager { .. }
         | Rejection::LastManager { .. }
         | Rejection::Rotating
+        | Rejection::SnapshotsNotSetUp
+        | Rejection::SnapshotsReadOnly
+        | Rejection::RestoreUnderWay { .. }
         | Rejection::NamesInUse { .. }
         | Rejection::LevelUnknown { .. } => Code::FailedPrecondition,
         Rejection::NotYourTask { .. } | Rejection::Forbidden { .. } | Rejection::LoginNotGranted { .. } => {

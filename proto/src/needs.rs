@@ -39,6 +39,8 @@ impl Call {
             | Call::DispatcherGetEpoch
             | Call::DispatcherGetFiles
             | Call::DispatcherGetCertificates
+            | Call::DispatcherGetRepository
+            | Call::DispatcherReportOrder
             | Call::DispatcherGetLogin
             | Call::DispatcherFindUpload
             | Call::BlobsGetBlob
@@ -86,6 +88,8 @@ impl Call {
             | Call::ControlSuggestPolicy
             | Call::ControlListStacks
             | Call::ControlListQuotas
+            | Call::SnapshotsGetSnapshotProgress
+            | Call::SnapshotsListSnapshots
             | Call::UploadsListUploads
             | Call::DiagnosisTrace
             | Call::DiagnosisListFindings
@@ -131,6 +135,8 @@ impl Call {
             | Call::ControlDeployStack
             | Call::ControlRollBackStack
             | Call::ControlRemoveStack
+            | Call::SnapshotsCreateSnapshot
+            | Call::SnapshotsRestoreSnapshot
             | Call::UploadsFindMissingBlobs
             | Call::UploadsPutBlob
             | Call::UploadsAddUpload
@@ -173,6 +179,8 @@ impl Call {
             | Call::ControlSetQuota
             | Call::ControlCreateAddress
             | Call::ControlRemoveAddress
+            | Call::SnapshotsSetUpSnapshots
+            | Call::SnapshotsCheckSnapshots
             | Call::GuestsAttach
             | Call::GuestsDetach
             | Call::GuestsCheck
@@ -180,6 +188,7 @@ impl Call {
             | Call::LocalNodeInit
             | Call::LocalNodeContinueAlone
             | Call::LocalNodeRestore
+            | Call::LocalNodeRestoreFrom
             | Call::LocalNodeJoinCluster
             | Call::LocalNodeLeave
             | Call::LocalNodeUnlock

@@ -7,6 +7,7 @@
 #   tests/scripts/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
 #   tests/scripts/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
 #   tests/scripts/bench.sh proxy                              the proxy of routes beside nginx, HAProxy, Caddy and Traefik
+#   tests/scripts/bench.sh snapshots                          how long a snapshot freezes PostgreSQL with 0.5 GB under pgbench
 #   tests/scripts/bench.sh list                               which rows there are
 #
 # For example: tests/scripts/bench.sh overlay=100,200,400,800 writes --peer etcd
@@ -32,6 +33,7 @@ if [ "${1:-}" = encrypted ]; then
     have wg && have wireguard-go || install_packages wireguard-tools wireguard-go
     PATH=$PWD/$built:$PATH exec sh tests/bench/encrypted.sh
 fi
+[ "${1:-}" != snapshots ] || exec tests/scripts/snapshots.sh pause 10 "$built/shoal"
 if [ "${1:-}" = pull ]; then
     have skopeo || install_packages skopeo
     for program in containerd docker-registry; do have $program || (unpack $program); done

@@ -97,8 +97,16 @@ pub(crate) async fn answer(client: Arc<Client>, request: Request<Incoming>) -> R
     client.activity.begin_request(now);
     let (method, uri, version) = (request.method().clone(), request.uri().clone(), request.version());
     let is_traced = request.headers().get(&head::TRACE).is_some_and(|id| *id == *table.cluster);
-    let mut exchange =
-        Box::new(Exchange { client, begun: Instant::now(), method, uri, status: None, bytes: 0, meter: None, lease: None });
+    let mut exchange = Box::new(Exchange {
+        client,
+        begun: Instant::now(),
+        method,
+        uri,
+        status: None,
+        bytes: 0,
+        meter: None,
+        lease: None,
+    });
     let answered = exchange.respond(table, request, now).await;
     let mut response = answered.unwrap_or_else(|Refusal(status, text)| own(status, text));
     let is_last = exchange.client.shared.is_retiring.load(Relaxed) && version != Version::HTTP_2;

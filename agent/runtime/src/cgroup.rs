@@ -121,9 +121,13 @@ fn freezer(cgroup: &str) -> (PathBuf, &'static str, &'static str) {
     (Path::new(ROOT).join(hierarchy).join(cgroup.trim_start_matches('/')).join(file), on, off)
 }
 
+pub(crate) fn has_freezer(cgroup: &str) -> bool {
+    freezer(cgroup).0.exists()
+}
+
 pub(crate) fn freeze(cgroup: &str, frozen: bool) -> io::Result<()> {
     let (file, on, off) = freezer(cgroup);
-    if !file.exists() {
+    if !has_freezer(cgroup) {
         return Err(io::Error::other("this host has no freezer for cgroups"));
     }
     fs::write(file, if frozen { on } else { off })
@@ -132,6 +136,17 @@ pub(crate) fn freeze(cgroup: &str, frozen: bool) -> io::Result<()> {
 pub(crate) fn is_frozen(cgroup: &str) -> bool {
     let (file, _, off) = freezer(cgroup);
     fs::read_to_string(file).is_ok_and(|state| state.trim() != off)
+}
+
+/// Whether all processes have stopped. [`is_frozen`] is already true while the kernel is still stopping them.
+pub(crate) fn has_stopped(cgroup: &str) -> bool {
+    let (file, on, _) = freezer(cgroup);
+    match is_unified() {
+        true => {
+            fs::read_to_string(file.with_file_name("cgroup.events")).is_ok_and(|events| events.contains("frozen 1"))
+        }
+        false => fs::read_to_string(file).is_ok_and(|state| state.trim() == on),
+    }
 }
 
 /// Thaws a cgroup. A frozen process handles no signal; on version 1, not even SIGKILL.

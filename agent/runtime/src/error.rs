@@ -126,6 +126,12 @@ pub enum Error {
     Export { volume: String, source: io::Error },
     #[error("cannot import volume {volume}")]
     Import { volume: String, source: io::Error },
+    #[error("cannot copy the volumes: {0}")]
+    Mirror(String),
+    #[error("a container with these volumes has started or ended during the copy")]
+    MirrorDisturbed,
+    #[error("the snapshot has no volume {0}")]
+    NotInSnapshot(String),
     #[error("a worker thread of the runtime failed to {0}")]
     Worker(&'static str),
 }

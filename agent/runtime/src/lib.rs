@@ -18,6 +18,8 @@
 //!   everything is set up, and before the first process runs. So an end is final only if the lock is free.
 //! - **A container whose lease has run out is frozen until a renewal**, or killed while it is frozen. Its supervisor
 //!   freezes it, with or without a daemon. On a host without a freezer, the supervisor kills it.
+//! - **A container that is frozen for a snapshot is thawed whatever dies**: by the process that copies, by its daemon, or
+//!   by the next daemon (`mirror`).
 //! - **A slow client cannot stall a container**: one that reads nothing for a second is disconnected.
 //! - **Unreadable files are set aside and reported, never deleted** ([`SetAside`]).
 //!
@@ -45,6 +47,7 @@ mod devices;
 mod error;
 mod lease;
 mod log;
+mod mirror;
 mod process;
 mod runtime;
 mod session;
@@ -61,7 +64,7 @@ pub use error::{Error, SetAside};
 pub use lease::BootTime;
 pub use log::{LogLine, LogStream, reader::LogOptions};
 pub use process::boot_id;
-pub use runtime::{ContainerUsage, Export, Runtime, Socket};
+pub use runtime::{ContainerUsage, Export, Mirror, Runtime, Socket};
 pub use session::{Session, Stdin, Terminal};
 pub use shoal_image::{Image, ImageSummary, Images, Reference};
 pub use spec::PIDS_LIMIT_DEFAULT;

@@ -4,9 +4,11 @@
 mod adopt;
 mod disk;
 mod exits;
+mod fetched;
 mod files;
 mod hosts;
 mod leases;
+mod mirror;
 mod notice;
 mod pause;
 mod sessions;
@@ -20,7 +22,7 @@ use shoal_common::{data::VolumeInstanceId, name::Labels};
 use shoal_image::ids::Ids;
 use shoal_rt::mutex::lock;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     future::Future,
     io,
@@ -43,6 +45,7 @@ use crate::{
 use exits::{Exits, Locks};
 
 pub use disk::ContainerUsage;
+pub use mirror::Mirror;
 use notice::notice;
 pub use sockets::Socket;
 pub use volumes::Export;
@@ -79,6 +82,10 @@ struct Inner {
     mounted: Mutex<BTreeMap<String, u64>>,
     /// For each volume, the value of `mounted` when it was last exported for a move.
     moving: Mutex<BTreeMap<String, u64>>,
+    /// Locked while a user's pause begins or ends, and during the pause of a snapshot.
+    freezer: tokio::sync::Mutex<()>,
+    /// The containers that are frozen for a snapshot.
+    held: watch::Sender<BTreeSet<String>>,
     /// Counts changes. Subscribers check the containers again when it changes.
     changes: watch::Sender<u64>,
     noticing: Mutex<Option<tokio::task::AbortHandle>>,
@@ -95,7 +102,7 @@ struct Entry {
     /// Whether the state is final: the container has ended, and its supervisor too.
     ended: watch::Sender<bool>,
     busy: Busy,
-    /// When this process last renewed a lease that had run out.
+    /// When this process last renewed a lease that had run out, or ended the pause of a snapshot.
     thawed: Option<Instant>,
 }
 
@@ -157,10 +164,13 @@ impl Runtime {
             volumes: Mutex::new(watch::Sender::new(Arc::new(volumes))),
             mounted: Mutex::default(),
             moving: Mutex::default(),
+            freezer: tokio::sync::Mutex::default(),
+            held: watch::Sender::default(),
             changes: watch::Sender::new(0),
             noticing: Mutex::default(),
             fatal: shoal_rt::Fatal::default(),
         }));
+        runtime.thaw_left_over();
         let adopting = runtime.clone();
         blocking("adopt containers", move || adopting.adopt()).await?;
         let (noticing, fatal) = (notice(Arc::downgrade(&runtime.0), exits), runtime.0.fatal.clone());

@@ -47,6 +47,7 @@ use crate::{
         forward::Forwarder,
         writer::{self, Log},
     },
+    mirror,
     process::{
         self, ends,
         failure::{Failure, os, silence},
@@ -80,8 +81,11 @@ pub(crate) enum Report {
 }
 
 /// Runs a supervisor until its process has ended: that of the container in `dir`, or that of an exec process that is
-/// described there. Must be called before any thread is started.
+/// described there. If `dir` is a mirror, it updates that instead. Must be called before any thread is started.
 pub fn supervise(dir: &Path) -> ExitCode {
+    if dir.join(mirror::REQUEST).exists() {
+        return mirror::update(dir);
+    }
     if dir.join(exec::REQUEST).exists() { exec::supervise(dir) } else { supervise_container(dir) }
 }
 

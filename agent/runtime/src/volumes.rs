@@ -139,11 +139,31 @@ pub(crate) fn unpack(dir: &Path, name: &str, archive: impl io::Read, ids: &Ids) 
 /// Turns the result of [`unpack`] into a volume. The caller must prevent concurrent creations.
 pub(crate) fn adopt(dir: &Path, name: &str, unpacked: &Path, labels: Labels) -> Result<AboutVolume, Error> {
     check_absent(dir, name)?;
-    let (about, path) = (AboutVolume::new(None, labels), dir.join(name));
-    json::write(&dir.join(ABOUT).join(name), &about)?;
-    let moved = fs::rename(unpacked.join(name), &path).and_then(|()| fs::File::open(dir)?.sync_all());
-    moved.map_err(Error::file("create the volume", path))?;
-    Ok(about)
+    let about = AboutVolume::new(None, labels);
+    move_in(dir, &unpacked.join(name), name, &about).map(|()| about)
+}
+
+/// Makes a directory the volume of this name. Returns false if there is one already.
+pub(crate) fn put(
+    dir: &Path,
+    from: &Path,
+    name: &str,
+    about: &AboutVolume,
+    known: &mut Volumes,
+) -> Result<bool, Error> {
+    if dir.join(name).exists() {
+        return Ok(false);
+    }
+    move_in(dir, from, name, about)?;
+    known.insert(name.to_owned(), about.clone());
+    Ok(true)
+}
+
+/// The record comes first, because it counts only once the directory exists.
+fn move_in(dir: &Path, from: &Path, name: &str, about: &AboutVolume) -> Result<(), Error> {
+    json::write(&dir.join(ABOUT).join(name), about)?;
+    let moved = fs::rename(from, dir.join(name)).and_then(|()| fs::File::open(dir)?.sync_all());
+    moved.map_err(Error::file("create the volume", dir.join(name)))
 }
 
 fn check_absent(dir: &Path, name: &str) -> Result<(), Error> {
@@ -221,10 +241,15 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<tempfile::TempDir, Error>
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(Error::NoSuchVolume(name.to_owned())),
         Err(e) => return Err(Error::file("remove the volume", path)(e)),
     }
+    forget(dir, name).map(|()| aside)
+}
+
+/// Removes the record of a volume whose directory is gone.
+pub(crate) fn forget(dir: &Path, name: &str) -> Result<(), Error> {
     let about = dir.join(ABOUT).join(name);
     match fs::remove_file(&about) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", about)(e)),
-        Ok(()) | Err(_) => Ok(aside),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 

@@ -32,6 +32,7 @@ impl LastHealthReport {
             disk_total_bytes: space.map_or(0, |space| space.total_bytes),
             disk_free_bytes: space.map_or(0, |space| space.free_bytes),
             certificate_expires_ms: certificate_expires.0,
+            lacks_restic: !shoal_restic::is_installed(),
             ..found
         })
     }

@@ -142,13 +142,21 @@ pub(crate) async fn probe_ports(host: Host, id: WorkloadId, limit: Duration) -> 
     Some(Ok(()))
 }
 
-/// Runs one probe in a container. `None` if it has failed while the container was frozen for want of a lease.
+/// Runs one probe in a container. `None` if it has failed while the container was frozen, for want of a lease or for a
+/// snapshot.
 pub(crate) async fn probe(runtime: Runtime, container: String, probe: Probe) -> Option<Probed> {
     let begun = Instant::now();
-    let config = ExecConfig { args: probe.args, time_limit: Some(probe.timeout), ..ExecConfig::default() };
-    let too_long = || format!("it took longer than {}", humantime::format_duration(probe.timeout));
+    let probed = run_command(&runtime, &container, probe.args, probe.timeout).await;
+    Some(probed).filter(|probed| probed.is_ok() || !runtime.was_frozen_since(&container, begun.into_std()))
+}
+
+/// Runs a command in a container. The error has its exit code, and the beginning of its output.
+pub(crate) async fn run_command(runtime: &Runtime, container: &str, args: Vec<String>, limit: Duration) -> Probed {
+    let begun = Instant::now();
+    let config = ExecConfig { args, time_limit: Some(limit), ..ExecConfig::default() };
+    let too_long = || format!("it took longer than {}", humantime::format_duration(limit));
     let run = async {
-        let mut session = runtime.exec(&container, config).await.map_err(|e| chain(&e))?;
+        let mut session = runtime.exec(container, config).await.map_err(|e| chain(&e))?;
         let mut output = Vec::new();
         while let Some((_, piece)) = session.output.next().await {
             let free_bytes = OUTPUT_BYTES.saturating_sub(output.len());
@@ -157,15 +165,14 @@ pub(crate) async fn probe(runtime: Runtime, container: String, probe: Probe) -> 
         let code = session.exit.await.map_err(|e| chain(&e))?;
         Ok::<_, String>((code, String::from_utf8_lossy(&output).trim().to_owned()))
     };
-    let probed = match tokio::time::timeout(probe.timeout + KILL_TIMEOUT, run).await {
+    match tokio::time::timeout(limit + KILL_TIMEOUT, run).await {
         Ok(Ok((0, _))) => Ok(()),
-        Ok(Ok(_)) if begun.elapsed() >= probe.timeout => Err(too_long()),
+        Ok(Ok(_)) if begun.elapsed() >= limit => Err(too_long()),
         Ok(Ok((code, said))) if said.is_empty() => Err(format!("exit code {code}")),
         Ok(Ok((code, said))) => Err(format!("exit code {code}: {said}")),
         Ok(Err(why)) => Err(why),
         Err(_) => Err(too_long()),
-    };
-    Some(probed).filter(|probed| probed.is_ok() || !runtime.was_fenced_since(&container, begun.into_std()))
+    }
 }
 
 #[cfg(test)]

@@ -56,6 +56,7 @@ use crate::{
     session::{SessionState, departures::Departures, report::Reports},
 };
 use assigned::Assigned;
+pub(crate) use health::run_command;
 use health::{HealthMonitor, Probed};
 use life::{Checks, Life, Steady};
 pub(crate) use names::{HOST, Names, Serving};
@@ -128,6 +129,10 @@ impl Tasks {
 
     pub(crate) fn waiting(&self) -> watch::Receiver<BlockedTasks> {
         self.waiting.subscribe()
+    }
+
+    pub(crate) fn pulls(&self) -> &Pulls {
+        &self.pulls
     }
 
     pub(crate) fn leases(&self) -> &Leases {

@@ -42,7 +42,9 @@ async fn check_instances(runtime: &Runtime, copies: &VolumeInstances) -> Result<
         let found = runtime.instance_of(volume.as_str()).await.map_err(|e| chain(&e))?;
         if found != Some(*copy) && !runtime.removed_instances().borrow().contains(copy) {
             let has = if found.is_some() { "has another volume of this name" } else { "no longer has it" };
-            return Err(format!("its data was in volume {volume}, and this host {has}; see 'shoal volume abandon'"));
+            return Err(format!(
+                "its data was in volume {volume}, and this host {has}; see 'shoal snapshot restore' and 'shoal volume abandon'"
+            ));
         }
     }
     Ok(())
@@ -83,10 +85,25 @@ pub(super) async fn wait_until_free(
     let mut changes = runtime.changes();
     loop {
         let present = assignment.borrow().clone();
-        let Some((user, how)) = first_in_use(runtime, config, &present).await.filter(|_| wanted()) else { return };
-        activity.set(format!("waiting for {user} to end, which {how}"));
+        let why = match first_in_use(runtime, config, &present).await {
+            Some((user, how)) => Some(format!("waiting for {user} to end, which {how}")),
+            None => {
+                replaced(runtime, config, &present).map(|name| format!("waiting for a restore to rename volume {name}"))
+            }
+        };
+        let Some(why) = why.filter(|_| wanted()) else { return };
+        activity.set(why);
         let _ = timeout(RECHECK_EVERY, changes.changed()).await;
     }
+}
+
+/// A volume of the container that is about to get another name, because a restore has replaced it.
+fn replaced<'c>(runtime: &Runtime, config: &'c ContainerConfig, assignment: &Assignment) -> Option<&'c String> {
+    let (names, known) = (&assignment.node.as_ref()?.snapshots.names, runtime.known_volumes().borrow().clone());
+    config.options.mounts.iter().find_map(|mount| {
+        let MountSource::Volume(name) = &mount.source else { return None };
+        (names.get(&known.get(name)?.copy?)?.as_str() != name).then_some(name)
+    })
 }
 
 /// The first ending container that still has data of this container, and what it does with it.

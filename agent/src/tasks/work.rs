@@ -269,6 +269,7 @@ mod tests {
 
     async fn tasks(dir: &Dir) -> Tasks {
         let config = HostConfig {
+            snapshot_pause_max: std::time::Duration::from_secs(10),
             data_dir: dir.join("data"),
             run_dir: dir.join("run"),
             cgroup_parent: "none".to_owned(),

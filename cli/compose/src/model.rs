@@ -65,6 +65,7 @@ keys! {
         pub allow_to: Vec<Spanned<String>> as "x-shoal-allow-to",
         pub routes: Vec<Spanned<String>> as "x-shoal-routes",
         pub resolve_early: bool as "x-shoal-resolve-early",
+        pub snapshots: Snapshots as "x-shoal-snapshots",
 
         /// The mounts, including those of the key `tmpfs`.
         pub volumes: Vec<Spanned<Mount>>,

@@ -14,7 +14,7 @@ use shoal_common::{
 use std::str::FromStr;
 
 use crate::{
-    Billionths, Bytes, Diagnostic, Mode, Position, Service, Spanned, Stack, UpdateConfig,
+    Billionths, Bytes, Diagnostic, Mode, Position, Service, Snapshots, Spanned, Stack, UpdateConfig,
     diagnostic::{Report, error, refusal},
 };
 
@@ -50,6 +50,8 @@ impl Stack {
             resolve_early: service.resolve_early,
             ..ServiceSpec::new(parsed(name, &service.at)?, service.image.value.clone(), mode, is_job)
         };
+        let Snapshots { every, keep, before, recover_after } = service.snapshots.clone();
+        spec.snapshots.set(service::SnapshotPolicy { every, keep, before, recover_after });
         if let Some(schedule) = &deploy.schedule {
             let no_job = || error(&schedule.at, "only a job has a schedule", "write `mode: replicated-job`");
             spec.job.as_mut().ok_or_else(no_job)?.schedule = Some(schedule.value.clone());

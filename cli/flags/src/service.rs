@@ -230,6 +230,7 @@ fn settle(spec: &mut Spec, s: &Settings) -> Result<(), Usage> {
     }
     set(&mut spec.endpoint_mode, s.endpoint_mode);
     set(&mut spec.resolve_early, s.resolve_early);
+    spec.snapshots.set((&s.snapshots).into());
     settle_container(&mut spec.container, s)?;
     set(&mut spec.resources.limits.nano_cpus, s.limit_cpu);
     set(&mut spec.resources.limits.memory_bytes, s.limit_memory);

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Cluster", "init join join-token leave node cluster info events backup restore unlock unlock-key swarm"),
-    ("Service", "up stack service route secret config network policy address volume ipam"),
+    ("Service", "up stack service route secret config network policy address volume snapshot ipam"),
     (
         "Container",
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
@@ -34,7 +34,7 @@ const SECTIONS: [(&str, &str); 7] = [
         "Network",
         "network publish route expose dns add-host host-add host-rm hostname ip6 mac-address link endpoint-mode service-port",
     ),
-    ("Storage", "volume mount tmpfs secret config read-only shm-size log-"),
+    ("Storage", "volume mount tmpfs secret config read-only shm-size snapshot recover-after log-"),
     ("Resources", "cpu memory limit reserve pids-limit ulimit oom generic-resource device"),
     ("Security", "cap- privileged security-opt user group sysctl pid ipc"),
     ("Scheduling", "replicas mode constraint placement rebalance restart max-concurrent schedule"),

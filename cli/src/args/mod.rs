@@ -15,7 +15,7 @@ use shoal_client::endpoint::Endpoint;
 use shoal_common::Name;
 use shoal_flags::args::{
     Format, address, cluster, container, context, diagnosis, events, image, import, ipam, login, network, node, pod,
-    policy, registry, route, secret, service, stack, system, user, volume,
+    policy, registry, route, secret, service, snapshot, stack, system, user, volume,
 };
 use std::{any::TypeId, time::Duration};
 
@@ -68,7 +68,10 @@ pub(crate) enum Command {
     UnlockKey(cluster::UnlockKey),
     /// Save the cluster's state to a file, which has to be kept secret
     Backup(cluster::Backup),
-    /// Make this host the first manager of a lost cluster, from a backup
+    /// Take snapshots of the volumes of services, and restore them
+    #[command(subcommand)]
+    Snapshot(snapshot::Snapshot),
+    /// Make this host the first manager of a lost cluster, from a backup or from its snapshots
     Restore(cluster::Restore),
     /// Same as init, join, join-token and leave, as in Docker
     #[command(subcommand)]

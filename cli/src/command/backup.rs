@@ -8,7 +8,10 @@ mod state;
 use futures::{StreamExt as _, stream};
 use shoal_client::Client;
 use shoal_common::{LogIndex, Timestamp};
-use shoal_flags::{args::cluster, bounded::read_at_most};
+use shoal_flags::{
+    args::{cluster, snapshot},
+    bounded::read_at_most,
+};
 use shoal_proto::pb;
 use shoal_rt::chunks;
 use std::{
@@ -85,8 +88,9 @@ fn heading(cluster: &str, taken: Timestamp, index: LogIndex, sha256: &str) -> St
 }
 
 pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result<(), Failure> {
-    let bytes = read(&a.file)?;
-    out::line(summary(&a.file, &bytes)?)?;
+    let Some(file) = &a.file else { return restore_from(daemon, a).await };
+    let bytes = read(file)?;
+    out::line(summary(file, &bytes)?)?;
     if a.dry_run {
         return out::line("The backup is intact. Nothing was changed.");
     }
@@ -106,6 +110,26 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
     // The cluster is restored even if this query fails.
     super::volume::claims::note_waiting(&shoal_client::volumes::replica_claims(&client, "").await.unwrap_or_default());
     invite(&r)
+}
+
+async fn restore_from(daemon: &Connection, a: &cluster::Restore) -> Result<(), Failure> {
+    let access = snapshot::access(a.from.as_deref().unwrap_or_default(), a.env_file.as_ref())?;
+    let request = pb::RestoreFromRequest {
+        access: Some((&access).into()),
+        advertise_addr: a.advertise_addr.clone(),
+        availability: a.availability.to_string(),
+        dry_run: a.dry_run,
+    };
+    let client = daemon.client_of_one_host().await?;
+    out::note(format!("reading {access}"));
+    let reply = client.local().restore_from(request).await?.into_inner();
+    out::warnings(&reply.warnings);
+    reply.summary.lines().try_for_each(out::line)?;
+    let Some(manager) = reply.manager else { return out::line("The saved state is intact. Nothing was changed.") };
+    out::line(format!("Cluster restored: this host ({}) is its only manager.", shoal_common::NodeId(manager.node)))?;
+    out::line("Join the other hosts now. Once none has joined for 30 s, each task gets its newest snapshot.")?;
+    out::line("The cluster only reads its snapshots. If this is no drill, run 'shoal snapshot setup' again.")?;
+    invite(&manager)
 }
 
 #[cfg(test)]

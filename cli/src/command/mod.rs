@@ -33,6 +33,7 @@ mod route;
 mod servers;
 mod service;
 pub(crate) mod show;
+mod snapshot;
 mod stack;
 mod support;
 mod swarm;
@@ -91,6 +92,7 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Support(a) => support::run(&client().await?, &a).await,
         Command::Ui(a) => crate::ui::serve(client().await?, &a).await,
         Command::Address(verb) => address::run(&client().await?, &verb).await,
+        Command::Snapshot(verb) => snapshot::run(&client().await?, &verb).await,
         Command::Route(verb) => route::run(&client().await?, &verb).await,
         Command::Policy(verb) => policy::run(&client().await?, &verb).await,
         Command::Ipam(verb) => ipam::run(&client().await?, &verb).await,

@@ -14,6 +14,7 @@ impl ServiceSpec<String> {
         }
         self.check_networks()?;
         self.check_routes()?;
+        self.check_snapshots()?;
         self.check_updates()?;
         self.check_job()
     }

@@ -13,6 +13,7 @@ mod requested;
 mod resources;
 mod restart;
 mod sidecar;
+mod snapshots;
 mod tuning;
 mod update;
 
@@ -36,6 +37,7 @@ pub use requested::HOST_NETWORK;
 pub use resources::{Amount, Resources};
 pub use restart::{RestartCondition, RestartPolicy};
 pub use sidecar::Sidecar;
+pub use snapshots::SnapshotPolicy;
 pub use tuning::{Device, HostNamespaces, Tuning, Ulimit};
 pub use update::{FailureAction, FailureRatio, UpdateOrder, UpdatePolicy, UpdateState};
 
@@ -79,6 +81,8 @@ pub struct ServiceSpec<N = NetworkId> {
     pub resolve_early: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
+    #[serde(default, skip_serializing_if = "SnapshotPolicy::is_unset")]
+    pub snapshots: SnapshotPolicy,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -101,11 +105,17 @@ impl ServiceSpec {
             || !self.published(PublishMode::Host).eq(next.published(PublishMode::Host))
     }
 
-    /// Whether `next` is a new version, so that a later rollback leads back to `self`. Labels and the number of
-    /// replicas are not part of a version.
+    /// Whether `next` is a new version, so that a later rollback leads back to `self`.
     pub fn is_other_version(&self, next: &ServiceSpec) -> bool {
-        let Self { labels, mode, forced, .. } = next;
-        *next != Self { labels: labels.clone(), mode: *mode, forced: *forced, ..self.clone() }
+        *next != next.at_version_of(self)
+    }
+
+    /// This spec after a rollback to `earlier`. Labels, the number of replicas and the policy of snapshots are not part of
+    /// a version, so they stay.
+    #[must_use]
+    pub fn at_version_of(&self, earlier: &ServiceSpec) -> Self {
+        let Self { labels, mode, forced, snapshots, .. } = self;
+        Self { labels: labels.clone(), mode: *mode, forced: *forced, snapshots: snapshots.clone(), ..earlier.clone() }
     }
 
     /// A copy of this spec that takes from `other` the versions of the secrets and configs that update without a restart.

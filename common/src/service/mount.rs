@@ -76,7 +76,7 @@ pub struct VolumeName(String);
 
 impl VolumeName {
     /// The kernel allows 255 bytes (`NAME_MAX`), and the host also writes files whose names add a suffix to this one.
-    const MAX_BYTES: usize = 200;
+    pub(crate) const MAX_BYTES: usize = 200;
 
     pub fn as_str(&self) -> &str {
         &self.0
@@ -308,6 +308,11 @@ impl Mount {
             MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Anonymous(_) | MountSource::Sent(_) => None,
         }
         .filter(|_| self.is_kept())
+    }
+
+    /// The [`Self::kept_source`] of a volume that snapshots include. One with a file system of its own is not among them.
+    pub fn snapshot_source(&self) -> Option<&str> {
+        self.kept_source().filter(|_| self.volume.backing.is_none())
     }
 
     fn is_kept(&self) -> bool {

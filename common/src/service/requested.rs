@@ -29,6 +29,7 @@ impl ServiceSpec<String> {
             allowed: Default::default(),
             resolve_early: false,
             routes: Vec::new(),
+            snapshots: Default::default(),
         }
     }
 
@@ -80,6 +81,7 @@ impl ServiceSpec<String> {
             allowed: self.allowed,
             resolve_early: self.resolve_early,
             routes: self.routes,
+            snapshots: self.snapshots,
         })
     }
 }

@@ -17,6 +17,7 @@ pub mod prune;
 pub mod recovery;
 pub mod servers;
 pub mod services;
+pub mod snapshots;
 pub mod state;
 pub mod uploads;
 pub mod volumes;
@@ -29,8 +30,8 @@ use shoal_proto::{
     pb::{
         control_client::ControlClient, diagnosis_client::DiagnosisClient, guests_client::GuestsClient,
         host_control_client::HostControlClient, local_node_client::LocalNodeClient,
-        node_containers_client::NodeContainersClient, node_disk_client::NodeDiskClient, uploads_client::UploadsClient,
-        users_client::UsersClient,
+        node_containers_client::NodeContainersClient, node_disk_client::NodeDiskClient,
+        snapshots_client::SnapshotsClient, uploads_client::UploadsClient, users_client::UsersClient,
     },
 };
 use std::{
@@ -149,6 +150,10 @@ impl Client {
 
     pub fn users(&self) -> UsersClient<Channel> {
         UsersClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub fn snapshots(&self) -> SnapshotsClient<Channel> {
+        SnapshotsClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub fn uploads(&self) -> UploadsClient<Channel> {

@@ -1,6 +1,7 @@
 //! Removes the containers, networks, volumes and images that nobody uses. If one cannot be removed, the others still are.
 
 use shoal_common::{NodeId, WorkloadId};
+use shoal_common::{data::VolumeInstanceId, snapshot::is_replaced};
 use shoal_docker::{container::row, filters::network::is_predefined};
 use shoal_proto::pb;
 use tonic::{Code, Status};
@@ -95,6 +96,8 @@ impl Prune<'_> {
         unused.retain(|volume| {
             (named || volume.anonymous)
                 && volume.users.is_empty()
+                // Only `volume rm` deletes what a restore has replaced.
+                && !volume.copy.is_some_and(|copy| is_replaced(&volume.name, VolumeInstanceId(copy)))
                 && self.choice.fits(volume.created_ms, &volume.labels)
         });
         if unused.is_empty() {

@@ -1,9 +1,14 @@
-//! Waits until replicas serve again after a drain or a move of their data has ended their tasks.
+//! Waits until replicas serve again after a drain, or a move or a restore of their data, has ended their tasks.
 //!
 //! [`crate::convergence`] judges a whole service against its newest version. Here only single slots count, whatever
 //! their version is, so a paused update or a broken neighbour does not matter.
 
-use shoal_common::{ServiceId, Timestamp, service::RestartCondition, task::TaskState};
+use shoal_common::{
+    ServiceId, Timestamp,
+    data::SlotName,
+    service::RestartCondition,
+    task::{Slot, TaskState},
+};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{
@@ -54,6 +59,21 @@ enum Standing {
     /// It is on its way. The sentence is empty if there is nothing to say.
     Waiting(String),
     Out(Outage),
+}
+
+/// Waits until these slots, such as `db.1`, serve. `progress` gets each reason for the wait once.
+pub async fn of_slots<S: AsRef<str>>(
+    client: &Client,
+    slots: impl IntoIterator<Item = S>,
+    progress: impl FnMut(&str),
+) -> Result<Result<(), Outage>, Status> {
+    let all = services::list(client, &[]).await?;
+    let replicas = slots.into_iter().filter_map(|slot| {
+        let SlotName { service, slot: Slot::Replica(n) } = slot.as_ref().parse().ok()? else { return None };
+        let found = all.iter().find(|it| it.spec.as_ref().is_some_and(|spec| spec.name == service.as_str()))?;
+        Some((ServiceId(found.id), n))
+    });
+    Recovery::of(replicas).wait(client, progress).await
 }
 
 impl Recovery {

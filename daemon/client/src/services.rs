@@ -61,8 +61,13 @@ pub fn roll_back(now: &mut pb::ServiceSpec, earlier: &[pb::EarlierSpec], to: Opt
         Status::failed_precondition(format!("service {} has {why}", now.name))
     };
     let found = earlier.iter().find(|e| to.map_or(!e.failed, |to| e.version == to)).and_then(|e| e.spec.clone());
-    let found =
-        pb::ServiceSpec { labels: now.labels.clone(), mode: now.mode, forced: now.forced, ..found.ok_or_else(none)? };
+    let found = pb::ServiceSpec {
+        labels: now.labels.clone(),
+        mode: now.mode,
+        forced: now.forced,
+        snapshots: now.snapshots.clone(),
+        ..found.ok_or_else(none)?
+    };
     if to.is_none() && found == *now && earlier.first().is_some_and(|replaced| replaced.failed) {
         let why =
             "has the last version that ran already; --to names another one, and 'shoal service inspect' lists them";

@@ -100,6 +100,9 @@ pub(crate) struct Settings {
     /// How much of a manager's disk uploaded images may take [default: 20g]
     #[arg(long, value_name = "SIZE", value_parser = shoal_common::parse::bytes)]
     pub(crate) upload_quota: Option<u64>,
+    /// How long containers may be frozen for a snapshot of their volumes [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = shoal_common::parse::duration)]
+    pub(crate) snapshot_pause_max: Option<std::time::Duration>,
     /// Parent cgroup of all containers [default: /shoal]
     #[arg(long, value_name = "CGROUP")]
     pub(crate) cgroup_parent: Option<String>,

@@ -15,6 +15,7 @@ use std::{
     fs, io,
     net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use crate::{
@@ -23,6 +24,7 @@ use crate::{
 };
 
 const UPLOAD_QUOTA_BYTES: u64 = 20 << 30;
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 pub const DEFAULT_PORT: u16 = 2377;
 pub(crate) const DEFAULT_DATA_PATH_PORT: u16 = 4789;
@@ -52,6 +54,7 @@ pub(crate) struct Config {
     /// The command that prints the key to this manager's log.
     pub(crate) unlock_command: Option<String>,
     pub(crate) upload_quota_bytes: u64,
+    pub(crate) snapshot_pause_max: Duration,
     /// The settings of the default bridge. `None` with `--bridge none`.
     pub(crate) default_bridge: Option<DefaultBridge>,
 }
@@ -116,6 +119,7 @@ impl Config {
             generic: flags.node_generic_resource.clone().or(file.node_generic_resource).unwrap_or_default(),
             unlock_command: flags.unlock_command.clone().or(file.unlock_command),
             upload_quota_bytes: flags.upload_quota.or(file.upload_quota).unwrap_or(UPLOAD_QUOTA_BYTES),
+            snapshot_pause_max: flags.snapshot_pause_max.or(file.snapshot_pause_max).unwrap_or(SNAPSHOT_PAUSE_MAX),
             dns_listen: flags.dns_listen.or(file.dns_listen),
             mesos_listen: flags.mesos_listen.or(file.mesos_listen),
             metrics_listen: flags.metrics_listen.or(file.metrics_listen),
@@ -129,6 +133,9 @@ impl Config {
         }
         if let Some(ip) = config.advertise_addr.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
             return Err(Invalid::new("advertise-addr", ip, "one address of this host, at which other hosts reach it"));
+        }
+        if !(Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&config.snapshot_pause_max) {
+            return Err(Invalid::new("snapshot-pause-max", format!("{:?}", config.snapshot_pause_max), "1ms to 1h"));
         }
         if config.docker_api_write && config.docker_api.is_none() {
             let reason = "there is no socket to write to; also set docker-api";
@@ -354,8 +361,9 @@ mod tests {
             fixed_cidr_v6,
             mtu,
             raft_heartbeat,
+            snapshot_pause_max,
         } = file::parse(&set).unwrap();
-        assert!(raft_heartbeat.is_some() && upload_quota.is_some());
+        assert!(raft_heartbeat.is_some() && upload_quota.is_some() && snapshot_pause_max.is_some());
         assert!(socket.is_some() && data_dir.is_some() && run_dir.is_some() && cgroup_parent.is_some());
         assert!(listen_addr.is_some() && advertise_addr.is_some() && data_path_port.is_some());
         assert!(bridge.is_some() && bip.is_some() && fixed_cidr.is_some() && mtu.is_some());

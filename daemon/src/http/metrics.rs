@@ -211,6 +211,20 @@ impl Metrics {
         };
         each("network_used_addresses", "Addresses of the first subnet that are in use", |it| it.used_addresses);
         each("network_free_addresses", "Addresses of the first subnet that are free", |it| it.free_addresses);
+        let mut each = |name, help, value: fn(&pb::SnapshotSummary) -> Option<u64>| {
+            let labels = |it: &pb::SnapshotSummary| vec![("service", it.service.clone()), ("slot", it.slot.clone())];
+            let series = figures.overview.snapshots.iter().filter_map(|it| Some((labels(it), value(it)? as f64 / 1e3)));
+            self.family(Gauge, name, help, series);
+        };
+        each("snapshot_time_seconds", "The instant of a slot's newest snapshot", |it| {
+            (it.time_ms > 0).then_some(it.time_ms)
+        });
+        each("snapshot_pause_seconds", "How long that snapshot froze its containers", |it| {
+            (it.time_ms > 0).then_some(it.pause_ms)
+        });
+        each("snapshot_checked_time_seconds", "When the slot's repository was last read back", |it| {
+            (it.checked_ms > 0).then_some(it.checked_ms)
+        });
         let finding = |pb::Finding { code, severity, host, object, .. }: &pb::Finding| {
             let labels = [("code", code), ("severity", severity), ("host", host), ("object", object)];
             (labels.map(|(name, value)| (name, value.clone())).into(), 1.0)

@@ -85,7 +85,7 @@ impl Cluster {
             config: self.config.clone(),
             credentials: credentials.clone(),
             hostname,
-            blobs: self.blobs(),
+            storage: self.storage(),
             agent: agent.clone(),
             slot: self.slot.clone(),
             handle: self.handle.clone(),

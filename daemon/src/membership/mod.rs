@@ -135,6 +135,10 @@ impl Cluster {
         self.blobs.clone()
     }
 
+    pub(crate) fn storage(&self) -> shoal_manager::snapshots::Storage {
+        shoal_manager::snapshots::Storage { restic: self.host.restic().clone(), blobs: self.blobs() }
+    }
+
     pub(crate) fn config(&self) -> &Config {
         &self.config
     }

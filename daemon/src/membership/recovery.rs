@@ -3,6 +3,7 @@
 use shoal_common::{
     Epoch, LogIndex, NodeId,
     node::{Availability, Role},
+    snapshot::Access,
 };
 use shoal_manager::{
     NO_CLUSTER,
@@ -117,10 +118,17 @@ impl Cluster {
         Ok(self.activate(credentials, joined, description, listener, None))
     }
 
-    /// Makes this host, which is in no cluster, the first manager of a cluster that was lost.
+    /// Fails if this host is in a cluster.
+    pub(crate) async fn may_restore(&self) -> Result<(), Status> {
+        self.not_yet_in(self.active.lock().await.as_ref())
+    }
+
+    /// Makes this host, which is in no cluster, the first manager of a cluster that was lost. With `snapshots`, the cluster
+    /// fetches its volumes from there.
     pub(crate) async fn restore(
         &self,
         backup: Backup,
+        snapshots: Option<Access>,
         advertise_addr: &str,
         availability: Availability,
     ) -> Result<Initialised, Status> {
@@ -128,7 +136,10 @@ impl Cluster {
         self.not_yet_in(active.as_ref())?;
         let (control_addr, origin) = self.control_addr(advertise_addr, None).await?;
         let description = self.describe(control_addr, origin).await.map_err(failed)?;
-        let restoring = Restoring::new(backup, description.clone(), availability)?;
+        let mut restoring = Restoring::new(backup, description.clone(), availability)?;
+        if let Some(access) = snapshots {
+            restoring.recover_from(access);
+        }
         let (first, incarnation, dir) = (restoring.node, bootstrap::new_incarnation(), self.config.raft_dir());
         let (named, heartbeat) = (incarnation.clone(), self.config.raft_heartbeat);
         let founded = async move { bootstrap::restore(&dir, restoring, named, heartbeat).await };

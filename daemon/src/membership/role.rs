@@ -5,10 +5,9 @@ use anyhow::Context;
 use shoal_agent::Agent;
 use shoal_common::{LogIndex, Timestamp, finding::Code, node::Role};
 use shoal_manager::{
-    Fault, Heard, Manager, ManagerHandle, OpenError, audit,
-    blobs::{self, Blobs},
-    checkpoint, leader,
+    Fault, Heard, Manager, ManagerHandle, OpenError, audit, blobs, checkpoint, leader,
     membership::{bootstrap, epoch, lock},
+    snapshots::Storage,
 };
 use shoal_rt::{Backoff, Credentials, Identity, Tasks, apart, clock, durable};
 use std::time::Duration;
@@ -71,7 +70,7 @@ pub(crate) struct RoleController {
     pub(crate) config: Config,
     pub(crate) credentials: Credentials,
     pub(crate) hostname: String,
-    pub(crate) blobs: Blobs,
+    pub(crate) storage: Storage,
     pub(crate) agent: Agent,
     pub(crate) slot: watch::Sender<Option<Manager>>,
     pub(crate) handle: ManagerHandle,
@@ -239,7 +238,8 @@ impl RoleController {
     /// was replaced; any other failure ends the daemon.
     fn start_manager(&self, manager: Manager, lost: &mpsc::Sender<Fault>) -> Tasks {
         let leading = self.tasks.part();
-        leading.forever("leader", leader::run(manager.clone(), self.heard.clone(), leading.clone()));
+        leading
+            .forever("leader", leader::run(manager.clone(), self.heard.clone(), self.storage.clone(), leading.clone()));
         let (member, fatal) = (manager.consensus.clone(), leading.fatal().clone());
         let full = lost.clone();
         let (ended, locking) = (leading.shutdown(), lock::run(manager.clone(), self.config.raft_dir()));
@@ -247,7 +247,7 @@ impl RoleController {
         let (ended, copying) =
             (leading.shutdown(), audit::run(manager.clone(), self.config.data_dir.join(crate::AUDIT)));
         leading.forever("audit", async move { ended.run_until_cancelled(copying).await.unwrap_or(()) });
-        let (ended, fetching) = (leading.shutdown(), blobs::run(manager.clone(), self.blobs.clone()));
+        let (ended, fetching) = (leading.shutdown(), blobs::run(manager.clone(), self.storage.blobs.clone()));
         leading.forever("uploads", async move { ended.run_until_cancelled(fetching).await.unwrap_or(()) });
         let ended = leading.shutdown();
         leading.forever("watch over Raft", async move {
@@ -305,7 +305,7 @@ impl RoleController {
         match manager {
             Some(manager) => {
                 manager.consensus.shutdown().await;
-                remove_dir(self.blobs.dir())?;
+                remove_dir(self.storage.blobs.dir())?;
                 remove_dir(&dir)?;
             }
             // This process has not opened the log, perhaps because it is unreadable. Move it aside instead of deleting it.

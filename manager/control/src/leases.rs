@@ -18,8 +18,8 @@ pub struct Leases {
 }
 
 impl Leases {
-    /// A `ConfirmSilence` for each node on which a lease has run out, unless the state knows that. `now` must be read
-    /// after `state`.
+    /// A `ConfirmSilence` for each node on which a lease or the time of `--recover-after` has run out, unless the state
+    /// knows that. `now` must be read after `state`.
     pub fn expired(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
         if self.scanned.is_some_and(|at| now.since(at) < PERIOD) {
             return Vec::new();
@@ -32,7 +32,11 @@ impl Leases {
             self.down.insert(node.id, (since, seen));
             let lasted = now.since(seen);
             let tasks = state.tasks_of_node(node.id).filter(|task| !task.status.state.is_terminal());
-            if tasks.filter_map(|task| task.frozen_after()).any(|time| node.silent_for < time && time <= lasted) {
+            let services =
+                state.claims_on(node.id).filter_map(|(claim, _)| state.services.named(claim.of.service.as_str()));
+            let recoveries = services.filter_map(|service| service.spec.snapshots.recover_after);
+            let mut times = tasks.filter_map(|task| task.frozen_after()).chain(recoveries);
+            if times.any(|time| node.silent_for < time && time <= lasted) {
                 commands.push(Command::ConfirmSilence { node: node.id, since, lasted });
             }
         }

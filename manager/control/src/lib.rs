@@ -30,6 +30,7 @@ mod orchestrator;
 mod reaper;
 mod scheduler;
 mod slots;
+pub mod snapshots;
 mod survey;
 
 use shoal_common::{TaskId, Timestamp, service::Placement};

@@ -48,6 +48,7 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     found.containers();
     found.uploads();
     found.all.extend(routes::findings(&it.state, rights, it.now));
+    found.all.extend(crate::snapshots::findings(&it.state, rights, it.now));
     let order = |it: &pb::Finding| (it.severity.clone(), it.code.clone(), it.host.clone(), it.object.clone());
     found.all.sort_by_cached_key(order);
     found.all

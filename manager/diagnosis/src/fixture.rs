@@ -98,6 +98,7 @@ fn description(hostname: &str) -> NodeDescription {
 
 pub(crate) fn spec(mode: Mode) -> ServiceSpec {
     ServiceSpec {
+        snapshots: Default::default(),
         routes: Default::default(),
         name: "web".parse().unwrap(),
         labels: BTreeMap::new(),

@@ -3,7 +3,8 @@
 //!
 //! - [`findings`] and [`overview`] read a [`ClusterSnapshot`]. They serve `shoal doctor`, `shoal ui` and the metrics.
 //! - [`trace`] predicts the path of a packet, and names the hop at which it was lost.
-//! - [`floating`], [`routes`], [`policy`] and [`names`] explain the state of floating addresses, routes, network policies and DNS names.
+//! - [`floating`], [`routes`], [`snapshots`], [`policy`] and [`names`] explain the state of floating addresses, routes,
+//!   snapshots of volumes, network policies and DNS names.
 //!
 //! The inputs from hosts and the results are protobuf messages, because nothing stores them and no decision reads them. A
 //! result contains only what the caller's rights let it see.
@@ -21,6 +22,7 @@ pub mod routes;
 mod show;
 mod slots;
 mod snapshot;
+pub mod snapshots;
 #[cfg(test)]
 mod tests;
 pub mod trace;

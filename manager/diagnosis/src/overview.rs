@@ -126,6 +126,7 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
         networks: networks.into_values().map(|(it, tally)| network(state, rights, it, tally)).collect(),
         addresses: floating::addresses(state, rights),
         routes: crate::routes::summaries(state, rights),
+        snapshots: crate::snapshots::summaries(state, rights),
         tasks: if all_tasks <= MAX_ROWS { rows.collect() } else { Vec::new() },
         all_tasks: count(all_tasks),
         services: services.iter().map(|it| service(state, it, stacks.get(&it.id).unwrap_or(&""))).collect(),

@@ -1,6 +1,6 @@
 //! The input of findings and of the overview.
 
-use shoal_common::{NodeId, Timestamp, node::Liveness};
+use shoal_common::{NodeId, Timestamp};
 use shoal_proto::pb;
 use shoal_state::State;
 use std::{
@@ -28,7 +28,7 @@ pub struct ClusterSnapshot {
 
 impl ClusterSnapshot {
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
-        self.state.nodes.get(&node).is_some_and(|node| node.liveness != Liveness::Down)
+        self.state.is_up(node)
     }
 
     /// Returns `None` for a host that is down, because its last report is out of date.

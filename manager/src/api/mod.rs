@@ -21,6 +21,7 @@ mod reasons;
 mod registry;
 mod route;
 mod service;
+pub mod snapshots;
 mod stack;
 mod task;
 #[cfg(test)]

@@ -145,6 +145,7 @@ fn warnings(state: &CallerState, spec: &ServiceSpec, before: Option<&ServiceSpec
         sharing(state, spec, others)
             .into_iter()
             .chain(DockerSocket::note(spec))
+            .chain(shoal_diagnosis::snapshots::warnings::of_service(state.whole(), spec))
             .chain(of_policy)
             .chain(of_names)
             .collect::<Vec<_>>()

@@ -41,7 +41,13 @@ pub(super) async fn deploy(
     let shared = own().flat_map(|service| shoal_control::sharing(&state, service, own()));
     let of_policies = shoal_diagnosis::policy::warnings::of_stack(state.whole(), state.rights(), &spec);
     let of_names = shoal_diagnosis::names::of_stack(state.whole(), state.rights(), &name, &spec);
-    let warnings = shared.chain(own().filter_map(DockerSocket::note)).chain(of_policies).chain(of_names).collect();
+    let of_snapshots = own().flat_map(|spec| shoal_diagnosis::snapshots::warnings::of_service(state.whole(), spec));
+    let warnings = shared
+        .chain(own().filter_map(DockerSocket::note))
+        .chain(of_snapshots)
+        .chain(of_policies)
+        .chain(of_names)
+        .collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {
         let planned = plan(&state, caller, command.clone(), clock::now())?;

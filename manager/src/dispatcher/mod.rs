@@ -15,6 +15,7 @@ mod intake;
 mod leases;
 mod pace;
 mod reports;
+mod snapshots;
 mod stale;
 mod streams;
 
@@ -278,6 +279,29 @@ impl Dispatcher for Dispatch {
     ) -> Result<Response<pb::GetCertificatesReply>, Status> {
         let state = self.handle.manager()?.consensus.state().borrow().clone();
         certificates::after(&state, peer::node(&request)?.node, LogIndex(request.get_ref().after)).map(Response::new)
+    }
+
+    async fn get_repository(
+        &self,
+        request: Request<pb::GetRepositoryRequest>,
+    ) -> Result<Response<pb::RepositoryAccess>, Status> {
+        // A manager that lags could give keys for an order that has been withdrawn.
+        let state = self.handle.manager()?.consensus.read().await.map_err(refused)?;
+        snapshots::access(&state, peer::node(&request)?.node, LogIndex(request.get_ref().order)).map(Response::new)
+    }
+
+    async fn report_order(
+        &self,
+        request: Request<pb::ReportOrderRequest>,
+    ) -> Result<Response<pb::ReportOrderReply>, Status> {
+        let (manager, node) = (self.handle.manager()?, peer::node(&request)?.node);
+        let (order, status) = (LogIndex(request.get_ref().order), request.into_inner().try_into());
+        let news =
+            snapshots::news(&manager.consensus.state().borrow(), node, order, status.map_err(refused::<Invalid>)?);
+        if let Some(change) = news {
+            propose(&manager, change.into()).await?;
+        }
+        Ok(Response::new(pb::ReportOrderReply {}))
     }
 
     async fn get_login(&self, request: Request<pb::GetLoginRequest>) -> Result<Response<pb::GetLoginReply>, Status> {

@@ -13,13 +13,15 @@ mod membership;
 mod orchestrate;
 mod orders;
 mod rotation;
+mod snapshots;
 mod uploads;
 
+use shoal_control::snapshots::upkeep::Lane;
 use shoal_rt::{Backoff, Tasks, clock};
 use shoal_state::{Command, Proposal};
 use std::time::Duration;
 
-use crate::{Heard, Manager};
+use crate::{Heard, Manager, snapshots::Storage};
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_LIMIT: Duration = Duration::from_secs(2);
@@ -31,7 +33,7 @@ const DUTIES_END: Duration = Duration::from_secs(1);
 /// Runs the leader's duties while this member leads. Otherwise it forwards heartbeats to the leader.
 ///
 /// Each loop has its own task, so that a long decision or a proposal on a slow disk delays no heartbeat.
-pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
+pub async fn run(manager: Manager, heard: Heard, storage: Storage, tasks: Tasks) {
     let mut leadership = manager.consensus.leadership();
     let shutdown = tasks.shutdown();
     loop {
@@ -53,6 +55,10 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
             begin(&duties, "leader: certificates", certificates::run(manager.clone()));
             begin(&duties, "leader: orders of certificates", orders::run(manager.clone()));
             begin(&duties, "leader: times of renewals", orders::reschedule(manager.clone()));
+            begin(&duties, "leader: orders of snapshots", snapshots::order(manager.clone()));
+            for lane in [Lane::Cluster, Lane::NewServices, Lane::Services] {
+                begin(&duties, "leader: repositories", snapshots::look_after(manager.clone(), storage.clone(), lane));
+            }
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {
             begin(&duties, "forwarding of heartbeats", forward::run(manager.clone(), heard.clone()));

@@ -11,6 +11,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 const FORMAT: u32 = 1;
 /// The size limit of the first line, which usually has about 200 bytes.
 pub const HEAD_BYTES: u64 = 4096;
+/// The largest backup that is read from a repository of snapshots.
+pub(crate) const MAX_BYTES: usize = 2 << 30;
 
 /// The first line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +87,10 @@ pub fn read(from: impl Read) -> Result<Backup, Error> {
 }
 
 impl Backup {
+    pub fn uploads(&self) -> usize {
+        self.state.uploads.len()
+    }
+
     /// The number of hosts, networks of the cluster, and services.
     pub fn counts(&self) -> (usize, usize, usize) {
         let networks = self.state.networks.values().filter(|network| network.spec.driver.node().is_none());

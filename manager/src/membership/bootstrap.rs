@@ -4,6 +4,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
     LogIndex, NodeId,
     node::{Availability, NodeDescription, Role},
+    snapshot::Access,
 };
 use shoal_raft::{Connector, Consensus, Heartbeat, OpenError, Owner, ProposeError, Settings};
 use shoal_rt::{Credentials, Identity, JoinToken, clock, connect::connect_raft, token::CaDigest};
@@ -220,6 +221,11 @@ impl Restoring {
         let managers = backup.state.managers().map(|m| (m.id, m.description.control_addr)).collect();
         let (state, node) = backup.state.in_next_epoch(clock::now(), &founder)?;
         Ok(Self { node, control_addr, state, managers })
+    }
+
+    /// Lets the cluster fetch its volumes from the snapshots at this location, as hosts join.
+    pub fn recover_from(&mut self, access: Access) {
+        self.state.recover_from(access, self.node);
     }
 
     /// Refuses if the managers in the backup still have a quorum: there would be two clusters with the same addresses.

@@ -11,7 +11,7 @@ use shoal_common::{
 use std::{fmt::Display, sync::Arc};
 
 use crate::{
-    command::{CaStep, Command, DataChange, Entry, RouteChange, TaskChange, UploadChange, UserChange},
+    command::{CaStep, Command, DataChange, Entry, RouteChange, SnapshotChange, TaskChange, UploadChange, UserChange},
     reply::{Outcome, Rejection},
     state::{Record, State},
 };
@@ -97,6 +97,17 @@ impl State {
             Command::ChangeRoutes { change } => {
                 let RouteChange::Configure { settings } = &**change else { return None };
                 return Some(("ConfigureProxies", settings.directory().unwrap_or_default().to_owned()));
+            }
+            Command::ChangeSnapshots { change } => {
+                return match &**change {
+                    SnapshotChange::SetUp { access, .. } => Some(("SetUpSnapshots", access.to_string())),
+                    SnapshotChange::RequestSnapshot { slots } => Some(("CreateSnapshot", listed(slots))),
+                    SnapshotChange::RequestRestore { slot, snapshot, .. } => {
+                        Some(("RestoreSnapshot", format!("{slot} {}", snapshot.as_ref().map_or("newest", |id| id.as_str()))))
+                    }
+                    SnapshotChange::RequestCheck => Some(("CheckSnapshots", String::new())),
+                    _ => None,
+                };
             }
             Command::Orchestrate { changes } => {
                 return match changes.first()? {

@@ -211,10 +211,10 @@ impl State {
         nodes
     }
 
-    /// The nodes whose claimed volumes differ from those in `before`.
+    /// The nodes whose claimed volumes or orders of snapshots differ from those in `before`.
     fn with_other_claims(&self, before: &State) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
-        if before.claims.is_empty() && self.claims.is_empty() {
+        if before.claims.is_empty() && self.claims.is_empty() && self.snapshots.setup.is_none() {
             return nodes;
         }
         let node = |claim: &Claim| claim.data.as_ref().map(|data| data.node);
@@ -224,12 +224,17 @@ impl State {
         for row in before.services.diff(&self.services) {
             nodes.extend(both(sides(&row)).take(1).flat_map(|s| self.claims_of_service(&s.spec.name)).filter_map(node));
         }
-        if before.level != self.level {
+        if before.level != self.level || before.snapshots.setup.is_some() != self.snapshots.setup.is_some() {
             nodes.extend(self.claims.values().filter_map(node));
+        }
+        nodes.extend(before.snapshots.orders.diff(&self.snapshots.orders).map(|row| key(&row).0));
+        if before.snapshots.replaced.diff(&self.snapshots.replaced).next().is_some() {
+            nodes.extend(self.instances.keys());
         }
         nodes.extend(before.volumes.diff(&self.volumes).map(|row| key(&row)));
         nodes.extend(before.instances.diff(&self.instances).map(|row| key(&row)));
-        nodes.retain(|node| before.claimed_on(*node) != self.claimed_on(*node));
+        let assigned = |state: &State, node| (state.claimed_on(node), state.snapshot_assignment(node));
+        nodes.retain(|node| assigned(before, *node) != assigned(self, *node));
         nodes
     }
 

@@ -27,6 +27,7 @@ pub fn violations(state: &State) -> Vec<String> {
     ports(state, &mut found);
     routes(state, &mut found);
     files(state, &mut found);
+    snapshots(state, &mut found);
     indexes(state, &mut found);
     let indexes: Vec<_> = state.nodes.values().filter_map(|node| node.index).collect();
     if BTreeSet::from_iter(&indexes).len() != indexes.len() {
@@ -39,6 +40,20 @@ pub fn violations(state: &State) -> Vec<String> {
         found.push(format!("key {digest} belongs to {}, which does not exist", key.user));
     }
     found
+}
+
+fn snapshots(state: &State, found: &mut Vec<String>) {
+    let snapshots = &state.snapshots;
+    let of_slots: BTreeSet<_> = snapshots.slots.iter().filter_map(|(slot, it)| Some((it.order?, slot))).collect();
+    if of_slots != snapshots.orders.iter().map(|(key, order)| (*key, &order.assigned.slot)).collect() {
+        found.push("the slots do not name exactly their orders of snapshots".to_owned());
+    }
+    for slot in snapshots.slots.keys().filter(|slot| state.services.named(slot.service.as_str()).is_none()) {
+        found.push(format!("{slot} has a record of snapshots, and its service does not exist"));
+    }
+    if snapshots.writable().is_none() && snapshots.orders.values().any(|order| !order.assigned.is_fetch()) {
+        found.push("a snapshot is ordered in a cluster that may not write".to_owned());
+    }
 }
 
 fn files(state: &State, found: &mut Vec<String>) {

@@ -5,6 +5,8 @@ mod change;
 mod data;
 mod report;
 mod route;
+mod settings;
+mod snapshot;
 mod upload;
 mod user;
 
@@ -15,7 +17,6 @@ use std::{
     time::Duration,
 };
 
-use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
     Alias, Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Timestamp, UnlockKey, WorkloadId,
     container::{Attachment, RunSpec},
@@ -39,6 +40,8 @@ pub use change::{Contact, TaskChange};
 pub use data::DataChange;
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
 pub use route::{AcmeAccount, Certificate, CertificateSource, RouteChange};
+pub use settings::{ClusterSettings, Encryption};
+pub use snapshot::{Cause, SnapshotChange, Upkeep};
 pub use upload::UploadChange;
 pub use user::UserChange;
 
@@ -303,6 +306,9 @@ pub enum Command {
     ChangeRoutes {
         change: Box<RouteChange>,
     },
+    ChangeSnapshots {
+        change: Box<SnapshotChange>,
+    },
     /// `shoal stack deploy`.
     DeployStack {
         name: Name,
@@ -372,6 +378,12 @@ pub enum Command {
     },
 }
 
+impl From<SnapshotChange> for Command {
+    fn from(change: SnapshotChange) -> Self {
+        Self::ChangeSnapshots { change: Box::new(change) }
+    }
+}
+
 impl Command {
     /// Changes only the node's availability.
     pub fn set_availability(node: NodeId, availability: Availability) -> Self {
@@ -436,66 +448,6 @@ pub enum StackNetwork {
     /// One of [`StackSpec::networks`].
     Own(Name),
     Existing(NetworkId),
-}
-
-/// The settings that `shoal init` chooses. Only the join secrets and the CA change later.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ClusterSettings {
-    /// The cluster's random id, in hexadecimal.
-    pub id: String,
-    pub ca_certificate_pem: String,
-    /// The CA's key in PKCS #8. Anyone who can read a manager's log can issue certificates with it.
-    pub ca_key_pem: String,
-    pub worker_join_secret: String,
-    pub manager_join_secret: String,
-    /// Subnets come from these pools, with this prefix length, if the user names none.
-    pub address_pools: Vec<Ipv4Net>,
-    pub subnet_prefix_len: u8,
-    /// A /48 of unique local addresses (RFC 4193); IPv6 subnets are its /64s.
-    pub ula_prefix: Ipv6Net,
-    pub data_path_port: u16,
-    #[serde(default, skip_serializing_if = "Encryption::is_default")]
-    pub encryption: Encryption,
-}
-
-/// How overlays are encrypted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Encryption {
-    /// Whether overlays are encrypted if their users do not say.
-    pub by_default: bool,
-    /// How long hosts use the keys of their tunnels.
-    pub key_life: Duration,
-}
-
-impl Encryption {
-    /// The shortest key life, which leaves hosts enough time to change to the next keys.
-    pub const SHORTEST: Duration = Duration::from_secs(30);
-
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-impl Default for Encryption {
-    fn default() -> Self {
-        Self { by_default: false, key_life: Duration::from_secs(12 * 60 * 60) }
-    }
-}
-
-impl std::fmt::Debug for ClusterSettings {
-    /// Leaves out the key and the secrets, because this output is logged.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ClusterSettings")
-            .field("id", &self.id)
-            .field("address_pools", &self.address_pools)
-            .field("subnet_prefix_len", &self.subnet_prefix_len)
-            .field("ula_prefix", &self.ula_prefix)
-            .field("data_path_port", &self.data_path_port)
-            .field("encryption", &self.encryption)
-            .finish_non_exhaustive()
-    }
 }
 
 /// What a program asks for when it reserves addresses.

@@ -39,6 +39,7 @@ impl Command {
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
             Command::ChangeRoutes { .. } => Level::HAS_ROUTES,
+            Command::ChangeSnapshots { .. } => Level::HAS_SNAPSHOTS,
             Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
@@ -187,6 +188,7 @@ impl Command {
             Command::SetQuota { .. } => "SetQuota",
             Command::ChangeData { .. } => "ChangeData",
             Command::ChangeRoutes { .. } => "ChangeRoutes",
+            Command::ChangeSnapshots { .. } => "ChangeSnapshots",
             Command::ChangeUploads { .. } => "ChangeUploads",
             Command::ReportPreparations { .. } => "ReportPulls",
             Command::ReportPaths { .. } => "ReportPaths",
@@ -215,6 +217,7 @@ fn of_service(spec: &ServiceSpec) -> Level {
         && spec.job.is_none()
         && spec.generic.is_empty();
     let own = match is_basic {
+        _ if !spec.snapshots.is_unset() => Level::HAS_SNAPSHOTS,
         _ if !spec.routes.is_empty() => Level::HAS_ROUTES,
         _ if spec.placement.replace_after.is_some() => Level::KNOWS_SILENCE,
         _ if !spec.allowed.is_empty() => Level::HAS_POLICIES,

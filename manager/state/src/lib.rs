@@ -32,19 +32,19 @@ pub use assign::network_mtu;
 pub use check::violations;
 pub use checkpoint::Verdict;
 pub use command::{
-    AcmeAccount, CaSecrets, CaStep, Certificate, CertificateSource, Checkpoint, ClusterSettings, Command, Contact,
-    ContainerReport, DataChange, Encryption, FileSpec, LeaseSpec, PathsReport, PreparationReport, Proposal, RequestId,
-    RouteChange, StackNetwork, StackService, StackSpec, TaskChange, TaskReport, UploadChange, UserChange,
-    VolumesReport,
+    AcmeAccount, CaSecrets, CaStep, Cause, Certificate, CertificateSource, Checkpoint, ClusterSettings, Command,
+    Contact, ContainerReport, DataChange, Encryption, FileSpec, LeaseSpec, PathsReport, PreparationReport, Proposal,
+    RequestId, RouteChange, SnapshotChange, StackNetwork, StackService, StackSpec, TaskChange, TaskReport, Upkeep,
+    UploadChange, UserChange, VolumesReport,
 };
 pub use digest::digest;
 pub use first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
 pub use state::{
-    Attempts, Claim, Cluster, Container, Data, Domain, Event, File, FileVersion, Floating, Former, Guest, Happened,
-    Key, Network, Node, Policy, Preparation, Record, Rotation, Service, Stack, State, Subject, Task, TaskSpec,
-    UpdateStatus, Upload, User, Workload, called,
+    Attempt, Attempts, Claim, Cluster, Container, Data, Domain, Event, File, FileVersion, Floating, Former, Guest,
+    Happened, Key, Network, Node, Order, Policy, Preparation, Record, Repository, RestoreRequest, Rotation, Service,
+    SlotSnapshots, Stack, State, Subject, Task, TaskSpec, UpdateStatus, Upload, User, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

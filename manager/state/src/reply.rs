@@ -28,6 +28,8 @@ pub enum Reply {
     },
     /// How many of the proposed changes were made. The others were out of date.
     Made(usize),
+    /// The entry that has logged a request.
+    Logged(LogIndex),
 }
 
 /// What a deploy or a removal did to one object of a stack.
@@ -194,6 +196,15 @@ pub enum Rejection {
          'shoal stack quota'"
     )]
     OverQuota { stacks: String, resource: String, has: Box<str>, needs: Box<str>, most: Box<str> },
+    #[error("the cluster has no repository for snapshots: an admin has to run 'shoal snapshot setup' first")]
+    SnapshotsNotSetUp,
+    #[error(
+        "this cluster was restored, so it only reads its snapshots; if it replaces the original for good, run 'shoal \
+         snapshot setup' again"
+    )]
+    SnapshotsReadOnly,
+    #[error("{slot} is being restored already")]
+    RestoreUnderWay { slot: String },
 }
 
 impl Rejection {

@@ -17,6 +17,7 @@ mod record;
 mod route;
 mod service;
 mod silence;
+mod snapshot;
 mod specs;
 mod task;
 mod upload;
@@ -78,6 +79,7 @@ pub use record::Record;
 pub use route::{Attempts, Domain, Proxy};
 pub use service::{Earlier, Former, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub(crate) use silence::lease_of;
+pub use snapshot::{Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots};
 pub use task::{Task, TaskSpec};
 pub use upload::{Upload, UploadName};
 pub use user::{Key, User};
@@ -165,6 +167,8 @@ pub struct State {
     pub proxy: Proxy,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub domains: Table<HostName, Arc<Domain>>,
+    #[serde(default, skip_serializing_if = "Snapshots::is_unused")]
+    pub snapshots: Snapshots,
     /// Where the next of [`Task::route_ports`] is searched from, on each node.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub(crate) last_route_ports: Table<NodeId, u16>,

@@ -178,6 +178,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             mesh,
             floating: state.duties_of(node),
             proxy: proxy(state).filter(|_| state.is_proxy_host(of)),
+            snapshots: state.snapshot_assignment(node),
         }),
         networks: networks().filter_map(|n| Some((n.id, network_assignment(state, n, node)?))).collect(),
         endpoints: BTreeMap::new(),

@@ -60,6 +60,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             claimed: claimed(n.claimed)?,
             trust: super::trust(n.trust),
             proxy: n.proxy.map(TryInto::try_into).transpose().inside("proxy")?,
+            snapshots: n.snapshots.unwrap_or_default().try_into().inside("snapshots")?,
         })
     }
 }
@@ -95,6 +96,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             holds: with_duty(&n.floating, Duty::Hold),
             stands_by: with_duty(&n.floating, Duty::StandBy),
             proxy: n.proxy.map(Into::into),
+            snapshots: (!n.snapshots.is_empty()).then(|| n.snapshots.into()),
         }
     }
 }

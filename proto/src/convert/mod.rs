@@ -26,6 +26,7 @@ mod resources;
 mod route;
 mod run;
 mod service;
+mod snapshot;
 mod task;
 mod tasks;
 mod trust;

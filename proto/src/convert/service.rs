@@ -80,6 +80,7 @@ impl TryFrom<pb::ServiceSpec> for ServiceSpec<String> {
             }),
             generic: s.generic.parse()?,
             allowed: allowed(&s.allow_from, &s.allow_to)?,
+            snapshots: s.snapshots.unwrap_or_default().into(),
             resolve_early: s.resolve_early,
             routes: s.routes.iter().map(|route| route.parse()).collect::<Result<_, _>>()?,
         };
@@ -244,6 +245,7 @@ impl<N: ToString> From<ServiceSpec<N>> for pb::ServiceSpec {
             allow_to: texts(s.allowed.to),
             resolve_early: s.resolve_early,
             routes: texts(s.routes),
+            snapshots: (!s.snapshots.is_unset()).then(|| s.snapshots.into()),
         }
     }
 }

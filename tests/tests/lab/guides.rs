@@ -1,5 +1,6 @@
 //! Runs the pages of `docs/guides`: their files are written, and their commands run, as they stand there.
 
+mod postgres;
 mod swarm;
 mod tutorial;
 mod vpn;
@@ -30,16 +31,22 @@ struct Guide<'l> {
 
 impl<'l> Guide<'l> {
     fn open(lab: &'l Lab, name: &str) -> anyhow::Result<Self> {
-        let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/guides/{name}.md")))?;
         let mut guide = Self { lab, dir: lab.dir("m1")?.join(name.trim_start_matches("../")), blocks: VecDeque::new() };
         fs::create_dir(&guide.dir)?;
+        guide.read(name)?;
+        Ok(guide)
+    }
+
+    /// Adds the files and the commands of a page.
+    fn read(&mut self, name: &str) -> anyhow::Result<()> {
+        let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/guides/{name}.md")))?;
         for block in text.split("```").skip(1).step_by(2) {
             match block.split_once('\n').context("a block has lines")? {
-                ("sh", commands) => guide.blocks.push_back(commands.to_owned()),
-                (head, content) => fs::write(guide.dir.join(head.split('"').nth(1).context("a title")?), content)?,
+                ("sh", commands) => self.blocks.push_back(commands.to_owned()),
+                (head, content) => fs::write(self.dir.join(head.split('"').nth(1).context("a title")?), content)?,
             }
         }
-        Ok(guide)
+        Ok(())
     }
 
     fn sh(&self, host: &str, commands: &str) -> anyhow::Result<Output> {

@@ -40,6 +40,7 @@ mod scripts;
 mod servers;
 mod shapes;
 mod shutdown;
+mod snapshots;
 mod sockets;
 mod stacks;
 mod survive;

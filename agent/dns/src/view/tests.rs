@@ -35,6 +35,7 @@ pub(super) fn host() -> Assignment {
     host.node = Some(NodeAssignment {
         proxy: Default::default(),
         claimed: Default::default(),
+        snapshots: Default::default(),
         id: NodeId(1),
         role: Role::Worker,
         data_path_port: 4789,

@@ -20,7 +20,7 @@ pub struct Space {
 
 impl Space {
     /// Measures the file system that has this path. It costs one system call.
-    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+    pub fn of(path: &Path) -> io::Result<Self> {
         let disk = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         let usable = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
@@ -40,6 +40,19 @@ impl Space {
     /// The inodes that images must leave free.
     pub fn reserve_inodes(self) -> u64 {
         RESERVE_INODES.min(self.total_inodes / RESERVE_PART)
+    }
+
+    /// Fails with a sentence if `what`, which takes this many bytes, would use up the reserve.
+    pub fn need(self, bytes: u64, what: &str) -> Result<(), String> {
+        if self.lacks_inodes() {
+            return Err(format!("the disk has no inodes left for {what}"));
+        }
+        let spare_bytes = self.free_bytes.saturating_sub(self.reserve_bytes());
+        if bytes > spare_bytes || self.is_exhausted() {
+            let (needed, spare) = (bytes.div_ceil(1 << 20), spare_bytes >> 20);
+            return Err(format!("{what} needs {needed} MiB more, and the disk has {spare} MiB above its reserve"));
+        }
+        Ok(())
     }
 
     /// Whether fewer inodes than the reserve are free. That has the same effects as [`Self::is_exhausted`].

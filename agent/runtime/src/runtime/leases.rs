@@ -45,9 +45,12 @@ impl Runtime {
         self.deadline(id).is_some_and(BootTime::has_passed)
     }
 
-    /// Whether the container may have been frozen for want of a lease at some moment since then.
-    pub fn was_fenced_since(&self, id: &str, since: Instant) -> bool {
-        self.is_fenced(id) || self.containers().get(id).and_then(|e| e.thawed).is_some_and(|at| at + THAW_TIME > since)
+    /// Whether the container may have been frozen at some moment since then, for want of a lease or for a snapshot.
+    pub fn was_frozen_since(&self, id: &str, since: Instant) -> bool {
+        let is_held = self.0.held.borrow().contains(id);
+        is_held
+            || self.is_fenced(id)
+            || self.containers().get(id).and_then(|e| e.thawed).is_some_and(|at| at + THAW_TIME > since)
     }
 
     /// Ends a fenced container, none of whose processes may run for another moment.

@@ -69,6 +69,7 @@ impl Runtime {
     }
 
     async fn add_process(&self, id: &str, config: ExecConfig, detached: bool) -> Result<(UnixStream, BytesMut), Error> {
+        self.released(id).await;
         let record = self.running(id)?;
         if self.is_fenced(id) {
             return Err(Error::Fenced(id.to_owned()));

@@ -168,14 +168,12 @@ impl Runtime {
         .await
     }
 
-    fn mounts_of(&self, volume: &str) -> u64 {
+    pub(super) fn mounts_of(&self, volume: &str) -> u64 {
         lock(&self.0.mounted).get(volume).copied().unwrap_or_default()
     }
 
     /// The containers that run with this volume, or are being started again.
-    fn users_now(&self, volume: &str) -> Vec<String> {
-        let may_write =
-            |entry: &Entry| entry.busy == Busy::Starting || !matches!(entry.state, ContainerState::Exited(_));
+    pub(super) fn users_now(&self, volume: &str) -> Vec<String> {
         users(&self.containers(), volume, may_write)
     }
 
@@ -227,9 +225,17 @@ impl Runtime {
     }
 }
 
+pub(super) fn may_write(entry: &Entry) -> bool {
+    entry.busy == Busy::Starting || !matches!(entry.state, ContainerState::Exited(_))
+}
+
 /// The containers that mount a volume. A container whose record cannot be read at the moment counts, because it may
 /// mount it.
-fn users(containers: &BTreeMap<String, Entry>, volume: &str, counts: impl Fn(&Entry) -> bool) -> Vec<String> {
+pub(super) fn users(
+    containers: &BTreeMap<String, Entry>,
+    volume: &str,
+    counts: impl Fn(&Entry) -> bool,
+) -> Vec<String> {
     let mounts = |e: &Entry| {
         e.unread.is_some()
             || e.record.options.mounts.iter().any(|m| matches!(&m.source, MountSource::Volume(name) if name == volume))

@@ -34,6 +34,13 @@ pub enum MountSource {
 }
 
 keys! {
+    pub struct Snapshots {
+        pub every: Option<std::time::Duration>,
+        pub keep: Option<std::time::Duration>,
+        pub before: Option<String>,
+        pub recover_after: Option<std::time::Duration> as "recover-after",
+    }
+
     pub struct BindOptions {
         pub create_host_path: Option<bool>,
         pub propagation: Option<Spanned<String>>,

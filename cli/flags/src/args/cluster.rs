@@ -165,8 +165,15 @@ pub struct Backup {
 #[derive(Debug, Args)]
 pub struct Restore {
     /// A file from 'shoal backup', or - for the standard input
-    pub file: PathBuf,
-    /// Only check the file and show what is in it
+    #[arg(required_unless_present = "from")]
+    pub file: Option<PathBuf>,
+    /// Restore the state, the uploaded images and the volumes from the URL that 'shoal snapshot setup' got
+    #[arg(long, value_name = "URL", conflicts_with = "file")]
+    pub from: Option<String>,
+    /// The file that 'shoal snapshot setup' got (default: only this command's RESTIC_PASSWORD)
+    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    pub env_file: Option<PathBuf>,
+    /// Only check the backup and show what is in it
     #[arg(long)]
     pub dry_run: bool,
     /// IP or IP:PORT at which other hosts reach this one (default: the address of the default route's link)

@@ -19,6 +19,7 @@ pub mod registry;
 pub mod route;
 pub mod secret;
 pub mod service;
+pub mod snapshot;
 pub mod stack;
 pub mod system;
 pub mod user;

@@ -69,6 +69,8 @@ pub struct Settings {
     /// other
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub resolve_early: Option<bool>,
+    #[command(flatten)]
+    pub snapshots: super::snapshot::Policy,
     /// When to replace a task that ended: none, on-failure or any
     #[arg(long)]
     pub restart_condition: Option<RestartCondition>,

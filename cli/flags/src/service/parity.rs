@@ -65,6 +65,10 @@ const SETTINGS: &[(&str, &str, &str, &[&str])] = &[
         r#"["$"]"#,
         &["A.test/api/:80", "host=a.test,port=9,protocol=h2c,cert=key,weight=5"],
     ),
+    ("--snapshot-every=$", "x-shoal-snapshots.every", r#""$""#, &["0"]),
+    ("--snapshot-keep=$", "x-shoal-snapshots.keep", r#""$""#, &["14d", "36h"]),
+    ("--snapshot-before=$", "x-shoal-snapshots.before", r#""$""#, &["", "redis-cli save"]),
+    ("--recover-after=$", "x-shoal-snapshots.recover-after", r#""$""#, &["0s"]),
     ("--resolve-early=$", "x-shoal-resolve-early", "$", &["true", "false"]),
 ];
 const TEXTS: &[&str] = &["", "b c", "{{upstreams 80}}"];

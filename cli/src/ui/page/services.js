@@ -2,7 +2,7 @@
 
 import { h } from './dom.js';
 import { findingsCard } from './findings.js';
-import { count, facts } from './format.js';
+import { count, duration, facts } from './format.js';
 import { logCard } from './logs.js';
 import { groupBy, selectServices, serviceStatus } from './model.js';
 import { badge, card, filterBox, heading, link, MAX_ROWS, note, omitted, table, terms } from './parts.js';
@@ -15,7 +15,8 @@ const MAX_RULES = 6;
  * @param {State} state
  * @param {Overview} overview
  */
-export function stacksPage({ route }, { Services, Routes }) {
+export function stacksPage({ route }, overview) {
+  const { Services, Routes } = overview;
   const found = selectServices(Services, route.filter);
   const stacks = new Set(Services.map((service) => service.Stack).filter(Boolean));
   const cards = [...groupBy(found.slice(0, MAX_ROWS), (service) => service.Stack)].map(([stack, services]) =>
@@ -36,6 +37,7 @@ export function stacksPage({ route }, { Services, Routes }) {
     heading('Stacks', summary, filterBox(route, 'Filter services')),
     routesCard(Routes.filter(({ Service }) => found.some(({ Name }) => Name === Service))),
     ...cards,
+    snapshotsCard(overview, (name) => found.some(({ Name }) => Name === name)),
     found.length === 0 && card('', note('No services.')),
     omitted(found.length, MAX_ROWS),
   ];
@@ -67,6 +69,7 @@ export function servicePage(state, overview) {
     h('div.card.details', {}, details),
     findingsCard(overview, (finding) => finding.Object === service.Name),
     routesCard(overview.Routes.filter(({ Service }) => Service === service.Name)),
+    snapshotsCard(overview, (name) => name === service.Name),
     // The logs of a chosen task come first, so that they are in view.
     ...(route.task ? [logs, tasks] : [tasks, logs]),
   ];
@@ -82,6 +85,25 @@ function routesCard(routes) {
     Certificate: (it) => it.Error || (it.IsPending ? 'being ordered' : it.Certificate),
   });
   return routes.length > 0 && card('Routes', rows, omitted(routes.length, MAX_ROWS));
+}
+
+/**
+ * @param {Overview} overview
+ * @param {(service: string) => boolean} isShown
+ */
+function snapshotsCard({ Snapshots, TimeMs }, isShown) {
+  const slots = Snapshots.filter(({ Service }) => isShown(Service));
+  const ago = (/** @type {number} */ ms) => (ms ? `${duration(Math.max(0, TimeMs - ms))} ago` : 'never');
+  const rows = table(slots.slice(0, MAX_ROWS), (it) => `${it.Service}.${it.Slot}`, {
+    Task: (it) => link({ page: 'service', name: it.Service }, `${it.Service}.${it.Slot}`),
+    Volumes: (it) => it.Volumes.join(', '),
+    Host: (it) => link({ page: 'host', name: it.Host }, it.Host),
+    Schedule: (it) => (it.EveryMs ? `every ${duration(it.EveryMs)}` : 'none'),
+    Newest: (it) => ago(it.TimeMs),
+    'Read back': (it) => ago(it.CheckedMs),
+    State: (it) => it.Progress || it.Error,
+  });
+  return slots.length > 0 && card('Snapshots', rows, omitted(slots.length, MAX_ROWS));
 }
 
 /** @param {Service} service */

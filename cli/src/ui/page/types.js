@@ -14,6 +14,7 @@
  * @property {Finding[]} Findings
  * @property {FloatingAddress[]} Addresses
  * @property {RouteSummary[]} Routes
+ * @property {SnapshotSummary[]} Snapshots
  * @property {number} AllFindings
  * @property {number} AllTasks
  */
@@ -101,6 +102,20 @@
  * @property {number} Tasks
  * @property {string} Certificate
  * @property {boolean} IsPending
+ * @property {string} Error
+ */
+
+/**
+ * The volumes of one slot.
+ * @typedef {object} SnapshotSummary
+ * @property {string} Service
+ * @property {string} Slot
+ * @property {string[]} Volumes
+ * @property {string} Host
+ * @property {number} EveryMs
+ * @property {number} TimeMs
+ * @property {number} CheckedMs
+ * @property {string} Progress
  * @property {string} Error
  */
 

@@ -5,11 +5,7 @@
 //! managers keep the tasks stopped only while this process renews its lease. So the process may end at any moment.
 
 use futures::TryStreamExt as _;
-use shoal_common::{
-    NodeId, ServiceId,
-    data::{SlotName, Storage},
-    task::Slot,
-};
+use shoal_common::{NodeId, data::Storage};
 use shoal_proto::pb::{self, move_data_request::Step};
 use shoal_rt::connect::root_cause;
 use std::{
@@ -25,8 +21,8 @@ use super::{claims, export, import, list, remove};
 use crate::{
     Client,
     nodes::{self, NamedNode},
-    recovery::{Outage, Recovery},
-    request_id, services,
+    recovery::{self, Outage},
+    request_id,
     state::ClaimExt as _,
     wait,
 };
@@ -320,13 +316,7 @@ impl Moved<'_> {
 
     /// Waits until the slots serve on the new host. `progress` gets each reason for the wait once.
     pub async fn recovered(&self, progress: impl FnMut(&str)) -> Result<Result<(), Outage>, Status> {
-        let all = services::list(self.client, &[]).await?;
-        let replicas = self.slots.iter().filter_map(|slot| {
-            let SlotName { service, slot: Slot::Replica(n) } = slot.parse().ok()? else { return None };
-            let found = all.iter().find(|it| it.spec.as_ref().is_some_and(|spec| spec.name == service.as_str()))?;
-            Some((ServiceId(found.id), n))
-        });
-        Recovery::of(replicas).wait(self.client, progress).await
+        recovery::of_slots(self.client, &self.slots, progress).await
     }
 }
 

@@ -22,6 +22,18 @@ pub struct ServiceSpec {
     pub allow_to: Vec<String>,
     pub resolve_early: bool,
     pub routes: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<Snapshots>,
+}
+
+/// The times are in nanoseconds.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Snapshots {
+    pub every: Option<u64>,
+    pub keep: Option<u64>,
+    pub before: String,
+    pub recover_after: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -322,6 +334,12 @@ impl From<pb::ServiceSpec> for ServiceSpec {
             allow_to: spec.allow_to,
             resolve_early: spec.resolve_early,
             routes: spec.routes,
+            snapshots: spec.snapshots.map(|it| Snapshots {
+                every: it.every_ms.map(nanos),
+                keep: it.keep_ms.map(nanos),
+                before: it.before,
+                recover_after: nanos(it.recover_after_ms),
+            }),
         }
     }
 }

@@ -62,6 +62,7 @@ fn web() -> pb::Service {
         allow_to: Default::default(),
         resolve_early: false,
         routes: Vec::new(),
+        snapshots: None,
     };
     pb::Service {
         id: 12,

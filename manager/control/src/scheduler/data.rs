@@ -155,6 +155,9 @@ impl<'v> Data<'v> {
                 _ if self.state.nodes.get(node).is_none_or(|node| node.left) => {
                     format!("its host {host} is not in the cluster, and has to join again")
                 }
+                _ if !self.state.is_present(data) && self.is_replaced(*node, storage.volume()) => {
+                    return Err(format!("waits for the restored {what}: a container on {host} still has the old one"));
+                }
                 _ if !self.state.is_present(data) => match storage {
                     Storage::Directory(path) if !is_checked(path) => format!("host {host} has not checked it yet"),
                     Storage::Volume(name) if reported.is_some_and(|volumes| volumes.contains_key(name)) => {
@@ -170,7 +173,8 @@ impl<'v> Data<'v> {
                     continue;
                 }
             };
-            let abandon = format!("'shoal volume abandon {name} {storage}' gives the data up");
+            let restore = storage.volume().map(|_| self.restore_first(slot)).unwrap_or_default();
+            let abandon = format!("{restore}'shoal volume abandon {name} {storage}' gives the data up");
             return Err(match self.namesake(data) {
                 Some(host) => format!(
                     "waits for {what}: {why}; {abandon}, and starts with the volume of this name on {host}, to which it \
@@ -232,7 +236,9 @@ impl<'v> Data<'v> {
         };
         let abandon = format!("'shoal volume abandon {}' gives", self.name(slot));
         match refused.first().map(|(_, refusal)| refusal).filter(|_| self.state.level >= Level::KEEPS_DATA) {
-            Some(Refusal::Down) => format!("{waits}; {abandon} the data up{}", copy_first(!names.is_empty())),
+            Some(Refusal::Down) => {
+                format!("{waits}; {}{abandon} the data up{}", self.restore_first(slot), copy_first(!names.is_empty()))
+            }
             Some(Refusal::Drained | Refusal::Constraint(_)) if names.is_empty() => format!(
                 "{waits}; {abandon} it up once the task has stopped, and the mount option bind-data=shared or none says \
                  that it ties no task"
@@ -242,6 +248,22 @@ impl<'v> Data<'v> {
             }
             Some(_) | None => waits,
         }
+    }
+
+    /// The remedy for lost data that comes before all others, if the slot has snapshots.
+    fn restore_first(&self, slot: Slot) -> String {
+        let name = self.name(slot);
+        match self.state.snapshots.order_of(&name).filter(|order| order.assigned.is_fetch()) {
+            Some(_) => "a snapshot of it is being restored; ".to_owned(),
+            None if self.state.may_have_snapshots(&name) => {
+                format!("'shoal snapshot restore {name}' brings its newest snapshot back; ")
+            }
+            None => String::new(),
+        }
+    }
+
+    fn is_replaced(&self, node: NodeId, volume: Option<&VolumeName>) -> bool {
+        volume.is_some_and(|volume| is_replaced(self.state, node, volume))
     }
 
     fn has_abandoned(&self, slot: Slot) -> bool {
@@ -327,11 +349,18 @@ fn named<'m>(
     sources.filter_map(|source| Some((source.to_owned(), source.parse().ok().or_else(|| filled(source))?))).collect()
 }
 
+/// Whether the node's volume of this name has been replaced by a restore, and is about to be renamed.
+fn is_replaced(state: &State, node: NodeId, volume: &VolumeName) -> bool {
+    let instance = state.instances.get(&node).and_then(|instances| instances.get(volume));
+    instance.and_then(|it| state.snapshots.replaced.get(it)).is_some_and(|replaced| replaced.volume == *volume)
+}
+
 /// How many of these volumes each host has, if it has any.
 fn with_any(volumes: &BTreeSet<VolumeName>, state: &State) -> BTreeMap<NodeId, usize> {
     let counts = state.volumes.iter().filter(|_| !volumes.is_empty()).map(|(node, has)| {
         let is_there = |volume: &&VolumeName| {
             has.get(*volume).is_some_and(|backing| backing.as_ref().is_none_or(Backing::is_of_one_host))
+                && !is_replaced(state, *node, volume)
         };
         (*node, volumes.iter().filter(is_there).count())
     });

@@ -50,7 +50,7 @@ impl Refusals {
 }
 
 /// The part of the message for one reason, such as `is drained`.
-pub(super) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> String {
+pub(crate) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> String {
     let one = tally.nodes == 1;
     let be = if one { "is" } else { "are" };
     let have = if one { "has" } else { "have" };

@@ -397,6 +397,7 @@ pub fn spec(name: &str, replicas: u32) -> ServiceSpec {
         generic: Default::default(),
         allowed: Default::default(),
         resolve_early: false,
+        snapshots: Default::default(),
     }
 }
 

@@ -20,4 +20,5 @@ mod restart;
 mod scheduler;
 mod seeded;
 mod silence;
+mod snapshots;
 mod update;

@@ -5,15 +5,15 @@ use shoal_common::{
     network::{Driver, NetworkSpec},
     node::{Liveness, NodeDescription, Role},
     service::{
-        ContainerSpec, EndpointMode, Mode, NetworkAttachment, Placement, Resources, RestartPolicy, ServiceSpec,
-        UpdatePolicy,
+        ContainerSpec, EndpointMode, Mode, Mount, MountSource, NetworkAttachment, Placement, Resources, RestartPolicy,
+        ServiceSpec, UpdatePolicy,
     },
     task::{Slot, TaskState},
 };
 use shoal_state::{Checkpoint, ClusterSettings, Command, Proposal, RequestId, State, TaskChange, TaskReport};
 use std::collections::BTreeMap;
 
-use super::dice::Dice;
+use super::{dice::Dice, snapshots};
 
 pub(super) fn proposal(request: u128, command: Command) -> Proposal {
     Proposal { by: None, at: Timestamp(1_000), request: Some(RequestId(request)), command }
@@ -89,7 +89,7 @@ pub(super) fn any(dice: &mut Dice, state: &State) -> Command {
     let network = pick(dice, state.networks.keys().map(|id| id.0)).map(NetworkId);
     let service = pick(dice, state.services.keys().map(|id| id.0)).map(ServiceId);
     let task = pick(dice, state.tasks.keys().map(|id| id.0)).map(TaskId);
-    match (dice.below(20), network, service, task) {
+    match (dice.below(26), network, service, task) {
         (0, _, _, _) => checkpoint(dice, node),
         (1..=2, _, _, _) => label(dice, node),
         (3..=4, _, _, _) => create_network(dice),
@@ -114,6 +114,7 @@ pub(super) fn any(dice: &mut Dice, state: &State) -> Command {
             Command::ReportStatus { reports: vec![report] }
         }
         (19, _, _, Some(task)) => Command::Orchestrate { changes: vec![TaskChange::Forget { task }] },
+        (20..=24, _, _, _) => snapshots::any(dice, state, node),
         _ => Command::SetLiveness { nodes: vec![(node, Liveness::Ready)] },
     }
 }
@@ -159,13 +160,15 @@ fn create_network(dice: &mut Dice) -> Command {
 
 fn create_service(dice: &mut Dice, network: NetworkId) -> Command {
     let name = format!("service-{}", dice.below(5));
+    let volume = Mount::new(MountSource::Volume(snapshots::VOLUME.parse().expect("this is a name")), "/data");
+    let mounts = Vec::from_iter((dice.below(2) == 0).then_some(volume));
     let spec = ServiceSpec {
         name: name.parse().expect("this is a name"),
         labels: BTreeMap::new(),
         mode: Mode::Replicated { replicas: 4 },
         endpoint_mode: EndpointMode::Vip,
         networks: vec![NetworkAttachment { network, aliases: Vec::new() }],
-        container: ContainerSpec { image: "busybox".to_owned(), ..ContainerSpec::default() },
+        container: ContainerSpec { image: "busybox".to_owned(), mounts, ..ContainerSpec::default() },
         resources: Resources::default(),
         restart: RestartPolicy::default(),
         placement: Placement::default(),
@@ -178,6 +181,7 @@ fn create_service(dice: &mut Dice, network: NetworkId) -> Command {
         generic: Default::default(),
         allowed: Default::default(),
         resolve_early: false,
+        snapshots: Default::default(),
         routes: Vec::new(),
     };
     Command::CreateService { spec: Box::new(spec) }

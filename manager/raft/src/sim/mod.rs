@@ -14,6 +14,7 @@ pub(crate) mod mutant;
 mod net;
 pub(crate) mod oracle;
 mod run;
+mod snapshots;
 pub mod watch;
 
 pub use cluster::Counts;

@@ -39,6 +39,10 @@ pub struct Figures {
 }
 
 impl Diagnosis {
+    pub(super) fn handle(&self) -> &ManagerHandle {
+        &self.handle
+    }
+
     pub fn new(handle: ManagerHandle) -> Self {
         Self { handle, others: Arc::default() }
     }
@@ -67,7 +71,7 @@ impl Diagnosis {
         })
     }
 
-    async fn snapshot<T>(&self, request: &Request<T>) -> Result<(ClusterSnapshot, Caller), Status> {
+    pub(super) async fn snapshot<T>(&self, request: &Request<T>) -> Result<(ClusterSnapshot, Caller), Status> {
         let manager = self.handle.manager_once_known().await?;
         let caller = Caller::user(&manager, request);
         Ok((snapshot::take(&manager, self.handle.health_reports(), &self.others).await, caller))

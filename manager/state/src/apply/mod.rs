@@ -24,6 +24,7 @@ mod route;
 mod service;
 mod shared;
 mod silence;
+mod snapshot;
 mod stack;
 mod task;
 mod update;
@@ -65,6 +66,7 @@ impl State {
             self.remove_leaving(entry);
             self.settle_route_ports(&before, entry);
             self.settle_owners(&before, proposal.by.map(|by| before.rights(by.principal)));
+            self.settle_snapshots(&before, entry, record.as_ref().map(|_| &proposal.command));
             self.note_changes(&before, index);
             self.note_events(&before, entry, record.clone());
             // While `before` exists, each change to `self` has to copy a path of a shared tree.
@@ -169,6 +171,7 @@ impl State {
             Command::SetQuota { stacks, limits } => self.set_quota(stacks, limits),
             Command::ChangeData { change } => self.change_data(entry, change),
             Command::ChangeRoutes { change } => self.change_routes(entry, change),
+            Command::ChangeSnapshots { change } => self.change_snapshots(entry, change),
             Command::ChangeUploads { change } => self.change_uploads(entry, change),
             Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
             Command::ReportPaths { reports } => self.note_paths(reports),

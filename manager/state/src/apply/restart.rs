@@ -36,12 +36,13 @@ impl State {
     }
 
     /// Whether the tasks of this spec may restart without a manager. Those of a job may not, because it may have run
-    /// elsewhere meanwhile.
+    /// elsewhere meanwhile. Nor may those whose data may have been restored elsewhere.
     pub(super) fn resumes(&self, spec: &ServiceSpec) -> bool {
-        self.level >= Level::RESUMES_TASKS && spec.job.is_none() && spec.restart.condition != RestartCondition::None
+        let stays = spec.job.is_none() && spec.snapshots.recover_after.is_none();
+        self.level >= Level::RESUMES_TASKS && stays && spec.restart.condition != RestartCondition::None
     }
 
-    /// Updates the tasks after the restart policy of their service has changed, which creates no new tasks.
+    /// Updates the tasks after a policy of their service has changed, which creates no new tasks.
     pub(crate) fn settle_resumes(&mut self, service: ServiceId) {
         let Some(resumes) = self.services.get(&service).map(|service| self.resumes(&service.spec)) else { return };
         let others = self.tasks_of_service(service).filter(|task| task.is_live() && task.resumes != resumes);

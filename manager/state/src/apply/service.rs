@@ -132,7 +132,7 @@ impl State {
         if lease_of(&before.spec) != lease_of(spec) {
             self.settle_leases(id);
         }
-        if before.spec.restart.condition != spec.restart.condition {
+        if self.resumes(&before.spec) != self.resumes(spec) {
             self.settle_resumes(id);
         }
         self.renew_live_files(id);

@@ -287,7 +287,7 @@ impl State {
         })
     }
 
-    fn orphan_task(&mut self, entry: Entry, id: TaskId) -> bool {
+    pub(super) fn orphan_task(&mut self, entry: Entry, id: TaskId) -> bool {
         self.tasks.get(&id).is_some_and(|task| !self.may_still_write(task)) && self.give_up_task(entry, id)
     }
 

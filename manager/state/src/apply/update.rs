@@ -115,14 +115,13 @@ impl State {
         }
     }
 
-    /// Brings back the spec from before the update. As in a rollback by a user, the labels and the scale stay.
+    /// Brings back the spec from before the update.
     fn roll_back(&mut self, entry: Entry, id: ServiceId) -> Result<(), String> {
         let service = self.services.get(&id).ok_or("the service is gone")?;
         let back_to = service.update.as_ref().and_then(|update| update.back_to);
         let earlier = service.versions().into_iter().find(|earlier| Some(earlier.version) == back_to);
         let earlier = earlier.ok_or("there is no earlier version")?;
-        let ServiceSpec { labels, mode, forced, .. } = service.spec.clone();
-        let spec = ServiceSpec { labels, mode, forced, ..earlier.spec.clone() };
+        let spec = service.spec.at_version_of(&earlier.spec);
         let version = service.version;
         self.update_service(entry, id, version, &spec, true).map_err(|refused| stored_wording(&refused))?;
         let keeps_failures = self.level >= Level::KNOWS_FAILURES;

@@ -10,7 +10,8 @@ use shoal_common::{
 use super::{Object, Rights};
 use crate::{
     command::{
-        Command, DataChange, FileSpec, StackNetwork, StackService, StackSpec, TaskChange, UploadChange, UserChange,
+        Command, DataChange, FileSpec, SnapshotChange, StackNetwork, StackService, StackSpec, TaskChange, UploadChange,
+        UserChange,
     },
     reply::Rejection,
     state::labelled_stack,
@@ -67,6 +68,8 @@ impl Rights<'_> {
             }
             Command::RemoveFiles { kind, names } => names.iter().try_for_each(|name| self.may_change_file(*kind, name)),
             Command::ChangeData { change } => self.may_change_data(change),
+            Command::ChangeSnapshots { change } if change.services().is_empty() => admin(),
+            Command::ChangeSnapshots { change } => self.may_request_snapshots(change),
 
             Command::ChangeUploads { change } => match change {
                 UploadChange::Add { name, stack, .. } => {
@@ -184,6 +187,20 @@ impl Rights<'_> {
             FileKind::Login => Right::Admin,
         };
         self.need(right, Object::File(&(kind, name.clone())), &format_args!("{kind} {name}"))
+    }
+
+    fn may_request_snapshots(self, change: &SnapshotChange) -> Checked {
+        for name in change.services() {
+            self.need(Right::Deploy, self.state.object_of_service(name.as_str()), &format_args!("service {name}"))?;
+        }
+        let SnapshotChange::RequestRestore { slot, .. } = change else { return Ok(()) };
+        // A later entry of the leader replaces the volumes, for all slots that use them.
+        let volumes = self.state.snapshot_volumes(slot);
+        for volume in volumes.keys() {
+            self.need(Right::Deploy, Object::Volume(volume.as_str()), &format_args!("volume {volume}"))?;
+        }
+        let mut users = self.state.claims_of_instances(&volumes).map(|claim| claim.of.service.as_str());
+        users.try_for_each(|service| self.may_touch(self.state.object_of_service(service), "service"))
     }
 
     fn may_change_data(self, change: &DataChange) -> Checked {

@@ -51,6 +51,7 @@ impl<'a> Rights<'a> {
             keys,
             uploads,
             upload_names,
+            snapshots,
             // Only admins change these.
             level,
             cluster,
@@ -125,6 +126,9 @@ impl<'a> Rights<'a> {
             before.checkpoints.diff(checkpoints).next().is_some(),
             *outage != before.outage,
             *proxy != before.proxy,
+            snapshots.setup != before.snapshots.setup,
+            before.snapshots.repositories.diff(&snapshots.repositories).next().is_some(),
+            before.snapshots.orders.diff(&snapshots.orders).next().is_some(),
             before.keys.diff(keys).flat_map(|row| sides(&row)).flatten().any(|key| !self.is_user(key.user)),
         ];
         if of_admins.contains(&true) {
@@ -154,6 +158,9 @@ impl<'a> Rights<'a> {
         for claim in before.claims.diff(claims).flat_map(|row| sides(&row)).flatten() {
             self.may_touch(before.object_of_service(claim.of.service.as_str()), "service")?;
         }
+        for row in before.snapshots.slots.diff(&snapshots.slots) {
+            self.may_touch(before.object_of_service(key_of(&row).service.as_str()), "service")?;
+        }
         before.uploads.diff(uploads).try_for_each(|row| self.may_upload(key_of(&row)))?;
         for row in before.upload_names.diff(upload_names) {
             match sides(&row) {
@@ -177,7 +184,7 @@ impl<'a> Rights<'a> {
     }
 
     /// Checks the right to change an object that the command need not have named.
-    fn may_touch(self, object: Object<'_>, kind: &str) -> Checked {
+    pub(super) fn may_touch(self, object: Object<'_>, kind: &str) -> Checked {
         if self.knows_of(object) {
             return self.need(Right::Deploy, object, &format_args!("{kind} {}", object.name().unwrap_or_default()));
         }

@@ -123,6 +123,9 @@ impl HiddenNames {
             | Rejection::Forbidden { .. }
             | Rejection::LoginNotGranted { .. }
             | Rejection::OverQuota { .. }
+            | Rejection::SnapshotsNotSetUp
+            | Rejection::SnapshotsReadOnly
+            | Rejection::RestoreUnderWay { .. }
             | Rejection::Rotating => {}
         }
         rejection

@@ -70,6 +70,7 @@ impl Rights<'_> {
             visible,
             // These are left out.
             proxy: _,
+            snapshots: _,
             domains: _,
             last_route_ports: _,
             guests: _,

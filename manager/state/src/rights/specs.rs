@@ -84,6 +84,7 @@ impl Rights<'_> {
             job: _,
             allowed: _,
             resolve_early: _,
+            snapshots: _,
         } = spec;
         self.need(Right::Deploy, object, &format_args!("service {name}"))?;
         let sidecars = sidecars.iter().map(|Sidecar { container, name: _, resources: _ }| container);

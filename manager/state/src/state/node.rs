@@ -30,7 +30,8 @@ pub struct Node {
     /// The node's index in the routing mesh. `None`: it is not in the mesh.
     #[serde(rename = "seat", default, skip_serializing_if = "Option::is_none")]
     pub index: Option<NodeIndex>,
-    /// How long the node has at least been down, by a leader's steady clock. It is only logged when a lease runs out.
+    /// How long the node has at least been down, by a leader's steady clock. It is only logged when that matters:
+    /// when a lease runs out, or the time of `--recover-after`.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     pub silent_for: Duration,
     /// When the node's daemon said that it restarts, if it has not connected since.

@@ -88,7 +88,7 @@ impl Row for Service {
 }
 
 impl Rows<Service> {
-    pub(crate) fn named(&self, name: &str) -> Option<&Service> {
+    pub fn named(&self, name: &str) -> Option<&Service> {
         self.with(ServiceKey::Name(name.into())).next()
     }
 }

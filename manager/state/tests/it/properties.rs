@@ -1,6 +1,7 @@
 //! Properties that hold after every step of any sequence of commands.
 
 mod dice;
+mod snapshots;
 
 use proptest::prelude::*;
 use shoal_common::{
@@ -12,7 +13,7 @@ use shoal_state::{Command, Node, Proposal, RequestId, State, View, digest, viola
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::world::{description, init, network, register};
-use dice::{Dice, KINDS, KINDS_OF_SERVICES, command};
+use dice::{Dice, KINDS, KINDS_OF_SERVICES, KINDS_OF_SNAPSHOTS, command};
 
 /// The state of a manager whose version of Shoal words its messages differently.
 fn reworded(state: &State) -> State {
@@ -63,6 +64,19 @@ proptest! {
     #[test]
     fn no_history_of_services_breaks_an_invariant(dice in dice(proptest::sample::select(KINDS_OF_SERVICES))) {
         holds(cluster(), dice)?;
+    }
+
+    #[test]
+    fn no_history_of_snapshots_breaks_an_invariant(dice in dice(proptest::sample::select(KINDS_OF_SNAPSHOTS))) {
+        let mut first = cluster();
+        first.extend((2..=3).map(|n| (NodeId(n), description(["h2", "w3"][n as usize - 2]))).map(|(node, known)| {
+            Command::DescribeNode { node, description: NodeDescription { level: Level::KNOWN, ..known } }
+        }));
+        first.extend([Command::RaiseLevel { level: Level::KNOWN }, snapshots::set_up(0).into()]);
+        first.extend((0..3).map(snapshots::create_service));
+        // Each service gets a task on the first host, which runs and claims its volume.
+        let running = [(10, 0), (10, 1), (10, 2), (74, 0), (59, 0), (66, 0)].map(|(kind, nth)| (kind, 0, nth, 0, false));
+        holds(first, running.into_iter().chain(dice).collect())?;
     }
 }
 

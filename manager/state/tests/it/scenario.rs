@@ -112,6 +112,7 @@ fn say(w: &mut World, line: &str) -> String {
         Ok(Reply::Stack(changes)) => format!("{changes:?}\n"),
         Ok(Reply::File { version, services }) => format!("version {version} for {services:?}\n"),
         Ok(Reply::Made(n)) => format!("made {n}\n"),
+        Ok(Reply::Logged(entry)) => format!("logged as {entry}\n"),
         Err(why) => format!("refused: {why}\n"),
     }
 }

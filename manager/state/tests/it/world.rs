@@ -191,6 +191,7 @@ pub(crate) fn service(name: &str, replicas: u32, networks: &[NetworkId]) -> Serv
         generic: Default::default(),
         allowed: Default::default(),
         resolve_early: false,
+        snapshots: Default::default(),
     }
 }
 

@@ -78,7 +78,9 @@ impl Stage {
             .add_service(dispatcher::service(handles, heard.clone(), &tasks))
             .serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
         tokio::spawn(server);
-        tasks.forever("leader", leader::run(founded.manager.clone(), heard, tasks.clone()));
+        let blobs = shoal_manager::blobs::Blobs::new(dir.path().join("uploads"), 0);
+        let storage = shoal_manager::snapshots::Storage { restic: shoal_restic::Restic::new(dir.path()), blobs };
+        tasks.forever("leader", leader::run(founded.manager.clone(), heard, storage, tasks.clone()));
         Self {
             manager: founded.manager,
             addr,

@@ -1,17 +1,28 @@
-//! Runs `docs/tutorial.md` from its second block on. `tests/scripts/vm/tutorial.sh` also runs the first.
+//! Runs `docs/tutorial.md` from its second block on, and then the guide that continues it.
+//! `tests/scripts/vm/tutorial.sh` also runs the first.
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Shape, eventually, in_lab};
+use shoal_tests::{Shape, Storage, eventually, in_lab};
 use std::fs;
 
-use super::{Guide, M1, SETTLE_TIMEOUT};
+use super::{Guide, M1, SETTLE_TIMEOUT, postgres};
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts");
 const PRELUDE: &str = "export CURL_HOME=$PWD/.. COMPOSE_PROJECT_NAME=shop SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot \
                        CONTAINERS_STORAGE_CONF=$PWD/../storage.conf";
 
 #[test]
-fn a_shop_gets_https_a_second_release_and_a_rollback_and_outlives_a_host() -> anyhow::Result<()> {
+fn a_shop_gets_https_a_second_release_and_a_rollback_and_outlives_all_hosts() -> anyhow::Result<()> {
+    run(false)
+}
+
+#[test]
+#[ignore = "needs rclone: tests/scripts/newer.sh"]
+fn the_same_with_snapshots_on_s3() -> anyhow::Result<()> {
+    run(true)
+}
+
+fn run(is_s3: bool) -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         let (mut guide, home) = (Guide::open(lab, "../tutorial")?, lab.dir("m1")?);
         let (root, run) = (home.join("buildah"), home.join("buildah-run"));
@@ -41,14 +52,16 @@ fn a_shop_gets_https_a_second_release_and_a_rollback_and_outlives_a_host() -> an
         ensure!(!shows(&["service shop_web changed", "Visit 5, from 172.31.0.11"])?.contains("shop_db changed"));
         shows(&["Visit 6\n"])?;
         let database = guide.sh("m1", "shoal service ps shop_db --format '{{.Node}}'")?.success()?;
-        lab.lab(["power-off", ["w1", "w2"].into_iter().find(|host| !database.contains(host)).context("a host")?])?
-            .success()?;
+        let lost = ["w1", "w2"].into_iter().find(|host| !database.contains(host)).context("a host")?;
+        lab.lab(["power-off", lost])?.success()?;
         let block = guide.blocks.pop_front().context("the lost host")?;
         eventually("the other hosts have all tasks", SETTLE_TIMEOUT, || {
             let said = guide.sh("m1", &format!("{PRELUDE}\n{block}"))?.success()?;
             ensure!(said.contains("Down") && said.contains("2/2") && said.contains("Visit "), "{said}");
             Ok(())
         })?;
+        lab.lab(["start", lost])?.success()?;
+        postgres::run(&mut guide, PRELUDE, &Storage::new(lab, is_s3)?)?;
         guide.end()
     })
 }

@@ -41,7 +41,7 @@ pub(super) fn check(
 }
 
 /// All that is not hers, as text. The DNS answers and the rules of hosts follow from these rows.
-fn of_others(state: &State) -> [String; 12] {
+fn of_others(state: &State) -> [String; 13] {
     fn listed<T: std::fmt::Debug>(rows: impl Iterator<Item = T>) -> String {
         format!("{:?}", rows.collect::<Vec<_>>())
     }
@@ -55,6 +55,7 @@ fn of_others(state: &State) -> [String; 12] {
         listed(state.files.iter().filter(|((_, name), _)| !is_hers(name.as_str()))),
         listed(state.stacks.iter().filter(|(name, _)| !is_hers(name.as_str()))),
         listed(state.claims.values().filter(|it| !is_hers(it.of.service.as_str()))),
+        listed(state.snapshots.slots.iter().filter(|(slot, _)| !is_hers(slot.service.as_str()))),
         listed(state.owners.iter().filter(|(shared, _)| !is_recorded_for_her(shared))),
         listed(state.uploads.iter().filter(|(key, _)| !is_hers(&key.to_string()))),
         listed(state.upload_names.iter().filter(|(name, _)| !is_hers(&name.to_string()))),

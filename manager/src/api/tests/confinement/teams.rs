@@ -8,8 +8,11 @@ use http_body::Body as _;
 use prost::{Message, bytes::Bytes};
 use shoal_common::{
     Invalid, Level, NodeId,
+    data::VolumeInstanceId,
+    file::Content,
     node::NodeDescription,
     service::{Backing, MountSource},
+    snapshot::{Access, PASSWORD},
     upload::{Blob, Digest, Variant},
     user::KeyDigest,
 };
@@ -18,8 +21,9 @@ use shoal_proto::{
     convert::run_spec,
     pb::{self, control_server::Control as _},
 };
+use shoal_restic::Restic;
 use shoal_rt::{Peer, UserPeer, middleware::Wrapped};
-use shoal_state::{Command, State, TaskChange, UploadChange, UserChange, VolumesReport};
+use shoal_state::{Command, SnapshotChange, State, TaskChange, UploadChange, UserChange, VolumesReport};
 use std::{collections::BTreeMap, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -199,10 +203,15 @@ impl Teams {
         let dir = tempfile::tempdir().unwrap();
         let blobs = Blobs::new(dir.path().to_owned(), 1 << 20);
         upload(&stage, &blobs).await;
+        // No repository of a service exists, so no call of hers runs restic.
+        let access = Access::new("/nonexistent".into(), [(PASSWORD.into(), CANARY.repeat(3))].into()).unwrap();
+        stage.propose(SnapshotChange::SetUp { access, seed: Content(vec![1]) }.into()).await;
+        let diagnosis = || api::diagnosis::Diagnosis::new(handle.clone());
         let routes = Routes::new(api::service(handle.clone()))
+            .add_service(api::snapshots::service(diagnosis(), Restic::new(dir.path())))
             .add_service(api::uploads::service(handle.clone(), blobs))
             .add_service(api::users::service(handle.clone(), "/nonexistent".into()))
-            .add_service(api::diagnosis::Diagnosis::new(handle.clone()).service())
+            .add_service(diagnosis().service())
             .add_service(hosts);
         let teams = Self { stage, entrance: Wrapped(Gate::of_keys(handle).0, routes), _blobs: dir };
         teams.run_workloads().await;
@@ -216,7 +225,9 @@ impl Teams {
         let volumes =
             [(BOUND, Some(bound)), ("bank_nas", Some(nas)), ("bank_data", None), ("shop_data", None), (LEDGER, None)];
         let volumes = volumes.map(|(name, backing)| (name.parse().unwrap(), backing)).into();
-        let report = VolumesReport { node, volumes, instances: Default::default(), removed: Default::default() };
+        let instances = ["bank_data", "shop_data", LEDGER].into_iter().zip(1..);
+        let instances = instances.map(|(name, id)| (name.parse().unwrap(), VolumeInstanceId(id))).collect();
+        let report = VolumesReport { node, volumes, instances, removed: Default::default() };
         stage.propose(Command::ReportContainers { reports: vec![], volumes: vec![report] }).await;
         let mut written = BTreeMap::new();
         for service in self.state().await.services.values() {

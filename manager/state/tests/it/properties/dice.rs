@@ -18,16 +18,20 @@ use shoal_state::{
     Command, Contact, ContainerReport, DataChange, LeaseSpec, PathsReport, Preparation, PreparationReport, State, Task,
     TaskChange, TaskReport,
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use super::snapshots;
 use crate::world::{description, guest, network, register, run, secret, service};
 
-pub(super) const KINDS: u8 = 73;
+pub(super) const KINDS: u8 = 76;
 /// The kinds of commands that take services through their versions. Those that are named more often come more often.
 pub(super) const KINDS_OF_SERVICES: &[u8] = &[
     0, 0, 2, 3, 5, 6, 6, 8, 8, 8, 8, 8, 9, 10, 10, 10, 15, 16, 18, 46, 46, 49, 51, 52, 54, 59, 59, 59, 60, 60, 61, 62,
     63, 64, 64, 65, 66, 67, 68, 69, 70, 71, 72,
 ];
+/// The kinds that take volumes through snapshots and restores, once services with volumes run.
+pub(super) const KINDS_OF_SNAPSHOTS: &[u8] =
+    &[0, 0, 3, 9, 10, 59, 60, 66, 67, 73, 73, 73, 73, 73, 73, 73, 73, 74, 74, 75];
 const PATHS: [&str; 2] = ["/srv/a", "/srv/b"];
 
 /// Small numbers, so that commands often concern the same ids.
@@ -244,7 +248,11 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             Command::Orchestrate { changes: vec![TaskChange::SetContact { task: task(a), contact }, cancel] }
         }
         66 => {
-            let claim = |task: &Arc<Task>| TaskChange::Claim { task: task.id, volumes: BTreeMap::new() };
+            let claim = |task: &Arc<Task>| {
+                let names = task.spec.mounts().filter_map(Mount::snapshot_source);
+                let volumes = names.map(|name| (name.to_owned(), name.parse().unwrap())).collect();
+                TaskChange::Claim { task: task.id, volumes }
+            };
             Command::Orchestrate { changes: state.tasks.values().filter(|task| task.has_run()).map(claim).collect() }
         }
         67 if state.tasks.contains_key(&task(a)) => {
@@ -277,6 +285,9 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             let known = state.nodes.get(&node(a)).map_or_else(|| description("booted"), |it| it.description.clone());
             Command::DescribeNode { node: node(a), description: NodeDescription { boot_id: Some(b % 2), ..known } }
         }
+        73 => snapshots::change(state, (a, b, n, flag)).into(),
+        74 => snapshots::report_volumes(state, node(a)),
+        75 => snapshots::create_service(b % 3),
         17 => {
             let keys = [(Turn(b + 1), PublicKey([n as u8; 32]))].into_iter().take(n as usize % 3);
             let description = NodeDescription { keys: keys.collect(), level: Level::KNOWN, ..description("again") };

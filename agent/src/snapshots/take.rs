@@ -1,0 +1,65 @@
+//! Takes one snapshot: the user's command, the mirror, and then restic.
+
+use shoal_common::{
+    chain,
+    snapshot::{Snapshot, SnapshotOrder},
+    task::DesiredState,
+};
+use shoal_restic::{Directory, Repository};
+use shoal_runtime::{ContainerState, Error, Mirror};
+use std::time::Duration;
+use tokio::time::sleep;
+
+use crate::{Host, containers, tasks::run_command};
+
+/// How long the command before a snapshot may take. The host's other orders wait meanwhile.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How often the mirror is updated if containers start or end meanwhile, as in an update of the service.
+const MIRROR_TRIES: u32 = 5;
+const MIRROR_RETRY: Duration = Duration::from_secs(1);
+
+pub(super) async fn take(
+    host: &Host,
+    repository: &Repository,
+    order: &SnapshotOrder,
+    before: Option<&str>,
+    say: impl Fn(String),
+) -> Result<Snapshot, String> {
+    // No task is touched for a repository that does not open.
+    say("opening the repository".to_owned());
+    repository.open().await.map_err(|error| error.to_string())?;
+    if let Some((command, container)) = before.zip(container_of(host, order)) {
+        say("running the command before the snapshot".to_owned());
+        let args = ["sh", "-c", command].map(str::to_owned).into();
+        let done = run_command(host.runtime(), &container, args, COMMAND_TIMEOUT).await;
+        done.map_err(|why| format!("the command before the snapshot has failed: {why}"))?;
+    }
+    say("copying the volumes".to_owned());
+    let Mirror { path, time, pause, lock } = mirror(host, order, &say).await.map_err(|error| chain(&error))?;
+    let sent = |done: u64, all: u64| say(format!("sending: {} of {} MB", done / 1_000_000, all / 1_000_000));
+    let from = Directory { path: &path, excluded: &[], lock: Some(&lock) };
+    let id = repository.back_up(&order.slot.to_string(), time, from, sent).await.map_err(|error| error.to_string())?;
+    Ok(Snapshot { id, time, pause })
+}
+
+/// The running container of the slot. The volumes of a slot without one get their snapshot as they are.
+fn container_of(host: &Host, order: &SnapshotOrder) -> Option<String> {
+    let runs =
+        |id: &String| host.runtime().status(id).is_ok_and(|it| matches!(it.state, ContainerState::Running { .. }));
+    let assignment = host.assignment();
+    let tasks = assignment.tasks.iter().rev().filter(|(_, task)| {
+        (&task.service_name, task.slot, task.desired) == (&order.slot.service, order.slot.slot, DesiredState::Running)
+    });
+    tasks.map(|(id, _)| containers::id(*id)).find(runs)
+}
+
+async fn mirror(host: &Host, order: &SnapshotOrder, say: &impl Fn(String)) -> Result<Mirror, Error> {
+    let copied = |files: u64, bytes: u64| say(format!("copying the volumes: {files} files, {} MB", bytes / 1_000_000));
+    let (slot, mut tries) = (order.slot.to_string(), 1..MIRROR_TRIES);
+    loop {
+        match host.runtime().mirror(&slot, &order.volumes, host.snapshot_pause_max(), copied).await {
+            Err(Error::MirrorDisturbed) if tries.next().is_some() => sleep(MIRROR_RETRY).await,
+            done => return done,
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Which snapshots hosts should take and fetch now ([`decide`]), and what the leader should do to the repositories
+//! ([`upkeep`]).
+
+mod target;
+pub mod upkeep;
+
+use shoal_common::{Timestamp, data::SlotName, node::Liveness};
+use shoal_state::{Attempt, Cause, Data, Service, SlotSnapshots, SnapshotChange, State, Upkeep};
+use std::{collections::BTreeSet, time::Duration};
+
+use crate::draft::due;
+
+pub use target::restore_target;
+
+/// After `restore --from`, volumes are fetched once no host has joined for this long. A host that has survived brings its own.
+pub const JOINS_SETTLE: Duration = Duration::from_secs(30);
+/// The longest pause between two attempts at a restore that no user has asked for.
+const RESTORE_RETRY: Duration = Duration::from_secs(300);
+
+/// The changes to propose. At most one is a fetch, because the next choice of a host depends on it.
+pub fn decide(state: &State, now: Timestamp) -> Vec<SnapshotChange> {
+    let (snapshots, mut changes, none) = (&state.snapshots, Vec::new(), SlotSnapshots::default());
+    if snapshots.setup.is_none() {
+        return changes;
+    }
+    for (&(node, order), it) in &snapshots.orders {
+        changes.extend(state.why_obsolete(node, it).map(|why| SnapshotChange::Cancel { node, order, why }));
+    }
+    let mut has_fetch = false;
+    for slot in BTreeSet::from_iter(state.claims.values().map(|claim| &claim.of)) {
+        let record = snapshots.slots.get(slot).map_or(&none, AsRef::as_ref);
+        let Some(service) = state.services.named(slot.service.as_str()).filter(|_| record.order.is_none()) else {
+            continue;
+        };
+        let it = Slot { state, service, name: slot, record, now };
+        let restore = (!has_fetch).then(|| it.restore()).flatten();
+        has_fetch |= matches!(restore, Some(SnapshotChange::Fetch { .. }));
+        changes.extend(restore.or_else(|| it.take()));
+    }
+    changes
+}
+
+/// Whether `pause` has passed since this time.
+fn has_passed(since: Timestamp, pause: Duration, now: Timestamp) -> bool {
+    due(since, pause, now).is_none()
+}
+
+/// `None` unless the last attempt has failed. Otherwise, whether it is time for the next one.
+fn is_retry_due(attempt: &Attempt, longest: Duration, now: Timestamp) -> Option<bool> {
+    attempt.pause(longest).map(|pause| has_passed(attempt.ended, pause, now))
+}
+
+/// A slot without an open order.
+struct Slot<'a> {
+    state: &'a State,
+    service: &'a Service,
+    name: &'a SlotName,
+    record: &'a SlotSnapshots,
+    now: Timestamp,
+}
+
+impl Slot<'_> {
+    fn restore(&self) -> Option<SnapshotChange> {
+        let (state, slot) = (self.state, || self.name.clone());
+        let is_wanted = self.record.restore_request.is_some() || self.is_lost();
+        let volumes = is_wanted.then(|| state.snapshot_volumes(self.name))?;
+        let is_fetched = |user| state.snapshots.order_of(user).is_some_and(|order| order.assigned.is_fetch());
+        if !state.snapshots.may_fetch(&self.name.service)
+            || state.claims_of_instances(&volumes).any(|it| is_fetched(&it.of))
+        {
+            return None;
+        }
+        let Some(request) = &self.record.restore_request else {
+            let node = restore_target(state, self.name, None).ok()?;
+            return Some(SnapshotChange::Fetch { slot: slot(), node, cause: Cause::Loss });
+        };
+        Some(match restore_target(state, self.name, request.to) {
+            Ok(node) => SnapshotChange::Fetch { slot: slot(), node, cause: Cause::Request(request.entry) },
+            Err(why) => SnapshotChange::Refuse { slot: slot(), request: request.entry, why },
+        })
+    }
+
+    /// Whether the slot should get its newest snapshot now, although no user has asked for that.
+    fn is_lost(&self) -> bool {
+        let is_lost = |data: &Data| self.is_lost_with_cluster(data) || self.is_lost_with_host(data);
+        self.state.may_have_snapshots(self.name)
+            && is_retry_due(&self.record.restore, RESTORE_RETRY, self.now) != Some(false)
+            && self.state.snapshot_data(self.name).any(|(_, data, _)| is_lost(data))
+    }
+
+    fn is_lost_with_cluster(&self, data: &Data) -> bool {
+        let lost_below = self.state.snapshots.setup.as_ref().and_then(|setup| setup.lost_below);
+        let last_join = || self.state.nodes.values().next_back().map(|node| node.joined);
+        lost_below.is_some_and(|first| data.node < first)
+            && last_join().is_some_and(|at| has_passed(at, JOINS_SETTLE, self.now))
+    }
+
+    fn is_lost_with_host(&self, data: &Data) -> bool {
+        let (state, policy) = (self.state, &self.service.spec.snapshots);
+        let node = state.nodes.get(&data.node).filter(|node| node.liveness == Liveness::Down && !node.left);
+        let Some((node, after)) = node.zip(policy.recover_after) else { return false };
+        let was_in_time =
+            |(_, ordered): &(_, Timestamp)| Some(node.liveness_since.since(*ordered)) <= policy.late_after();
+        node.silent_for >= after
+            && self.record.newest.as_ref().is_some_and(was_in_time)
+            && state.outage.filter(|at| *at >= node.liveness_since).is_none_or(|at| has_passed(at, after, self.now))
+            && !state.are_most_silent()
+    }
+
+    fn take(&self) -> Option<SnapshotChange> {
+        let (snapshots, slot) = (&self.state.snapshots, || self.name.clone());
+        if self.record.restore_request.is_some() || !(self.record.requested.is_some() || self.is_scheduled()) {
+            return None;
+        }
+        let why = match (self.state.snapshot_source(self.name), self.record.requested) {
+            (Ok(_), _) if snapshots.may_take(&self.name.service) => return Some(SnapshotChange::Take { slot: slot() }),
+            (_, None) => return None,
+            (Err(why), Some(_)) => why,
+            (Ok(_), Some(request)) => {
+                let creation = snapshots.repository_of(&self.name.service)?.attempt(Upkeep::Create);
+                creation.error.clone().filter(|_| creation.begun >= request)?
+            }
+        };
+        Some(SnapshotChange::Refuse { slot: slot(), request: self.record.requested?, why })
+    }
+
+    fn is_scheduled(&self) -> bool {
+        let SlotSnapshots { newest, take, restore, .. } = self.record;
+        let Some(every) = self.service.spec.snapshots.interval() else { return false };
+        // After a restore of an older snapshot, the newest one has the data that the user has just discarded.
+        let is_restored = restore.error.is_none() && restore.begun > take.begun;
+        let is_old = newest.as_ref().is_none_or(|(_, ordered)| has_passed(*ordered, every, self.now));
+        is_retry_due(take, every, self.now).unwrap_or(is_old || is_restored)
+    }
+}

@@ -1,0 +1,147 @@
+//! The state of the snapshots of volumes: one row for each slot, and what is wrong.
+
+pub mod progress;
+pub mod warnings;
+
+use shoal_common::{
+    Timestamp,
+    data::SlotName,
+    finding::Code,
+    snapshot::{RepositoryName, is_replaced},
+};
+use shoal_proto::pb;
+use shoal_state::{Object, Repository, Rights, Service, State, Upkeep};
+use std::time::Duration;
+
+const UNCHECKED_AFTER: Duration = Duration::from_secs(14 * 24 * 3600);
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The slots with volumes of the services that the caller may see. There are none before the setup.
+pub fn summaries(state: &State, rights: Rights<'_>) -> Vec<pb::SnapshotSummary> {
+    let services = state.services.values().filter(|service| state.snapshots.setup.is_some() && rights.sees(*service));
+    let rows = services.flat_map(|service| {
+        let repository = state.snapshots.repository_of(&service.spec.name);
+        let checked = repository.and_then(|it| it.attempt(Upkeep::Check).succeeded);
+        state.snapshot_slots(service).into_iter().map(move |slot| {
+            let newest =
+                state.snapshots.slots.get(&slot).and_then(|it| it.newest.as_ref()).map(|(snapshot, _)| snapshot);
+            pb::SnapshotSummary {
+                service: slot.service.to_string(),
+                slot: slot.slot.to_string(),
+                volumes: volumes(state, &slot),
+                host: host(state, &slot),
+                every_ms: service.spec.snapshots.interval().map_or(0, millis),
+                time_ms: newest.map_or(0, |it| it.time.0),
+                pause_ms: newest.map_or(0, |it| millis(it.pause)),
+                checked_ms: checked.map_or(0, |at| at.0),
+                progress: progress::under_way(state, &slot).unwrap_or_default(),
+                error: failure(state, service, &slot).unwrap_or_default(),
+            }
+        })
+    });
+    rows.collect()
+}
+
+fn volumes(state: &State, slot: &SlotName) -> Vec<String> {
+    state.snapshot_data(slot).map(|(volume, ..)| volume.to_string()).collect()
+}
+
+fn host(state: &State, slot: &SlotName) -> String {
+    state.snapshot_data(slot).next().map(|(_, data, _)| data.host.clone()).unwrap_or_default()
+}
+
+/// The failure that still matters: that of a restore while the data is missing, or that of a schedule. A user has seen the
+/// others at once.
+fn failure(state: &State, service: &Service, slot: &SlotName) -> Option<String> {
+    let record = state.snapshots.slots.get(slot);
+    let is_missing = state.snapshot_data(slot).any(|(_, data, _)| !state.is_available(data));
+    if let Some(why) = record.and_then(|it| it.restore.error.as_ref()).filter(|_| is_missing) {
+        return Some(format!("the restore has failed: {why}"));
+    }
+    service.spec.snapshots.interval()?;
+    let creation =
+        state.snapshots.repository_of(&slot.service).and_then(|it| it.attempt(Upkeep::Create).error.as_ref());
+    let of_take = || Some(format!("the snapshot has failed: {}", record?.take.error.as_ref()?));
+    creation.map(|why| format!("its repository cannot be created: {why}")).or_else(of_take)
+}
+
+pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec<pb::Finding> {
+    let mut found = Vec::new();
+    let mut add = |code: Code, host: &str, object: &str, message| {
+        found.push(pb::Finding::new(code.as_str(), host, object, message))
+    };
+    let services = state.services.values().filter(|it| it.spec.keeps_data() && rights.sees(*it));
+    let Some(setup) = &state.snapshots.setup else {
+        for service in services.filter(|it| it.spec.snapshots.interval().is_some()) {
+            add(Code::SnapshotFailing, "", service.spec.name.as_str(), warnings::NOT_SET_UP.to_owned());
+        }
+        return found;
+    };
+    if setup.is_read_only {
+        add(Code::SnapshotsReadOnly, "", "", "the cluster was restored, and takes no snapshots".to_owned());
+    }
+    for service in services {
+        let (name, policy) = (service.spec.name.as_str(), &service.spec.snapshots);
+        let mut claims = state.claims_of_service(&service.spec.name).filter(|claim| claim.counts_for(&service.spec));
+        if let Some((claim, data)) =
+            claims.find_map(|claim| Some((claim, claim.data.as_ref()?))).filter(|_| policy.every.is_none())
+        {
+            let but =
+                if state.snapshot_data(&claim.of).next().is_some() { "" } else { "; only named volumes can have one" };
+            let message = format!("{} has {}, and no schedule of snapshots{but}", claim.of, data.storage.described());
+            add(Code::NoSnapshots, &data.host, name, message);
+        }
+        for slot in state.snapshot_slots(service) {
+            let newest =
+                state.snapshots.slots.get(&slot).and_then(|it| it.newest.as_ref()).map(|(_, ordered)| *ordered);
+            let age = now.since(newest.unwrap_or(setup.at.max(service.updated)));
+            let is_late = !setup.is_read_only && policy.late_after().is_some_and(|limit| age > limit);
+            let (code, what) = match (failure(state, service, &slot), newest) {
+                (Some(why), _) => (Code::SnapshotFailing, why),
+                (None, Some(_)) if is_late => {
+                    (Code::SnapshotLate, format!("its newest snapshot is {} minutes old", age.as_secs() / 60))
+                }
+                (None, None) if is_late => (Code::SnapshotLate, "it has no snapshot yet".to_owned()),
+                (None, _) => continue,
+            };
+            add(code, &host(state, &slot), name, format!("{slot} ({}): {what}", volumes(state, &slot).join(", ")));
+        }
+    }
+    for (name, repository) in &state.snapshots.repositories {
+        let (object, shown) = match name {
+            RepositoryName::Cluster => (Object::All, ""),
+            RepositoryName::Service(service) => (state.object_of_service(service.as_str()), service.as_str()),
+        };
+        if let Some((code, what)) = fault(repository, setup.is_read_only, now).filter(|_| rights.sees(object)) {
+            add(code, "", shown, format!("repository {name}: {what}"));
+        }
+    }
+    for (node, instances) in state.instances.iter().filter(|_| !state.snapshots.replaced.is_empty()) {
+        for (volume, instance) in instances.iter() {
+            let old = state.snapshots.replaced.get(instance).filter(|_| is_replaced(volume.as_str(), *instance));
+            if let Some(old) = old.filter(|_| rights.knows_of(Object::Volume(volume.as_str()))) {
+                let message = format!("it is what {} had in volume {} before a restore", old.of, old.volume);
+                add(Code::DataReplaced, &state.hostname(*node), volume.as_str(), message);
+            }
+        }
+    }
+    found
+}
+
+fn fault(repository: &Repository, is_read_only: bool, now: Timestamp) -> Option<(Code, String)> {
+    let steps = [
+        (Upkeep::Save, "cannot save the cluster"),
+        (Upkeep::Check, "its check has failed"),
+        (Upkeep::Prune, "its prune has failed"),
+    ];
+    let failed =
+        |(step, what)| Some((Code::SnapshotFailing, format!("{what}: {}", repository.attempt(step).error.as_ref()?)));
+    steps.into_iter().find_map(failed).or_else(|| {
+        let age = now.since(repository.attempt(Upkeep::Check).succeeded.or(repository.created())?);
+        let what = format!("nothing has been read back for {} days", age.as_secs() / 86_400);
+        (age > UNCHECKED_AFTER && !is_read_only).then_some((Code::SnapshotUnchecked, what))
+    })
+}

@@ -1,0 +1,122 @@
+//! What has become of a user's request. It follows from the state alone, so any manager can tell, also after an election.
+
+use shoal_common::{
+    LogIndex,
+    data::SlotName,
+    snapshot::{RepositoryName, replaced_name},
+};
+use shoal_proto::pb::{self, snapshot_request::Action};
+use shoal_state::{SlotSnapshots, State, Upkeep};
+use std::collections::BTreeSet;
+
+pub fn of(state: &State, request: &pb::SnapshotRequest, slots: &[SlotName]) -> pb::SnapshotProgress {
+    let (mut progress, entry) = (pb::SnapshotProgress::default(), LogIndex(request.entry));
+    let done = match request.action() {
+        _ if state.snapshots.setup.as_ref().is_none_or(|setup| setup.entry > entry) => {
+            Err("snapshots have been set up again meanwhile".to_owned())
+        }
+        Action::Unspecified => Err("the request has no action".to_owned()),
+        Action::SetUp => saved(state, &mut progress),
+        Action::Create => created(state, entry, slots, &mut progress),
+        Action::Restore => slots.iter().try_for_each(|slot| restored(state, entry, slot, &mut progress)),
+        Action::Check => checked(state, entry, &mut progress),
+    };
+    pb::SnapshotProgress {
+        is_done: done.is_err() || progress.notes.is_empty(),
+        error: done.err().unwrap_or_default(),
+        ..progress
+    }
+}
+
+/// What a host is doing for the slot.
+pub(super) fn under_way(state: &State, slot: &SlotName) -> Option<String> {
+    let ((node, _), order) = state.snapshots.slots.get(slot)?.order.zip(state.snapshots.order_of(slot))?;
+    let (host, verb) = (state.hostname(node), if order.assigned.is_fetch() { "fetches a" } else { "takes a" });
+    Some(format!("{host} {verb} snapshot{}{}", if order.progress.is_empty() { "" } else { ": " }, order.progress))
+}
+
+fn waiting(state: &State, slot: &SlotName) -> String {
+    let why = match state.snapshots.repository_of(&slot.service) {
+        Some(repository) if repository.is_pruning => "waiting for the prune of its repository",
+        Some(repository) if repository.created().is_some() => "waiting for its turn",
+        Some(_) | None => "preparing its repository",
+    };
+    format!("{slot}: {}", under_way(state, slot).as_deref().unwrap_or(why))
+}
+
+fn record<'s>(state: &'s State, slot: &SlotName) -> Result<&'s SlotSnapshots, String> {
+    state.snapshots.slots.get(slot).map(AsRef::as_ref).ok_or_else(|| format!("{slot} has no volumes any more"))
+}
+
+fn saved(state: &State, progress: &mut pb::SnapshotProgress) -> Result<(), String> {
+    let last = state.snapshots.repositories.get(&RepositoryName::Cluster).map(|it| it.attempt(Upkeep::Save));
+    match last.filter(|last| last.begun >= state.snapshots.awaited) {
+        None => progress.notes.push("saving the state of the cluster".to_owned()),
+        Some(last) => {
+            last.error.as_ref().map_or(Ok(()), |why| Err(format!("cannot save the state of the cluster: {why}")))?
+        }
+    }
+    Ok(())
+}
+
+fn created(
+    state: &State,
+    entry: LogIndex,
+    slots: &[SlotName],
+    progress: &mut pb::SnapshotProgress,
+) -> Result<(), String> {
+    for slot in slots {
+        let SlotSnapshots { take, newest, .. } = record(state, slot)?;
+        match &take.error {
+            _ if take.begun <= entry => progress.notes.push(waiting(state, slot)),
+            Some(why) => return Err(format!("cannot take a snapshot of {slot}: {why}")),
+            None => progress.snapshots.extend(newest.as_ref().map(|(snapshot, _)| pb::Snapshot::new(slot, snapshot))),
+        }
+    }
+    if progress.notes.is_empty() { saved(state, progress) } else { Ok(()) }
+}
+
+fn restored(
+    state: &State,
+    entry: LogIndex,
+    slot: &SlotName,
+    progress: &mut pb::SnapshotProgress,
+) -> Result<(), String> {
+    let SlotSnapshots { restore, restored, .. } = record(state, slot)?;
+    match (&restore.error, restored) {
+        (Some(why), _) if restore.begun > entry => {
+            return Err(format!("cannot restore {slot}, and its data is unchanged: {why}"));
+        }
+        (None, Some(it)) if restore.begun > entry => {
+            progress.snapshots.push(pb::Snapshot::new(slot, &it.snapshot));
+            (progress.host, progress.old_host) = (it.host.clone(), it.old_host.clone());
+            progress.replaced =
+                it.old.iter().map(|(volume, instance)| replaced_name(volume, *instance).into()).collect();
+            let volumes = state.snapshot_volumes(slot);
+            let users = BTreeSet::from_iter(state.claims_of_instances(&volumes).map(|claim| claim.of.to_string()));
+            progress.restarted = users.into_iter().collect();
+            if state.snapshot_data(slot).any(|(_, data, _)| !state.is_present(data) && state.is_up(data.node)) {
+                progress
+                    .notes
+                    .push(format!("{slot}: {} puts the volumes in place, once no container has the old ones", it.host));
+            }
+        }
+        _ => progress.notes.push(waiting(state, slot)),
+    }
+    Ok(())
+}
+
+fn checked(state: &State, entry: LogIndex, progress: &mut pb::SnapshotProgress) -> Result<(), String> {
+    let requested =
+        state.snapshots.repositories.iter().filter(|(_, it)| it.check_requested >= entry && it.created().is_some());
+    for (name, check) in requested.map(|(name, it)| (name, it.attempt(Upkeep::Check))) {
+        match &check.error {
+            _ if check.begun < entry => {
+                progress.notes.extend(progress.notes.is_empty().then(|| format!("checking repository {name}")))
+            }
+            Some(why) => return Err(format!("the check of repository {name} has failed: {why}")),
+            None => progress.checked.push(name.to_string()),
+        }
+    }
+    Ok(())
+}

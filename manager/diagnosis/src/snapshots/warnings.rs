@@ -1,0 +1,31 @@
+//! What users are told about snapshots when they change something.
+
+use shoal_common::service::ServiceSpec;
+use shoal_state::State;
+
+use crate::ClusterSnapshot;
+
+pub(super) const NOT_SET_UP: &str =
+    "it has a schedule of snapshots, and gets none until an admin runs 'shoal snapshot setup'";
+const MAX_NAMED: usize = 8;
+
+pub fn of_service(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let not_set_up = state.snapshots.writable().is_none().then(|| format!("service {}: {NOT_SET_UP}", spec.name));
+    not_set_up.into_iter().chain(left_out(spec)).filter(|_| spec.snapshots.interval().is_some()).collect()
+}
+
+pub fn left_out(spec: &ServiceSpec) -> Option<String> {
+    let sources = Vec::from_iter(spec.left_out_of_snapshots());
+    let why = "only named volumes on a host's own disk are included";
+    (!sources.is_empty()).then(|| format!("the snapshots of {} leave out {}: {why}", spec.name, sources.join(", ")))
+}
+
+pub fn of_setup(it: &ClusterSnapshot) -> Vec<String> {
+    let nodes =
+        it.state.nodes.values().filter(|node| it.health_report(node.id).is_some_and(|report| report.lacks_restic));
+    let hosts = Vec::from_iter(nodes.map(|node| node.description.hostname.as_str()));
+    let more = hosts.len().checked_sub(MAX_NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+    let named = format!("{}{}", hosts[..hosts.len().min(MAX_NAMED)].join(", "), more.unwrap_or_default());
+    let warning = format!("restic is not installed on {named}; no snapshot can be taken or restored there");
+    (!hosts.is_empty()).then_some(warning).into_iter().collect()
+}

@@ -1,0 +1,209 @@
+//! The `Snapshots` service. It logs what users ask for; the leader and the hosts do the work.
+
+use futures::{StreamExt as _, stream};
+use shoal_common::{
+    Invalid, Level, Name,
+    data::SlotName,
+    file::Content,
+    snapshot::{Access, RepositoryName},
+    user::Right,
+};
+use shoal_control::snapshots::restore_target;
+use shoal_diagnosis::snapshots::{progress, warnings};
+use shoal_proto::{
+    Call, MAX_MESSAGE_BYTES,
+    pb::{self, snapshot_request::Action, snapshots_server},
+};
+use shoal_restic::Restic;
+use shoal_rt::Boxed;
+use shoal_state::{Object, Rejection, Reply, RequestId, SnapshotChange};
+use tonic::{Request, Response, Status};
+
+use super::{
+    Answer,
+    caller::{Caller, CallerState},
+    diagnosis::Diagnosis,
+    find,
+    write::{request, reused, write},
+};
+use crate::{Manager, refusal::Refusal, refused, snapshots::cluster_of};
+
+/// How many repositories one listing reads at a time. Each restic takes a core, and 60 MB to derive its key.
+const LISTED_AT_ONCE: usize = 4;
+
+pub fn service(diagnosis: Diagnosis, restic: Restic) -> Boxed<snapshots_server::SnapshotsServer<Snapshots>> {
+    let listings = tokio::sync::Semaphore::new(LISTED_AT_ONCE);
+    let server = snapshots_server::SnapshotsServer::new(Snapshots { diagnosis, restic, listings });
+    Boxed::new(server.max_encoding_message_size(MAX_MESSAGE_BYTES))
+}
+
+#[derive(Debug)]
+pub struct Snapshots {
+    diagnosis: Diagnosis,
+    restic: Restic,
+    /// All listings share the limit.
+    listings: tokio::sync::Semaphore,
+}
+
+/// A call of a user, with the newest state.
+struct Asking {
+    manager: Manager,
+    caller: Caller,
+    state: CallerState,
+}
+
+impl Snapshots {
+    async fn asking<T>(&self, asked: &Request<T>) -> Result<Asking, Status> {
+        let manager = self.diagnosis.handle().manager_once_known().await?;
+        let caller = Caller::user(&manager, asked);
+        Ok(Asking { state: caller.read(&manager).await?, manager, caller })
+    }
+
+    /// Fails unless this manager can use the location, and no other cluster does.
+    async fn prepare(&self, access: &Access, cluster: &str) -> Result<(), Status> {
+        let repository = self.restic.repository(access.of(&RepositoryName::Cluster));
+        let unusable = |error| Status::failed_precondition(format!("cannot use {access}: {error}"));
+        repository.create().await.map_err(unusable)?;
+        match repository.snapshots(None).await.map_err(unusable)?.iter().map(cluster_of).find(|id| *id != cluster) {
+            None => Ok(()),
+            Some(other) => Err(Status::failed_precondition(format!(
+                "{access} has the snapshots of another cluster ({other}): choose another location, or bring that cluster \
+                 back with 'shoal restore --from'"
+            ))),
+        }
+    }
+
+    async fn list(&self, root: &Access, service: Name) -> Result<Vec<pb::Snapshot>, String> {
+        let _turn = self.listings.acquire().await;
+        let listed = self.restic.repository(root.of(&RepositoryName::Service(service.clone()))).snapshots(None).await;
+        let mut listed = listed.map_err(|error| format!("cannot list the snapshots of {service}: {error}"))?;
+        listed.sort_by_cached_key(|it| it.host.parse::<SlotName>().ok());
+        Ok(listed.iter().map(|it| pb::Snapshot::new(&it.host, &it.snapshot)).collect())
+    }
+}
+
+impl Asking {
+    async fn log(self, id: RequestId, action: Action, change: SnapshotChange) -> Result<pb::SnapshotRequest, Refusal> {
+        let Self { manager, caller, state } = self;
+        drop(state);
+        let Reply::Logged(entry) = write(&manager, caller, id, change.into()).await? else { return Err(reused(id)) };
+        Ok(pb::SnapshotRequest { action: action.into(), entry: entry.0, ..Default::default() })
+    }
+
+    /// The slots with volumes of a service, which a user names by itself or with one of its slots.
+    fn slots(&self, named: &str) -> Result<Vec<SlotName>, Refusal> {
+        let state = &self.state;
+        let slot = named.parse::<SlotName>().ok().filter(|_| state.find_service(named).is_none());
+        let service = state.service_to_change(slot.as_ref().map_or(named, |slot| slot.service.as_str()))?;
+        state.whole().snapshots.setup.as_ref().ok_or(Rejection::SnapshotsNotSetUp)?;
+        let all = state.whole().snapshot_slots(service).into_iter();
+        let slots = Vec::from_iter(all.filter(|it| slot.as_ref().is_none_or(|slot| slot == it)));
+        if slots.is_empty() {
+            let why = "it has not run with a named volume on its host's own disk; see 'shoal volume claims'";
+            return Err(Invalid::because("service", named, why).into());
+        }
+        Ok(slots)
+    }
+}
+
+#[tonic::async_trait]
+impl snapshots_server::Snapshots for Snapshots {
+    async fn set_up_snapshots(&self, asked: Request<pb::SetUpSnapshotsRequest>) -> Answer<pb::SnapshotRequest> {
+        let (asking, (facts, _)) = tokio::try_join!(self.asking(&asked), self.diagnosis.snapshot(&asked))?;
+        let asked = asked.into_inner();
+        let id = request(&asked.request_id, asking.caller, Call::SnapshotsSetUpSnapshots, &asked).map_err(refused)?;
+        let access: Access = asked.access.unwrap_or_default().try_into().map_err(refused)?;
+        if asking.state.level < Level::HAS_SNAPSHOTS {
+            return Err(Status::failed_precondition(
+                "snapshots need this version of Shoal on all hosts: see 'shoal node ls'",
+            ));
+        }
+        let cluster = asking.state.cluster.as_ref().map(|it| it.settings.id.clone()).unwrap_or_default();
+        self.prepare(&access, &cluster).await?;
+        let change = SnapshotChange::SetUp { access, seed: Content(rand::random::<[u8; 32]>().into()) };
+        let logged = asking.log(id, Action::SetUp, change).await?;
+        Ok(Response::new(pb::SnapshotRequest { warnings: warnings::of_setup(&facts), ..logged }))
+    }
+
+    async fn create_snapshot(&self, asked: Request<pb::CreateSnapshotRequest>) -> Answer<pb::SnapshotRequest> {
+        let (asking, asked) = (self.asking(&asked).await?, asked.into_inner());
+        let id = request(&asked.request_id, asking.caller, Call::SnapshotsCreateSnapshot, &asked).map_err(refused)?;
+        let slots = asking.slots(&asked.service)?;
+        let service = asking.state.find_service(slots[0].service.as_str());
+        let warnings = service.and_then(|service| warnings::left_out(&service.spec)).into_iter().collect();
+        let names = slots.iter().map(ToString::to_string).collect();
+        let logged = asking.log(id, Action::Create, SnapshotChange::RequestSnapshot { slots }).await?;
+        Ok(Response::new(pb::SnapshotRequest { slots: names, warnings, ..logged }))
+    }
+
+    async fn restore_snapshot(&self, asked: Request<pb::RestoreSnapshotRequest>) -> Answer<pb::SnapshotRequest> {
+        let (asking, asked) = (self.asking(&asked).await?, asked.into_inner());
+        let id = request(&asked.request_id, asking.caller, Call::SnapshotsRestoreSnapshot, &asked).map_err(refused)?;
+        let slot = match &asking.slots(&asked.slot)?[..] {
+            [only] => only.clone(),
+            several => {
+                let expected = format!("one of its {} slots, such as {}", several.len(), several[0]);
+                return Err(refused(Invalid::new("service", &asked.slot, expected)));
+            }
+        };
+        let snapshot = Some(asked.snapshot).filter(|id| !id.is_empty()).map(TryInto::try_into).transpose();
+        let snapshot = snapshot.map_err(refused::<Invalid>)?;
+        let to = (!asked.to.is_empty()).then(|| find::node(&asking.state, &asked.to).map(|node| node.id));
+        let to = to.transpose().map_err(refused)?;
+        if let Err(mut why) = restore_target(asking.state.whole(), &slot, to) {
+            asking.state.redact([&mut why]);
+            return Err(Status::failed_precondition(format!("cannot restore {slot}: {why}")));
+        }
+        let slots = vec![slot.to_string()];
+        let logged = asking.log(id, Action::Restore, SnapshotChange::RequestRestore { slot, snapshot, to }).await?;
+        Ok(Response::new(pb::SnapshotRequest { slots, ..logged }))
+    }
+
+    async fn check_snapshots(&self, asked: Request<pb::CheckSnapshotsRequest>) -> Answer<pb::SnapshotRequest> {
+        let (asking, asked) = (self.asking(&asked).await?, asked.into_inner());
+        let id = request(&asked.request_id, asking.caller, Call::SnapshotsCheckSnapshots, &asked).map_err(refused)?;
+        Ok(Response::new(asking.log(id, Action::Check, SnapshotChange::RequestCheck).await?))
+    }
+
+    async fn get_snapshot_progress(&self, asked: Request<pb::SnapshotRequest>) -> Answer<pb::SnapshotProgress> {
+        let (Asking { state, .. }, asked) = (self.asking(&asked).await?, asked.into_inner());
+        let slots =
+            asked.slots.iter().map(|slot| slot.parse()).collect::<Result<Vec<SlotName>, _>>().map_err(refused)?;
+        for slot in &slots {
+            find::service(&state, slot.service.as_str()).map_err(refused)?;
+        }
+        if slots.is_empty() || matches!(asked.action(), Action::SetUp | Action::Check) {
+            state.rights().need(Right::View, Object::All, &"the snapshots of the cluster").map_err(refused)?;
+        }
+        let mut found = progress::of(state.whole(), &asked, &slots);
+        found
+            .restarted
+            .retain(|slot| slot.parse().is_ok_and(|it: SlotName| state.find_service(it.service.as_str()).is_some()));
+        state.redact(found.notes.iter_mut().chain([&mut found.error]));
+        Ok(Response::new(found))
+    }
+
+    async fn list_snapshots(&self, asked: Request<pb::ListSnapshotsRequest>) -> Answer<pb::ListSnapshotsReply> {
+        let (Asking { state, .. }, named) = (self.asking(&asked).await?, asked.into_inner().service);
+        let snapshots = state.whole().snapshots.clone();
+        let root = &snapshots.setup.as_ref().ok_or(Rejection::SnapshotsNotSetUp).map_err(refused)?.access;
+        let exists = |name: &Name| snapshots.repository_of(name).is_some_and(|it| it.created().is_some());
+        let services: Vec<Name> = match (state.find_service(&named), named.parse()) {
+            _ if named.is_empty() => state.services.values().map(|it| it.spec.name.clone()).filter(exists).collect(),
+            (Some(service), _) => Some(service.spec.name.clone()).filter(exists).into_iter().collect(),
+            // The repository of a removed service stays. Nobody knows any more which team had it.
+            (None, Ok(removed)) if state.rights().sees(Object::All) => vec![removed],
+            (None, _) => return Err(refused(find::unknown("service", &named))),
+        };
+        drop(state);
+        let mut reply = pb::ListSnapshotsReply::default();
+        let mut lists = stream::iter(services).map(|service| self.list(root, service)).buffered(LISTED_AT_ONCE);
+        while let Some(list) = lists.next().await {
+            match list {
+                Ok(listed) => reply.snapshots.extend(listed),
+                Err(why) => reply.errors.push(why),
+            }
+        }
+        Ok(Response::new(reply))
+    }
+}

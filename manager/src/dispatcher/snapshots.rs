@@ -1,0 +1,19 @@
+//! Gives a host the keys for its orders of snapshots, and takes its reports on them.
+
+use shoal_common::{LogIndex, NodeId, snapshot::OrderStatus};
+use shoal_proto::pb;
+use shoal_state::{SnapshotChange, State};
+use tonic::Status;
+
+pub(super) fn access(state: &State, node: NodeId, order: LogIndex) -> Result<pb::RepositoryAccess, Status> {
+    let found = state.snapshots.orders.get(&(node, order)).zip(state.snapshots.setup.as_ref());
+    let (order, setup) = found.ok_or_else(|| Status::not_found(format!("{node} has no order {order}")))?;
+    Ok((&setup.access_for_hosts(&order.assigned.slot.service)).into())
+}
+
+/// `None` if the report says nothing new, or the order is not the host's.
+pub(super) fn news(state: &State, node: NodeId, order: LogIndex, status: OrderStatus) -> Option<SnapshotChange> {
+    let open = state.snapshots.orders.get(&(node, order))?;
+    let is_known = matches!(&status, OrderStatus::UnderWay(progress) if *progress == open.progress);
+    (!is_known).then_some(SnapshotChange::Report { node, order, status })
+}

@@ -1,0 +1,142 @@
+//! What managers do with restic: they create, prune and check the repositories, save the cluster, and read it back.
+//!
+//! The cluster's repository has two of restic's hosts. The one with the cluster's id has the file of `shoal backup`, and
+//! the other has the layers of uploaded images.
+
+use shoal_common::{
+    chain,
+    snapshot::{Access, PASSWORD, RepositoryName},
+};
+use shoal_control::snapshots::upkeep::retention;
+use shoal_restic::{Directory, Listed, Repository, Restic};
+use shoal_rt::clock;
+use shoal_state::{State, Upkeep};
+use std::{fs, io, path::Path, sync::Arc};
+use tokio::task::spawn_blocking;
+
+use crate::{
+    blobs::Blobs,
+    membership::backup::{self, Backup},
+};
+
+const STATE_FILE: &str = "cluster.backup";
+const IMAGES_SUFFIX: &str = ".images";
+/// How many saved states a restore tries, from the newest on.
+const STATES_TRIED: usize = 3;
+
+/// What a manager has on its own disk for the work on repositories.
+#[derive(Debug, Clone)]
+pub struct Storage {
+    pub restic: Restic,
+    pub blobs: Blobs,
+}
+
+/// The cluster to which a snapshot in a cluster's repository belongs.
+pub(crate) fn cluster_of(listed: &Listed) -> &str {
+    listed.host.trim_end_matches(IMAGES_SUFFIX)
+}
+
+impl Storage {
+    /// Runs one step for the leader.
+    pub(crate) async fn run(&self, state: Arc<State>, name: &RepositoryName, step: Upkeep) -> Result<(), String> {
+        let setup = state.snapshots.setup.clone().ok_or("the cluster has no repository")?;
+        let repository = self.restic.repository(setup.access.of(name));
+        let retention = retention(&state, name);
+        if step == Upkeep::Save {
+            return self.save(&repository, state).await;
+        }
+        // These steps may take hours, and a state that is kept makes `apply` copy the rows that it changes.
+        drop(state);
+        let done = match (step, name, retention) {
+            (Upkeep::Create, RepositoryName::Service(service), _) => {
+                self.create(&repository, setup.access_for_hosts(service)).await
+            }
+            (Upkeep::Prune, _, Some((all, hourly))) => repository.prune(all, hourly).await,
+            (Upkeep::Check, ..) => repository.check().await,
+            (Upkeep::Create | Upkeep::Prune | Upkeep::Save, ..) => Ok(()),
+        };
+        done.map_err(|error| error.to_string())
+    }
+
+    /// A leader that has died may have done any part of this.
+    async fn create(&self, repository: &Repository, for_hosts: Access) -> Result<(), shoal_restic::Error> {
+        repository.create().await?;
+        let password = &for_hosts.variables()[PASSWORD];
+        match repository.with_password(password).open().await {
+            Ok(()) => Ok(()),
+            Err(_) => repository.add_password(password).await,
+        }
+    }
+
+    /// The images come first, so that a saved state names none that the repository lacks. The state is saved even if they fail.
+    async fn save(&self, repository: &Repository, state: Arc<State>) -> Result<(), String> {
+        repository.open().await.map_err(|error| error.to_string())?;
+        let id = state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default();
+        let images = match state.uploads.is_empty() || !self.blobs.dir().exists() {
+            true => Ok(()),
+            false => {
+                let from = Directory { path: self.blobs.dir(), excluded: &["*.part", "*.sent"], lock: None };
+                repository.back_up(&format!("{id}{IMAGES_SUFFIX}"), clock::now(), from, |_, _| {}).await.map(drop)
+            }
+        };
+        let encoded = spawn_blocking(move || {
+            let mut bytes = Vec::new();
+            backup::write(&state, clock::now(), &mut bytes).map(|()| bytes)
+        });
+        let bytes = encoded.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())?;
+        repository.back_up_bytes(&id, STATE_FILE, &bytes).await.map_err(|error| error.to_string())?;
+        images.map_err(|error| format!("cannot save the uploaded images: {error}"))
+    }
+
+    /// Reads the newest saved state that is whole. `warnings` gets a sentence for each newer one that is not.
+    pub async fn read_state(&self, root: &Access, warnings: &mut Vec<String>) -> Result<Backup, String> {
+        let repository = self.restic.repository(root.of(&RepositoryName::Cluster));
+        let all = repository.snapshots(None).await.map_err(|error| error.to_string())?;
+        for Listed { snapshot, .. } in all.iter().rev().filter(|it| it.host == cluster_of(it)).take(STATES_TRIED) {
+            // Only a damaged state is skipped. After a failure of the network, the next attempt must get the newest.
+            let bytes = repository
+                .read(&snapshot.id, STATE_FILE, backup::MAX_BYTES)
+                .await
+                .map_err(|error| error.to_string())?;
+            match spawn_blocking(move || backup::read(&bytes[..])).await.map_err(|error| error.to_string())? {
+                Ok(backup) => return Ok(backup),
+                Err(error @ backup::Error::Format(_)) => return Err(format!("cannot use the saved state: {error}")),
+                Err(error) => warnings.push(format!("the state in snapshot {} was skipped: {error}", snapshot.id)),
+            }
+        }
+        Err([format!("{root} has no saved state of a cluster")]
+            .iter()
+            .chain(&*warnings)
+            .cloned()
+            .collect::<Vec<_>>()
+            .join("; "))
+    }
+
+    /// Puts the newest saved images of this cluster among this host's blobs.
+    pub async fn read_images(&self, root: &Access, cluster: &str) -> Result<(), String> {
+        let repository = self.restic.repository(root.of(&RepositoryName::Cluster));
+        let all = repository.snapshots(Some(&format!("{cluster}{IMAGES_SUFFIX}"))).await;
+        let Some(newest) = all.map_err(|error| error.to_string())?.pop() else { return Ok(()) };
+        // A file among the blobs must be whole, so they arrive in a directory beside it.
+        let (blobs, part) = (self.blobs.dir().to_owned(), self.blobs.dir().with_extension("part"));
+        let failed = |error: io::Error| format!("cannot write in {}: {}", blobs.display(), chain(&error));
+        tokio::fs::create_dir_all(&part).await.map_err(failed)?;
+        let restored = repository.restore(&newest.snapshot.id, &part, |_| {}).await;
+        let (is_whole, to) = (restored.is_ok(), blobs.clone());
+        let moved = spawn_blocking(move || {
+            if is_whole { move_files(&part, &to) } else { Ok(()) }.and(fs::remove_dir_all(&part))
+        });
+        let moved = moved.await.map_err(io::Error::other).flatten();
+        restored.map_err(|error| error.to_string()).and(moved.map_err(failed))
+    }
+}
+
+fn move_files(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    rustix::fs::syncfs(fs::File::open(to)?)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        fs::rename(entry.path(), to.join(entry.file_name()))?;
+    }
+    fs::File::open(to)?.sync_all()
+}

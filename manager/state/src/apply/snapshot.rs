@@ -1,0 +1,327 @@
+//! Requests and orders of snapshots, and the one entry in which a restore takes effect.
+
+use sha2::{Digest as _, Sha256};
+use shoal_common::{
+    Invalid, LogIndex, NodeId,
+    data::{SlotName, VolumeInstanceId},
+    file::Content,
+    service::VolumeName,
+    snapshot::{Access, OrderStatus, RepositoryName, Snapshot, SnapshotId, SnapshotOrder, Work},
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Entry, not_found};
+use crate::{
+    command::{Cause, Command, SnapshotChange, Upkeep},
+    reply::{Outcome, Rejection, Reply},
+    state::{Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, State, Task},
+    table::sides,
+};
+
+impl State {
+    pub(super) fn change_snapshots(&mut self, entry: Entry, change: &SnapshotChange) -> Outcome {
+        let since = match (change, &self.snapshots.setup) {
+            (SnapshotChange::SetUp { .. }, _) => entry.index,
+            (_, Some(setup)) => setup.entry,
+            (_, None) => return Err(Rejection::SnapshotsNotSetUp),
+        };
+        match change {
+            SnapshotChange::SetUp { access, seed } => self.set_up_snapshots(entry, access, seed),
+            SnapshotChange::RequestSnapshot { slots } => {
+                self.snapshots.writable().ok_or(Rejection::SnapshotsReadOnly)?;
+                for slot in slots {
+                    self.need_snapshot_volumes(slot)?;
+                    self.snapshots.slot(slot).requested = Some(entry.index);
+                }
+            }
+            SnapshotChange::RequestRestore { slot, snapshot, to } => {
+                self.need_snapshot_volumes(slot)?;
+                let is_requested = |order: &Order| order.assigned.is_fetch() && order.cause != Cause::Loss;
+                if self.snapshots.order_of(slot).is_some_and(is_requested)
+                    || self.snapshots.slot(slot).restore_request.is_some()
+                {
+                    return Err(Rejection::RestoreUnderWay { slot: slot.to_string() });
+                }
+                let request = RestoreRequest { entry: entry.index, snapshot: snapshot.clone(), to: *to };
+                self.snapshots.slot(slot).restore_request = Some(request);
+            }
+            SnapshotChange::RequestCheck => {
+                for name in Vec::from_iter(self.snapshots.repositories.keys().cloned()) {
+                    self.snapshots.repository(&name).check_requested = entry.index;
+                }
+            }
+            SnapshotChange::Take { slot } => self.order_take(entry, slot),
+            SnapshotChange::Fetch { slot, node, cause } => self.order_fetch(entry, slot, *node, *cause),
+            SnapshotChange::Refuse { slot, request, why } => self.refuse_request(entry, slot, *request, why),
+            SnapshotChange::Cancel { node, order, why } => {
+                let key = (*node, *order);
+                if self.snapshots.orders.get(&key).is_some_and(|order| self.why_obsolete(*node, order).is_some())
+                    && let Some(order) = self.snapshots.close(key)
+                    && matches!(order.cause, Cause::Request(_))
+                {
+                    self.snapshots.note_failure(entry, *node, &order, why);
+                }
+            }
+            SnapshotChange::AnnouncePrune { repository } => {
+                if self.snapshots.writable().is_some() && self.snapshots.repositories.contains_key(repository) {
+                    self.snapshots.repository(repository).is_pruning = true;
+                }
+            }
+            SnapshotChange::Finish { repository, step, begun, error } => {
+                // A step that began before the setup may have concerned another location.
+                if *begun >= since && self.is_wanted_repository(repository) {
+                    let repository = self.snapshots.repository(repository);
+                    repository.attempts.entry(*step).or_default().end(*begun, entry.at, error.clone());
+                    repository.is_pruning &= *step != Upkeep::Prune;
+                }
+            }
+            SnapshotChange::Report { node, order, status } => self.report_order(entry, (*node, *order), status),
+        }
+        Ok(Reply::Logged(entry.index))
+    }
+
+    /// Each service's repository is opened or created again, so a setup also repairs one that was deleted.
+    fn set_up_snapshots(&mut self, entry: Entry, access: &Access, seed: &Content) {
+        let Snapshots { setup: before, slots, replaced, .. } = std::mem::take(&mut self.snapshots);
+        let is_same_place = before.as_ref().is_some_and(|before| before.access.url() == access.url());
+        let (seed, lost_below) = before.map_or((seed.clone(), None), |before| (before.seed.clone(), before.lost_below));
+        let setup =
+            Setup { access: access.clone(), seed, entry: entry.index, at: entry.at, is_read_only: false, lost_below };
+        let kept = |old: &SlotSnapshots| SlotSnapshots { newest: old.newest.clone(), ..SlotSnapshots::default() };
+        let slots = slots.iter().filter(|_| is_same_place).map(|(slot, old)| (slot.clone(), Arc::new(kept(old))));
+        self.snapshots = Snapshots {
+            setup: Some(setup.into()),
+            slots: slots.collect(),
+            replaced,
+            awaited: entry.index,
+            ..Snapshots::default()
+        };
+        let cluster = self.snapshots.repository(&RepositoryName::Cluster);
+        cluster.attempts.entry(Upkeep::Create).or_default().end(entry.index, entry.at, None);
+    }
+
+    fn need_snapshot_volumes(&self, slot: &SlotName) -> Result<(), Rejection> {
+        self.services.named(slot.service.as_str()).ok_or_else(|| not_found("service", &slot.service))?;
+        let why = "it has not run with a named volume on its host's own disk";
+        self.snapshot_data(slot).next().map(drop).ok_or_else(|| Invalid::because("task", slot, why).into())
+    }
+
+    fn is_wanted_repository(&self, repository: &RepositoryName) -> bool {
+        match repository {
+            RepositoryName::Cluster => true,
+            RepositoryName::Service(name) => self.services.named(name.as_str()).is_some(),
+        }
+    }
+
+    fn order_take(&mut self, entry: Entry, slot: &SlotName) {
+        let is_free = self.snapshots.order_of(slot).is_none() && self.snapshots.may_take(&slot.service);
+        let service = self.services.named(slot.service.as_str()).filter(|_| is_free);
+        let Some((service, node)) = service.zip(self.snapshot_source(slot).ok()) else { return };
+        let (work, claimed) =
+            (Work::Take { before: service.spec.snapshots.before.clone() }, self.snapshot_volumes(slot));
+        let cause = self.snapshots.slot(slot).requested.take().map_or(Cause::Schedule, Cause::Request);
+        let assigned = SnapshotOrder { number: entry.index, slot: slot.clone(), volumes: claimed.clone(), work };
+        self.snapshots.open(node, Order { assigned, claimed, cause, since: entry.at, progress: String::new() });
+    }
+
+    fn order_fetch(&mut self, entry: Entry, slot: &SlotName, node: NodeId, cause: Cause) {
+        let request = self.snapshots.slots.get(slot).and_then(|it| it.restore_request.as_ref());
+        let snapshot: Option<SnapshotId> = match (cause, request) {
+            (Cause::Request(asked), Some(request)) if request.entry == asked => request.snapshot.clone(),
+            (Cause::Loss, None) => None,
+            (Cause::Schedule | Cause::Request(_) | Cause::Loss, _) => return,
+        };
+        let claimed = self.snapshot_volumes(slot);
+        // Two restores of one volume would replace each other.
+        let is_fetched = |user: &SlotName| self.snapshots.order_of(user).is_some_and(|it| it.assigned.is_fetch());
+        let is_free = self.snapshots.order_of(slot).is_none()
+            && !self.claims_of_instances(&claimed).any(|claim| is_fetched(&claim.of))
+            && self.snapshots.may_fetch(&slot.service);
+        let fits =
+            !claimed.is_empty() && self.nodes.contains_key(&node) && self.check_restore_target(slot, node).is_ok();
+        let Some(service) = self.services.named(slot.service.as_str()).filter(|_| is_free && fits) else { return };
+        let labels = self.snapshot_data(slot).map(|(volume, _, mount)| (volume.clone(), mount.volume.labels.clone()));
+        let work = Work::Fetch { snapshot, images: service.spec.images().cloned().collect(), labels: labels.collect() };
+        let volumes = claimed.iter().map(|(volume, old)| (volume.clone(), next_instance(entry, *old))).collect();
+        let assigned = SnapshotOrder { number: entry.index, slot: slot.clone(), volumes, work };
+        self.snapshots.slot(slot).restore_request = None;
+        self.snapshots.open(node, Order { assigned, claimed, cause, since: entry.at, progress: String::new() });
+    }
+
+    fn refuse_request(&mut self, entry: Entry, slot: &SlotName, request: LogIndex, why: &str) {
+        let Some(record) = self.snapshots.slots.get_mut(slot).map(Arc::make_mut) else { return };
+        if record.requested.take_if(|it| *it == request).is_some() {
+            record.take.end(entry.index, entry.at, Some(why.to_owned()));
+        } else if record.restore_request.take_if(|it| it.entry == request).is_some() {
+            record.restore.end(entry.index, entry.at, Some(why.to_owned()));
+        }
+    }
+
+    fn report_order(&mut self, entry: Entry, key: (NodeId, LogIndex), status: &OrderStatus) {
+        let Some(order) = self.snapshots.orders.get(&key).cloned() else { return };
+        match status {
+            OrderStatus::UnderWay(progress) => {
+                self.snapshots.orders.insert(key, Order { progress: progress.clone(), ..Order::clone(&order) }.into());
+            }
+            OrderStatus::Failed(why) => {
+                self.snapshots.close(key);
+                self.snapshots.note_failure(entry, key.0, &order, why);
+            }
+            // The leader cancels this order, and says why.
+            OrderStatus::Done(_) if order.assigned.is_fetch() && self.why_obsolete(key.0, &order).is_some() => {}
+            OrderStatus::Done(snapshot) => {
+                self.snapshots.close(key);
+                match order.assigned.is_fetch() {
+                    true => self.switch(entry, key.0, &order, snapshot),
+                    false => self.snapshots.note_taken(entry, &order, snapshot),
+                }
+            }
+        }
+    }
+
+    /// Moves all claims to the fetched instances, and ends the tasks that have the old ones. The next task starts only
+    /// when its host reports the new instances under their names, so no instance ever has two writers.
+    fn switch(&mut self, entry: Entry, node: NodeId, order: &Order, snapshot: &Snapshot) {
+        let slot = &order.assigned.slot;
+        let old_host = self.snapshot_data(slot).next().map(|(_, data, _)| data.host.clone()).unwrap_or_default();
+        for claim in Vec::from_iter(self.claims_of_instances(&order.claimed).cloned()) {
+            let service = self.services.named(claim.of.service.as_str());
+            let has_it = |task: &&Task| {
+                task.slot == claim.of.slot
+                    && task.node.is_some()
+                    && task.spec.mounts().any(|mount| mount.claimed_source() == Some(&claim.source))
+            };
+            let tasks = service.into_iter().flat_map(|service| self.tasks_of_service(service.id)).filter(has_it);
+            for (task, is_silent) in Vec::from_iter(tasks.map(|task| (task.id, self.silent_node(task).is_some()))) {
+                self.shut_down(entry, task, &format!("its data was replaced by snapshot {}", snapshot.id));
+                if is_silent {
+                    self.orphan_task(entry, task);
+                }
+            }
+            self.change_claim(claim.id, |state, data| {
+                let new = |volume: &VolumeName| order.assigned.volumes.get(volume).copied();
+                data.instance = data.storage.volume().and_then(new).or(data.instance);
+                (data.node, data.host) = (node, state.hostname(node));
+            });
+        }
+        for (volume, old) in &order.claimed {
+            self.snapshots.note_replaced(*old, Replaced { volume: volume.clone(), of: slot.clone(), at: entry.at });
+        }
+        let restored =
+            Restored { snapshot: snapshot.clone(), host: self.hostname(node), old_host, old: order.claimed.clone() };
+        let record = self.snapshots.slot(slot);
+        record.restore.end(order.assigned.number, entry.at, None);
+        (record.restored, record.failed_on) = (Some(restored), None);
+    }
+
+    /// Forgets what is known of slots and services that are gone, and notes whether the state has to be saved.
+    pub(super) fn settle_snapshots(&mut self, before: &State, entry: Entry, recorded: Option<&Command>) {
+        if self.snapshots.setup.is_none() {
+            return;
+        }
+        let claims = before.claims.diff(&self.claims).flat_map(|row| sides(&row)).flatten();
+        let mut slots = BTreeSet::from_iter(claims.map(|claim| claim.of.clone()));
+        if !slots.is_empty()
+            || recorded
+                .is_some_and(|command| !matches!(command, Command::Note { .. } | Command::ChangeSnapshots { .. }))
+            || before.uploads.diff(&self.uploads).next().is_some()
+            || before.domains.diff(&self.domains).next().is_some()
+        {
+            self.snapshots.changed = entry.index;
+        }
+        slots.retain(|slot| self.claims_of_slot(slot.clone()).next().is_none());
+        let services = before.services.diff(&self.services).filter_map(|row| sides(&row)[0]);
+        let removed = services.filter(|service| self.services.named(service.spec.name.as_str()).is_none());
+        for name in Vec::from_iter(removed.map(|service| service.spec.name.clone())) {
+            slots.extend(self.snapshots.slots.keys().filter(|slot| slot.service == name).cloned());
+            self.snapshots.repositories.remove(&RepositoryName::Service(name));
+        }
+        for slot in slots {
+            if let Some(key) = self.snapshots.slots.remove(&slot).and_then(|record| record.order) {
+                self.snapshots.orders.remove(&key);
+            }
+        }
+    }
+
+    /// Ends all work on snapshots in a cluster that is restored from a backup, and lets it only read the repositories.
+    pub(super) fn stop_snapshots(&mut self) {
+        let Some(setup) = &mut self.snapshots.setup else { return };
+        let setup = Arc::make_mut(setup);
+        (setup.is_read_only, setup.lost_below) = (true, None);
+        self.snapshots.orders.clear();
+        for (slot, old) in self.snapshots.slots.clone() {
+            self.snapshots
+                .slots
+                .insert(slot, SlotSnapshots { newest: old.newest.clone(), ..SlotSnapshots::default() }.into());
+        }
+        for name in Vec::from_iter(self.snapshots.repositories.keys().cloned()) {
+            let repository = self.snapshots.repository(&name);
+            (repository.is_pruning, repository.check_requested) = (false, LogIndex(0));
+            repository.attempts.retain(|_, attempt| attempt.error.is_none());
+        }
+    }
+
+    /// Lets a cluster that has just been restored fetch its volumes from this location. `founder` is its first node.
+    pub fn recover_from(&mut self, access: Access, founder: NodeId) {
+        if let Some(setup) = self.snapshots.setup.as_mut().map(Arc::make_mut) {
+            (setup.access, setup.lost_below) = (access, Some(founder));
+        }
+    }
+}
+
+/// The id of the instance that replaces `old`. `apply` has no randomness, and `old` is random.
+fn next_instance(entry: Entry, old: VolumeInstanceId) -> VolumeInstanceId {
+    let digest = Sha256::digest([old.0, entry.index.0, entry.at.0].map(u64::to_be_bytes).as_flattened());
+    VolumeInstanceId(digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)))
+}
+
+impl Snapshots {
+    fn slot(&mut self, slot: &SlotName) -> &mut SlotSnapshots {
+        Arc::make_mut(self.slots.entry(slot.clone()).or_default())
+    }
+
+    fn repository(&mut self, name: &RepositoryName) -> &mut Repository {
+        Arc::make_mut(self.repositories.entry(name.clone()).or_default())
+    }
+
+    fn open(&mut self, node: NodeId, order: Order) {
+        let key = (node, order.assigned.number);
+        self.slot(&order.assigned.slot).order = Some(key);
+        self.orders.insert(key, order.into());
+    }
+
+    fn close(&mut self, key: (NodeId, LogIndex)) -> Option<Arc<Order>> {
+        let order = self.orders.remove(&key)?;
+        self.slot(&order.assigned.slot).order = None;
+        Some(order)
+    }
+
+    fn note_failure(&mut self, entry: Entry, node: NodeId, order: &Order, why: &str) {
+        let record = self.slot(&order.assigned.slot);
+        let attempt = if order.assigned.is_fetch() { &mut record.restore } else { &mut record.take };
+        attempt.end(order.assigned.number, entry.at, Some(why.to_owned()));
+        record.failed_on = order.assigned.is_fetch().then_some(node).or(record.failed_on);
+    }
+
+    fn note_taken(&mut self, entry: Entry, order: &Order, snapshot: &Snapshot) {
+        let record = self.slot(&order.assigned.slot);
+        record.take.end(order.assigned.number, entry.at, None);
+        if record.newest.replace((snapshot.clone(), order.since)).is_none() {
+            self.repository(&RepositoryName::Service(order.assigned.slot.service.clone())).check_requested =
+                entry.index;
+            self.changed = entry.index;
+        }
+        if matches!(order.cause, Cause::Request(_)) {
+            self.awaited = entry.index;
+        }
+    }
+
+    fn note_replaced(&mut self, instance: VolumeInstanceId, replaced: Replaced) {
+        if self.replaced.len() >= Self::REPLACED_MAX
+            && let Some(oldest) = self.replaced.iter().min_by_key(|(_, it)| it.at).map(|(id, _)| *id)
+        {
+            self.replaced.remove(&oldest);
+        }
+        self.replaced.insert(instance, replaced);
+    }
+}

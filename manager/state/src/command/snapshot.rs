@@ -1,0 +1,108 @@
+//! Changes to what the cluster knows and wants of its snapshots.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::{
+    LogIndex, Name, NodeId,
+    data::SlotName,
+    file::Content,
+    snapshot::{Access, OrderStatus, RepositoryName, SnapshotId},
+};
+
+/// The first four come from users, and the last from hosts. The leader proposes the others, which are skipped if what they
+/// were based on has changed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum SnapshotChange {
+    /// The random `seed` is used only by the first setup.
+    SetUp {
+        access: Access,
+        seed: Content,
+    },
+    RequestSnapshot {
+        slots: Vec<SlotName>,
+    },
+    RequestRestore {
+        slot: SlotName,
+        snapshot: Option<SnapshotId>,
+        to: Option<NodeId>,
+    },
+    RequestCheck,
+    /// Orders the slot's host to take a snapshot.
+    Take {
+        slot: SlotName,
+    },
+    /// Orders a host to fetch a snapshot of the slot.
+    Fetch {
+        slot: SlotName,
+        node: NodeId,
+        cause: Cause,
+    },
+    /// Ends a request that cannot be met.
+    Refuse {
+        slot: SlotName,
+        request: LogIndex,
+        why: String,
+    },
+    /// Withdraws an order that has become [obsolete](crate::State::why_obsolete).
+    Cancel {
+        node: NodeId,
+        order: LogIndex,
+        why: String,
+    },
+    /// From now on, no snapshot is ordered for this repository until it has been pruned.
+    AnnouncePrune {
+        repository: RepositoryName,
+    },
+    /// The leader has run a step that it began in the state after the entry `begun`.
+    Finish {
+        repository: RepositoryName,
+        step: Upkeep,
+        begun: LogIndex,
+        error: Option<String>,
+    },
+    Report {
+        node: NodeId,
+        order: LogIndex,
+        status: OrderStatus,
+    },
+}
+
+impl SnapshotChange {
+    /// The services whose slots a user's request names.
+    pub(crate) fn services(&self) -> Vec<&Name> {
+        match self {
+            Self::RequestSnapshot { slots } => slots.iter().map(|slot| &slot.service).collect(),
+            Self::RequestRestore { slot, .. } => vec![&slot.service],
+            Self::SetUp { .. }
+            | Self::RequestCheck
+            | Self::Take { .. }
+            | Self::Fetch { .. }
+            | Self::Refuse { .. }
+            | Self::Cancel { .. }
+            | Self::AnnouncePrune { .. }
+            | Self::Finish { .. }
+            | Self::Report { .. } => Vec::new(),
+        }
+    }
+}
+
+/// Why a host has an order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    Schedule,
+    /// A user has asked for it in this entry.
+    Request(LogIndex),
+    /// The slot's data is out of reach, and `--recover-after` or `restore --from` asks for a restore.
+    Loss,
+}
+
+/// What the leader does to a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Upkeep {
+    /// Creates a service's repository, and adds the password for its hosts.
+    Create,
+    /// Saves the managers' state and the uploaded images.
+    Save,
+    Prune,
+    Check,
+}

@@ -1,0 +1,208 @@
+//! What the managers know of snapshots: the open orders, and the last result for each slot and repository. Only the
+//! repositories themselves list all snapshots.
+
+mod volumes;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use shoal_common::{
+    LogIndex, Name, NodeId, Timestamp,
+    data::{SlotName, VolumeInstanceId, VolumeInstances},
+    file::Content,
+    service::VolumeName,
+    snapshot::{Access, RepositoryName, Snapshot, SnapshotId, SnapshotOrder},
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use crate::{
+    command::{Cause, Upkeep},
+    table::Table,
+};
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Snapshots {
+    /// All other fields are empty without it.
+    pub setup: Option<Arc<Setup>>,
+    pub repositories: Table<RepositoryName, Arc<Repository>>,
+    pub slots: Table<SlotName, Arc<SlotSnapshots>>,
+    /// A slot has at most one order.
+    pub orders: Table<(NodeId, LogIndex), Arc<Order>>,
+    /// The volume instances that restores have replaced. Their hosts rename them, whenever they are seen again.
+    pub replaced: Table<VolumeInstanceId, Replaced>,
+    /// The last entry whose effect a restore of the cluster should have.
+    pub changed: LogIndex,
+    /// The last entry after which a user waits for the state to be saved.
+    pub awaited: LogIndex,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Setup {
+    pub access: Access,
+    /// The passwords of services are derived from it, so a backup also has those of later repositories.
+    pub(crate) seed: Content,
+    pub entry: LogIndex,
+    pub at: Timestamp,
+    /// Whether the cluster was restored since. It may be a drill, so it must not change the repositories.
+    pub is_read_only: bool,
+    /// After `restore --from`: the nodes with lower ids were lost, and their volumes come from snapshots.
+    pub lost_below: Option<NodeId>,
+}
+
+impl Setup {
+    /// What a host gets for an order. It opens no other repository than this service's.
+    pub fn access_for_hosts(&self, service: &Name) -> Access {
+        let password = Sha256::new().chain_update(service.as_str()).chain_update(&self.seed.0).finalize();
+        self.access.of(&RepositoryName::Service(service.clone())).for_hosts(format!("{password:x}"))
+    }
+}
+
+/// How the last attempt at something has ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Attempt {
+    /// It answers all requests up to this entry.
+    pub begun: LogIndex,
+    pub ended: Timestamp,
+    /// `None`: it has succeeded, or there was none.
+    pub error: Option<String>,
+    /// How many attempts in a row have failed.
+    pub failures: u32,
+    /// When the last successful attempt ended.
+    pub succeeded: Option<Timestamp>,
+}
+
+impl Attempt {
+    const FIRST_PAUSE: Duration = Duration::from_secs(10);
+
+    pub(crate) fn end(&mut self, begun: LogIndex, at: Timestamp, error: Option<String>) {
+        let (failures, succeeded) =
+            if error.is_some() { (self.failures.saturating_add(1), self.succeeded) } else { (0, Some(at)) };
+        *self = Self { begun, ended: at, error, failures, succeeded };
+    }
+
+    /// The pause before a failed attempt is repeated. It doubles with each failure, up to `longest`.
+    pub fn pause(&self, longest: Duration) -> Option<Duration> {
+        Some(Self::FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.failures.checked_sub(1)?)).min(longest))
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Repository {
+    pub(crate) attempts: BTreeMap<Upkeep, Attempt>,
+    /// Whether a prune waits for the open orders, or is under way.
+    pub is_pruning: bool,
+    /// The last entry that has asked for a check: a user's, or that of a slot's first snapshot.
+    pub check_requested: LogIndex,
+}
+
+impl Repository {
+    pub fn attempt(&self, step: Upkeep) -> &Attempt {
+        static NONE: Attempt =
+            Attempt { begun: LogIndex(0), ended: Timestamp(0), error: None, failures: 0, succeeded: None };
+        self.attempts.get(&step).unwrap_or(&NONE)
+    }
+
+    /// When the repository was created, or found by a setup.
+    pub fn created(&self) -> Option<Timestamp> {
+        self.attempt(Upkeep::Create).succeeded
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SlotSnapshots {
+    /// The key of its open order.
+    pub order: Option<(NodeId, LogIndex)>,
+    /// The entry in which a user has asked for a snapshot that is not ordered yet.
+    pub requested: Option<LogIndex>,
+    pub restore_request: Option<RestoreRequest>,
+    /// The newest snapshot, and when it was ordered.
+    pub newest: Option<(Snapshot, Timestamp)>,
+    pub take: Attempt,
+    pub restore: Attempt,
+    /// The host on which the last restore has failed.
+    pub failed_on: Option<NodeId>,
+    pub restored: Option<Restored>,
+}
+
+/// A restore that a user has asked for, and that is not ordered yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreRequest {
+    pub entry: LogIndex,
+    pub snapshot: Option<SnapshotId>,
+    pub to: Option<NodeId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Restored {
+    pub snapshot: Snapshot,
+    pub host: String,
+    pub old_host: String,
+    pub old: VolumeInstances,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Order {
+    pub assigned: SnapshotOrder,
+    /// The instances that the slot claimed when the order was given.
+    pub claimed: VolumeInstances,
+    pub cause: Cause,
+    pub since: Timestamp,
+    /// It is empty until the work has taken a while.
+    pub progress: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Replaced {
+    pub volume: VolumeName,
+    pub of: SlotName,
+    pub at: Timestamp,
+}
+
+impl Snapshots {
+    /// How many replaced instances are remembered. A host that returns after more restores keeps the name of its volume.
+    pub(crate) const REPLACED_MAX: usize = 10_000;
+
+    pub(crate) fn is_unused(&self) -> bool {
+        self.setup.is_none()
+    }
+
+    /// The setup, if the cluster may change its repositories.
+    pub fn writable(&self) -> Option<&Setup> {
+        self.setup.as_deref().filter(|setup| !setup.is_read_only)
+    }
+
+    pub fn repository_of(&self, service: &Name) -> Option<&Repository> {
+        self.repositories.get(&RepositoryName::Service(service.clone())).map(Arc::as_ref)
+    }
+
+    pub fn order_of(&self, slot: &SlotName) -> Option<&Order> {
+        self.orders.get(self.slots.get(slot)?.order.as_ref()?).map(Arc::as_ref)
+    }
+
+    pub fn orders_on(&self, node: NodeId) -> impl Iterator<Item = &Order> {
+        self.orders.range((node, LogIndex(0))..=(node, LogIndex(u64::MAX))).map(|(_, order)| &**order)
+    }
+
+    pub fn has_orders(&self, service: &Name) -> bool {
+        self.orders.values().any(|order| order.assigned.slot.service == *service)
+    }
+
+    /// Whether a snapshot of this service may be ordered now.
+    pub fn may_take(&self, service: &Name) -> bool {
+        self.writable().is_some()
+            && self.repository_of(service).is_some_and(|it| it.created().is_some() && !it.is_pruning)
+    }
+
+    /// Whether a restore may be ordered now. A prune that still waits for other orders does not delay it.
+    pub fn may_fetch(&self, service: &Name) -> bool {
+        self.repository_of(service).is_none_or(|it| !it.is_pruning || self.has_orders(service))
+    }
+}
