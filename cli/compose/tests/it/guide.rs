@@ -11,7 +11,7 @@ const OF_A_SERVICE: &str = "services.*.";
 const EXTENSION: &str = "x-shoal-";
 
 /// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
-const EXTENSIONS: [(&str, &str); 14] = [
+const EXTENSIONS: [(&str, &str); 19] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
     ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
@@ -25,6 +25,11 @@ const EXTENSIONS: [(&str, &str); 14] = [
     ("resolve-early", "[whether tasks have names before they are healthy](../services.md#clustered-applications)"),
     ("routes", "[the names under which every host serves it over HTTPS](../routes.md)"),
     ("schedule", "[when a job runs](../services.md#scheduled-jobs-cron)"),
+    ("snapshots", "[snapshots of its volumes](../snapshots.md#take-snapshots)"),
+    ("snapshots.before", "a command that runs in the task before each snapshot"),
+    ("snapshots.every", "the time between two snapshots"),
+    ("snapshots.keep", "how long snapshots are kept"),
+    ("snapshots.recover-after", "[how long a host may be down before its data is restored](../snapshots.md#restore-without-a-user)"),
     ("uid", "the owner of the tmpfs"),
 ];
 
