@@ -23,6 +23,10 @@ const SHOWN: &[&str] = &[
     "FloatingAddress",
     "RouteSummary",
     "SnapshotSummary",
+    "HostLoad",
+    "DroppedConnections",
+    "Usage",
+    "Series",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

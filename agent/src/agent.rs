@@ -152,6 +152,7 @@ impl Agent {
         forever(owner, "agent: certificates", certificates.run(assignment_rx.clone(), manager_rx.clone()));
         forever(owner, "agent: proxy", supervisor.run());
         forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone(), proxy.clone()));
+        forever(owner, "agent: history", crate::sampler::run(host.clone()));
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
         let vtep = membership.description.vtep;
         forever(owner, "agent: floating", failover::run(host.clone(), known.clone()));

@@ -131,6 +131,7 @@ struct Inner {
     waiting: AttachWaiters,
     checks: Checks,
     health_report: watch::Sender<HealthReport>,
+    history: watch::Sender<crate::history::History>,
     repairs: AtomicU64,
     shuts_down: AtomicBool,
     /// Guests that their runtimes have released, and that are still assigned.
@@ -185,6 +186,7 @@ impl Host {
             waiting: AttachWaiters::default(),
             checks: Checks::default(),
             health_report: watch::Sender::default(),
+            history: watch::Sender::default(),
             repairs: AtomicU64::new(0),
             shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
@@ -313,6 +315,10 @@ impl Host {
 
     pub(crate) fn health_report(&self) -> &watch::Sender<HealthReport> {
         &self.0.health_report
+    }
+
+    pub(crate) fn history(&self) -> &watch::Sender<crate::history::History> {
+        &self.0.history
     }
 
     pub(crate) fn repairs(&self) -> &AtomicU64 {

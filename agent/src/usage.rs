@@ -1,6 +1,6 @@
 //! The metrics of a host. They are read at each scrape, so a removed container leaves no series behind.
 
-use shoal_common::container::Wanted;
+use shoal_common::{WorkloadId, container::Wanted};
 use shoal_dns::Counts;
 use shoal_image::Space;
 use shoal_runtime::{ContainerState, Stats};
@@ -25,6 +25,7 @@ pub struct HostUsage {
 
 #[derive(Debug)]
 pub struct ContainerUsage {
+    pub id: WorkloadId,
     /// The service and the slot are empty for a standalone container.
     pub service: String,
     pub slot: String,
@@ -52,7 +53,7 @@ impl Host {
             let (service, slot) = task.map(|it| (it.service_name.to_string(), it.slot.to_string())).unwrap_or_default();
             let (oom_kills, restarts) =
                 (runtime.oom_kills(&containers::id(id)), container.map_or(0, |it| it.known.restarts));
-            all.insert(name, ContainerUsage { service, slot, stats, oom_kills, started_ms, restarts });
+            all.insert(name, ContainerUsage { id, service, slot, stats, oom_kills, started_ms, restarts });
         }
         let counts = if all.is_empty() { Counts::default() } else { self.name_counts().await };
         let paths = self.health_report().borrow().paths.probed();

@@ -3,7 +3,7 @@
 use shoal_client::{
     Client, DEFAULT_SOCKET,
     context::{
-        Key,
+        self, Context, Key,
         store::{DEFAULT, Store},
     },
     endpoint::{Attendance, Endpoint},
@@ -64,6 +64,16 @@ pub(crate) fn token_for(endpoints: &[Endpoint]) -> Result<Option<UserKey>, Failu
     text.map(|text| text.parse().map_err(|e: Invalid| e.at("SHOAL_TOKEN").into())).transpose()
 }
 
+fn stored(name: &Name) -> Result<(Context, Key), Failure> {
+    let store = Store::of_user();
+    let context = store.get(name)?;
+    let key = match Key::stored(&store.directory(name)?)? {
+        Some(own) => own,
+        None => Key::token(token_for(&context.endpoints)?),
+    };
+    Ok((context, key))
+}
+
 fn variable(name: &str) -> Option<String> {
     env::var_os(name).filter(|value| !value.is_empty()).map(|value| value.to_string_lossy().into_owned())
 }
@@ -91,16 +101,22 @@ impl Connection {
                 endpoint.dial(self.attendance, token_for(std::slice::from_ref(&endpoint))?.as_ref()).await?,
             ),
             Choice::Context(name) => {
-                let store = Store::of_user();
-                let context = store.get(&name)?;
-                let key = match Key::stored(&store.directory(&name)?)? {
-                    Some(own) => own,
-                    None => Key::token(token_for(&context.endpoints)?),
-                };
+                let (context, key) = stored(&name)?;
                 Ok(context.dial(self.attendance, &key).await?)
             }
         };
         self.client.get_or_try_init(dial).await.cloned()
+    }
+
+    /// Connects even if the managers have no quorum. The inner error says that they have none, and admit no user.
+    pub(crate) async fn client_for_diagnosis(&self) -> Result<Result<Client, context::Error>, Failure> {
+        let Choice::Context(name) = self.choice()? else { return self.client().await.map(Ok) };
+        let (context, key) = stored(&name)?;
+        match context.dial_for_diagnosis(self.attendance, &key).await {
+            Ok(client) => Ok(Ok(self.client.get_or_init(async || client).await.clone())),
+            Err(why @ context::Error::NoQuorum { .. }) => Ok(Err(why)),
+            Err(other) => Err(other.into()),
+        }
     }
 
     /// Connects to one particular host. Commands need that if they change which cluster a host is in, or if the host

@@ -127,7 +127,7 @@ impl From<context::Error> for Failure {
             context::Error::Store(e) => return e.into(),
             context::Error::Refused(_) => Exit::NotAllowed,
             context::Error::Count | context::Error::NoTls | context::Error::Relative(_) => Exit::Usage,
-            context::Error::NoManager(..) => Exit::NoManager,
+            context::Error::NoManager(..) | context::Error::NoQuorum { .. } => Exit::NoManager,
             context::Error::OtherCluster { .. } => Exit::Conflict,
         };
         Self::new(exit, e.to_string())

@@ -1,6 +1,8 @@
 //! The one table of fault codes: those that `doctor` and `trace` find, the conditions of hosts, and the reasons why a manager
 //! does not start. Scripts and alerts rely on them, so a code keeps its spelling and its meaning.
 
+mod command;
+
 use std::{fmt, str::FromStr};
 
 use crate::Invalid;
@@ -73,6 +75,16 @@ codes! {
         "A host sends no heartbeats. Its tasks may still run. Those that are not replaced elsewhere have findings of \
          their own.",
         "start the host and its daemon; only if it is switched off for good, remove it: shoal node rm HOST";
+    DaemonStopped: Error,
+        "A host is on, and its daemon is stopped or hangs. Its containers still run, and nobody looks after them.",
+        "restart the daemon on HOST; 'journalctl -u shoal' there says why it has ended";
+    ControlPortBlocked: Error,
+        "A host is on, and no TCP connection passes between its daemon and the managers. Its containers still run.",
+        "let TCP port 2377 pass between HOST and the managers, in both directions, in every firewall and security group";
+    EvenManagers: Warning,
+        "The cluster has an even number of managers. It survives no more failures than with one fewer, and has one more \
+         manager that can fail.",
+        "promote one more host, or demote one manager";
     MostHostsSilent: Error,
         "More than half of the hosts send no heartbeats. The network is the likelier cause, so their tasks are not \
          replaced.",
@@ -121,7 +133,7 @@ codes! {
     KernelDiffers: Error,
         "The networking in a host's kernel differs from what the managers have assigned, and the host could not \
          repair it.",
-        "see 'shoal network inspect NETWORK' and the daemon's log on HOST";
+        "see the daemon's log on HOST, and 'shoal network inspect' of its networks";
     FirewallBlocks: Error,
         "A firewall rule of another program drops packets of containers on a host. A drop in any table is final, so \
          Shoal cannot overrule it.",
@@ -148,6 +160,10 @@ codes! {
         "Pings cross an overlay, and TCP does not. The usual cause is a network card that writes wrong checksums into \
          VXLAN packets.",
         "on both hosts: ethtool -K LINK tx-checksum-ip-generic off";
+    PathLossy: Warning,
+        "At least 2 % of the pings between two hosts were lost in the last minute. Connections work, but are slow, and some \
+         time out.",
+        "look for errors and drops on the links of HOST, for a link that is full, and for a faulty cable or switch";
     UpstreamDnsDown: Error,
         "No name server in a host's resolv.conf answers. Its containers can resolve only the cluster's own names.",
         "repair these servers or the route to them, or name others in /etc/resolv.conf or --dns";
@@ -181,9 +197,9 @@ codes! {
         "upload it again, with 'shoal up' or 'shoal image upload'; 'shoal image rm' gives its name up";
     DataUnavailable: Error,
         "A task needs a volume or a directory of a host that is down or gone, takes no task, or no longer has it.",
-        "make HOST and its data available again; while it answers, 'shoal volume move' takes a volume off it; if it is \
-         lost, 'shoal snapshot restore NAME' brings the newest snapshot back; without one, first bring a copy to another \
-         host ('shoal volume import', or copy the directory), and only then run 'shoal volume abandon' for the task";
+        "make HOST and its data available again. If it is lost, restore a snapshot of the task; without one, first bring a \
+         copy to another host ('shoal volume import', or copy the directory), and only then run 'shoal volume abandon' for \
+         the task. While HOST answers, 'shoal volume move' takes a volume off it";
     SnapshotFailing: Error,
         "The last attempt to take, fetch, check or prune snapshots has failed, or to save the cluster's state. The \
          message has the reason.",
@@ -214,7 +230,7 @@ codes! {
         "shoal service rebalance NAME";
     Unhealthy: Warning,
         "A standalone container fails its health check, or a sidecar of a task keeps exiting.",
-        "see 'shoal inspect NAME' for a container, 'shoal service logs --sidecar SIDECAR NAME' for a service";
+        "see 'shoal inspect NAME' for a container, or the logs of the sidecar that the message names";
     Paused: Warning,
         "A container is paused. The kernel still accepts its connections, but no program answers them.",
         "shoal unpause NAME";
@@ -225,6 +241,16 @@ codes! {
         "The kernel has killed a process of a container for lack of memory, and the container keeps running without \
          it.",
         "raise its memory limit, or restart it when the program needs less";
+    MemoryNearLimit: Warning,
+        "A container has used 90 % of its memory limit for half a minute, without counting the cache of files. At the limit, \
+         the kernel kills one of its processes.",
+        "raise its memory limit, or find out why the program needs more";
+    CpuThrottled: Warning,
+        "The kernel has held a container back at its CPU limit for at least a quarter of the last half minute, so it answers late.",
+        "raise its CPU limit, or give its service more replicas";
+    LogsUndelivered: Warning,
+        "The log receiver of a container, journald or syslog, has not taken some lines in the last minute. The host keeps them.",
+        "start the receiver, or correct syslog-address; 'shoal logs NAME' has the lines";
     PortTaken: Error,
         "Another program on a host uses a port that Shoal should publish there, or the host does not have the address \
          of that port.",
@@ -260,9 +286,12 @@ codes! {
     PolicyDenies: Error,
         "The network enforces its policy, and no rule allows the connection. The message names the missing rule.",
         "add the rule with 'shoal service update', or in the stack file";
+    PolicyDrops: Warning,
+        "The policy of a network has dropped connections in the last minute. The message says whose, and how many.",
+        "if they should pass, add the rule with 'shoal service update', and to the stack file; otherwise stop their client";
     RuleUnmatched: Warning,
         "An --allow-from rule names a service that does not exist, so the rule allows nothing.",
-        "correct the name, or remove the rule: shoal service update --allow-from-rm RULE NAME";
+        "correct the name, or remove the rule with 'shoal service update --allow-from-rm'";
     AddressUnheld: Error,
         "No host holds a floating address, or no host has the address to which a service's port is bound.",
         "if the holder is silent, start it or repair its link; otherwise choose an unused address in a subnet of the hosts, \

@@ -37,7 +37,7 @@ groups:
         labels: { severity: critical }
         annotations: { summary: 'The snapshots of {{ or $labels.object "the cluster" }} fail or are late' }
       - alert: ShoalError
-        expr: max by (code, host, object) (shoal_finding{severity="error", code!~"HostDown|NoQuorum|Snapshot.*"})
+        expr: max by (code, host, object) (shoal_finding{severity="error", code!~"HostDown|DaemonStopped|ControlPortBlocked|NoQuorum|Snapshot.*"})
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "shoal doctor finds {{ $labels.code }}" }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// An older report is ignored. Hosts repeat theirs with the first heartbeat after 10 s, and heartbeats are rarer in a
 /// large cluster.
 const MAX_AGE: Duration = Duration::from_secs(40);
-/// How many paths, and how many conditions, are kept of one report.
+/// How many paths, conditions and drops are kept of one report.
 const MAX: usize = 64;
 const TEXT_MAX_BYTES: usize = 512;
 
@@ -25,8 +25,14 @@ impl HealthReports {
     pub(crate) fn record(&self, node: NodeId, mut report: pb::Checkup) {
         report.paths.truncate(MAX);
         report.symptoms.truncate(MAX);
+        report.drops.truncate(MAX);
+        let drops = report
+            .drops
+            .iter_mut()
+            .flat_map(|it| &mut it.connections)
+            .flat_map(|it| [&mut it.from, &mut it.to, &mut it.port]);
         let texts = report.symptoms.iter_mut().flat_map(|symptom| [&mut symptom.code, &mut symptom.message]);
-        for text in texts.chain(report.paths.iter_mut().map(|path| &mut path.code)) {
+        for text in texts.chain(drops).chain(report.paths.iter_mut().map(|path| &mut path.code)) {
             *text = text::cut(std::mem::take(text), TEXT_MAX_BYTES);
         }
         // Cloning frees the spare capacity that the truncation has left.

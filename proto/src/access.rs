@@ -106,10 +106,12 @@ impl Call {
             Call::NodeProbesResolve => Who::Manager,
             Call::NodeProbesWitness => Who::Manager,
             Call::NodeProbesProbe => Who::Manager,
+            Call::NodeProbesGetHostUsage => Who::Manager,
 
             Call::DiagnosisTrace => Who::Local,
             Call::DiagnosisListFindings => Who::Local,
             Call::DiagnosisGetOverview => Who::Local,
+            Call::DiagnosisGetUsage => Who::Local,
 
             Call::NodeDiskGetDiskUsage => Who::Manager,
             Call::NodeDiskPruneImages => Who::Manager,

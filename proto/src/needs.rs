@@ -61,6 +61,7 @@ impl Call {
             | Call::NodeProbesResolve
             | Call::NodeProbesWitness
             | Call::NodeProbesProbe
+            | Call::NodeProbesGetHostUsage
             | Call::DispatcherListCheckups
             | Call::CertificateAuthorityConfirmTrust => Needs::Host,
 
@@ -94,6 +95,7 @@ impl Call {
             | Call::DiagnosisTrace
             | Call::DiagnosisListFindings
             | Call::DiagnosisGetOverview
+            | Call::DiagnosisGetUsage
             | Call::HostControlListContainers
             | Call::HostControlWatchEvents
             | Call::HostControlListHostNetworks => Needs::Somewhere(Right::View),

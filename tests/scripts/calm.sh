@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Shows that a healthy cluster has no finding about a path, while services are updated, leaders are killed and all cores are busy:
+# Shows that a healthy cluster has no false finding, while services are updated, leaders are killed and all cores are busy:
 # calm.sh [MINUTES], by default 10. Needs root. SHOAL=PROGRAM uses an existing build.
 set -uo pipefail
 cd "$(dirname "$0")/../.." || exit
@@ -25,7 +25,10 @@ lab up --managers 3 --workers 2 >/dev/null || exit
 demo_image "$work/demo.tar"
 for host in m1 m2 m3 w1 w2; do lab exec $host -- shoal image import "$work/demo.tar" demo:1 >/dev/null || exit; done
 ask network create -d overlay plain >/dev/null && ask network create -d overlay --opt encrypted sealed >/dev/null || exit
-ask service create -q --name web --replicas 6 --network plain --network sealed --update-monitor 0s demo:1 serve >/dev/null || exit
+ask network create -d overlay strict >/dev/null && ask network update --policy enforce strict >/dev/null || exit
+ask service create -q --name web --replicas 6 --network plain --network sealed --network strict --allow-from caller:80 \
+    --limit-cpu 0.5 --limit-memory 64m --update-monitor 0s demo:1 serve >/dev/null || exit
+ask service create -q --name caller --network strict --stop-grace-period 0s demo:1 sh -c 'while sleep 0.2; do wget -T 1 -qO- web; done' >/dev/null || exit
 ask service create -q --name client --mode global --network plain demo:1 idle >/dev/null || exit
 for _ in $(seq "$(nproc)"); do
     sh -c 'while :; do :; done' &
@@ -47,7 +50,7 @@ while [ $SECONDS -lt $end ]; do
 done
 
 probes() { ask support -o - | jq -e '[.Overview.Networks[].PathsPassed] | select(min > 0) | add'; }
-has_no_finding() { ! grep -E 'Path(Broken|Narrow|DropsTcp)' "$work/found"; }
+has_no_finding() { ! grep -E 'Path(Broken|Narrow|DropsTcp|Lossy)|PolicyDrops|CpuThrottled|MemoryNearLimit|ControlPortBlocked' "$work/found"; }
 check "paths of both networks are probed" within 30 probes
-check "no finding or condition about a path in $rounds updates, with $((rounds / 3)) leaders killed" has_no_finding
+check "no false finding or condition in $rounds updates, with $((rounds / 3)) leaders killed" has_no_finding
 [ "$failed" -eq 0 ]

@@ -30,7 +30,7 @@ on m1 "RESTIC_PASSWORD=$RESTIC_PASSWORD shoal snapshot setup $work/repository" >
 start_database() {
     local pgbench="PGPASSWORD=secret $postgres/pgbench -h 127.0.0.1 -U postgres"
     printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/buildah"\nrunroot = "%s/run"\n' "$work" "$work" >storage.conf
-    on m1 "export SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$work/storage.conf
+    on m1 "unset DOCKER_CONFIG; export SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$work/storage.conf
            $repo/tests/scripts/tutorial-images.sh; shoal image upload postgres:17
            $create --name db -p 5432:5432 -e POSTGRES_PASSWORD=secret --mount src=rows,dst=/var/lib/postgresql/data postgres:17" &&
         within 60 on m1 "$pgbench -i -q -s $1" &&

@@ -87,6 +87,16 @@ impl Kernel {
         blocking(move || flows::connections(&inner, Ns::Sandbox(network))).await
     }
 
+    /// The headers of the packets that the policy of an overlay has dropped on this host since the last call.
+    pub async fn dropped(&self, network: NetworkId) -> Result<Vec<Vec<u8>>, Error> {
+        let (inner, ns) = (self.inner.clone(), Ns::Sandbox(network));
+        blocking(move || {
+            let dropped = inner.namespace(ns)?.map_or(Ok(Vec::new()), |namespace| namespace.dropped());
+            dropped.map_err(|source| Error::Observe { ns, what: "dropped packets", source })
+        })
+        .await
+    }
+
     /// Applies all ops in order; a failure does not stop the rest. Returns each failure with its index in `ops`.
     pub async fn apply_all(&self, ops: &[Op]) -> Vec<(usize, apply::OpError)> {
         let (inner, ops) = (self.inner.clone(), ops.to_vec());

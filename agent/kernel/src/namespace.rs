@@ -13,7 +13,7 @@ use tokio::runtime;
 
 use crate::{
     monitor::{Dirty, Monitor, Subscriptions},
-    netlink::{Socket, conntrack::Among},
+    netlink::{Refusal, Socket, conntrack::Among, drops},
     netns::{self, Identity},
     sysctl, tables,
 };
@@ -43,6 +43,8 @@ pub(crate) struct Namespace {
     pub(crate) sysctls: Mutex<sysctl::Open>,
     pub(crate) flows: Mutex<Option<FlowCache>>,
     pub(crate) firewalls: Mutex<Lists>,
+    /// It is opened by the first call of [`Self::dropped`].
+    drops: Mutex<Option<Socket>>,
     _monitor: Monitor,
 }
 
@@ -73,6 +75,7 @@ impl Namespace {
             sysctls: Mutex::default(),
             flows: Mutex::new(None),
             firewalls: Mutex::default(),
+            drops: Mutex::default(),
             _monitor: monitor,
         })
     }
@@ -86,6 +89,15 @@ impl Namespace {
     /// The socket for nftables and conntrack.
     pub(crate) fn filter(&self) -> MutexGuard<'_, Socket> {
         self.filter.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The packets that a policy has dropped since the last call.
+    pub(crate) fn dropped(&self) -> Result<Vec<Vec<u8>>, Refusal> {
+        let mut socket = self.drops.lock().unwrap_or_else(PoisonError::into_inner);
+        if socket.is_none() {
+            *socket = Some(self.enter(drops::subscribe)??);
+        }
+        Ok(socket.as_mut().map(drops::read).unwrap_or_default())
     }
 
     /// Runs `f` inside the namespace.

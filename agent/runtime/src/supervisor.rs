@@ -239,7 +239,8 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
         .then(|| Log::open(dir.path(), writer::limits(&tuning.log)))
         .transpose()
         .map_err(os("open the log"))?;
-    let log = log.map(|log| log.forwarding(tuning.log.forward.as_ref().map(|to| Forwarder::new(to, record))));
+    let log =
+        log.map(|log| log.forwarding(tuning.log.forward.as_ref().map(|to| Forwarder::new(to, record, dir.path()))));
     let builder = ContainerBuilder::new(record.id.clone(), SyscallType::default()).with_root_path(dir.at("oci"))?;
     let build = |builder: ContainerBuilder| builder.as_init(dir.path()).with_systemd(false).with_detach(true).build();
     let streams = Streams { tty: record.options.tty, stdin: record.options.stdin, uid: user.uid };

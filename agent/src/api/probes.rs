@@ -1,4 +1,4 @@
-//! The `NodeProbes` service, which does this host's part of a trace. Only managers may call it ([`shoal_proto::Who`]).
+//! The `NodeProbes` service, which does this host's part of a trace, and tells its usage. Only managers may call it ([`shoal_proto::Who`]).
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -137,6 +137,11 @@ impl node_probes_server::NodeProbes for Probes {
             Ok(capture.report(timeout(CAPTURE_TIMEOUT, requests.message()).map(drop)).await)
         };
         Ok(Response::new(stream::iter([Ok(pb::WitnessReply::default())]).chain(stream::once(report)).boxed()))
+    }
+
+    async fn get_host_usage(&self, request: Request<pb::GetUsageRequest>) -> Result<Response<pb::Usage>, Status> {
+        let series = self.host.history().borrow().of(&request.get_ref().service);
+        Ok(Response::new(pb::Usage { step_ms: crate::history::STEP.as_secs() * 1000, series, missing_hosts: 0 }))
     }
 
     async fn probe(&self, request: Request<pb::ProbeRequest>) -> Result<Response<pb::ProbeReply>, Status> {

@@ -1,15 +1,19 @@
 //! What a host has found out about its own health. [`crate::probes`] keeps it up to date.
 
+mod drops;
 mod paths;
 mod ports;
+mod quality;
 
 use shoal_common::{WorkloadId, condition::Condition, finding::Code};
 use shoal_plan::Publisher;
 use shoal_proto::pb;
 use std::net::SocketAddr;
 
+pub(crate) use drops::Drops;
 pub(crate) use paths::Paths;
 pub(crate) use ports::Ports;
+pub(crate) use quality::BURST;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct HealthReport {
@@ -17,6 +21,7 @@ pub(crate) struct HealthReport {
     /// The servers of resolv.conf, if none of them answers.
     pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
     pub(crate) conditions: Vec<WorkloadCondition>,
+    pub(crate) drops: Vec<pb::ReportedDrops>,
 }
 
 /// A condition that changes too often for the Raft log, so only health reports carry it.

@@ -10,6 +10,8 @@ use shoal_common::{
 use shoal_proto::pb::{self, probe_result::Outcome};
 use std::{collections::BTreeMap, net::IpAddr};
 
+use super::quality::{BURST, Quality};
+
 /// How many other hosts are probed on one network.
 const PEERS: usize = 3;
 /// How many paths are probed on all networks together. A host with more networks probes only the oldest ones.
@@ -36,6 +38,7 @@ struct Watched {
     path: Path,
     failures: u32,
     has_passed: bool,
+    quality: Quality,
     /// The code, the largest size that passed, and the MTU. The sizes are those of the first failure, so that the
     /// condition does not change with each round.
     fault: Option<(Code, u32, u32)>,
@@ -99,15 +102,24 @@ impl Paths {
         chosen
     }
 
-    /// Records the results of one round, and forgets the paths that the round did not probe.
-    pub(crate) fn note(&mut self, round: impl IntoIterator<Item = (Path, pb::ProbeResult)>) {
+    /// Records the results of one round, and forgets the paths that the round did not probe. The number says how many pings
+    /// of a burst were answered.
+    pub(crate) fn note(&mut self, round: impl IntoIterator<Item = (Path, pb::ProbeResult, u16)>) {
         let mut before = std::mem::take(&mut self.0);
-        for (path, result) in round {
-            let mut it =
-                before.remove(&path.key).unwrap_or(Watched { path, failures: 0, has_passed: false, fault: None });
+        for (path, result, answered) in round {
+            let mut it = before.remove(&path.key).unwrap_or(Watched {
+                path,
+                failures: 0,
+                has_passed: false,
+                quality: Quality::default(),
+                fault: None,
+            });
             it.path = path;
             let has_tcp = matches!(result.outcome(), Outcome::Answered | Outcome::Refused);
+            it.quality.note(answered, u32::try_from(result.micros).ok().filter(|_| has_tcp));
             let code = match (has_tcp, result.largest_bytes) {
+                // Chance decides which probes pass a lossy path.
+                _ if (1..BURST).contains(&answered) && it.quality.is_lossy() => None,
                 (false, 0) => Some(Code::PathBroken),
                 (false, _) => Some(Code::PathDropsTcp),
                 (true, largest) => (1..result.mtu_bytes).contains(&largest).then_some(Code::PathNarrow),
@@ -131,8 +143,17 @@ impl Paths {
     /// Lists the paths whose result is known: they have passed, or count as broken.
     pub(crate) fn probed(&self) -> Vec<pb::ProbedPath> {
         let known = self.0.iter().filter(|(_, it)| it.has_passed || it.fault.is_some());
-        let code = |it: &Watched| it.fault.map(|(code, ..)| code.to_string()).unwrap_or_default();
-        known.map(|((network, peer), it)| pb::ProbedPath { network: network.0, peer: peer.0, code: code(it) }).collect()
+        let row = |((network, peer), it): (&Key, &Watched)| {
+            let code = it.fault.map(|(code, ..)| code).or(it.quality.is_lossy().then_some(Code::PathLossy));
+            pb::ProbedPath {
+                network: network.0,
+                peer: peer.0,
+                code: code.map(|code| code.to_string()).unwrap_or_default(),
+                loss_permille: it.quality.loss_permille(),
+                delay_micros: it.quality.delay_micros(),
+            }
+        };
+        known.map(row).collect()
     }
 
     /// One condition for each kind of fault, on one network or on all. A host knows its peers only by id; managers replace
@@ -177,7 +198,8 @@ mod tests {
 
     fn round(paths: &mut Paths, assignment: &Assignment, outcome: Outcome, largest_bytes: u32) -> Vec<Code> {
         let result = pb::ProbeResult { outcome: outcome.into(), mtu_bytes: 1450, largest_bytes, ..Default::default() };
-        paths.note(paths.choose(assignment, |_| true).into_iter().map(|path| (path, result.clone())));
+        let answered = if largest_bytes > 0 { BURST } else { 0 };
+        paths.note(paths.choose(assignment, |_| true).into_iter().map(|path| (path, result.clone(), answered)));
         paths.conditions(None).iter().map(|it| it.code().parse().unwrap()).collect()
     }
 

@@ -8,6 +8,7 @@ use shoal_common::{
     assignment::Assignment,
     condition::Condition,
     finding::Code,
+    policy::PolicyMode,
     port::{Protocol, PublishedPort},
 };
 use shoal_dns::{Counts, OwnWay, lookup, upstream_servers};
@@ -20,10 +21,13 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::{listening, namespace, send::Probe};
+use super::{
+    listening, namespace, packet,
+    send::{Probe, burst},
+};
 use crate::{
     Host, containers,
-    health::{HealthReport, Paths, Ports, WorkloadCondition},
+    health::{Drops, HealthReport, Paths, Ports, WorkloadCondition},
     network::progress::Converged,
 };
 
@@ -39,6 +43,8 @@ const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this many rounds in a row without an answer, the upstream name servers count as down.
 const UPSTREAM_FAILURES: u32 = 3;
+/// For how long a line that the log receiver has not taken is a condition.
+const UNDELIVERED_SHOWN: Duration = Duration::from_secs(45);
 const MAX_CONDITIONS: usize = 64;
 
 /// Keeps the host's health report up to date. Never returns.
@@ -48,7 +54,7 @@ pub(crate) async fn run(
     proxy: watch::Receiver<crate::routes::Progress>,
 ) {
     let (mut paths, mut upstream_failures, mut of_containers) = (Paths::default(), 0, Vec::new());
-    let mut ports = Ports::default();
+    let (mut ports, mut drops) = (Ports::default(), Drops::default());
     // The random delay keeps hosts that start together from probing at the same moment.
     sleep(ROUND.mul_f64(rand::random())).await;
     for round in (0..CONTAINERS_EVERY).cycle() {
@@ -60,7 +66,10 @@ pub(crate) async fn run(
         let host = &host;
         let probes = chosen.into_iter().map(|path| async move {
             let probe = Probe { to: (path.to, CLOSED_PORT).into(), is_udp: false, source_port: 0, tries_sizes: true };
-            Some((path, probe.send(&namespace(host, Some(path.from)).ok()?).await))
+            let from = namespace(host, Some(path.from)).ok()?;
+            // The burst comes second, so that it neither delays the probe nor waits for a neighbour's address.
+            let result = probe.send(&from).await;
+            Some((path, result, burst(&from, path.to).await.unwrap_or(0)))
         });
         let ways = ports.choose(&assignment).into_iter().map(|way| async move { is_dark(way.to).await.then_some(way) });
         let (results, dark, silent) =
@@ -68,6 +77,7 @@ pub(crate) async fn run(
         ports.note(dark.into_iter().flatten());
         paths.note(results.into_iter().flatten());
         upstream_failures = if silent.is_some() { upstream_failures + 1 } else { 0 };
+        count_drops(host, &assignment, &mut drops).await;
         if round == 0 {
             of_containers = examine_containers(host, &assignment).await;
         }
@@ -76,10 +86,28 @@ pub(crate) async fn run(
         conditions.extend(unserved.map(|condition| WorkloadCondition { subject: None, condition }));
         conditions.extend(ports.conditions(|node| paths.fails_to(node)));
         conditions.extend(of_containers.iter().cloned());
+        conditions.extend(host.history().borrow().conditions.iter().cloned());
         conditions.truncate(MAX_CONDITIONS);
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
-        host.health_report().send_replace(HealthReport { paths: paths.clone(), silent_upstream, conditions });
+        host.health_report().send_replace(HealthReport {
+            paths: paths.clone(),
+            silent_upstream,
+            conditions,
+            drops: drops.reported(),
+        });
         sleep_until(next).await;
+    }
+}
+
+async fn count_drops(host: &Host, assignment: &Assignment, drops: &mut Drops) {
+    drops.age();
+    for (id, _) in assignment.networks.iter().filter(|(_, network)| network.policy == PolicyMode::Enforce) {
+        match host.kernel().dropped(*id).await {
+            Ok(packets) => drops.note(assignment, *id, packets.iter().filter_map(|it| packet::opening(it)).collect()),
+            Err(error) => {
+                tracing::debug!(network = %id, error = shoal_common::chain(&error), "cannot read dropped packets")
+            }
+        }
     }
 }
 
@@ -142,6 +170,10 @@ async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<Workloa
             found.push(WorkloadCondition::of_container(id, Condition::warning(Code::OutOfMemory, &message)));
         }
         found.extend(paused(host, id));
+        if host.runtime().has_undelivered_logs(&containers::id(id), UNDELIVERED_SHOWN) {
+            let condition = Condition::warning(Code::LogsUndelivered, "its log receiver does not take its lines");
+            found.push(WorkloadCondition::of_container(id, condition));
+        }
         let ports = published(assignment, id);
         let has_started = shoal_rt::clock::now().since(shoal_common::Timestamp(started_at_ms)) >= START;
         let Some(ns) = (has_started && !ports.is_empty()).then(|| namespace(host, Some(id)).ok()).flatten() else {

@@ -1,7 +1,8 @@
 //! Builds and recognizes the packets of probes. Pure.
 
+use shoal_common::port::Protocol;
 use socket2::SockFilter;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// How many source ports one trace has. The first of them is a multiple of this number.
 const PORTS: u16 = 32;
@@ -51,6 +52,24 @@ pub(super) fn traced(packet: &[u8], first_port: u16, vxlan_port: u16) -> Option<
     let is_ours = |port: &u16| port & !(PORTS - 1) == first_port && [TCP, UDP].contains(&protocol);
     let port = [source, destination].into_iter().find(is_ours)?;
     Some(Traced { port, is_answer: port != source, is_encapsulated: false, to })
+}
+
+/// The ends of the connection that a packet opens. `None` for TCP without SYN, and for packets that have no ports.
+pub(crate) fn opening(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Protocol)> {
+    const SYN: u8 = 0x02;
+    const ACK: u8 = 0x10;
+    let (protocol, to, rest) = ip(packet)?;
+    let (from, is_later_fragment): (IpAddr, _) = match to {
+        IpAddr::V4(_) => ((*packet[12..].first_chunk::<4>()?).into(), packet[6] & 0x1f != 0 || packet[7] != 0),
+        IpAddr::V6(_) => ((*packet[8..].first_chunk::<16>()?).into(), false),
+    };
+    let protocol = match protocol {
+        TCP if rest.get(13)? & (SYN | ACK) == SYN => Protocol::Tcp,
+        UDP => Protocol::Udp,
+        _ => return None,
+    };
+    let [a, b, c, d] = *rest.first_chunk().filter(|_| !is_later_fragment)?;
+    Some(((from, u16::from_be_bytes([a, b])).into(), (to, u16::from_be_bytes([c, d])).into(), protocol))
 }
 
 /// Returns the protocol, the destination and the payload of an IP packet.

@@ -5,6 +5,7 @@ use shoal_kernel::NetNs;
 use shoal_proto::pb::{self, probe_result::Outcome};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
+    collections::BTreeSet,
     io::{self, Read as _},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
@@ -15,6 +16,7 @@ use tokio::{
 };
 
 use super::packet;
+use crate::health::BURST;
 
 /// How long to wait for a connection. It allows for one retransmission of the SYN, which TCP sends after a second.
 const TCP_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -22,6 +24,7 @@ const TCP_TIMEOUT: Duration = Duration::from_millis(1500);
 const UDP_TIMEOUT: Duration = Duration::from_millis(400);
 /// How long to wait for the first pings, and for the second attempt, which tries more sizes.
 const PING_TIMEOUT: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1000)];
+const BURST_TIMEOUT: Duration = Duration::from_millis(1500);
 const SMALL_BYTES: u16 = 84;
 /// The largest ping that is sent. The MTU of loopback is larger than an IP packet can be.
 const MAX_BYTES: u16 = 65_000;
@@ -80,42 +83,70 @@ impl Probe {
     }
 }
 
+/// Sends [`BURST`] small pings at once, and returns how many came back. Their sizes differ, to tell them apart.
+pub(crate) async fn burst(from: &NetNs, to: IpAddr) -> io::Result<u16> {
+    let (socket, id, mut answered) = (ping_socket(from, to).await?, rand::random(), BTreeSet::new());
+    for bytes in SMALL_BYTES..SMALL_BYTES + BURST {
+        socket.send(&packet::echo(to.is_ipv4(), id, bytes))?;
+    }
+    let is_last = |bytes| answered.insert(bytes) && answered.len() >= BURST.into();
+    read_answers(&socket, (to.is_ipv4(), id), BURST_TIMEOUT, is_last).await;
+    Ok(u16::try_from(answered.len()).unwrap_or(BURST))
+}
+
+async fn ping_socket(from: &NetNs, to: IpAddr) -> io::Result<Socket> {
+    let (at, icmp) = (SocketAddr::new(to, 0), if to.is_ipv4() { Protocol::ICMPV4 } else { Protocol::ICMPV6 });
+    let socket = from.socket(Domain::for_address(at), Type::RAW, Some(icmp)).await?;
+    socket.connect(&at.into()).map(|()| socket)
+}
+
+/// Passes the size of each answered ping to `is_last`, until that returns true or the time is up.
+async fn read_answers(
+    mut socket: &Socket,
+    (is_v4, id): (bool, u16),
+    wait: Duration,
+    mut is_last: impl FnMut(u16) -> bool,
+) {
+    let (end, mut pause, mut buffer) = (Instant::now() + wait, Duration::from_millis(1), [0; packet::CAPTURED_BYTES]);
+    loop {
+        // Read once more after the deadline, so that a busy daemon misses no answer.
+        let is_over = Instant::now() >= end;
+        for _ in 0..READS {
+            match socket.read(&mut buffer) {
+                Ok(length) if packet::echoed(is_v4, id, &buffer[..length]).is_some_and(&mut is_last) => return,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Ok(_) | Err(_) => {}
+            }
+        }
+        if is_over {
+            return;
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_millis(50));
+    }
+}
+
 /// Returns the MTU of the route, and the size of the largest ping that came back. If a router reports that the first
 /// attempt is too large, the kernel fragments the second one, so such a path counts as working.
 async fn sizes(from: &NetNs, to: IpAddr) -> io::Result<(u16, u16)> {
-    let (is_v4, id, at) = (to.is_ipv4(), rand::random(), SocketAddr::new(to, 0));
-    let icmp = if is_v4 { Protocol::ICMPV4 } else { Protocol::ICMPV6 };
-    let socket: Socket = from.socket(Domain::for_address(at), Type::RAW, Some(icmp)).await?;
-    socket.connect(&at.into())?;
+    let (is_v4, id, socket) = (to.is_ipv4(), rand::random(), ping_socket(from, to).await?);
     let mtu = if is_v4 { rustix::net::sockopt::ip_mtu(&socket) } else { rustix::net::sockopt::ipv6_mtu(&socket) }?;
     let mtu = u16::try_from(mtu).unwrap_or(u16::MAX).min(MAX_BYTES);
     let below = (0..=20).map(|step| mtu.saturating_sub(step * 10)).chain([1450, 1400, 1350, 1300, 1200, 1000, 576]);
     let ladder = below.filter(|bytes| (SMALL_BYTES..=mtu).contains(bytes)).chain([SMALL_BYTES]).collect();
-    let (mut largest, mut buffer) = (0, [0; packet::CAPTURED_BYTES]);
+    let mut largest = 0;
     for (sizes, wait) in [vec![mtu], ladder].into_iter().zip(PING_TIMEOUT) {
         for bytes in sizes {
             // A packet that cannot be sent counts as lost.
             let _ = socket.send(&packet::echo(is_v4, id, bytes));
         }
-        let (end, mut pause) = (Instant::now() + wait, Duration::from_millis(1));
-        loop {
-            // Read once more after the deadline, so that a busy daemon misses no answer.
-            let is_last = Instant::now() >= end;
-            for _ in 0..READS {
-                match (&socket).read(&mut buffer) {
-                    Ok(length) => largest = largest.max(packet::echoed(is_v4, id, &buffer[..length]).unwrap_or(0)),
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                    Err(_) => {}
-                }
-            }
-            if largest >= mtu {
-                return Ok((mtu, mtu));
-            }
-            if is_last {
-                break;
-            }
-            sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(50));
+        let is_last = |bytes| {
+            largest = largest.max(bytes);
+            largest >= mtu
+        };
+        read_answers(&socket, (is_v4, id), wait, is_last).await;
+        if largest >= mtu {
+            return Ok((mtu, mtu));
         }
     }
     Ok((mtu, largest))

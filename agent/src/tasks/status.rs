@@ -66,6 +66,11 @@ fn cause(exit: &Exit) -> String {
     how + &why
 }
 
+/// Whether a container that was asked to stop has ended by SIGINT, SIGQUIT or SIGTERM, which is no error.
+fn has_obeyed(exit: &Exit) -> bool {
+    [130, 131, 143].contains(&exit.code) && exit.reason.is_none() && !exit.oom
+}
+
 /// What this host knows about the container.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Observation<'a> {
@@ -86,7 +91,10 @@ pub(super) struct Observation<'a> {
 /// The status of a task. `known` is the state that the managers have on record.
 pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Observation<'_>) -> Option<Status<TaskState>> {
     match (desired, seen.container.map(|(state, _)| state)) {
-        (DesiredState::Shutdown, Some(ContainerState::Exited(exit))) => Status::ended(TaskState::Shutdown, exit),
+        (DesiredState::Shutdown, Some(ContainerState::Exited(exit))) => {
+            let ended = Status::ended(TaskState::Shutdown, exit)?;
+            Some(if has_obeyed(exit) { Status { message: String::new(), ..ended } } else { ended })
+        }
         (DesiredState::Shutdown, Some(ContainerState::Created | ContainerState::Running { .. })) => None,
         (DesiredState::Shutdown, None) => Status::plain(TaskState::Shutdown),
         (DesiredState::Running, Some(ContainerState::Exited(exit))) if exit.is_by_reboot() => {

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &str); 8] = [
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
     ),
     ("Image", "images pull load import save tag rmi image login logout registry"),
-    ("Diagnosis", "doctor trace ui explain support"),
+    ("Diagnosis", "status doctor trace ui explain support"),
     ("Access", "context user token audit ca"),
     ("Host", "daemon system version dial-stdio"),
     ("Other", "lab completion"),
@@ -22,6 +22,7 @@ Start here:
   shoal lab up                            a cluster on this machine, to try Shoal
   shoal cluster create NAME ssh://HOST…   a cluster of real hosts
   shoal up                                run the Compose file of this directory on it
+  shoal status                            the cluster in one screen
   shoal doctor                            what is wrong, and what to do
   shoal help COMMAND                      more about a command";
 

@@ -92,6 +92,8 @@ pub(crate) enum Command {
     Ca(user::Ca),
     /// Send a real packet or request, and name the first hop that it does not pass
     Trace(diagnosis::Trace),
+    /// Show the cluster in one screen: findings, hosts, stacks, routes and snapshots
+    Status(diagnosis::Status),
     /// Check all hosts for current and imminent faults, and show remedies
     Doctor(diagnosis::Doctor),
     /// Explain a code of 'doctor' or 'trace'

@@ -1,13 +1,17 @@
 //! The commands `doctor` and `explain`.
 
-use shoal_client::Client;
-use shoal_common::finding::{Code, Severity};
+use shoal_client::{
+    Client,
+    findings::{add_output, by_cause},
+};
+use shoal_common::finding::Code;
 use shoal_flags::args::diagnosis::{Doctor, Explain};
 use shoal_proto::pb;
 use std::process::ExitCode;
 
 use super::show;
 use crate::{
+    connection::Connection,
     failure::{Exit, Failure},
     out,
 };
@@ -15,7 +19,37 @@ use crate::{
 /// How many hosts a note names.
 const MAX_NAMED: usize = 5;
 
-pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure> {
+pub(super) async fn run(daemon: &Connection, a: &Doctor) -> Result<ExitCode, Failure> {
+    let findings = match daemon.client_for_diagnosis().await? {
+        Ok(client) => find(&client, a).await?,
+        Err(why) => {
+            let only = pb::Finding::new(
+                Code::NoQuorum.as_str(),
+                "",
+                "",
+                format!("{why}. 'shoal doctor' on a manager knows more"),
+            );
+            vec![pb::Finding { command: String::new(), ..only }]
+        }
+    };
+    report(&findings, a)
+}
+
+/// Examines the cluster of this client, which need not be that of the context.
+pub(super) async fn run_with(client: &Client, a: &Doctor) -> Result<ExitCode, Failure> {
+    report(&find(client, a).await?, a)
+}
+
+fn report(findings: &[pb::Finding], a: &Doctor) -> Result<ExitCode, Failure> {
+    show::rows(a.format.as_ref(), "CODE", findings, || print(findings))?;
+    Ok(match findings.iter().map(pb::Finding::is_error).max() {
+        None => ExitCode::SUCCESS,
+        Some(false) => ExitCode::from(Exit::Warnings as u8),
+        Some(true) => ExitCode::from(Exit::Broken as u8),
+    })
+}
+
+async fn find(client: &Client, a: &Doctor) -> Result<Vec<pb::Finding>, Failure> {
     let pb::ListFindingsReply { mut findings, mut unexamined } = examine(client).await?;
     if let Some(node) = &a.node {
         // A misspelt host must not look healthy.
@@ -32,12 +66,8 @@ pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure
             unexamined.len()
         ));
     }
-    show::rows(a.format.as_ref(), "CODE", &findings, || print(&findings))?;
-    Ok(match findings.iter().map(|finding| finding.severity == Severity::Error.as_str()).max() {
-        None => ExitCode::SUCCESS,
-        Some(false) => ExitCode::from(Exit::Warnings as u8),
-        Some(true) => ExitCode::from(Exit::Broken as u8),
-    })
+    add_output(client, &mut findings).await;
+    Ok(findings)
 }
 
 /// Asks the managers for their findings. On a worker, it returns the conditions of that host instead.
@@ -76,16 +106,39 @@ fn print(findings: &[pb::Finding]) -> Result<(), Failure> {
     };
     row(["SEVERITY", "CODE", "HOST", "OBJECT"])?;
     // Findings are sorted by code, so neighbours often share their remedy.
-    for alike in findings.chunk_by(|a, b| a.remedy == b.remedy) {
-        for finding in alike {
+    let causes = by_cause(findings);
+    for alike in
+        causes.chunk_by(|(a, effects), (b, _)| (&a.remedy, &a.command) == (&b.remedy, &b.command) && effects.is_empty())
+    {
+        for (finding, _) in alike {
             row([&finding.severity, &finding.code, &finding.host, &finding.object].map(String::as_str))?;
-            out::wrapped("    ", &finding.message)?;
+            print_message("    ", finding)?;
         }
-        if !alike[0].remedy.is_empty() {
-            out::wrapped("    Remedy: ", &alike[0].remedy)?;
+        let Some((cause, effects)) = alike.last() else { continue };
+        print_remedy("    ", cause)?;
+        for effect in effects {
+            out::row(format!("    Effect: {}", effect.id))?;
+            print_message("        ", effect)?;
+            // Any other effect ends with its cause. Data may need another way back.
+            if effect.is(Code::DataUnavailable) {
+                out::wrapped("        Remedy: ", &effect.remedy)?;
+            }
         }
     }
     Ok(())
+}
+
+fn print_message(indent: &str, finding: &pb::Finding) -> Result<(), Failure> {
+    out::wrapped(indent, &finding.message)?;
+    finding.output.iter().try_for_each(|line| out::row(format!("{indent}| {line}")))
+}
+
+/// The command has a line of its own, whatever its length, so that it can be pasted.
+fn print_remedy(indent: &str, finding: &pb::Finding) -> Result<(), Failure> {
+    if !finding.remedy.is_empty() && finding.remedy != finding.command {
+        out::wrapped(&format!("{indent}Remedy: "), &finding.remedy)?;
+    }
+    if finding.command.is_empty() { Ok(()) } else { out::row(format!("{indent}Run:    {}", finding.command)) }
 }
 
 pub(super) fn explain(a: &Explain) -> Result<(), Failure> {
@@ -95,6 +148,20 @@ pub(super) fn explain(a: &Explain) -> Result<(), Failure> {
     out::row(format!("{code} ({})", code.severity().as_str()))?;
     out::wrapped("  ", code.meaning())?;
     out::wrapped("  Remedy: ", code.remedy())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser as _;
+
+    #[test]
+    fn every_command_of_a_remedy_is_one_that_shoal_takes() {
+        let commands = Code::ALL.iter().filter_map(|code| code.command_for("w1", "db"));
+        for command in commands.filter(|command| command.starts_with("shoal ")) {
+            crate::args::Cli::try_parse_from(command.split(' ')).unwrap_or_else(|error| panic!("{command}: {error}"));
+        }
+    }
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ mod service;
 pub(crate) mod show;
 mod snapshot;
 mod stack;
+mod status;
 mod support;
 mod swarm;
 mod tasks;
@@ -87,10 +88,11 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Audit(a) => audit::run(&client().await?, &a).await,
         Command::Ca(verb) => ca::run(&client().await?, &verb).await,
         Command::Trace(a) => return trace::run(&client().await?, &a).await,
-        Command::Doctor(a) => return doctor::run(&client().await?, &a).await,
+        Command::Doctor(a) => return doctor::run(daemon, &a).await,
         Command::Explain(a) => doctor::explain(&a),
-        Command::Support(a) => support::run(&client().await?, &a).await,
-        Command::Ui(a) => crate::ui::serve(client().await?, &a).await,
+        Command::Support(a) => support::run(&daemon.client_for_diagnosis().await??, &a).await,
+        Command::Ui(a) => crate::ui::serve(daemon.client_for_diagnosis().await??, &a).await,
+        Command::Status(a) => status::run(&daemon.client_for_diagnosis().await??, &a).await,
         Command::Address(verb) => address::run(&client().await?, &verb).await,
         Command::Snapshot(verb) => snapshot::run(&client().await?, &verb).await,
         Command::Route(verb) => route::run(&client().await?, &verb).await,

@@ -17,6 +17,7 @@ struct Suggestion {
     policy: String,
     watched_seconds: u64,
     incomplete: bool,
+    unseen: Vec<String>,
     services: Vec<Rules>,
 }
 
@@ -41,6 +42,7 @@ pub(super) async fn run(client: &Client, verb: &Policy) -> Result<(), Failure> {
         policy: reply.policy,
         watched_seconds: reply.watched_ms / 1000,
         incomplete: reply.is_incomplete,
+        unseen: reply.unseen,
         services: reply.services.into_iter().map(rules).collect::<Result<_, _>>()?,
     };
     show::one(a.format.format.as_ref(), &suggestion, || suggestion.lines().iter().try_for_each(out::line))
@@ -76,6 +78,12 @@ impl Suggestion {
             lines.push(
                 "# Some connections are left out: they exceed a limit, or come from stacks that you do not see.".into(),
             );
+        }
+        if !self.unseen.is_empty() {
+            lines.push(format!(
+                "# Never seen, so these may lack rules; run them before you enforce: {}",
+                self.unseen.join(", ")
+            ));
         }
         let lacking = || self.services.iter().filter(|rules| !rules.missing.is_empty());
         if lacking().next().is_none() {

@@ -28,7 +28,7 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<ExitCode, 
     if daemon.choice().ok() != Some(Choice::Context(a.name.clone())) {
         out::note("warning: SHOAL_HOST and SHOAL_CONTEXT override the current context: unset them");
     }
-    let verdict = doctor::run(&client, &Doctor { node: None, format: None }).await?;
+    let verdict = doctor::run_with(&client, &Doctor { node: None, format: None }).await?;
     out::line(format!("Cluster {} is the current context. Run 'shoal up' beside a Compose file.", a.name))?;
     // Warnings must not stop a script that goes on to deploy.
     Ok(if verdict == ExitCode::from(Exit::Broken as u8) { verdict } else { ExitCode::SUCCESS })
@@ -41,7 +41,7 @@ pub(super) async fn add(client: &Client, a: &Add) -> Result<(), Failure> {
     client.control().get_join_token(request).await?;
     servers::add(client, examine(&a.servers).await?, a.role, ATTENDED).await?;
     warn_of_two_managers(client).await;
-    doctor::run(client, &Doctor { node: None, format: None }).await.map(drop)
+    doctor::run_with(client, &Doctor { node: None, format: None }).await.map(drop)
 }
 
 async fn examine(a: &Servers) -> Result<Vec<Server>, Failure> {

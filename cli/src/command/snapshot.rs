@@ -92,7 +92,14 @@ async fn restore(client: &Client, a: &Restore) -> Result<(), Failure> {
         let (time, age) = (rfc3339(*time_ms), age(*time_ms));
         out::line(format!("{slot} has snapshot {id} of {time} ({age} old), on {}.", done.host))?;
     }
-    let (host, old) = (&done.old_host, done.replaced.join(" "));
-    out::line(format!("If {host} still has the old data, it keeps it as {old}, until 'shoal volume rm'."))?;
+    let others = done.restarted.iter().filter(|slot| done.snapshots.iter().all(|it| it.slot != **slot));
+    others
+        .map(|slot| format!("{slot} has the same volumes, so it restarts with this data too."))
+        .try_for_each(out::line)?;
+    let (host, old) = (&done.old_host, done.replaced.join(" and "));
+    out::line(match *host == done.host {
+        true => format!("{host} keeps the old data as {old}, until 'shoal volume rm'."),
+        false => format!("If {host} still has the old data, it keeps it as {old}, until 'shoal volume rm'."),
+    })?;
     Ok(recovery::of_slots(client, &done.restarted, |why| out::note(why)).await??)
 }

@@ -2,8 +2,11 @@
 //! the cluster.
 //!
 //! Other users of the machine, and any website, can send requests to that port. So each path begins with a random
-//! token. And the header `Host` must name the loopback address, which prevents DNS rebinding.
+//! token. And the header `Host` must name the loopback address, which prevents DNS rebinding. A change also needs
+//! `--write`, and must come from the page itself.
 
+mod actions;
+mod service;
 mod streams;
 
 use axum::{
@@ -21,6 +24,7 @@ use shoal_proto::pb;
 use std::{convert::Infallible, net::Ipv4Addr, sync::Arc};
 use tokio::{net::TcpListener, sync::Semaphore};
 
+use self::actions::Action;
 use crate::{
     failure::{Exit, Failure},
     out,
@@ -39,15 +43,18 @@ const HEADERS: [(header::HeaderName, &str); 4] = [
         header::CONTENT_SECURITY_POLICY,
         "default-src 'self'; img-src 'self' data:; base-uri 'none'; frame-ancestors 'none'",
     ),
-    (header::REFERRER_POLICY, "no-referrer"),
+    // With `no-referrer`, a browser may also hide the origin of the page's own requests.
+    (header::REFERRER_POLICY, "same-origin"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::CACHE_CONTROL, "no-store"),
 ];
+const CHANGE: &str = "api/change";
 const CONNECTIONS: usize = 64;
 
 struct Server {
     client: Client,
     token: String,
+    may_write: bool,
 }
 
 /// Serves the page until the user presses Ctrl-C.
@@ -58,9 +65,10 @@ pub(crate) async fn serve(client: Client, a: &Ui) -> Result<(), Failure> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
     let listener =
         listener.map_err(|e| Failure::new(Exit::Conflict, format!("cannot listen at 127.0.0.1:{port}: {e}")))?;
-    let server = Arc::new(Server { client, token: format!("{:032x}", rand::random::<u128>()) });
+    let server = Arc::new(Server { client, token: format!("{:032x}", rand::random::<u128>()), may_write: a.write });
     out::line(format!("http://{}/{}/", listener.local_addr()?, server.token))?;
-    out::note("Open this link. Whoever has it sees what you see, until you press ctrl-C.");
+    let changes = if a.write { " and can change services and hosts in your name," } else { "" };
+    out::note(format!("Open this link. Whoever has it sees what you see,{changes} until you press ctrl-C."));
     tokio::select! {
         failed = accept(listener, server) => Ok(failed?),
         signal = tokio::signal::ctrl_c() => Ok(signal?),
@@ -89,6 +97,9 @@ impl Server {
         let host = request.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let mut response = match admitted(host, request.uri.path(), &self.token) {
             None => refusal(StatusCode::FORBIDDEN, "open the link that 'shoal ui' has printed"),
+            Some(path) if is_foreign(host, path, request.headers.get(header::ORIGIN)) => {
+                refusal(StatusCode::FORBIDDEN, "only the page of 'shoal ui' itself may send this request")
+            }
             Some(path) => {
                 let answer = self.route(&request.method, path, request.uri.query().unwrap_or_default()).await;
                 answer.unwrap_or_else(|failure| refusal(status(failure.exit), &failure.message))
@@ -105,14 +116,27 @@ impl Server {
         let text = |key| value(key).unwrap_or_default();
         let client = self.client.clone();
         Ok(match (method.as_str(), path) {
-            ("GET", "api/live") => streams::live(client),
+            ("GET", "api/live") => streams::live(client, self.may_write),
             ("GET", "api/logs") => match value("container") {
                 Some(container) => streams::container_logs(client, container, text("node")),
                 None => streams::service_logs(client, text("service")),
             },
             ("GET", "api/tasks") => {
-                let request = pb::GetOverviewRequest { service: text("service"), node: text("node") };
+                let request = pb::GetOverviewRequest { service: text("service"), node: text("node"), is_brief: false };
                 json(StatusCode::OK, &client.diagnosis().get_overview(request).await?.into_inner().tasks)
+            }
+            ("GET", "api/usage") => {
+                let request = pb::GetUsageRequest { service: text("service"), node: text("node") };
+                json(StatusCode::OK, &client.diagnosis().get_usage(request).await?.into_inner())
+            }
+            ("GET", "api/service") => json(StatusCode::OK, &service::details(&client, &text("service")).await?),
+            ("GET", "api/plan") => json(
+                StatusCode::OK,
+                &Action::parse(&text("action"), &text("replicas"))?.plan(&client, &text("target")).await?,
+            ),
+            ("POST", CHANGE) if self.may_write => {
+                let action = Action::parse(&text("action"), &text("replicas"))?;
+                json(StatusCode::OK, &action.run(&client, &text("target"), &text("version")).await?)
             }
             ("POST", "api/trace") => {
                 let request = pb::TraceRequest { from: text("from"), to: text("to") };
@@ -121,7 +145,7 @@ impl Server {
             ("GET", path) => file(if path.is_empty() { "index.html" } else { path }),
             _ => refusal(
                 StatusCode::METHOD_NOT_ALLOWED,
-                "this web page is read-only: make changes with the command 'shoal'",
+                "this web page is read-only: make changes with the command 'shoal', or start 'shoal ui --write'",
             ),
         })
     }
@@ -135,6 +159,11 @@ fn admitted<'a>(host: &str, path: &'a str, token: &str) -> Option<&'a str> {
     // Digests are compared, so that the time of the comparison reveals nothing about the token.
     let has_token = Sha256::digest(given) == Sha256::digest(token);
     (has_token && ["127.0.0.1", "localhost"].contains(&name) && port.parse::<u16>().is_ok()).then_some(rest)
+}
+
+/// Whether another page has sent a request. A browser names the origin of each POST, so a change without one is refused too.
+fn is_foreign(host: &str, path: &str, origin: Option<&HeaderValue>) -> bool {
+    origin.map_or(path == CHANGE, |origin| *origin != format!("http://{host}"))
 }
 
 fn file(name: &str) -> Response {
@@ -166,6 +195,17 @@ fn json(status: StatusCode, value: &impl Serialize) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_must_come_from_the_page_itself() {
+        let from = |path, origin: Option<&str>| {
+            is_foreign("127.0.0.1:4000", path, origin.map(|it| it.parse().unwrap()).as_ref())
+        };
+        assert!(!from(CHANGE, Some("http://127.0.0.1:4000")) && !from("api/live", None));
+        for origin in [None, Some("null"), Some("http://127.0.0.1:4001"), Some("https://site.example")] {
+            assert!(from(CHANGE, origin), "{origin:?}");
+        }
+    }
 
     #[test]
     fn a_request_needs_the_token_and_a_name_of_loopback() {

@@ -8,7 +8,7 @@ use axum::{
 use futures::{FutureExt as _, StreamExt as _, stream};
 use serde::Serialize;
 use serde_json::json;
-use shoal_client::{Client, events};
+use shoal_client::{Client, events, findings};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{convert::Infallible, pin::pin, time::Duration};
@@ -68,8 +68,9 @@ fn respond<F: Future<Output = ()> + Send + 'static>(work: impl FnOnce(Browser) -
     ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(messages.map(Ok::<_, Infallible>))).into_response()
 }
 
-pub(super) fn live(client: Client) -> Response {
+pub(super) fn live(client: Client, may_write: bool) -> Response {
     respond(|browser| async move {
+        browser.send("settings", &json!({ "MayWrite": may_write })).await;
         let changed = Notify::new();
         tokio::join!(overviews(&client, &browser, &changed), follow_events(&client, &browser, &changed));
     })
@@ -79,7 +80,10 @@ async fn overviews(client: &Client, browser: &Browser, changed: &Notify) {
     loop {
         let begun = Instant::now();
         match client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await {
-            Ok(overview) => browser.send("overview", overview.get_ref()).await,
+            Ok(mut overview) => {
+                findings::add_output(client, &mut overview.get_mut().findings).await;
+                browser.send("overview", overview.get_ref()).await;
+            }
             Err(status) => browser.trouble(status).await,
         }
         sleep(begun.elapsed().clamp(PAUSE, REFRESH)).await;

@@ -45,10 +45,21 @@ pub enum Error {
     /// A manager has refused the key. No other endpoint is tried, because all managers would refuse it.
     #[error("{0}")]
     Refused(String),
+    #[error(
+        "no manager can check your key, so they have probably no quorum; running: {}; not answering: {}",
+        listed(refusing),
+        listed(silent)
+    )]
+    NoQuorum { refusing: Vec<Endpoint>, silent: Vec<Endpoint> },
     #[error("an invitation needs an endpoint tls://HOST")]
     NoTls,
     #[error(transparent)]
     Store(#[from] store::Error),
+}
+
+fn listed(endpoints: &[Endpoint]) -> String {
+    let names = Vec::from_iter(endpoints.iter().map(ToString::to_string));
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 impl Error {
@@ -93,6 +104,49 @@ impl Context {
             }
         }
         dial(last).await
+    }
+
+    /// Like [`Self::dial`], but if no manager has a quorum, it returns one without. A user's key is checked by a quorum,
+    /// so an endpoint with TLS then gives only [`Error::NoQuorum`].
+    pub async fn dial_for_diagnosis(&self, attendance: Attendance, key: &Key) -> Result<Client, Error> {
+        let (mut without_quorum, mut refusing, mut failures) = (None, Vec::new(), Vec::new());
+        for endpoint in &self.endpoints {
+            match self.examine(endpoint, attendance, key).await {
+                Ok((client, true)) => return Ok(client),
+                Ok((client, false)) => drop(without_quorum.get_or_insert(client)),
+                Err(refused @ Error::Refused(_)) => return Err(refused),
+                Err(Error::NoManager(endpoint @ Endpoint::Tls(_), _)) => refusing.push(endpoint),
+                Err(why) => failures.push((endpoint.clone(), why)),
+            }
+        }
+        match (without_quorum, refusing.is_empty()) {
+            (Some(client), _) => Ok(client),
+            (None, false) => {
+                Err(Error::NoQuorum { refusing, silent: failures.into_iter().map(|(at, _)| at).collect() })
+            }
+            (None, true) => {
+                let (_, last) = failures.pop().ok_or(Error::Count)?;
+                failures.iter().for_each(|(_, why)| attendance.note(&format!("warning: {why}")));
+                Err(last)
+            }
+        }
+    }
+
+    /// Connects to a manager of the cluster, and tells whether it has a quorum.
+    async fn examine(&self, endpoint: &Endpoint, attendance: Attendance, key: &Key) -> Result<(Client, bool), Error> {
+        if matches!(endpoint, Endpoint::Tls(_)) {
+            return Ok((manager(endpoint, Some(&self.cluster), attendance, key).await?.0, true));
+        }
+        let (client, request) =
+            (endpoint.dial(attendance, None).await?, pb::GetOverviewRequest { is_brief: true, ..Default::default() });
+        let answer = timeout(ANSWER_TIMEOUT, client.diagnosis().get_overview(request)).await;
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out")));
+        let pb::Overview { cluster: found, has_quorum, .. } =
+            answer.map_err(|it| Error::answered(endpoint, &it))?.into_inner();
+        if found != self.cluster {
+            return Err(Error::OtherCluster { endpoint: endpoint.clone(), found, wanted: self.cluster.clone() });
+        }
+        Ok((client, has_quorum))
     }
 }
 

@@ -8,6 +8,7 @@ pub mod drain;
 pub mod endpoint;
 pub mod engine;
 pub mod events;
+pub mod findings;
 pub mod images;
 pub mod logins;
 pub mod networks;

@@ -6,9 +6,9 @@ use shoal_common::{
     container::{Phase, Wanted},
     finding::Code,
     health::Health,
-    node::{Availability, Liveness},
+    node::{Liveness, Role},
     policy::PolicyMode,
-    service::UpdateState,
+    service::{Amount, UpdateState},
     task::SIDECARS_RUN_AGAIN,
 };
 use shoal_proto::pb;
@@ -17,10 +17,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 pub use crate::slots::failing_slots;
 use crate::{
-    ClusterSnapshot, floating, names,
-    policy::warnings::unmatched,
+    ClusterSnapshot, causes, floating, names, paths,
+    policy::{drops, warnings::unmatched},
     routes,
     show::host_name,
+    silence,
     slots::{self, CRASH_LOOP_FAILURES, STEADY},
 };
 
@@ -49,8 +50,10 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     found.uploads();
     found.all.extend(routes::findings(&it.state, rights, it.now));
     found.all.extend(crate::snapshots::findings(&it.state, rights, it.now));
+    found.all.extend(drops::findings(it, rights));
     let order = |it: &pb::Finding| (it.severity.clone(), it.code.clone(), it.host.clone(), it.object.clone());
     found.all.sort_by_cached_key(order);
+    causes::link(it, &mut found.all);
     found.all
 }
 
@@ -88,6 +91,18 @@ fn with_hostnames(state: &State, message: &str, nodes: impl Iterator<Item = Node
     nodes.fold(format!("{message} "), rename).trim_end().to_owned()
 }
 
+/// The command that doubles the limit which a task has reached.
+fn higher_limit(code: Code, task: &Task) -> Option<String> {
+    let Amount { nano_cpus, memory_bytes } = task.spec.resources.limits;
+    let flag = match [Code::MemoryNearLimit, Code::OutOfMemory].contains(&code) {
+        true => (memory_bytes > 0).then(|| format!("--limit-memory {}m", memory_bytes.div_ceil(1 << 20) * 2)),
+        false => {
+            (code == Code::CpuThrottled && nano_cpus > 0).then(|| format!("--limit-cpu {}", nano_cpus as f64 / 5e8))
+        }
+    };
+    Some(format!("shoal service update {} {}", flag?, task.service_name))
+}
+
 struct Findings<'a> {
     it: &'a ClusterSnapshot,
     rights: Rights<'a>,
@@ -98,6 +113,13 @@ struct Findings<'a> {
 impl Findings<'_> {
     fn add(&mut self, code: Code, node: Option<NodeId>, object: &str, message: String) {
         self.all.push(pb::Finding::new(code.as_str(), &host_name(&self.it.state, node), object, message));
+    }
+
+    /// Changes the finding that was added last.
+    fn amend(&mut self, change: impl FnOnce(&mut pb::Finding)) {
+        if let Some(last) = self.all.last_mut() {
+            change(last);
+        }
     }
 
     fn managers(&mut self) {
@@ -127,6 +149,19 @@ impl Findings<'_> {
         };
         for (node, why) in missing {
             self.add(Code::ManagerMissing, Some(*node), "", format!("{why}{margin}"));
+        }
+        if all.is_multiple_of(2) && all > 0 {
+            let failures = ["no failure".to_owned(), "1 failure".to_owned()].into_iter().nth(all / 2 - 1);
+            let failures = failures.unwrap_or_else(|| format!("{} failures", all / 2 - 1));
+            self.add(
+                Code::EvenManagers,
+                None,
+                "",
+                format!("its {all} managers survive {failures}, just like {}", all - 1),
+            );
+            let is_fit = |node: &&Node| node.role == Role::Worker && node.is_schedulable();
+            let worker = state.nodes.values().find(is_fit).map(|node| node.id.to_string());
+            self.amend(|it| it.command = worker.map(|id| format!("shoal node promote {id}")).unwrap_or_default());
         }
         if self.it.is_log_full {
             self.add(Code::DiskLow, Some(self.it.here), "", "the disk of the managers' log is full".to_owned());
@@ -171,12 +206,8 @@ impl Findings<'_> {
 
     fn host(&mut self, node: &Node) {
         let (state, here) = (&self.it.state, Some(node.id));
+        self.all.extend(silence::findings(self.it, node));
         if node.liveness == Liveness::Down {
-            // A host that was drained or has left is expected to be down.
-            if !node.left && node.availability != Availability::Drain {
-                let since = if node.restarts.is_some() { " since its daemon has announced a restart" } else { "" };
-                self.add(Code::HostDown, here, "", format!("it sends no heartbeats{since}"));
-            }
             return;
         }
         if let Err(why) = state.admits(&node.description) {
@@ -185,6 +216,7 @@ impl Findings<'_> {
         node.description.conditions.iter().for_each(|condition| self.host_condition(node.id, condition));
         if let Some(report) = self.it.health_report(node.id) {
             self.figures(node, report);
+            self.all.extend(paths::lossy(self.it, node.id));
             report.symptoms.iter().for_each(|condition| self.workload_condition(node.id, condition));
         }
     }
@@ -249,6 +281,9 @@ impl Findings<'_> {
         };
         if let Some(object) = object {
             self.add(code, Some(node), &object, condition.message.clone());
+            if let Some(command) = task().filter(|task| task.id == id).and_then(|task| higher_limit(code, task)) {
+                self.amend(|it| it.command = command);
+            }
         }
     }
 
@@ -340,6 +375,8 @@ impl Findings<'_> {
                     name,
                     format!("it was restarted {} times", status.restarts),
                 );
+                let id = container.id.to_string();
+                self.amend(|it| (it.command, it.workload) = (format!("shoal logs --tail 50 {id}"), id));
             }
         }
     }

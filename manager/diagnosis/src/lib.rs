@@ -11,20 +11,24 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod causes;
 pub mod findings;
 #[cfg(test)]
 mod fixture;
 pub mod floating;
 pub mod names;
 pub mod overview;
+mod paths;
 pub mod policy;
 pub mod routes;
 mod show;
+mod silence;
 mod slots;
 mod snapshot;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;
 pub mod trace;
+pub mod usage;
 
-pub use snapshot::ClusterSnapshot;
+pub use snapshot::{Answer, ClusterSnapshot};

@@ -16,7 +16,7 @@ use crate::{
     ClusterSnapshot,
     findings::findings,
     floating,
-    policy::Learned,
+    policy::{Learned, drops},
     show::{count, host_name, network_names},
 };
 
@@ -105,6 +105,8 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
         from: node.description.hostname.clone(),
         to: host_name(state, Some(NodeId(path.peer))),
         code: path.code.clone(),
+        loss_permille: path.loss_permille,
+        delay_micros: path.delay_micros,
     });
     let stacks =
         state.stacks.iter().flat_map(|(name, stack)| stack.services.iter().map(move |id| (*id, name.as_str())));
@@ -116,20 +118,32 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
         state.containers.values().filter(|it| it.wanted == Wanted::Running && sees(rights, it)).collect();
     let all_tasks = tasks.len() + containers.len();
     let rows = tasks.into_iter().map(|it| task(state, it)).chain(containers.into_iter().map(|it| container(state, it)));
+    let mut dropped = drops::by_network(it, rights);
+    let network = |(it, tally): (&Network, Tally)| {
+        let dropped = dropped.remove(&it.id).into_iter().flatten().take(MAX_FAULTS).map(|it| it.connections).collect();
+        pb::NetworkSummary { dropped, ..network(state, rights, it, tally) }
+    };
     pb::Overview {
-        cluster: state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default(),
-        index: state.applied.0,
-        time_ms: it.now.0,
-        has_quorum: it.has_quorum,
         hosts,
         paths: paths.collect(),
-        networks: networks.into_values().map(|(it, tally)| network(state, rights, it, tally)).collect(),
+        networks: networks.into_values().map(network).collect(),
         addresses: floating::addresses(state, rights),
         routes: crate::routes::summaries(state, rights),
         snapshots: crate::snapshots::summaries(state, rights),
         tasks: if all_tasks <= MAX_ROWS { rows.collect() } else { Vec::new() },
         all_tasks: count(all_tasks),
         services: services.iter().map(|it| service(state, it, stacks.get(&it.id).unwrap_or(&""))).collect(),
+        ..brief(it)
+    }
+}
+
+/// Only says which cluster this is, and how current the answer.
+pub fn brief(it: &ClusterSnapshot) -> pb::Overview {
+    pb::Overview {
+        cluster: it.state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default(),
+        index: it.state.applied.0,
+        time_ms: it.now.0,
+        has_quorum: it.has_quorum,
         ..Default::default()
     }
 }
@@ -148,6 +162,7 @@ fn host(it: &ClusterSnapshot, node: &Node, [paths_passed, paths_failed]: Tally) 
         state: lower(node.liveness),
         availability: lower(node.availability),
         tasks: count(it.state.tasks_of_node(node.id).filter(|task| !task.status.state.is_terminal()).count()),
+        load: it.health_report(node.id).and_then(|report| report.load),
         paths_passed,
         paths_failed,
     }
@@ -178,6 +193,7 @@ fn network(
         free_addresses: free.min(MAX_ADDRESSES),
         policy: network.vni.map(|_| state.policy_of(network.id).to_string()).unwrap_or_default(),
         missing: Learned::on(state, rights, network).missing().take(MAX_FAULTS).map(missing_rule).collect(),
+        dropped: Vec::new(),
         paths_passed,
         paths_failed,
     }

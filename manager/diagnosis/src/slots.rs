@@ -31,12 +31,13 @@ struct Fault {
     code: Code,
     host: String,
     message: String,
+    task: Option<TaskId>,
 }
 
 impl Fault {
     fn of(code: Code, task: &Task, state: &State, what: &str) -> Self {
         let message = format!("{} {}", task.name(), what.trim_end_matches([':', ' ']));
-        Self { code, host: host_name(state, task.node), message }
+        Self { code, host: host_name(state, task.node), message, task: Some(task.id) }
     }
 }
 
@@ -54,13 +55,22 @@ pub(crate) fn findings(state: &State, service: &Service, now: Timestamp, are_mos
         alike.remove(&Code::TaskBlocked);
     }
     let finding = |faults: &Vec<Fault>| {
-        let (Fault { code, host, message }, others) = faults.split_first()?;
+        let (Fault { code, host, message, task }, others) = faults.split_first()?;
         let others = match others.len() {
             0 => String::new(),
             1 => " (and 1 more slot)".to_owned(),
             more => format!(" (and {more} more slots)"),
         };
-        Some(pb::Finding::new(code.as_str(), host, service.spec.name.as_str(), format!("{message}{others}")))
+        let workload = task.filter(|_| [Code::CrashLoop, Code::TaskGivenUp].contains(code));
+        let finding = pb::Finding::new(code.as_str(), host, service.spec.name.as_str(), format!("{message}{others}"));
+        let slot = task.and_then(|id| state.tasks.get(&id)).map(|task| task.slot_name());
+        let remedy = match slot.filter(|slot| *code == Code::DataUnavailable && state.may_have_snapshots(slot)) {
+            Some(slot) => {
+                format!("make {host} and its data available again. If it is lost: shoal snapshot restore {slot}")
+            }
+            None => finding.remedy.clone(),
+        };
+        Some(pb::Finding { remedy, workload: workload.map(|id| id.to_string()).unwrap_or_default(), ..finding })
     };
     alike.values().filter_map(finding).collect()
 }
@@ -151,7 +161,7 @@ fn without_data(state: &State, service: &Service, task: &Task) -> Option<Fault> 
     let mut resting = state.data_of(task.slot_name(), spec).filter(|data| data.lease.is_none());
     let (data, why) = resting.find_map(|data| Some((data, obstacle(data)?)))?;
     let message = format!("{} needs {} on {}, which {why}", task.name(), data.storage.described(), data.host);
-    Some(Fault { code: Code::DataUnavailable, host: data.host.clone(), message })
+    Some(Fault { code: Code::DataUnavailable, host: data.host.clone(), message, task: Some(task.id) })
 }
 
 /// The fault of a single writer that has no lease, although the next task of its slot would get one.
@@ -175,7 +185,7 @@ fn on_one_host(state: &State, service: &Service) -> Option<Fault> {
     }
     let (host, other) = (state.hostname(node), state.hostname(uneven::steps(service, state).first()?.to));
     let message = format!("all {replicas} replicas run on {host}, although {other} would take one");
-    Some(Fault { code: Code::OnOneHost, host, message })
+    Some(Fault { code: Code::OnOneHost, host, message, task: None })
 }
 
 /// Returns the last failed task of each failing slot, and whether that slot is in a crash loop.

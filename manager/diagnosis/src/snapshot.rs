@@ -8,6 +8,19 @@ use std::{
     sync::Arc,
 };
 
+/// What a host that sends no heartbeats answers at the port of its daemon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    /// Neither the port nor a ping gets an answer.
+    Nothing,
+    /// Only a ping, or another port, gets an answer.
+    OnlyElsewhere,
+    Refusal,
+    /// The kernel accepts the connection, and no daemon shows the host's certificate.
+    NoHandshake,
+    Handshake,
+}
+
 /// All that one manager can learn about its cluster at one moment, with or without a quorum. It has nothing to do with
 /// Raft's snapshots.
 #[derive(Debug)]
@@ -22,6 +35,8 @@ pub struct ClusterSnapshot {
     /// The managers that take no part in Raft, each with the reason.
     pub missing: BTreeMap<NodeId, String>,
     pub health_reports: BTreeMap<NodeId, pb::HeardCheckup>,
+    /// How the silent hosts have answered when this manager probed them.
+    pub silent: BTreeMap<NodeId, Answer>,
     /// Whether the disk with this manager's log is full.
     pub is_log_full: bool,
 }

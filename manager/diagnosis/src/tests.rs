@@ -33,6 +33,7 @@ fn snapshot(state: State, report: pb::Checkup) -> ClusterSnapshot {
         missing: Default::default(),
         health_reports: [(NodeId(2), heard)].into(),
         is_log_full: false,
+        silent: Default::default(),
     }
 }
 
@@ -76,7 +77,8 @@ fn a_broken_path_names_its_peer_and_is_no_finding_while_that_peer_is_down() {
         w2.description.conditions = vec![Condition::warning(Code::PathBroken, "nothing from node-1 (a), node-12 (b)")];
         state.nodes.insert(m1.id, m1);
         state.nodes.insert(w2.id, w2);
-        let paths = vec![pb::ProbedPath { network: BLUE.0, peer: 1, code: Code::PathBroken.to_string() }];
+        let paths =
+            vec![pb::ProbedPath { network: BLUE.0, peer: 1, code: Code::PathBroken.to_string(), ..Default::default() }];
         let it = snapshot(state, pb::Checkup { paths, ..healthy() });
         let [finding] = findings(&it, it.state.rights(Principal::Root)).try_into().unwrap();
         finding

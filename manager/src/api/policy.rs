@@ -67,6 +67,7 @@ fn suggestion(
         watched_ms: u64::try_from(watched.as_millis()).unwrap_or(u64::MAX),
         services: learned.services.values().map(|(service, flows)| rules(state, service, flows)).collect(),
         is_incomplete: policy.is_incomplete || learned.has_hidden,
+        unseen: Learned::unseen(state, rights, network).into_iter().map(ToString::to_string).collect(),
     })
 }
 

@@ -99,7 +99,7 @@ impl Asking {
         let all = state.whole().snapshot_slots(service).into_iter();
         let slots = Vec::from_iter(all.filter(|it| slot.as_ref().is_none_or(|slot| slot == it)));
         if slots.is_empty() {
-            let why = "it has not run with a named volume on its host's own disk; see 'shoal volume claims'";
+            let why = "no such task has run with a named volume on its host's own disk; see 'shoal volume claims'";
             return Err(Invalid::because("service", named, why).into());
         }
         Ok(slots)
@@ -120,9 +120,10 @@ impl snapshots_server::Snapshots for Snapshots {
         }
         let cluster = asking.state.cluster.as_ref().map(|it| it.settings.id.clone()).unwrap_or_default();
         self.prepare(&access, &cluster).await?;
+        let warnings = warnings::of_setup(&facts).into_iter().chain(warnings::of_move(&facts.state, &access)).collect();
         let change = SnapshotChange::SetUp { access, seed: Content(rand::random::<[u8; 32]>().into()) };
         let logged = asking.log(id, Action::SetUp, change).await?;
-        Ok(Response::new(pb::SnapshotRequest { warnings: warnings::of_setup(&facts), ..logged }))
+        Ok(Response::new(pb::SnapshotRequest { warnings, ..logged }))
     }
 
     async fn create_snapshot(&self, asked: Request<pb::CreateSnapshotRequest>) -> Answer<pb::SnapshotRequest> {
@@ -130,7 +131,9 @@ impl snapshots_server::Snapshots for Snapshots {
         let id = request(&asked.request_id, asking.caller, Call::SnapshotsCreateSnapshot, &asked).map_err(refused)?;
         let slots = asking.slots(&asked.service)?;
         let service = asking.state.find_service(slots[0].service.as_str());
-        let warnings = service.and_then(|service| warnings::left_out(&service.spec)).into_iter().collect();
+        let warnings = service.and_then(|service| warnings::left_out(&service.spec));
+        let warnings =
+            warnings.into_iter().chain(warnings::of_damage(asking.state.whole(), &slots[0].service)).collect();
         let names = slots.iter().map(ToString::to_string).collect();
         let logged = asking.log(id, Action::Create, SnapshotChange::RequestSnapshot { slots }).await?;
         Ok(Response::new(pb::SnapshotRequest { slots: names, warnings, ..logged }))
@@ -142,7 +145,8 @@ impl snapshots_server::Snapshots for Snapshots {
         let slot = match &asking.slots(&asked.slot)?[..] {
             [only] => only.clone(),
             several => {
-                let expected = format!("one of its {} slots, such as {}", several.len(), several[0]);
+                let expected =
+                    format!("{}.SLOT, because it has {} slots with volumes", several[0].service, several.len());
                 return Err(refused(Invalid::new("service", &asked.slot, expected)));
             }
         };

@@ -16,6 +16,17 @@ impl pb::Finding {
             object: object.to_owned(),
             message,
             remedy: known.map(|code| code.remedy_for(host, object)).unwrap_or_default(),
+            id: Vec::from_iter([code, host, object].into_iter().filter(|part| !part.is_empty())).join(" "),
+            command: known.and_then(|code| code.command_for(host, object)).unwrap_or_default(),
+            ..Self::default()
         }
+    }
+
+    pub fn is(&self, code: Code) -> bool {
+        self.code == code.as_str()
+    }
+
+    pub fn is_error(&self) -> bool {
+        self.severity == Severity::Error.as_str()
     }
 }

@@ -239,6 +239,13 @@ const CHECKUP_EVERY: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// With the three paths of one overlay.
 fn healthy() -> pb::Checkup {
-    let paths = (1..=3).map(|peer| pb::ProbedPath { network: 1, peer, code: String::new() }).collect();
-    pb::Checkup { time_ms: shoal_rt::clock::now().0, certificate_expires_ms: u64::MAX, paths, ..Default::default() }
+    let paths = (1..=3).map(|peer| pb::ProbedPath { network: 1, peer, ..Default::default() }).collect();
+    let load = Some(pb::HostLoad { cpu_percent: 20, memory_percent: 40, disk_percent: 30 });
+    pb::Checkup {
+        time_ms: shoal_rt::clock::now().0,
+        certificate_expires_ms: u64::MAX,
+        paths,
+        load,
+        ..Default::default()
+    }
 }

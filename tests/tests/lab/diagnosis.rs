@@ -1,6 +1,7 @@
 //! Everyday faults: `doctor` or one `trace` names the cause and the host, and the finding goes with the fault.
 
 mod metrics;
+mod partial;
 mod paths;
 mod slots;
 mod workloads;
@@ -64,4 +65,23 @@ fn finds(lab: &Lab, expected: &[&str]) -> anyhow::Result<Vec<Value>> {
         ensure!(said == expected, "{output}");
         Ok(found)
     })
+}
+
+/// Runs `check` while a table of another program has this rule.
+fn with_rule<T>(
+    lab: &Lab,
+    host: &str,
+    hook: &str,
+    rule: &str,
+    check: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let table = format!("table inet other {{ chain guard {{ type filter hook {hook} priority 0; {rule}; }}; }}");
+    lab.exec(host, ["nft", &table])?.success()?;
+    let checked = check()?;
+    sh(lab, host, "nft delete table inet other")?;
+    Ok(checked)
+}
+
+fn overview(lab: &Lab) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str::<Value>(&shoal(lab, "support -o -")?)?["Overview"].take())
 }

@@ -76,6 +76,7 @@ fn data_outlives_mistakes_crashes_and_its_host() -> anyhow::Result<()> {
         for (step, victim) in faults::FEW {
             faults::survive(lab, &mut storage, step, victim).with_context(|| format!("{victim:?} at {step:?}"))?;
         }
+        a_damaged_repository_is_named_and_replaced(lab, &storage.url()).context("damage")?;
         a_host_that_returns_does_not_bring_its_data_back(lab).context("a lost host")
     })
 }
@@ -83,6 +84,10 @@ fn data_outlives_mistakes_crashes_and_its_host() -> anyhow::Result<()> {
 fn a_wrong_setup_changes_nothing(lab: &Lab, url: &str) -> anyhow::Result<()> {
     has(ask(lab, "! shoal snapshot create db")?, "shoal snapshot setup")?;
     has(ask(lab, &format!("! RESTIC_PASSWORD=short shoal snapshot setup {url}"))?, "at least 16")?;
+    has(
+        ask(lab, &format!("sed 's/=.*/=\"&\"/' keys >quoted; ! shoal snapshot setup {url} --env-file quoted"))?,
+        "quotation marks",
+    )?;
     has(ask(lab, "! shoal snapshot setup rest:http://127.0.0.1:1/ --env-file keys")?, "connection refused")?;
     ask(lab, &format!("shoal snapshot setup {url} --env-file keys"))?;
     has(ask(lab, &format!("! RESTIC_PASSWORD=another-long-password shoal snapshot setup {url}"))?, "wrong password")?;
@@ -108,6 +113,20 @@ fn a_restore_keeps_what_it_replaces(lab: &Lab) -> anyhow::Result<()> {
     let replaced = instances(lab, &host)?.pop().context("an old volume")?;
     sh(lab, &host, &format!("shoal run --rm -v {replaced}:/old page test -e /old/later"))?.success()?;
     finds(lab, &format!("DataReplaced {replaced}"))
+}
+
+fn a_damaged_repository_is_named_and_replaced(lab: &Lab, url: &str) -> anyhow::Result<()> {
+    ask(lab, &format!("truncate -s -9 {url}/service-db/data/*/*"))?;
+    has(ask(lab, "! shoal snapshot check")?, "service-db has failed")?;
+    finds(lab, "SnapshotFailing db")?;
+    has(ask(lab, "shoal snapshot create db")?, "may be damaged too")?;
+    ask(
+        lab,
+        &format!(
+            "mv {url}/service-db damaged && shoal snapshot setup {url} --env-file keys && shoal snapshot create db"
+        ),
+    )
+    .map(drop)
 }
 
 fn a_host_that_returns_does_not_bring_its_data_back(lab: &Lab) -> anyhow::Result<()> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod attr;
 pub(crate) mod conntrack;
+pub(crate) mod drops;
 pub(crate) mod nftables;
 pub(crate) mod request;
 pub(crate) mod route;

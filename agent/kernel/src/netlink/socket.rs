@@ -241,6 +241,21 @@ impl Socket {
         }
     }
 
+    /// Reads the notifications that wait, at most about as many as the socket holds. Lost ones are no error.
+    pub(crate) fn drain(&mut self, mut each: impl FnMut(Message<'_>)) {
+        let (mut buffer, mut read) = (vec![0; DATAGRAM_BYTES], 0);
+        while read < RECEIVE_BUFFER_BYTES {
+            match recv(self.inner.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {
+                Ok(length @ 1..) => {
+                    messages(&buffer[..length]).for_each(&mut each);
+                    read += length;
+                }
+                Err(Errno::ENOBUFS | Errno::EINTR) => read += 1,
+                Ok(0) | Err(_) => return,
+            }
+        }
+    }
+
     fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match recv(self.inner.as_fd().as_raw_fd(), buffer, MsgFlags::empty()) {

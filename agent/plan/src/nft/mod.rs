@@ -31,8 +31,8 @@ pub use host::{Bridge, Detours, HostRules, Vxlan, host};
 pub use mesh::{Mesh, mesh};
 pub use policy::{Peers, Permits, only_ip, permitted, policy};
 pub use rule::{
-    Action, Addresses, Chain, End, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY, Interface, Key, Map, Match,
-    Protocol, RETURN_PORTS, Receiver, Rule, TAG,
+    Action, Addresses, Chain, DROPS_BYTES, DROPS_GROUP, End, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY,
+    Interface, Key, Map, Match, Protocol, RETURN_PORTS, Receiver, Rule, TAG,
 };
 pub(crate) use sandbox::whole;
 pub use sandbox::{Backends, Sandbox, Vip, hops, one_of, sandbox};
@@ -144,6 +144,7 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
             | Action::AddHop(_)
             | Action::Accept
             | Action::Drop
+            | Action::DropAndLog
             | Action::Masquerade
             | Action::MarkByPort
             | Action::TakeIn(_)

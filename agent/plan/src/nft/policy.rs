@@ -40,7 +40,7 @@ pub fn permitted(name: String, end: End, peers: &Peers) -> Chain {
     }
     let at_ports = at_ports.into_iter().map(|((.., transport), these)| Match::AmongAt(end, transport, these));
     let all = at_ports.chain(whole.into_values().map(|these| Match::Among(end, these)));
-    let rules = all.map(|matched| rule([matched], Action::Accept)).chain([rule([], Action::Drop)]);
+    let rules = all.map(|matched| rule([matched], Action::Accept)).chain([rule([], Action::DropAndLog)]);
     Chain::new(name, Entry::Named, rules.collect())
 }
 
@@ -59,10 +59,10 @@ pub fn policy(of: &Permits) -> Table {
         [Match::In(uplink()), Match::Out(uplink())].map(|it| rule([it], Action::Goto(OUTSIDE.into()))).to_vec();
     forward.extend(dispatch(End::Server, &of.clients).chain(dispatch(End::Client, &of.servers)));
     // Neighbour discovery is not tracked, so no rule above has matched it.
-    forward.extend([rule([Match::FindsNeighbours], Action::Accept), rule([], Action::Drop)]);
+    forward.extend([rule([Match::FindsNeighbours], Action::Accept), rule([], Action::DropAndLog)]);
     // On the uplink, only published ports are translated.
     let mut outside = vec![rule([Match::Translated], Action::Accept)];
-    outside.extend(dispatch(End::Client, &of.outside).chain([rule([], Action::Drop)]));
+    outside.extend(dispatch(End::Client, &of.outside).chain([rule([], Action::DropAndLog)]));
     let all = [&of.clients, &of.servers, &of.outside].into_iter().flat_map(BTreeMap::values);
     let once: BTreeMap<&str, &Shared<Chain>> = all.map(|chain| (chain.name.as_str(), chain)).collect();
     let own = [at(Hook::FilterForward, "forward", forward), Chain::new(OUTSIDE, Entry::Named, outside)];

@@ -34,6 +34,12 @@ pub const HALF_CLOSED: Duration = Duration::from_secs(3_600);
 /// The name of the policy that sets [`IDLE`] and [`HALF_CLOSED`].
 pub const IDLE_POLICY: &str = "idle";
 
+/// The group of nfnetlink_log that gets what a policy drops, in the network's sandbox.
+pub const DROPS_GROUP: u16 = 1;
+
+/// How much of such a packet is sent. It reaches the flags of TCP also after an IPv4 header with all options.
+pub const DROPS_BYTES: u32 = 80;
+
 /// Which packets a table sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
@@ -307,6 +313,8 @@ pub enum Action {
     Accept,
     /// Drops and counts.
     Drop,
+    /// Like [`Action::Drop`], and sends the headers to whoever listens to [`DROPS_GROUP`].
+    DropAndLog,
     Masquerade,
     /// Changes the source port to one of [`RETURN_PORTS`], and keeps the source address.
     MarkByPort,

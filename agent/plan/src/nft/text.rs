@@ -9,8 +9,8 @@ use std::{
 };
 
 use super::rule::{
-    Action, Addresses, Chain, End, Entry, Family, Hook, IDLE_POLICY, Interface, Key, Map, Match, Protocol,
-    RETURN_PORTS, Receiver, Rule, TAG,
+    Action, Addresses, Chain, DROPS_BYTES, DROPS_GROUP, End, Entry, Family, Hook, IDLE_POLICY, Interface, Key, Map,
+    Match, Protocol, RETURN_PORTS, Receiver, Rule, TAG,
 };
 use crate::{ip::Ip, mesh::INGRESS_BITS, shared::Shared};
 
@@ -260,6 +260,7 @@ impl fmt::Display for Action {
             }
             Action::Accept => f.write_str("accept"),
             Action::Drop => f.write_str("counter drop"),
+            Action::DropAndLog => write!(f, "counter log group {DROPS_GROUP} snaplen {DROPS_BYTES} drop"),
             Action::Masquerade => f.write_str("masquerade"),
             Action::MarkByPort => write!(f, "snat to :{}", port_range(&RETURN_PORTS)),
             Action::TakeIn(bridge) => write!(f, "ether daddr set {bridge} meta pkttype set host"),

@@ -53,7 +53,7 @@ fn passes(table: &Table, chain: &str, packet: Packet) -> bool {
     let rules = &table.chains.iter().find(|it| it.name == chain).unwrap().rules;
     let verdict = rules.iter().filter(|rule| rule.matches.iter().all(holds)).find_map(|rule| match &rule.action {
         Action::Accept => Some(true),
-        Action::Drop => Some(false),
+        Action::DropAndLog => Some(false),
         Action::Goto(next) => Some(passes(table, next, packet)),
         Action::GotoFor(end, chains) => chains.get(&address(end)).map(|next| passes(table, next, packet)),
         other => panic!("{other}"),

@@ -13,6 +13,7 @@ use std::{
     io::{self, Write as _},
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket},
     os::unix::net::UnixDatagram,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -35,6 +36,15 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed attempt to connect. Lines are lost meanwhile.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// This file in the container's directory is touched when a line is lost, so that the daemon can tell.
+const UNDELIVERED: &str = "undelivered";
+
+/// Whether the receiver has not taken a line of the container with this directory, within this time.
+pub(crate) fn has_lost_lines(dir: &Path, within: Duration) -> bool {
+    let touched = std::fs::metadata(dir.join(UNDELIVERED)).and_then(|about| about.modified());
+    touched.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < within))
+}
+
 /// What each message says about its container.
 #[derive(Debug, Clone)]
 struct Origin {
@@ -52,6 +62,7 @@ type Piece = (u64, Vec<u8>);
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     origin: Origin,
+    marker: PathBuf,
     /// The queue, and a channel that closes when the thread ends. The thread starts only with the first line, because a
     /// supervisor must have no threads when it forks.
     running: Option<(SyncSender<Piece>, Receiver<()>)>,
@@ -61,7 +72,7 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    pub(crate) fn new(forward: &Forward, record: &Record) -> Self {
+    pub(crate) fn new(forward: &Forward, record: &Record, dir: &Path) -> Self {
         let named = [label::CONTAINER_NAME, label::TASK_NAME].iter().find_map(|key| record.labels.get(*key));
         // In a record of an earlier release, a user may have written these labels.
         let name = named.filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic())).unwrap_or(&record.id).clone();
@@ -69,7 +80,7 @@ impl Forwarder {
             std::fs::read_to_string("/proc/sys/kernel/hostname").map_or_else(|_| "-".into(), |name| name.trim().into());
         let (id, image) = (record.id.clone(), record.image.clone());
         let origin = Origin { to: forward.to.clone(), tag: forward.tag_of(&name, &id, &image), name, id, image, host };
-        Self { origin, running: None, waiting_bytes: Arc::default(), lost: 0 }
+        Self { origin, marker: dir.join(UNDELIVERED), running: None, waiting_bytes: Arc::default(), lost: 0 }
     }
 
     /// Queues complete lines, encoded as in the log.
@@ -77,12 +88,13 @@ impl Forwarder {
         let (queue, _) = self.running.get_or_insert_with(|| {
             let ((queue, pieces), (alive, ended), origin) =
                 (sync_channel(WAITING), sync_channel(0), self.origin.clone());
-            let waiting_bytes = Arc::clone(&self.waiting_bytes);
+            let (waiting_bytes, marker) = (Arc::clone(&self.waiting_bytes), self.marker.clone());
             // Without the thread the queue is closed, and all lines count as lost.
             let _ = thread::Builder::new().name("forward".into()).spawn(move || {
                 let _alive = alive;
                 deliver(
                     &origin,
+                    &marker,
                     pieces
                         .iter()
                         .inspect(|(_, piece): &Piece| _ = waiting_bytes.fetch_sub(piece.len(), Ordering::Relaxed)),
@@ -117,14 +129,17 @@ impl Drop for Forwarder {
     }
 }
 
-fn deliver(origin: &Origin, pieces: impl Iterator<Item = Piece>) {
+fn deliver(origin: &Origin, marker: &Path, pieces: impl Iterator<Item = Piece>) {
     let (mut connection, mut next_attempt, mut lost) = (None::<Connection>, Instant::now(), 0);
     let mut send = |line: &LogLine| {
         let message = origin.message(line);
         if connection.as_mut().is_some_and(|open| open.send(&message).is_ok()) {
             return true;
         }
-        connection = None;
+        // UDP tells of a closed port only at the next line, and a new socket knows nothing of it.
+        if matches!(connection.take(), Some(Connection::Udp(_))) {
+            next_attempt = Instant::now() + PAUSE;
+        }
         if Instant::now() >= next_attempt {
             connection = Connection::open(&origin.to).and_then(|mut new| new.send(&message).map(|()| new)).ok();
             if connection.is_none() {
@@ -133,15 +148,29 @@ fn deliver(origin: &Origin, pieces: impl Iterator<Item = Piece>) {
         }
         connection.is_some()
     };
+    let mut marked: Option<Instant> = None;
+    let mut mark = || {
+        if marked.is_none_or(|at| at.elapsed() >= PAUSE) {
+            // Without the file, only the finding is missing.
+            let _ = std::fs::write(marker, "\n");
+            marked = Some(Instant::now());
+        }
+    };
     for (before, piece) in pieces {
         lost += before;
+        if before > 0 {
+            mark();
+        }
         let mut lines = piece.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
         loop {
             if lost > 0 && send(&super::lost(lost, "the receiver was slow or absent; 'shoal logs' may have them")) {
                 lost = 0;
             }
             let Some(line) = lines.next() else { break };
-            lost += u64::from(!send(&line));
+            if !send(&line) {
+                lost += 1;
+                mark();
+            }
         }
     }
 }
@@ -237,7 +266,11 @@ mod tests {
         let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let labels = [("shoal.task.name".to_owned(), "web.1".to_owned())].into();
         let record = Record { id: "task-7".into(), image: "nginx".into(), labels, ..Record::default() };
-        let mut forwarder = Forwarder::new(&LogPolicy::of_options(driver, &options).unwrap().forward.unwrap(), &record);
+        let mut forwarder = Forwarder::new(
+            &LogPolicy::of_options(driver, &options).unwrap().forward.unwrap(),
+            &record,
+            "/nonexistent".as_ref(),
+        );
         forwarder.origin.host = "w1".into();
         forwarder
     }

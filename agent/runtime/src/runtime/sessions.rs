@@ -131,6 +131,11 @@ impl Runtime {
         self.running(id).map_or(0, |record| crate::cgroup::oom_kills(&record.cgroup))
     }
 
+    /// Whether journald or syslog has not taken a line of the container within this time.
+    pub fn has_undelivered_logs(&self, id: &str, within: std::time::Duration) -> bool {
+        crate::log::forward::has_lost_lines(self.dir(id).path(), within)
+    }
+
     /// The pids of a container's processes on this host, sorted.
     pub async fn processes(&self, id: &str) -> Result<Vec<i32>, Error> {
         let record = self.running(id)?;

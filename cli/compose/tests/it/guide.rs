@@ -29,7 +29,10 @@ const EXTENSIONS: [(&str, &str); 19] = [
     ("snapshots.before", "a command that runs in the task before each snapshot"),
     ("snapshots.every", "the time between two snapshots"),
     ("snapshots.keep", "how long snapshots are kept"),
-    ("snapshots.recover-after", "[how long a host may be down before its data is restored](../snapshots.md#restore-without-a-user)"),
+    (
+        "snapshots.recover-after",
+        "[how long a host may be down before its data is restored](../snapshots.md#restore-without-a-user)",
+    ),
     ("uid", "the owner of the tmpfs"),
 ];
 

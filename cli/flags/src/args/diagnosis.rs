@@ -1,4 +1,4 @@
-//! `trace`, `doctor`, `explain`, `support` and `ui`.
+//! `status`, `trace`, `doctor`, `explain`, `support` and `ui`.
 
 use clap::Args;
 use shoal_common::finding::Code;
@@ -18,6 +18,13 @@ pub struct Trace {
     #[arg(short, long)]
     pub verbose: bool,
     /// Output format: json, or a template such as '{{.Code}}'
+    #[arg(long)]
+    pub format: Option<Form>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct Status {
+    /// Output format: json, or a template such as '{{.HasQuorum}}'
     #[arg(long)]
     pub format: Option<Form>,
 }
@@ -50,4 +57,7 @@ pub struct Ui {
     /// The port at 127.0.0.1 [default: a free one]
     #[arg(short, long)]
     pub port: Option<u16>,
+    /// Let the page scale, restart, roll back, drain and take snapshots, with your rights
+    #[arg(long)]
+    pub write: bool,
 }

@@ -44,6 +44,15 @@ pub fn access(url: &str, env_file: Option<&PathBuf>) -> Result<Access, Usage> {
         Some(file) => env::collect(std::slice::from_ref(file), &[])?,
         None => env::collect(&[], &[PASSWORD.to_owned()])?,
     };
+    if env_file.is_none() && variables.is_empty() {
+        return Err(Usage::new(format!("give --env-file, or set {PASSWORD}")));
+    }
+    // A shell would remove them, and restic by itself would then open nothing.
+    let is_quoted =
+        |value: &str| value.len() > 1 && ['"', '\''].iter().any(|it| value.starts_with(*it) && value.ends_with(*it));
+    if let Some((name, _)) = variables.iter().find(|(_, value)| env_file.is_some() && is_quoted(value)) {
+        return Err(Usage::new(format!("--env-file: the quotation marks would be part of {name}; remove them")));
+    }
     Ok(Access::new(url.to_owned(), variables)?)
 }
 

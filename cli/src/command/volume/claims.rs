@@ -34,7 +34,7 @@ pub(in crate::command) fn note_waiting(claims: &[pb::Claim]) {
             true => "copy its data to the same path on another host".to_owned(),
             false => format!("bring its data to another host ('shoal volume import --node HOST {volume} FILE')"),
         };
-        let restore = format!("'shoal snapshot restore {slot}' brings its newest snapshot back. Without one, ");
+        let restore = format!("and has snapshots, 'shoal snapshot restore {slot}' brings the newest back. Otherwise, ");
         let restore = if claim.is_directory() { "" } else { &restore };
         out::note(format!(
             "{slot} waits for {} of {host} until that host joins again. If it is lost, {restore}first {bring}, and then run 'shoal \

@@ -6,12 +6,14 @@ const NO_SERVER = 'shoal ui does not answer. If it has ended, start it again and
  * Follows the cluster for as long as the page is open. After each `open`, the events start over.
  * @param {object} on
  * @param {() => void} on.open
+ * @param {(mayWrite: boolean) => void} on.settings
  * @param {(overview: Overview) => void} on.overview
  * @param {(events: ClusterEvent[]) => void} on.events
  * @param {(message: string) => void} on.trouble
  */
 export function followCluster(on) {
   const source = listen('api/live', on);
+  source.addEventListener('settings', (event) => on.settings(JSON.parse(event.data).MayWrite));
   source.addEventListener('overview', (event) => on.overview(JSON.parse(event.data)));
   source.addEventListener('events', (event) => on.events(JSON.parse(event.data)));
 }
@@ -41,6 +43,39 @@ export function followLogs(query, on) {
  */
 export function listTasks(query) {
   return request('GET', `api/tasks?${new URLSearchParams(query)}`);
+}
+
+/**
+ * @param {Record<string, string>} query
+ * @returns {Promise<Answer<Usage>>}
+ */
+export function getUsage(query) {
+  return request('GET', `api/usage?${new URLSearchParams(query)}`);
+}
+
+/**
+ * @param {Record<string, string>} query
+ * @returns {Promise<Answer<ServiceDetails>>}
+ */
+export function getService(query) {
+  return request('GET', `api/service?${new URLSearchParams(query)}`);
+}
+
+/**
+ * Asks what a change would do.
+ * @param {Record<string, string>} query
+ * @returns {Promise<Answer<Plan>>}
+ */
+export function plan(query) {
+  return request('GET', `api/plan?${new URLSearchParams(query)}`);
+}
+
+/**
+ * @param {Record<string, string>} query
+ * @returns {Promise<Answer<string[]>>}
+ */
+export function change(query) {
+  return request('POST', `api/change?${new URLSearchParams(query)}`);
 }
 
 /**

@@ -1,7 +1,7 @@
 // The arcs above the hosts: one for each pair of hosts between which a probe ran.
 
 import { h } from './dom.js';
-import { groupBy } from './model.js';
+import { groupBy, pathStatus, worstFirst } from './model.js';
 
 /** The height of the drawing, and the width of one host, in its own units. It is stretched over the columns. */
 const UNIT = 100;
@@ -21,7 +21,7 @@ export function arcs(hosts, paths, trace) {
     );
 
   const pairs = [...groupBy(shown, (path) => [path.From, path.To].sort().join(' '))].map(([key, probes]) => {
-    const tone = probes.some((probe) => probe.Code) ? 'bad' : 'good';
+    const { tone } = pathStatus(worstFirst(probes, pathStatus)[0]);
     const lines = probes.map((probe) => `${probe.From} → ${probe.To} on ${probe.Network}: ${probe.Code || 'passed'}`);
     const d = curve(probes[0].From, probes[0].To);
     return { tone, view: h('path.edge', { key, class: tone, d }, h('title', {}, lines.join('\n'))) };
@@ -33,7 +33,7 @@ export function arcs(hosts, paths, trace) {
     { viewBox: `0 0 ${hosts.length * UNIT} ${UNIT}`, preserveAspectRatio: 'none', 'aria-hidden': true },
     visited.slice(1).map((name, index) => h('path.traced', { d: curve(visited[index], name) })),
     // Failures are drawn last, so that nothing covers them.
-    ['good', 'bad'].flatMap((tone) => pairs.filter((pair) => pair.tone === tone).map((pair) => pair.view)),
+    ['good', 'warn', 'bad'].flatMap((tone) => pairs.filter((pair) => pair.tone === tone).map((pair) => pair.view)),
   );
 }
 

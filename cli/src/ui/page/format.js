@@ -40,3 +40,31 @@ export function duration(ms) {
 export function facts(...parts) {
   return parts.filter(Boolean).join(' · ');
 }
+
+/** @param {number} value */
+export function bytes(value) {
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+  const power = Math.min(units.length - 1, Math.floor(Math.log2(Math.max(1, value)) / 10));
+  const scaled = value / 1024 ** power;
+  return `${scaled.toFixed(power > 0 && scaled < 10 ? 1 : 0)} ${units[power]}`;
+}
+
+/** The number of `--rail-N` colours. */
+const COLOURS = 6;
+
+/**
+ * The colour of a network or a task. It depends only on the name, so it stays when others come and go.
+ * @param {string} name
+ */
+export function colour(name) {
+  const hash = [...name].reduce((sum, letter) => (sum * 31 + letter.charCodeAt(0)) % 65521, 0);
+  return `color: var(--rail-${hash % COLOURS})`;
+}
+
+/**
+ * A few digits tell two builds of an image apart.
+ * @param {string} image
+ */
+export function shortDigest(image) {
+  return image.replace(/@sha256:(\w{7})\w+/, ' ($1)');
+}

@@ -1,11 +1,13 @@
 // The list of hosts, and the page of one host.
 
+import { changePanel, hostButtons } from './changes.js';
 import { h } from './dom.js';
 import { findingsCard } from './findings.js';
 import { count, facts, number } from './format.js';
-import { hostStatus, probeStatus, selectHosts, worstFirst } from './model.js';
+import { hostStatus, pathStatus, probeStatus, selectHosts, worstFirst } from './model.js';
 import { badge, card, filterBox, heading, link, MAX_ROWS, table, terms } from './parts.js';
 import { tasksCard } from './tasks.js';
+import { meter, usageCard } from './usage.js';
 
 /**
  * @param {State} state
@@ -22,6 +24,9 @@ export function hostsPage({ route }, { Hosts }) {
     Availability: (host) => host.Availability,
     Address: (host) => h('code', {}, host.Address),
     Tasks: (host) => number(host.Tasks),
+    CPU: ({ Load }) => load('CPU', Load?.CpuPercent),
+    Memory: ({ Load }) => load('Memory', Load?.MemoryPercent),
+    Disk: ({ Load }) => load('Disk', Load?.DiskPercent),
     Paths: (host) => badge(probeStatus(host)),
   });
   return [heading('Hosts', summary, filterBox(route, 'Filter hosts')), card('', rows)];
@@ -46,20 +51,29 @@ export function hostPage(state, overview) {
     Path: (path) => h('b', {}, `${path.From} → ${path.To}`),
     Network: (path) => path.Network,
     Result: (path) => badge(pathStatus(path)),
+    Loss: (path) => `${path.LossPermille / 10} %`,
+    Delay: (path) => path.DelayMicros > 0 && `${(path.DelayMicros / 1000).toFixed(1)} ms`,
   });
   return [
-    heading(host.Name, `A host with ${count(host.Tasks, 'task')}`, filterBox(state.route, 'Filter tasks')),
-    h('div.card.details', {}, details),
+    heading(
+      host.Name,
+      `A host with ${count(host.Tasks, 'task')}`,
+      hostButtons(state, host),
+      filterBox(state.route, 'Filter tasks'),
+    ),
+    changePanel(state),
     findingsCard(overview, (finding) => finding.Host === host.Name),
+    h('div.card.details', {}, details),
+    usageCard(state.usage, ['cpu', 'memory', 'disk']),
     tasksCard(state, overview),
     paths.length > 0 && card('Probes', probes),
   ];
 }
 
 /**
- * @param {Path} path
- * @returns {Status}
+ * @param {string} title
+ * @param {number | undefined} percent
  */
-function pathStatus({ Code }) {
-  return Code ? { tone: 'bad', text: Code } : { tone: 'good', text: 'passed' };
+function load(title, percent) {
+  return percent !== undefined && h('span.figure', {}, meter(title, percent), `${percent} %`);
 }

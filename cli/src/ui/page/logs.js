@@ -1,8 +1,10 @@
 // The logs of a service, a task or a standalone container.
 
 import { h } from './dom.js';
-import { clock } from './format.js';
+import { clock, colour } from './format.js';
+import { matches } from './model.js';
 import { badge, heading, link, note } from './parts.js';
+import { amend } from './route.js';
 import { openLog } from './store.js';
 
 /** Colours and cursor movements of a terminal (ECMA-48, 5.4), which would show as noise. */
@@ -26,7 +28,15 @@ export function containerPage(state, overview) {
 export function logCard({ route, log, tasks }) {
   const isOfTask = route.page === 'service' && route.task !== '';
   const task = tasks.value?.find(({ Id }) => Id === route.task);
-  const lines = log.lines.length > 0 ? log.lines.map(line) : note('No lines.');
+  const found = log.lines.filter(({ Task, Text }) => matches(route.search, Task, Text));
+  const lines = found.length > 0 ? found.map(line) : note(route.search ? 'No line has this text.' : 'No lines.');
+  const search = h('input.search', {
+    type: 'search',
+    placeholder: 'Search these lines',
+    'aria-label': 'Search these lines',
+    value: route.search,
+    oninput: (event) => amend({ search: event.target.value }),
+  });
   return h(
     'section.card',
     { key: 'logs' },
@@ -36,6 +46,7 @@ export function logCard({ route, log, tasks }) {
       isOfTask ? `Logs of ${task?.Name ?? route.task}` : 'Logs',
       isOfTask && link({ ...route, task: '' }, 'Show all tasks'),
       log.hasEnded && h('button.plain', { onclick: openLog }, 'Follow again'),
+      search,
       badge(logStatus(log)),
     ),
     log.trouble && note(log.trouble),
@@ -60,7 +71,7 @@ function line(entry) {
       'div',
       { key: entry.key, class: entry.Stderr && 'stderr' },
       h('time', {}, clock(entry.TimeMs)),
-      h('span.source', { title: `${entry.Task} on ${entry.Host}` }, entry.Task),
+      h('span.source', { title: `${entry.Task} on ${entry.Host}`, style: colour(entry.Task) }, entry.Task),
       h('samp', { title: entry.Stderr && 'standard error' }, entry.Text.replace(CONTROL_SEQUENCE, '')),
     );
   views.set(entry, view);

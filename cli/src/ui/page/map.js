@@ -1,15 +1,17 @@
 // The first page: the cluster, its networks, and the trace between two ends.
 
 import { h } from './dom.js';
+import { verdict } from './findings.js';
 import { count, facts, number } from './format.js';
 import { grid } from './grid.js';
-import { matrix } from './matrix.js';
-import { matches, probeStatus, selectMap, worstFirst } from './model.js';
+import { isPhone, matrix } from './matrix.js';
+import { matches, pathStatus, probeStatus, selectMap, worstFirst } from './model.js';
 import { badge, card, filterBox, heading, hostLink, link, note, omitted, table } from './parts.js';
 import { tracePanel } from './trace.js';
 
 /** Beyond these, a column for each host and a row for each service are no longer legible. */
 const MAX_MATRIX_HOSTS = 48;
+const MAX_PHONE_HOSTS = 9;
 const MAX_MATRIX_SERVICES = 120;
 
 /** The map lists only this many networks and failed probes. */
@@ -29,7 +31,7 @@ export function mapPage(state, overview) {
   );
   const top = heading('Cluster', summary, filterBox(route, 'Filter hosts, services, networks'));
   return [
-    h('div.picture', {}, top, picture(state, overview)),
+    h('div.picture', {}, top, verdict(overview), picture(state, overview)),
     tracePanel(state),
     h('div.lists', {}, failedProbes(route, overview), networks(route, overview), floating(route, overview)),
   ];
@@ -44,7 +46,8 @@ function picture(state, overview) {
   const { hosts, services } = selection;
   if (hosts.length + services.length === 0) return card('', note('No host or service matches the filter.'));
   const hasTasks = overview.Tasks.length > 0 || overview.AllTasks === 0;
-  const fits = hosts.length <= MAX_MATRIX_HOSTS && services.length <= MAX_MATRIX_SERVICES;
+  const fits =
+    hosts.length <= (isPhone() ? MAX_PHONE_HOSTS : MAX_MATRIX_HOSTS) && services.length <= MAX_MATRIX_SERVICES;
   return hasTasks && fits ? matrix(state, overview, selection) : grid(state.route, selection);
 }
 
@@ -58,7 +61,7 @@ function failedProbes({ filter }, { Paths }) {
   const rows = table(failed.slice(0, MAX_LISTED), (path) => `${path.Network} ${path.From} ${path.To}`, {
     Path: (path) => h('b', {}, `${path.From} → ${path.To}`),
     Network: (path) => path.Network,
-    Code: (path) => link({ page: 'findings', filter: path.Code }, badge({ tone: 'bad', text: path.Code })),
+    Code: (path) => link({ page: 'findings', filter: path.Code }, badge(pathStatus(path))),
   });
   return card('Failed probes', rows, omitted(failed.length, MAX_LISTED));
 }

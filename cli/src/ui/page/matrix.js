@@ -3,15 +3,18 @@
 
 import { arcs } from './arcs.js';
 import { h } from './dom.js';
-import { compareNames, facts } from './format.js';
+import { colour, compareNames, facts } from './format.js';
 import { groupBy, hostStatus, serviceStatus, taskStatus, worstFirst } from './model.js';
 import { badge, endButton, link, mark, note } from './parts.js';
 import { href } from './route.js';
+import { meter } from './usage.js';
 
 /** With more hosts, their names are set upright and tasks lose their numbers. */
 const MAX_WIDE_HOSTS = 8;
+const MAX_WIDE_HOSTS_ON_PHONE = 3;
 /** The networks with the most services get a rail. */
 const MAX_RAILS = 8;
+const MAX_RAILS_ON_PHONE = 3;
 /** Further tasks of a service on one host are only counted. */
 const MAX_CELL_TASKS = 6;
 
@@ -33,7 +36,7 @@ export function matrix({ route, trace }, overview, { hosts, services, tasks }) {
   const hasUnplaced = tasks.some((task) => !task.Host);
   if (hasUnplaced) columns.push('');
 
-  const railNames = rails.map((rail, index) => h('span', { style: colour(index) }, rail.network));
+  const railNames = rails.map((rail) => h('span', { style: colour(rail.network) }, rail.network));
   const head = [
     h(
       'tr',
@@ -58,7 +61,8 @@ export function matrix({ route, trace }, overview, { hosts, services, tasks }) {
     ),
   );
   const style = `--columns: ${columns.length}; --rails: ${rails.length}`;
-  const props = { key: 'matrix', class: hosts.length > MAX_WIDE_HOSTS && 'dense', style };
+  const isDense = hosts.length > (isPhone() ? MAX_WIDE_HOSTS_ON_PHONE : MAX_WIDE_HOSTS);
+  const props = { key: 'matrix', class: isDense && 'dense', style };
   return h(
     'section.card',
     {},
@@ -107,14 +111,14 @@ function railsOf(rows) {
   const members = rows.flatMap((row, index) => row.networks.map((network) => ({ network, index })));
   return [...groupBy(members, (member) => member.network)]
     .sort(([, a], [, b]) => b.length - a.length)
-    .slice(0, MAX_RAILS)
+    .slice(0, isPhone() ? MAX_RAILS_ON_PHONE : MAX_RAILS)
     .map(([network, stops]) => ({ network, first: stops[0].index, last: stops[stops.length - 1].index }))
     .sort((a, b) => compareNames(a.network, b.network));
 }
 
-/** @param {number} rail */
-function colour(rail) {
-  return `color: var(--rail-${rail % 4})`;
+/** The width at which the style sheets change their layout. */
+export function isPhone() {
+  return innerWidth <= 720;
 }
 
 /**
@@ -124,14 +128,18 @@ function colour(rail) {
  * @param {number} index
  */
 function stops(rails, row, index) {
-  const pieces = rails.map(({ network, first, last }, rail) => {
+  const pieces = rails.map(({ network, first, last }) => {
     const classes = [
       index <= first && 'lead',
       index > first && index <= last && 'up',
       index >= first && index < last && 'down',
       row.networks.includes(network) && 'stop',
     ];
-    return h('i', { class: classes.filter(Boolean).join(' '), style: colour(rail), title: index <= last && network });
+    return h('i', {
+      class: classes.filter(Boolean).join(' '),
+      style: colour(network),
+      title: index <= last && network,
+    });
   });
   return h('span.rails', { 'aria-hidden': true }, pieces);
 }
@@ -143,12 +151,21 @@ function stops(rails, row, index) {
 function hostHead(route, host) {
   const { tone, text } = hostStatus(host);
   const title = facts(host.Name, host.Role, host.Address, text);
+  const Load = host.Load ?? undefined;
   const isWell = host.State === 'ready' && host.Availability === 'active';
   return h(
     'th',
     { key: host.Id, scope: 'col' },
     endButton(route, `node:${host.Name}`, { title, 'aria-label': title }, mark(tone), h('span', {}, host.Name)),
     h('small', {}, link({ page: 'host', name: host.Id }, facts(host.Role, !isWell && text))),
+    Load &&
+      h(
+        'div.meters',
+        {},
+        meter('CPU', Load.CpuPercent),
+        meter('Memory', Load.MemoryPercent),
+        meter('Disk', Load.DiskPercent),
+      ),
   );
 }
 
@@ -186,11 +203,14 @@ function legend() {
   return h(
     'p.legend',
     {},
-    badge({ tone: 'good', text: 'running' }),
-    badge({ tone: 'busy', text: 'starting' }),
-    badge({ tone: 'warn', text: 'pending' }),
-    badge({ tone: 'bad', text: 'failing' }),
-    h('span.line.good', {}, 'probe passed'),
-    h('span.line.bad', {}, 'probe failed'),
+    badge({ tone: 'good', text: 'works' }),
+    badge({ tone: 'busy', text: 'changes' }),
+    badge({ tone: 'warn', text: 'has a warning' }),
+    badge({ tone: 'bad', text: 'does not work' }),
+    badge({ tone: 'idle', text: 'idle' }),
+    h('span.line.good', {}, 'path works'),
+    h('span.line.warn', {}, 'loses packets'),
+    h('span.line.bad', {}, 'is broken'),
+    h('span.muted', {}, 'Bars: CPU, memory, disk'),
   );
 }

@@ -2,20 +2,24 @@
 
 import { compareNames, count, number } from './format.js';
 
-/** Worst first. @type {Tone[]} */
+/**
+ * Each tone means the same for every object: it does not work; it works, with a warning; it is changing; it works; it
+ * is not meant to run.
+ * @type {Tone[]}
+ */
 export const TONES = ['bad', 'warn', 'busy', 'good', 'idle'];
 
 /** A state that is not listed is on its way to `running`. @type {Record<string, Tone | undefined>} */
 const TASK_TONES = {
   running: 'good',
-  pending: 'warn',
-  unknown: 'warn',
+  unknown: 'bad',
   unhealthy: 'bad',
   failed: 'bad',
   rejected: 'bad',
   orphaned: 'idle',
   complete: 'idle',
   shutdown: 'idle',
+  exited: 'idle',
 };
 
 /**
@@ -24,12 +28,45 @@ const TASK_TONES = {
  * @returns {Overview}
  */
 export function withFindings(overview) {
-  const about = groupBy(overview.Findings, (finding) => finding.Object || `node:${finding.Host}`);
+  // The name of a task is that of its service, a dot and its slot.
+  const about = groupBy(overview.Findings, (finding) => finding.Object.split('.')[0] || `node:${finding.Host}`);
   return {
     ...overview,
     Hosts: overview.Hosts.map((host) => ({ ...host, finding: about.get(`node:${host.Name}`)?.[0] })),
     Services: overview.Services.map((service) => ({ ...service, finding: about.get(service.Name)?.[0] })),
   };
+}
+
+/**
+ * Each cause with its effects. An effect whose cause is not among the findings stands by itself.
+ * @param {Finding[]} findings
+ */
+export function byCause(findings) {
+  const listed = new Set(findings.map(({ Id }) => Id));
+  const effects = groupBy(findings, ({ Cause }) => (listed.has(Cause) ? Cause : ''));
+  return (effects.get('') ?? []).map((cause) => ({ cause, effects: effects.get(cause.Id) ?? [] }));
+}
+
+/**
+ * @param {Finding} finding
+ * @returns {Tone}
+ */
+export function findingTone({ Severity }) {
+  return Severity === 'error' ? 'bad' : 'warn';
+}
+
+/** @param {Task} task */
+export function hasEnded({ State }) {
+  return ['complete', 'shutdown', 'failed', 'rejected', 'orphaned', 'exited'].includes(State);
+}
+
+/**
+ * @param {Path} path
+ * @returns {Status}
+ */
+export function pathStatus({ Code }) {
+  if (!Code) return { tone: 'good', text: 'passed' };
+  return { tone: Code === 'PathLossy' ? 'warn' : 'bad', text: Code };
 }
 
 /**
@@ -45,8 +82,8 @@ export function taskStatus(task) {
  * @returns {Status}
  */
 export function hostStatus(host) {
-  if (host.State !== 'ready') return { tone: host.State === 'down' ? 'bad' : 'warn', text: host.State };
-  if (host.finding) return { tone: 'warn', text: host.finding.Code };
+  if (host.State !== 'ready') return { tone: host.State === 'down' ? 'bad' : 'busy', text: host.State };
+  if (host.finding) return { tone: findingTone(host.finding), text: host.finding.Code };
   if (host.PathsFailed > 0) return { tone: 'warn', text: count(host.PathsFailed, 'failed probe') };
   if (host.Availability !== 'active') return { tone: 'idle', text: host.Availability };
   return { tone: 'good', text: 'ready' };
@@ -57,11 +94,10 @@ export function hostStatus(host) {
  * @returns {Status}
  */
 export function serviceStatus({ Mode, Running, Wanted, Completed, Update, finding }) {
-  if (Mode === 'job') return { tone: Running > 0 ? 'busy' : 'idle', text: `${number(Completed)} done` };
-  const text = `${number(Running)}/${number(Wanted)}`;
-  if (Update === 'updating' || Update === 'rollback_started') return { tone: 'busy', text };
-  if (Running < Wanted) return { tone: Running === 0 ? 'bad' : 'warn', text };
-  if (finding || Update.endsWith('paused')) return { tone: 'warn', text };
+  const text = Mode === 'job' ? `${number(Completed)} done` : `${number(Running)}/${number(Wanted)}`;
+  if (finding) return { tone: findingTone(finding), text };
+  if (Mode === 'job') return { tone: Running > 0 ? 'busy' : 'idle', text };
+  if (Update === 'updating' || Update === 'rollback_started' || Running < Wanted) return { tone: 'busy', text };
   return { tone: Wanted === 0 ? 'idle' : 'good', text };
 }
 
@@ -85,7 +121,8 @@ export function clusterStatus({ HasQuorum, Findings, AllFindings }) {
   if (!HasQuorum) return { tone: 'bad', text: 'No quorum' };
   if (AllFindings === 0) return { tone: 'good', text: 'No findings' };
   const hasError = Findings.some((finding) => finding.Severity === 'error');
-  return { tone: hasError ? 'bad' : 'warn', text: count(AllFindings, 'finding') };
+  const causes = AllFindings - Findings.filter(({ Cause }) => Cause).length;
+  return { tone: hasError ? 'bad' : 'warn', text: count(causes, 'finding') };
 }
 
 /**

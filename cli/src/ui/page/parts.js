@@ -46,7 +46,10 @@ export function hostLink(overview, name) {
  * @param {...Child} children
  */
 export function endButton({ from, to }, end, props, ...children) {
-  const role = (end === from && 'from') || (end === to.replace(/(:\d+)?(\/\w+)?$/, '') && 'to');
+  const name = to.replace(/(:\d+)?(\/\w+)?$/, '');
+  // Within its stack, a service has its short name.
+  const role =
+    (end === from && 'from') || ([name, from.replace(/_.*/, () => `_${name}`)].includes(end) && name !== '' && 'to');
   const state = { 'data-end': end, 'data-role': role, 'aria-pressed': String(Boolean(role)) };
   return h('button.end', { key: end, ...props, ...state, onclick: () => choose(end) }, ...children);
 }
@@ -83,6 +86,15 @@ export function filterBox(route, label) {
  */
 export function card(title, ...children) {
   return h('section.card', { key: title }, title && h('h2', {}, title), ...children);
+}
+
+/**
+ * A command for a shell, with a button that copies it.
+ * @param {string} text
+ */
+export function command(text) {
+  const copy = h('button.plain', { type: 'button', onclick: () => navigator.clipboard.writeText(text) }, 'Copy');
+  return text && h('p.command', {}, h('code', {}, text), copy);
 }
 
 /** @param {...Child} children */

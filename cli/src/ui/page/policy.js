@@ -14,6 +14,9 @@ const MAX_NETWORKS = 24;
 /** Rules in one cell. Its tooltip has all. */
 const MAX_IN_CELL = 4;
 
+/** @type {Record<string, string>} */
+const MEANINGS = { good: 'allowed', warn: 'seen, no rule', bad: 'dropped in the last minute' };
+
 /** @type {Record<string, Status | undefined>} */
 const MODES = {
   enforce: { tone: 'good', text: 'Enforces: what has no rule is dropped' },
@@ -52,12 +55,14 @@ function networkCard({ filter }, network, all) {
   if (reach.services.length === 0 || (network.Policy === 'open' && reach.pairs.size === 0)) {
     return card(network.Name, mode);
   }
+  const findings = link({ page: 'findings', filter: 'PolicyDrops' }, 'The findings');
   const advice = h('code', {}, `shoal policy suggest ${network.Name}`);
   return card(
     network.Name,
     mode,
     reach.services.length <= MAX_COLUMNS ? crossTable(network, reach) : list(filter, network, reach),
     network.Missing.length > 0 && note(mark('warn'), ' Seen, and no rule allows it. ', advice, ' prints the rules.'),
+    network.Dropped.length > 0 && note(mark('bad'), ' Dropped in the last minute. ', findings, ' have the rules.'),
   );
 }
 
@@ -75,7 +80,7 @@ function crossTable({ Internal }, { services, pairs }) {
     return row(end(from), from, cells);
   });
   const published = [...services.map(({ Ports }) => Ports), ...(Internal ? [] : [[]])];
-  const cells = published.map((allowed) => h('td', {}, rules({ allowed, missing: [] })));
+  const cells = published.map((allowed) => h('td', {}, rules({ allowed, missing: [], dropped: [] })));
   const anybody = published.flat().length > 0 && row(h('span.muted', {}, '(published)'), OUTSIDE, cells);
   const corner = h('td.muted', {}, 'from ↓ to →');
   return h('div.reach', {}, h('table', {}, h('thead', {}, h('tr', {}, corner, head)), h('tbody', {}, rows, anybody)));
@@ -104,10 +109,11 @@ function end(name) {
 function rules(reach) {
   /** @type {Status[]} */
   const all = [
+    ...(reach?.dropped ?? []).map((text) => ({ tone: /** @type {Tone} */ ('bad'), text })),
     ...(reach?.missing ?? []).map((text) => ({ tone: /** @type {Tone} */ ('warn'), text })),
     ...(reach?.allowed ?? []).map((text) => ({ tone: /** @type {Tone} */ ('good'), text })),
   ];
-  const title = all.map(({ tone, text }) => `${text}: ${tone === 'good' ? 'allowed' : 'seen, no rule'}`).join('\n');
+  const title = all.map(({ tone, text }) => `${text}: ${MEANINGS[tone]}`).join('\n');
   const more = all.length > MAX_IN_CELL && h('span.muted', {}, `${all.length - MAX_IN_CELL} more`);
   return all.length > 0 && h('div.rules', { title }, all.slice(0, MAX_IN_CELL).map(badge), more);
 }

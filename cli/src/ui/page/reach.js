@@ -10,6 +10,7 @@ export const OUTSIDE = '(outside)';
  * @typedef {object} Reach
  * @property {string[]} allowed Ports, or subnets with their ports.
  * @property {string[]} missing The same, for connections that were seen and have no rule.
+ * @property {string[]} dropped The same, for connections that were dropped in the last minute, each with their number.
  */
 
 /**
@@ -31,7 +32,7 @@ export function reachOn(network, all) {
    */
   function add(kind, from, to, what) {
     if (!names.has(from)) return;
-    const pair = pairs.get(pairKey(from, to)) ?? { from, to, allowed: [], missing: [] };
+    const pair = pairs.get(pairKey(from, to)) ?? { from, to, allowed: [], missing: [], dropped: [] };
     pair[kind].push(what);
     pairs.set(pairKey(from, to), pair);
   }
@@ -50,6 +51,9 @@ export function reachOn(network, all) {
   for (const { Name, AllowFrom, AllowTo } of services) addRules('allowed', Name, AllowFrom, AllowTo);
   for (const { Service, AllowFrom, AllowTo } of network.Missing) {
     addRules('missing', Service, AllowFrom ? [AllowFrom] : [], AllowTo ? [AllowTo] : []);
+  }
+  for (const { From, To, IsOutside, Port, Count } of network.Dropped) {
+    add('dropped', From, IsOutside ? OUTSIDE : To, `${IsOutside ? `${To}:` : ''}${Port.replace('/tcp', '')} ×${Count}`);
   }
   return { services: services.sort((a, b) => compareNames(a.Name, b.Name)), pairs };
 }

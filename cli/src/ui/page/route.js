@@ -12,6 +12,7 @@ export function currentRoute() {
     from: get('from'),
     to: get('to'),
     task: get('task'),
+    search: get('search'),
   };
 }
 

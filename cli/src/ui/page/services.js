@@ -1,12 +1,14 @@
 // The services by stack, and the page of one service.
 
+import { changePanel, serviceButtons } from './changes.js';
 import { h } from './dom.js';
 import { findingsCard } from './findings.js';
-import { count, duration, facts } from './format.js';
+import { count, duration, facts, shortDigest } from './format.js';
 import { logCard } from './logs.js';
 import { groupBy, selectServices, serviceStatus } from './model.js';
-import { badge, card, filterBox, heading, link, MAX_ROWS, note, omitted, table, terms } from './parts.js';
+import { badge, card, filterBox, heading, hostLink, link, MAX_ROWS, note, omitted, table, terms } from './parts.js';
 import { tasksCard } from './tasks.js';
+import { figure, usageCard } from './usage.js';
 
 /** Rules of each kind among the details of a service. */
 const MAX_RULES = 6;
@@ -37,7 +39,7 @@ export function stacksPage({ route }, overview) {
     heading('Stacks', summary, filterBox(route, 'Filter services')),
     routesCard(Routes.filter(({ Service }) => found.some(({ Name }) => Name === Service))),
     ...cards,
-    snapshotsCard(overview, (name) => found.some(({ Name }) => Name === name)),
+    snapshotsCard(overview, found),
     found.length === 0 && card('', note('No services.')),
     omitted(found.length, MAX_ROWS),
   ];
@@ -54,7 +56,7 @@ export function servicePage(state, overview) {
   const details = terms({
     Tasks: badge(serviceStatus(service)),
     Mode: service.Mode,
-    Image: h('code', {}, service.Image),
+    Image: h('code', { title: service.Image }, shortDigest(service.Image)),
     Networks: service.Networks.join(', '),
     Ports: ports(service),
     'Allows from': rules(service, service.AllowFrom),
@@ -65,14 +67,88 @@ export function servicePage(state, overview) {
   const summary = service.Stack ? `A service of the stack ${service.Stack}` : 'A service';
   const [tasks, logs] = [tasksCard(state, overview), logCard(state)];
   return [
-    heading(service.Name, summary, filterBox(route, 'Filter tasks')),
+    heading(service.Name, summary, serviceButtons(state, overview, service), filterBox(route, 'Filter tasks')),
+    changePanel(state),
+    findingsCard(overview, (finding) => finding.Object.split('.')[0] === service.Name),
     h('div.card.details', {}, details),
-    findingsCard(overview, (finding) => finding.Object === service.Name),
-    routesCard(overview.Routes.filter(({ Service }) => Service === service.Name)),
-    snapshotsCard(overview, (name) => name === service.Name),
+    usageCard(state.usage, ['cpu', 'memory', 'io']),
     // The logs of a chosen task come first, so that they are in view.
-    ...(route.task ? [logs, tasks] : [tasks, logs]),
+    route.task && logs,
+    tasks,
+    trafficCard(state, overview, service),
+    dataCard(state, overview),
+    !route.task && logs,
+    deploysCard(state, overview),
   ];
+}
+
+/**
+ * @param {State} state
+ * @param {Overview} overview
+ * @param {Service} service
+ */
+function trafficCard({ usage }, { Routes }, { Name }) {
+  const routes = Routes.filter(({ Service }) => Service === Name);
+  const rows = table(routes, (it) => it.Route, {
+    Route: (it) => h('b', {}, it.Route),
+    Port: (it) => String(it.Port),
+    Share: (it) => `${it.Weight} %`,
+    Requests: (it) => figure(usage.value, it.Route, 'requests'),
+    'Errors (5xx)': (it) => figure(usage.value, it.Route, 'errors'),
+    Certificate: certificate,
+  });
+  return routes.length > 0 && card('Routes', rows);
+}
+
+/**
+ * @param {State} state
+ * @param {Overview} overview
+ */
+function dataCard({ details }, overview) {
+  const claims = details.value?.Claims ?? [];
+  const snapshot = (/** @type {Claim} */ { Task, Volume }) => {
+    const slot = overview.Snapshots.find((it) => `${it.Service}.${it.Slot}` === Task && it.Volumes.includes(Volume));
+    if (!slot) return 'none';
+    const schedule = slot.EveryMs ? `every ${duration(slot.EveryMs)}` : 'no schedule';
+    return facts(ago(overview, slot.TimeMs), schedule, slot.Progress || slot.Error);
+  };
+  const rows = table(claims, (it) => `${it.Task} ${it.Volume}`, {
+    Volume: (it) => h('b', {}, it.Volume),
+    Task: (it) => it.Task,
+    Host: (it) => hostLink(overview, it.Host),
+    State: (it) =>
+      overview.Hosts.some((host) => host.Name === it.Host && host.State === 'down') ? 'its host is down' : it.State,
+    Snapshot: snapshot,
+  });
+  return claims.length > 0 && card('Data', rows);
+}
+
+/**
+ * @param {State} state
+ * @param {Overview} overview
+ */
+function deploysCard({ details }, overview) {
+  const deploys = details.value?.Deploys ?? [];
+  const rows = table(deploys, (it) => it.Version, {
+    Version: (it) => h('b', {}, it.Version),
+    Image: (it) => h('code', { title: it.Image }, shortDigest(it.Image)),
+    Deployed: (it) => it.SinceMs > 0 && ago(overview, it.SinceMs),
+    State: (it) => (it === deploys[0] ? 'current' : it.Failed ? 'failed' : 'replaced'),
+  });
+  return deploys.length > 0 && card('Deploys', rows);
+}
+
+/**
+ * @param {Overview} overview
+ * @param {number} timeMs
+ */
+function ago({ TimeMs }, timeMs) {
+  return timeMs ? `${duration(TimeMs - timeMs)} ago` : 'never';
+}
+
+/** @param {RouteSummary} route */
+function certificate({ Error: why, IsPending, Certificate }) {
+  return why || (IsPending ? 'being ordered' : Certificate);
 }
 
 /** @param {RouteSummary[]} routes */
@@ -82,25 +158,25 @@ function routesCard(routes) {
     Service: (it) => link({ page: 'service', name: it.Service }, `${it.Service}:${it.Port}`),
     Share: (it) => `${it.Weight} %`,
     Tasks: (it) => String(it.Tasks),
-    Certificate: (it) => it.Error || (it.IsPending ? 'being ordered' : it.Certificate),
+    Certificate: certificate,
   });
   return routes.length > 0 && card('Routes', rows, omitted(routes.length, MAX_ROWS));
 }
 
 /**
  * @param {Overview} overview
- * @param {(service: string) => boolean} isShown
+ * @param {Service[]} services
  */
-function snapshotsCard({ Snapshots, TimeMs }, isShown) {
-  const slots = Snapshots.filter(({ Service }) => isShown(Service));
-  const ago = (/** @type {number} */ ms) => (ms ? `${duration(Math.max(0, TimeMs - ms))} ago` : 'never');
+function snapshotsCard(overview, services) {
+  const names = new Set(services.map(({ Name }) => Name));
+  const slots = overview.Snapshots.filter(({ Service }) => names.has(Service));
   const rows = table(slots.slice(0, MAX_ROWS), (it) => `${it.Service}.${it.Slot}`, {
     Task: (it) => link({ page: 'service', name: it.Service }, `${it.Service}.${it.Slot}`),
     Volumes: (it) => it.Volumes.join(', '),
-    Host: (it) => link({ page: 'host', name: it.Host }, it.Host),
+    Host: (it) => hostLink(overview, it.Host),
     Schedule: (it) => (it.EveryMs ? `every ${duration(it.EveryMs)}` : 'none'),
-    Newest: (it) => ago(it.TimeMs),
-    'Read back': (it) => ago(it.CheckedMs),
+    Newest: (it) => ago(overview, it.TimeMs),
+    'Read back': (it) => ago(overview, it.CheckedMs),
     State: (it) => it.Progress || it.Error,
   });
   return slots.length > 0 && card('Snapshots', rows, omitted(slots.length, MAX_ROWS));

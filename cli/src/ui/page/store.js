@@ -7,6 +7,8 @@ import { currentRoute } from './route.js';
 /** Older events and log lines are dropped, so that a page that stays open does not grow. */
 const MAX_EVENTS = 500;
 const MAX_LOG_LINES = 2000;
+/** The shortest time between two requests for the usage. Each makes a manager call up to 64 hosts. */
+const USAGE_EVERY_MS = 7000;
 
 /** @type {State} */
 const state = {
@@ -16,12 +18,17 @@ const state = {
   events: [],
   trace: undefined,
   tasks: {},
+  usage: {},
+  details: {},
   log: { lines: [], trouble: '', hasEnded: false },
+  mayWrite: false,
+  change: undefined,
 };
 
 let changed = () => {};
 let closeLog = () => {};
-let isListingTasks = false;
+/** When each part of the page's object was last asked for. It is infinite while a request is under way. */
+const asked = { tasks: 0, usage: 0, details: 0 };
 let lastKey = 0;
 
 /**
@@ -32,9 +39,10 @@ export function start(onChange) {
   changed = () => onChange(state);
   api.followCluster({
     open: () => update({ events: [] }),
+    settings: (mayWrite) => update({ mayWrite }),
     overview: (overview) => {
       update({ overview: withFindings(overview), trouble: '' });
-      refreshTasks();
+      refresh();
     },
     events: (events) => update({ events: [...state.events, ...events.map(keyed)].slice(-MAX_EVENTS) }),
     trouble: (trouble) => update({ trouble }),
@@ -79,19 +87,64 @@ function enter(route, previous) {
   if (differs('from', 'to')) runTrace();
   if (differs('page', 'name', 'task')) openLog();
   if (differs('page', 'name')) {
-    update({ tasks: {} });
-    refreshTasks();
+    update({ tasks: {}, usage: {}, details: {}, change: undefined });
+    Object.assign(asked, { tasks: 0, usage: 0, details: 0 });
+    refresh();
   }
 }
 
-async function refreshTasks() {
+/** Asks for what the page of a service or a host shows besides the overview. */
+function refresh() {
   const { page, name } = state.route;
-  if (isListingTasks || (page !== 'service' && page !== 'host')) return;
-  isListingTasks = true;
-  const tasks = await api.listTasks(page === 'service' ? { service: name } : { node: name });
-  isListingTasks = false;
-  if (page !== state.route.page || name !== state.route.name) refreshTasks();
-  else update({ tasks: { value: state.tasks.value, ...tasks } });
+  if (page !== 'service' && page !== 'host') return;
+  const query = { [page === 'service' ? 'service' : 'node']: name };
+  load('tasks', 0, () => api.listTasks(query));
+  load('usage', USAGE_EVERY_MS, () => api.getUsage(query));
+  if (page === 'service') load('details', 0, () => api.getService(query));
+}
+
+/**
+ * After a failure, the last value stays beside the error.
+ * @template {keyof typeof asked} Part
+ * @param {Part} part
+ * @param {number} everyMs
+ * @param {() => Promise<State[Part]>} request
+ */
+async function load(part, everyMs, request) {
+  if (Date.now() - asked[part] < everyMs) return;
+  asked[part] = Infinity;
+  const before = state[part];
+  const answer = await request();
+  // The user has gone to another page.
+  if (state[part] !== before) return;
+  asked[part] = Date.now();
+  update({ [part]: { value: before.value, ...answer } });
+}
+
+/**
+ * Shows what a change would do.
+ * @param {string} title
+ * @param {Change['query']} query
+ */
+export async function propose(title, query) {
+  const change = { title, query, plan: {} };
+  update({ change });
+  const plan = await api.plan(query);
+  if (state.change === change) update({ change: { ...change, plan } });
+}
+
+/** Makes the change whose plan is shown. */
+export async function confirm() {
+  const shown = state.change;
+  if (!shown?.plan.value || shown.result) return;
+  const change = { ...shown, result: {} };
+  update({ change });
+  const result = await api.change({ ...shown.query, version: shown.plan.value.Version });
+  if (state.change === change) update({ change: { ...change, result } });
+}
+
+export function dismiss() {
+  update({ change: undefined });
 }
 
 /** Follows the logs that the route names, if any, from their last lines on. */
@@ -106,7 +159,11 @@ export function openLog() {
   closeLog = api.followLogs(query, {
     open: () => change({ lines: [], trouble: '' }),
     line: (line) => {
-      if (log.lines.push(keyed(line)) > MAX_LOG_LINES) log.lines.shift();
+      // The earlier lines come task by task.
+      let at = log.lines.length;
+      while (at > 0 && log.lines[at - 1].TimeMs > line.TimeMs) at -= 1;
+      log.lines.splice(at, 0, keyed(line));
+      if (log.lines.length > MAX_LOG_LINES) log.lines.shift();
       changed();
     },
     trouble: (trouble) => change({ trouble }),

@@ -30,6 +30,7 @@
  * @property {number} Tasks
  * @property {number} PathsPassed
  * @property {number} PathsFailed
+ * @property {{CpuPercent: number, MemoryPercent: number, DiskPercent: number} | null} Load
  * @property {Finding} [finding] Added by `withFindings`.
  */
 
@@ -44,6 +45,7 @@
  * @property {number} FreeAddresses
  * @property {string} Policy
  * @property {{Service: string, AllowFrom: string, AllowTo: string}[]} Missing
+ * @property {{From: string, To: string, IsOutside: boolean, Port: string, Count: number}[]} Dropped
  * @property {number} PathsPassed
  * @property {number} PathsFailed
  */
@@ -120,7 +122,13 @@
  */
 
 /** @typedef {{Address: string, Service: string, Holder: string, Standby: string}} FloatingAddress */
-/** @typedef {{Network: string, From: string, To: string, Code: string}} Path */
+/** @typedef {{Network: string, From: string, To: string, Code: string, LossPermille: number, DelayMicros: number}} Path */
+/** @typedef {{Name: string, Service: string, Metric: string, Values: number[], Limit: number}} Series */
+/** @typedef {{StepMs: number, Series: Series[], MissingHosts: number}} Usage */
+/** @typedef {{Version: string, Image: string, SinceMs: number, Failed: boolean}} Deploy */
+/** @typedef {{Task: string, Volume: string, Host: string, State: string}} Claim */
+/** @typedef {{Deploys: Deploy[], Claims: Claim[]}} ServiceDetails */
+/** @typedef {{Sentences: string[], Command: string, Version: string}} Plan */
 /** @typedef {{Name: string, Host: string, State: string, Should: string, Is: string, Saw: string}} Hop */
 /** @typedef {{Name: string, Host: string, Address: string, Code: string}} Backend */
 /** @typedef {{Task: string, Host: string, TimeMs: number, Stderr: boolean, Text: string}} LogLine */
@@ -133,6 +141,19 @@
  * @property {string} Object
  * @property {string} Message
  * @property {string} Remedy
+ * @property {string} Id
+ * @property {string} Cause
+ * @property {string} Command
+ * @property {string[]} Output
+ */
+
+/**
+ * A change that the user has begun.
+ * @typedef {object} Change
+ * @property {{action: string, target: string, replicas?: string}} query
+ * @property {string} title
+ * @property {Answer<Plan>} plan
+ * @property {Answer<string[]>} [result] Absent until the user has confirmed the plan.
  */
 
 /**
@@ -158,6 +179,7 @@
  * @property {string} filter
  * @property {string} from
  * @property {string} to
+ * @property {string} search The text that log lines must have.
  * @property {string} task The task of a service whose logs are shown.
  */
 
@@ -184,7 +206,11 @@
  * @property {Keyed<ClusterEvent>[]} events Oldest first.
  * @property {Answer<Trace> | undefined} trace
  * @property {Answer<Task[]>} tasks Of the service or host that the page is about.
+ * @property {Answer<Usage>} usage Of the same.
+ * @property {Answer<ServiceDetails>} details Of the service that the page is about.
  * @property {Log} log
+ * @property {boolean} mayWrite
+ * @property {Change | undefined} change
  */
 
 /**

@@ -5,7 +5,7 @@ use shoal_common::{
     policy::{ObservedFlow, Rule},
 };
 use shoal_state::{Network, Object, Rights, Service, State};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The connections that a network has observed between its current services, as far as the caller may see them.
 #[derive(Debug, Default)]
@@ -36,6 +36,18 @@ impl<'a> Learned<'a> {
             }
         }
         learned
+    }
+
+    /// The services of the network that took part in no connection, such as a job that has not run.
+    pub fn unseen(state: &'a State, rights: Rights<'_>, network: &Network) -> Vec<&'a Name> {
+        let flows = state.policies.get(&network.id).into_iter().flat_map(|policy| &policy.flows);
+        let ends = flows.flat_map(|flow| match &flow.rule {
+            Rule::From(rule) => [&flow.service, &rule.service],
+            Rule::To(_) => [&flow.service; 2],
+        });
+        let seen = BTreeSet::from_iter(ends);
+        let services = state.services_of_network(network.id).filter(|it| rights.sees(*it));
+        services.map(|it| &it.spec.name).filter(|name| !seen.contains(name)).collect()
     }
 
     /// The connections that no rule allows.

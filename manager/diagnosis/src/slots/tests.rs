@@ -118,6 +118,7 @@ impl Cluster {
             missing: Default::default(),
             health_reports: Default::default(),
             is_log_full: false,
+            silent: Default::default(),
         }
     }
 

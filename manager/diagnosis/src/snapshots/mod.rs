@@ -75,10 +75,17 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
     };
     let services = state.services.values().filter(|it| it.spec.keeps_data() && rights.sees(*it));
     let Some(setup) = &state.snapshots.setup else {
-        for service in services.filter(|it| it.spec.snapshots.interval().is_some()) {
-            add(Code::SnapshotFailing, "", service.spec.name.as_str(), warnings::NOT_SET_UP.to_owned());
-        }
-        return found;
+        let finding = |service: &Service| pb::Finding {
+            remedy: "run 'shoal snapshot setup' with a repository; see 'shoal help snapshot setup'".to_owned(),
+            command: "shoal help snapshot setup".to_owned(),
+            ..pb::Finding::new(
+                Code::SnapshotFailing.as_str(),
+                "",
+                service.spec.name.as_str(),
+                warnings::NOT_SET_UP.to_owned(),
+            )
+        };
+        return services.filter(|it| it.spec.snapshots.interval().is_some()).map(finding).collect();
     };
     if setup.is_read_only {
         add(Code::SnapshotsReadOnly, "", "", "the cluster was restored, and takes no snapshots".to_owned());
@@ -110,13 +117,17 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
             add(code, &host(state, &slot), name, format!("{slot} ({}): {what}", volumes(state, &slot).join(", ")));
         }
     }
+    let mut of_repositories = Vec::new();
     for (name, repository) in &state.snapshots.repositories {
         let (object, shown) = match name {
             RepositoryName::Cluster => (Object::All, ""),
             RepositoryName::Service(service) => (state.object_of_service(service.as_str()), service.as_str()),
         };
         if let Some((code, what)) = fault(repository, setup.is_read_only, now).filter(|_| rights.sees(object)) {
-            add(code, "", shown, format!("repository {name}: {what}"));
+            let finding = pb::Finding::new(code.as_str(), "", shown, format!("repository {name}: {what}"));
+            let remedy = format!("remove the cause; if the repository is damaged or gone, {}", warnings::REPAIR);
+            let remedy = if finding.is(Code::SnapshotFailing) { remedy } else { finding.remedy.clone() };
+            of_repositories.push(pb::Finding { remedy, command: "shoal snapshot check".to_owned(), ..finding });
         }
     }
     for (node, instances) in state.instances.iter().filter(|_| !state.snapshots.replaced.is_empty()) {
@@ -128,7 +139,7 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
             }
         }
     }
-    found
+    [found, of_repositories].concat()
 }
 
 fn fault(repository: &Repository, is_read_only: bool, now: Timestamp) -> Option<(Code, String)> {

@@ -6,8 +6,10 @@ use shoal_common::{
     snapshot::{RepositoryName, replaced_name},
 };
 use shoal_proto::pb::{self, snapshot_request::Action};
-use shoal_state::{SlotSnapshots, State, Upkeep};
+use shoal_state::{Repository, SlotSnapshots, State, Upkeep};
 use std::collections::BTreeSet;
+
+use super::warnings::REPAIR;
 
 pub fn of(state: &State, request: &pb::SnapshotRequest, slots: &[SlotName]) -> pb::SnapshotProgress {
     let (mut progress, entry) = (pb::SnapshotProgress::default(), LogIndex(request.entry));
@@ -84,6 +86,9 @@ fn restored(
 ) -> Result<(), String> {
     let SlotSnapshots { restore, restored, .. } = record(state, slot)?;
     match (&restore.error, restored) {
+        (Some(why), _) if restore.begun > entry && !state.may_have_snapshots(slot) => {
+            return Err(format!("{slot} has no snapshot that the cluster knows of, and its data is unchanged ({why})"));
+        }
         (Some(why), _) if restore.begun > entry => {
             return Err(format!("cannot restore {slot}, and its data is unchanged: {why}"));
         }
@@ -107,16 +112,23 @@ fn restored(
 }
 
 fn checked(state: &State, entry: LogIndex, progress: &mut pb::SnapshotProgress) -> Result<(), String> {
-    let requested =
-        state.snapshots.repositories.iter().filter(|(_, it)| it.check_requested >= entry && it.created().is_some());
-    for (name, check) in requested.map(|(name, it)| (name, it.attempt(Upkeep::Check))) {
+    let (requested, mut failed) = (|it: &Repository| it.check_requested >= entry && it.created().is_some(), Vec::new());
+    for (name, repository) in state.snapshots.repositories.iter().filter(|(_, it)| requested(it)) {
+        let check = repository.attempt(Upkeep::Check);
         match &check.error {
             _ if check.begun < entry => {
                 progress.notes.extend(progress.notes.is_empty().then(|| format!("checking repository {name}")))
             }
-            Some(why) => return Err(format!("the check of repository {name} has failed: {why}")),
+            Some(why) => failed.push(format!("the check of repository {name} has failed: {why}")),
             None => progress.checked.push(name.to_string()),
         }
     }
-    Ok(())
+    match failed.is_empty() || !progress.notes.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "{}; {} others are good. If one is damaged or gone, {REPAIR}",
+            failed.join("; "),
+            progress.checked.len()
+        )),
+    }
 }

@@ -1,7 +1,7 @@
 //! What users are told about snapshots when they change something.
 
-use shoal_common::service::ServiceSpec;
-use shoal_state::State;
+use shoal_common::{Name, service::ServiceSpec, snapshot::Access};
+use shoal_state::{State, Upkeep};
 
 use crate::ClusterSnapshot;
 
@@ -12,6 +12,23 @@ const MAX_NAMED: usize = 8;
 pub fn of_service(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let not_set_up = state.snapshots.writable().is_none().then(|| format!("service {}: {NOT_SET_UP}", spec.name));
     not_set_up.into_iter().chain(left_out(spec)).filter(|_| spec.snapshots.interval().is_some()).collect()
+}
+
+/// What to do about a repository that is damaged or gone.
+pub(super) const REPAIR: &str =
+    "repair it with restic, or move it away and run 'shoal snapshot setup' again for an empty one";
+
+/// restic stores unchanged data only once, so a new snapshot shares the damage of the earlier ones.
+pub fn of_damage(state: &State, service: &Name) -> Option<String> {
+    state.snapshots.repository_of(service)?.attempt(Upkeep::Check).error.as_ref()?;
+    Some(format!("the last check of this repository has failed, so the new snapshot may be damaged too; {REPAIR}"))
+}
+
+pub fn of_move(state: &State, new: &Access) -> Option<String> {
+    let old = &state.snapshots.setup.as_ref().filter(|old| old.access.url() != new.url())?.access;
+    Some(format!(
+        "the earlier snapshots stay at {old}, where Shoal no longer sees them; services without a schedule have none now"
+    ))
 }
 
 pub fn left_out(spec: &ServiceSpec) -> Option<String> {

@@ -1,8 +1,11 @@
 //! The `Diagnosis` service. It gathers facts from the managers and the hosts, and `shoal_diagnosis` judges them.
 
+mod hosts;
+mod silent;
 mod snapshot;
 mod trace;
 mod url;
+mod usage;
 
 use shoal_common::user::Principal;
 use shoal_diagnosis::{ClusterSnapshot, findings, overview};
@@ -23,6 +26,7 @@ use crate::{ManagerHandle, others::Others, refused};
 pub struct Diagnosis {
     handle: ManagerHandle,
     others: Arc<Others>,
+    silent: silent::SilentHosts,
 }
 
 /// What a manager adds to the metrics of its host.
@@ -44,7 +48,7 @@ impl Diagnosis {
     }
 
     pub fn new(handle: ManagerHandle) -> Self {
-        Self { handle, others: Arc::default() }
+        Self { handle, others: Arc::default(), silent: Default::default() }
     }
 
     pub fn service(self) -> Boxed<diagnosis_server::DiagnosisServer<Self>> {
@@ -54,7 +58,7 @@ impl Diagnosis {
     /// Returns `None` if this host is not a manager.
     pub async fn figures(&self) -> Option<Figures> {
         let manager = self.handle.manager().ok()?;
-        let it = snapshot::take(&manager, self.handle.health_reports(), &self.others).await;
+        let it = snapshot::take(&manager, self.handle.health_reports(), &self.others, &self.silent).await;
         let rights = it.state.rights(Principal::Root);
         let failed = it.state.services.values().flat_map(|service| findings::failing_slots(&it.state, service, it.now));
         let leadership = manager.consensus.leadership().borrow().clone();
@@ -74,7 +78,7 @@ impl Diagnosis {
     pub(super) async fn snapshot<T>(&self, request: &Request<T>) -> Result<(ClusterSnapshot, Caller), Status> {
         let manager = self.handle.manager_once_known().await?;
         let caller = Caller::user(&manager, request);
-        Ok((snapshot::take(&manager, self.handle.health_reports(), &self.others).await, caller))
+        Ok((snapshot::take(&manager, self.handle.health_reports(), &self.others, &self.silent).await, caller))
     }
 }
 
@@ -98,10 +102,17 @@ impl diagnosis_server::Diagnosis for Diagnosis {
         Ok(Response::new(pb::ListFindingsReply { findings, unexamined: findings::hosts_without_report(&it) }))
     }
 
+    async fn get_usage(&self, request: Request<pb::GetUsageRequest>) -> Answer<pb::Usage> {
+        let manager = self.handle.manager_once_known().await?;
+        let caller = Caller::user(&manager, &request);
+        Ok(Response::new(usage::get(&manager, caller, request.into_inner()).await?))
+    }
+
     async fn get_overview(&self, request: Request<pb::GetOverviewRequest>) -> Answer<pb::Overview> {
         let (it, caller) = self.snapshot(&request).await?;
         let (state, asked) = (caller.knowing(Arc::clone(&it.state)), request.get_ref());
         let mut shown = match (asked.service.as_str(), asked.node.as_str()) {
+            _ if asked.is_brief => overview::brief(&it),
             ("", "") => overview::of_cluster(&it, state.rights()),
             ("", node) => overview::of_node(&it, state.rights(), find::node(state.whole(), node).map_err(refused)?.id),
             (service, _) => overview::of_service(&it, find::service(&state, service).map_err(refused)?.id),

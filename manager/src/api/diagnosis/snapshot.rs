@@ -1,18 +1,22 @@
 //! Gathers a [`ClusterSnapshot`] from this manager's state and from the other managers.
 
 use futures::future::join_all;
-use shoal_common::{NodeId, node::Liveness};
+use shoal_common::{
+    NodeId,
+    node::{Availability, Liveness},
+};
 use shoal_diagnosis::ClusterSnapshot;
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use shoal_raft::space::Level;
-use shoal_state::State;
+use shoal_state::{Node, State};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Response};
 
+use super::silent::SilentHosts;
 use crate::{Manager, health_reports::HealthReports, others::Others};
 
 /// How long to wait for a quorum. It is longer than an election takes.
@@ -27,7 +31,12 @@ pub(super) async fn newest(manager: &Manager) -> (Arc<State>, bool) {
     }
 }
 
-pub(super) async fn take(manager: &Manager, health_reports: &HealthReports, others: &Others) -> ClusterSnapshot {
+pub(super) async fn take(
+    manager: &Manager,
+    health_reports: &HealthReports,
+    others: &Others,
+    silent: &SilentHosts,
+) -> ClusterSnapshot {
     let (state, is_confirmed) = newest(manager).await;
     // Without a quorum, the leader's last report on the managers is out of date.
     let mut missing = if is_confirmed { manager.consensus.faults() } else { BTreeMap::new() };
@@ -55,6 +64,12 @@ pub(super) async fn take(manager: &Manager, health_reports: &HealthReports, othe
     // A host that has switched managers has a report at both. The newer report wins.
     heard.sort_by_key(|heard| std::cmp::Reverse(heard.age_ms));
     let has_majority = missing.len() * 2 < state.managers().count();
+    let is_silent = |node: &&Node| match node.liveness {
+        Liveness::Down => !node.left && node.availability != Availability::Drain,
+        Liveness::Ready | Liveness::Unknown => !is_confirmed && missing.contains_key(&node.id),
+    };
+    let nodes = Vec::from_iter(state.nodes.values().filter(is_silent).map(|node| node.id));
+    let silent = silent.answers(manager, &state, nodes.into_iter()).await;
     let leadership = manager.consensus.leadership().borrow().clone();
     ClusterSnapshot {
         now: shoal_rt::clock::now(),
@@ -63,6 +78,7 @@ pub(super) async fn take(manager: &Manager, health_reports: &HealthReports, othe
         voters: leadership.voters,
         has_quorum: is_confirmed || (has_majority && manager.consensus.is_led()),
         missing,
+        silent,
         health_reports: heard.into_iter().map(|heard| (NodeId(heard.node), heard)).collect(),
         is_log_full: manager.consensus.space() == Level::Full,
         state,

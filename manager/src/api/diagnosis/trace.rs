@@ -1,16 +1,17 @@
 //! Carries out a trace: it has the hosts of a route send and capture packets. [`shoal_diagnosis::trace`] makes the decisions.
 
 use futures::{StreamExt as _, future::join_all, stream};
-use shoal_common::NodeId;
 use shoal_diagnosis::trace::{Destination, End, Evidence, Route, Target, Verdict, judge, name, through_own_host};
-use shoal_proto::pb::{self, node_probes_client::NodeProbesClient};
-use shoal_rt::{Expect, connect::root_cause};
+use shoal_proto::pb;
 use shoal_state::State;
 use std::{collections::BTreeMap, time::Duration};
-use tokio::{sync::oneshot, time::timeout};
-use tonic::{Response, Status, Streaming, transport::Channel};
+use tokio::sync::oneshot;
+use tonic::Streaming;
 
-use super::snapshot::newest;
+use super::{
+    hosts::{Probes, answer, connect, reason, within},
+    snapshot::newest,
+};
 use crate::{
     Manager,
     api::{caller::Caller, find},
@@ -23,8 +24,6 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Each trace uses one block of 32 source ports. The blocks lie above the ephemeral ports and the resolver's port.
 const PORT_BLOCKS: std::ops::Range<u32> = 61_088 / 32..65_536 / 32;
-
-type Probes = NodeProbesClient<Channel>;
 
 pub(super) async fn trace(
     manager: &Manager,
@@ -137,25 +136,4 @@ impl PacketCapture {
             .map_err(|status| reason(&status))?
             .ok_or_else(|| "it has sent no report".to_owned())
     }
-}
-
-async fn connect(manager: &Manager, state: &State, node: NodeId) -> Result<Probes, String> {
-    let addr = state.nodes.get(&node).ok_or("it has left the cluster")?.description.control_addr;
-    let channel = shoal_rt::connect(addr, Expect::Node(node), &manager.credentials).await;
-    channel.map(Probes::new).map_err(|error| root_cause(&error))
-}
-
-async fn answer<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {
-    call.await.map(Response::into_inner).map_err(|status| reason(&status))
-}
-
-fn reason(status: &Status) -> String {
-    match status.code() {
-        tonic::Code::Unimplemented => "its version of Shoal cannot trace".to_owned(),
-        _ => status.message().to_owned(),
-    }
-}
-
-async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    timeout(limit, work).await.unwrap_or_else(|_| Err(format!("no answer within {} s", limit.as_secs())))
 }

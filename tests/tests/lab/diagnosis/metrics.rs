@@ -107,9 +107,11 @@ fn prometheus_scrapes_a_lab_and_doctor_names_missing_managers() -> anyhow::Resul
             ensure!(known.contains(name), "there is no {name}");
         }
 
+        let context = format!("SHOAL_CONFIG={dir:?} shoal");
+        sh(lab, "m1", &format!("{context} context create own {:?}", dir.join("shoal.sock")))?;
         lab.lab(["power-off", "m2"])?.success()?;
         eventually("doctor names the missing managers", DETECTION_TIMEOUT, || {
-            let shown = lab.shoal("m1", ["doctor"])?;
+            let shown = lab.exec("m1", ["sh", "-c", &format!("{context} --context own doctor")])?;
             ensure!(shown.stdout.contains("NoQuorum") && shown.stdout.contains("missing: m2, m3"), "{shown}");
             Ok(())
         })?;
@@ -131,8 +133,11 @@ fn prometheus_scrapes_a_lab_and_doctor_names_missing_managers() -> anyhow::Resul
 fn the_page_works_in_chromium() -> anyhow::Result<()> {
     in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
+        // On the lab's router, so that a user's token reaches a manager.
         succeeds(
-            Command::new("/usr/bin/python3")
+            Command::new("nsenter")
+                .arg(format!("--net={}", lab.switch_netns()?.display()))
+                .arg("/usr/bin/python3")
                 .arg(format!("{TOP}/tests/tests/lab/ui/browser.py"))
                 .arg(built()?)
                 .arg(lab.name()),

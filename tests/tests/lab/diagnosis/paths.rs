@@ -4,32 +4,13 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
 
-use super::{BROKEN, DETECTION_TIMEOUT, finds, says, serve, sh, shoal, traces};
-
-/// Runs `check` while a table of another program has this rule.
-fn with_rule<T>(
-    lab: &Lab,
-    host: &str,
-    hook: &str,
-    rule: &str,
-    check: impl FnOnce() -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let table = format!("table inet other {{ chain guard {{ type filter hook {hook} priority 0; {rule}; }}; }}");
-    lab.exec(host, ["nft", &table])?.success()?;
-    let checked = check()?;
-    sh(lab, host, "nft delete table inet other")?;
-    Ok(checked)
-}
+use super::{BROKEN, DETECTION_TIMEOUT, finds, overview, says, serve, sh, shoal, traces, with_rule};
 
 fn begin(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
     shoal(lab, "network create -d overlay --ipv6 app")?;
     serve(lab, "web", "w1", "--network app page idle")?;
     serve(lab, "api", "w2", "--network app -p 8080:80 page serve").map(drop)
-}
-
-fn overview(lab: &Lab) -> anyhow::Result<Value> {
-    Ok(serde_json::from_str::<Value>(&shoal(lab, "support -o -")?)?["Overview"].take())
 }
 
 #[test]

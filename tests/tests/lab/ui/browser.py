@@ -4,14 +4,17 @@ The lab has the managers m1, m2 and m3, each with the image `page`. This kills t
 """
 
 import http.client
+import http.server
 import json
 import os
 import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from contextlib import contextmanager
+from functools import partial
 from urllib.parse import urlsplit
 
 from selenium import webdriver
@@ -88,19 +91,47 @@ class Page:
         wait_for(selector, lambda: self.texts(selector))
         self.driver.find_element("css selector", selector).send_keys(Keys.ENTER)
 
+    def open(self, url):
+        self.driver.get("about:blank")
+        self.driver.get(url)
+
+    def change(self, action, command, result=".result.good"):
+        """Presses a button, reads the plan, confirms it, and returns the result."""
+        self.press(f"[data-action={action}]")
+        self.wait_for_text(f"the plan to {action}", ".plan .command code", command)
+        self.press(".confirm")
+        [said] = wait_for("its result", lambda: self.texts(".result:not(.busy)"))
+        assert self.texts(result), said
+        self.press(".close")
+        return said
+
     def running_tasks(self, service):
         return len(self.texts(f".task.good[data-end^='{service}.']"))
 
 
 @contextmanager
-def serving(lab):
-    with subprocess.Popen([lab.program, "-H", lab.socket(), "ui"], stdout=subprocess.PIPE, text=True) as server:
+def serving(lab, *flags, token=None):
+    """With a token, the page is that of its user."""
+    host, env = ("tls://172.31.0.11", {**os.environ, "SHOAL_TOKEN": token}) if token else (lab.socket(), None)
+    command = [lab.program, "-H", host, "ui", *flags]
+    with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True) as server:
         try:
             url = server.stdout.readline().strip()
             assert url.startswith("http://127.0.0.1:"), f"shoal ui printed {url!r}"
             yield url
         finally:
             server.kill()
+
+
+@contextmanager
+def another_site():
+    """An empty page with another origin."""
+    with tempfile.TemporaryDirectory() as empty:
+        handler = partial(http.server.SimpleHTTPRequestHandler, directory=empty)
+        with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            yield f"http://127.0.0.1:{server.server_port}/"
+            server.shutdown()
 
 
 @contextmanager
@@ -198,6 +229,87 @@ def the_policy_shows_who_may_reach_whom(lab, page):
     assert page.texts("[data-pair='api web']") == [""]
 
 
+def logs_are_merged_and_searched_and_a_service_shows_its_figures(page):
+    page.press("nav a[href='#/stacks']")
+    page.press("a[href='#/service?name=web']")
+    wait_for("a line of each task", lambda: len(page.texts(".log samp")) == 3)
+    assert page.texts(".log time") == sorted(page.texts(".log time")) or page.texts(".log time")[-1] < "01"
+    page.driver.find_element("css selector", ".search").send_keys("web.2")
+    wait_for("the search", lambda: page.texts(".log .source") == ["web.2"])
+    page.wait_for_text("the memory", ".usage dd", "iB")
+    assert not page.texts("[data-action]")
+
+
+def a_crash_loop_stands_on_the_map_and_its_output_stays_text(lab, page):
+    command = ["sh", "-c", f"echo '{MARKUP}'; exit 1"]
+    lab.shoal(
+        "service", "create", "-d", "--name", "bad", "--restart-delay", "0s", "--no-resolve-image", "page", *command
+    )
+    page.press("nav a[href='#/map']")
+    page.wait_for_text("the sentence", ".state .bad", "times in a row")
+    page.press(".state .bad a")
+    page.wait_for_text("the output", ".output", MARKUP)
+    assert not page.texts("#injected")
+    lab.shoal("service", "rm", "bad")
+
+
+def post(url, origin):
+    link = urlsplit(url)
+    connection = http.client.HTTPConnection(link.hostname, link.port, timeout=DEADLINE_S)
+    connection.request("POST", f"{link.path}api/change?action=drain&target=m3", headers={"Origin": origin})
+    with connection.getresponse() as response:
+        return response.status
+
+
+def each_change_shows_its_command_and_needs_the_right(lab, page, read_only_url):
+    def inspect(field):
+        return lab.shoal("service", "inspect", "--format", f"{{{{{field}}}}}", "db").strip()
+
+    def availability():
+        return lab.shoal("node", "ls", "--filter", "name=m3", "--format", "{{.Availability}}").strip()
+
+    mount = ["--mount", "src=rows-{{.Task.Slot}},dst=/rows", "--constraint", "node.hostname!=m3"]
+    lab.shoal(
+        "service", "create", "--name", "db", "--update-monitor", "0s", "--no-resolve-image", *mount, "page", "idle"
+    )
+    lab.shoal("service", "update", "--label-add", "a=b", "--user", "0", "db")
+    setup = f"RESTIC_PASSWORD=a-long-random-password shoal snapshot setup {os.path.dirname(lab.socket())}/snapshots"
+    lab.run("exec", lab.host, "--", "sh", "-c", setup)
+    lab.shoal("user", "create", "vic", "--grant", "view:*", "--no-invitation")
+    token = lab.shoal("token", "create", "--user", "vic", "--ttl", "1h").strip()
+    host = lab.shoal("node", "ls", "--filter", "name=m3", "--quiet").strip()
+    changes = [
+        ("service?name=db", "rollback", "shoal service rollback db"),
+        ("service?name=db", "restart", "shoal service update --force db"),
+        ("service?name=db", "snapshot", "shoal snapshot create db"),
+        ("service?name=db", "scale", "shoal service scale db=2"),
+        (f"host?name={host}", "drain", f"shoal node update --availability drain {host}"),
+    ]
+    before = inspect(".Version.Index")
+    assert post(read_only_url, f"http://{urlsplit(read_only_url).netloc}") == 405
+    with serving(lab, "--write", token=token) as url:
+        for route, action, command in changes:
+            page.open(f"{url}#/{route}")
+            assert "vic" in page.change(action, command, ".result.bad")
+    with serving(lab, "--write") as url:
+        assert post(url, "http://other.example") == 403
+        with another_site() as site:
+            page.open(site)
+            send = "fetch(arguments[0], {method: 'POST', mode: 'no-cors'}).finally(arguments[1])"
+            page.driver.execute_async_script(send, f"{url}api/change?action=drain&target=m3")
+        assert (inspect(".Version.Index"), availability()) == (before, "Active")
+        for route, action, command in changes:
+            wait_for("the last update", lambda: inspect(".UpdateStatus.State").endswith("completed"))
+            page.open(f"{url}#/{route}")
+            page.change(action, command)
+        assert (inspect(".Spec.Mode.Replicated.Replicas"), availability()) == ("2", "Drain")
+        assert "db.1" in lab.shoal("snapshot", "ls")
+        page.change("activate", "--availability active")
+        page.open("about:blank")
+    actions = lab.shoal("audit", "--format", "{{.User}} {{.Action}}")
+    assert "vic UpdateNode" in actions and "root UpdateNode" in actions, actions
+
+
 def the_page_goes_on_without_the_leader(lab, page):
     page.press("nav a[href='#/map']")
     # A busy machine may have elected the manager that the page talks to. A restart ends its term.
@@ -210,7 +322,7 @@ def the_page_goes_on_without_the_leader(lab, page):
     lab.shoal("service", "scale", "--detach", "web=4")
     wait_for("a task of the new leader", lambda: page.texts(".task[data-end='web.4']"))
     page.press("nav a[href='#/events']")
-    page.wait_for_text("its event", ".pair", "replicas.new=4")
+    page.wait_for_text("its event", "summary", "Service web: its replicas went from 3 to 4.")
 
 
 def main(program, name):
@@ -225,8 +337,15 @@ def main(program, name):
         a_scaled_service_appears_and_the_focus_stays(lab, page)
         markup_stays_text(page)
         the_policy_shows_who_may_reach_whom(lab, page)
-        the_page_goes_on_without_the_leader(lab, page)
+        logs_are_merged_and_searched_and_a_service_shows_its_figures(page)
+        a_crash_loop_stands_on_the_map_and_its_output_stays_text(lab, page)
         errors = page.driver.get_log("browser")
+        each_change_shows_its_command_and_needs_the_right(lab, page, url)
+        # The browser logs each refusal.
+        page.driver.get_log("browser")
+        page.open(url)
+        the_page_goes_on_without_the_leader(lab, page)
+        errors += page.driver.get_log("browser")
         assert not errors, errors
 
 

@@ -1,7 +1,9 @@
 //! The expressions for each match and each action of a rule.
 
 use shoal_common::Vni;
-use shoal_plan::nft::{Action, End, IDLE_POLICY, Ip, Map, Match, Protocol, RETURN_PORTS, Receiver, TAG};
+use shoal_plan::nft::{
+    Action, DROPS_BYTES, DROPS_GROUP, End, IDLE_POLICY, Ip, Map, Match, Protocol, RETURN_PORTS, Receiver, TAG,
+};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::{
@@ -321,11 +323,17 @@ impl Expressions<'_> {
             }
             Action::AddHop(ip) => self.add_hop(*ip),
             Action::Accept => self.immediate(VERDICT, |b| verdict(b, NF_ACCEPT, None)),
-            Action::Drop => {
+            Action::Drop | Action::DropAndLog => {
                 self.push("counter", |b| {
                     push(b, 1, &0u64.to_be_bytes());
                     push(b, 2, &0u64.to_be_bytes());
                 });
+                if *action == Action::DropAndLog {
+                    self.push("log", |b| {
+                        push(b, 1, &DROPS_GROUP.to_be_bytes());
+                        number(b, 3, DROPS_BYTES);
+                    });
+                }
                 self.immediate(VERDICT, |b| verdict(b, NF_DROP, None));
             }
             Action::Masquerade => self.push("masq", |_| {}),

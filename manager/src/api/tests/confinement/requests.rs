@@ -131,6 +131,7 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ("ContainerRef.container", 100, "shop_job shop_job shop_job shop_one shop_agent.1 bank_job ID"),
     ("ListTasksRequest.service", 50, SERVICES),
     ("GetOverviewRequest.service", 50, SERVICES),
+    ("GetOverviewRequest.is_brief", 5, ""),
     ("CheckNetworkRequest.network", 100, "ID"),
     ("CreateVolumeRequest.name", 100, VOLUMES),
     ("RemoveVolumeRequest.name", 100, VOLUMES),

@@ -1,0 +1,119 @@
+//! The command `status`: the first look at a cluster, in one screen. Each part shows its worst rows first.
+
+use shoal_client::{Client, findings::by_cause};
+use shoal_docker::text::approximately;
+use shoal_flags::args::diagnosis::Status;
+use shoal_proto::pb;
+use std::{collections::BTreeMap, time::Duration};
+
+use super::show;
+use crate::{failure::Failure, out};
+
+const MAX_FINDINGS: usize = 3;
+const MAX_HOSTS: usize = 5;
+const MAX_ROWS: usize = 3;
+
+pub(super) async fn run(client: &Client, a: &Status) -> Result<(), Failure> {
+    let overview = client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await?.into_inner();
+    show::one(a.format.as_ref(), &overview, || {
+        findings(&overview)?;
+        part(&["HOST", "ROLE", "STATE", "TASKS", "CPU", "MEMORY", "DISK"], hosts(&overview), MAX_HOSTS, "node ls")?;
+        part(&["STACK", "SERVICES", "TASKS", "NOT READY"], stacks(&overview), MAX_ROWS, "service ls")?;
+        part(&["ROUTE", "SERVICE", "TASKS", "CERTIFICATE"], routes(&overview), MAX_ROWS, "route ls")?;
+        part(&["DATA OF", "HOST", "NEWEST SNAPSHOT"], snapshots(&overview), MAX_ROWS, "snapshot ls")
+    })
+}
+
+/// Whether all is well with an object, and its cells.
+type Row = (bool, Vec<String>);
+
+fn part(header: &[&str], mut rows: Vec<Row>, most: usize, command: &str) -> Result<(), Failure> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    rows.sort_by_key(|(is_well, _)| *is_well);
+    let more = rows.split_off(rows.len().min(most));
+    out::line("")?;
+    out::table(header, rows.into_iter().map(|(_, cells)| cells).collect())?;
+    let well = if more.iter().all(|(is_well, _)| *is_well) { ", all well" } else { "" };
+    if more.is_empty() { Ok(()) } else { out::line(format!("and {} more{well}: shoal {command}", more.len())) }
+}
+
+fn findings(overview: &pb::Overview) -> Result<(), Failure> {
+    let causes = by_cause(&overview.findings);
+    for (cause, effects) in causes.iter().take(MAX_FINDINGS) {
+        let objects = effects.iter().map(|it| it.object.as_str()).filter(|object| !object.is_empty());
+        let objects = Vec::from_iter(objects.take(MAX_ROWS)).join(", ");
+        let affects = if objects.is_empty() { objects } else { format!(". It affects {objects}") };
+        out::wrapped(&format!("{:<9}", cause.severity), &format!("{}: {}{affects}", cause.id, cause.message))?;
+    }
+    out::line(match causes.len() {
+        0 => "Nothing is wrong.".to_owned(),
+        1..=MAX_FINDINGS => "'shoal doctor' has the remedies.".to_owned(),
+        all => format!("'shoal doctor' has the remedies, and {} more findings.", all - MAX_FINDINGS),
+    })
+}
+
+fn hosts(overview: &pb::Overview) -> Vec<Row> {
+    let row = |it: &pb::HostSummary| {
+        let state =
+            if it.availability == "active" { it.state.clone() } else { format!("{}, {}", it.state, it.availability) };
+        let load =
+            it.load.map(|it| [it.cpu_percent, it.memory_percent, it.disk_percent].map(|part| format!("{part} %")));
+        let cells =
+            [it.name.clone(), it.role.clone(), state, it.tasks.to_string()].into_iter().chain(load.unwrap_or_default());
+        (it.state == "ready" && !overview.findings.iter().any(|finding| finding.host == it.name), cells.collect())
+    };
+    let mut hosts = Vec::from_iter(&overview.hosts);
+    hosts.sort_by_key(|it| (it.role == "worker", &it.name));
+    hosts.into_iter().map(row).collect()
+}
+
+fn stacks(overview: &pb::Overview) -> Vec<Row> {
+    let mut stacks: BTreeMap<&str, Vec<&pb::ServiceSummary>> = BTreeMap::new();
+    overview.services.iter().for_each(|it| stacks.entry(&it.stack).or_default().push(it));
+    let row = |(name, services): (&str, Vec<&pb::ServiceSummary>)| {
+        let lasting = || services.iter().filter(|it| it.mode != "job");
+        let (running, wanted) =
+            lasting().fold((0, 0), |sum, it| (sum.0 + it.running.min(it.wanted), sum.1 + it.wanted));
+        let short =
+            Vec::from_iter(lasting().filter(|it| it.running < it.wanted).map(|it| it.name.as_str()).take(MAX_ROWS));
+        let name = if name.is_empty() { "(none)" } else { name };
+        (
+            short.is_empty(),
+            vec![name.to_owned(), services.len().to_string(), format!("{running}/{wanted}"), short.join(", ")],
+        )
+    };
+    stacks.into_iter().map(row).collect()
+}
+
+fn span(from_ms: u64, to_ms: u64) -> String {
+    approximately(Duration::from_millis(to_ms.saturating_sub(from_ms))).to_lowercase()
+}
+
+fn routes(overview: &pb::Overview) -> Vec<Row> {
+    let row = |it: &pb::RouteSummary| {
+        let certificate = match it.certificate.as_str() {
+            _ if !it.error.is_empty() => "cannot be obtained".to_owned(),
+            "" => "none yet".to_owned(),
+            kind => format!("{kind}, valid for {}", span(overview.time_ms, it.expires_ms)),
+        };
+        (
+            it.tasks > 0 && it.error.is_empty(),
+            vec![it.route.clone(), it.service.clone(), it.tasks.to_string(), certificate],
+        )
+    };
+    overview.routes.iter().map(row).collect()
+}
+
+fn snapshots(overview: &pb::Overview) -> Vec<Row> {
+    let row = |it: &pb::SnapshotSummary| {
+        let age =
+            if it.time_ms == 0 { "none".to_owned() } else { format!("{} old", span(it.time_ms, overview.time_ms)) };
+        let age = if it.error.is_empty() { age } else { format!("{age}; the last attempt has failed") };
+        (it.time_ms > 0 && it.error.is_empty(), vec![format!("{}.{}", it.service, it.slot), it.host.clone(), age])
+    };
+    let mut slots = Vec::from_iter(&overview.snapshots);
+    slots.sort_by_key(|it| it.time_ms);
+    slots.into_iter().map(row).collect()
+}

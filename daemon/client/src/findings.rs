@@ -1,0 +1,67 @@
+//! What clients add to the findings of the managers: their order by cause, and the last output of a crash loop.
+
+use futures::{TryStreamExt as _, future::join_all};
+use shoal_proto::pb;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::Client;
+
+const LINES: u32 = 5;
+const LINE_MAX_BYTES: usize = 300;
+/// How many findings get their output.
+const MAX_ASKED: usize = 8;
+const LOGS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Each cause with its effects, in the order of the list. An effect whose cause is not listed stands by itself.
+pub fn by_cause(all: &[pb::Finding]) -> Vec<(&pb::Finding, Vec<&pb::Finding>)> {
+    let listed = BTreeSet::from_iter(all.iter().map(|it| it.id.as_str()));
+    let (effects, causes): (Vec<_>, Vec<_>) =
+        all.iter().partition(|it| !it.cause.is_empty() && listed.contains(&*it.cause));
+    let mut of: BTreeMap<&str, Vec<&pb::Finding>> = BTreeMap::new();
+    effects.into_iter().for_each(|it| of.entry(&it.cause).or_default().push(it));
+    causes.into_iter().map(|it| (it, of.remove(&*it.id).unwrap_or_default())).collect()
+}
+
+/// Fills `output` in the findings of failed tasks and containers, as far as their hosts answer.
+pub async fn add_output(client: &Client, all: &mut [pb::Finding]) {
+    let failed = all.iter_mut().filter(|it| !it.workload.is_empty()).take(MAX_ASKED);
+    join_all(Vec::from_iter(failed.map(|finding| add_to(client, finding)))).await;
+}
+
+async fn add_to(client: &Client, finding: &mut pb::Finding) {
+    let lines = timeout(LOGS_TIMEOUT, last_lines(client, &finding.workload, &finding.host, &finding.object)).await;
+    let text =
+        |line: Vec<u8>| shoal_common::text::cut(String::from_utf8_lossy(&line).trim_end().to_owned(), LINE_MAX_BYTES);
+    finding.output = lines.into_iter().flatten().flatten().map(text).collect();
+}
+
+async fn last_lines(client: &Client, workload: &str, host: &str, name: &str) -> Result<Vec<Vec<u8>>, Status> {
+    let request = pb::ServiceLogsRequest { service: workload.to_owned(), tail: Some(LINES), ..Default::default() };
+    if let Ok(lines) = client.control().service_logs(request).await {
+        return lines
+            .into_inner()
+            .try_filter(|it| std::future::ready(it.gap.is_empty()))
+            .map_ok(|it| it.line)
+            .try_collect()
+            .await;
+    }
+    let request =
+        pb::ListContainersRequest { containers: vec![name.to_owned()], node: host.to_owned(), all_nodes: false };
+    let Some(found) = client.hosts().list_containers(request).await?.into_inner().containers.pop() else {
+        return Ok(Vec::new());
+    };
+    let request = pb::TaskLogsRequest { task: found.id, tail: Some(LINES), ..Default::default() };
+    client
+        .containers(Some(found.node))
+        .container_logs(request)
+        .await?
+        .into_inner()
+        .map_ok(|it| it.line)
+        .try_collect()
+        .await
+}

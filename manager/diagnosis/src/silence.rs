@@ -1,0 +1,44 @@
+//! Why a host sends no heartbeats: it is off, its daemon is stopped, or its port is blocked.
+
+use shoal_common::{
+    finding::Code,
+    node::{Availability, Liveness},
+};
+use shoal_proto::pb;
+use shoal_state::Node;
+
+use crate::{Answer, ClusterSnapshot};
+
+/// `HostDown` says what the managers know in any case. If the host answers, a second finding is its cause.
+pub(crate) fn findings(it: &ClusterSnapshot, node: &Node) -> Vec<pb::Finding> {
+    // A host that was drained or has left is expected to be down.
+    let is_down = node.liveness == Liveness::Down && !node.left && node.availability != Availability::Drain;
+    // Without a quorum, the log cannot say that a manager is down.
+    let is_missing = !it.has_quorum && it.missing.contains_key(&node.id);
+    if !is_down && !is_missing {
+        return Vec::new();
+    }
+    let (answer, at) = (it.silent.get(&node.id), node.description.control_addr);
+    let finding = |code: Code, message| pb::Finding::new(code.as_str(), &node.description.hostname, "", message);
+    let cause = match answer {
+        None | Some(Answer::Nothing) => None,
+        Some(Answer::Refusal) => Some((Code::DaemonStopped, format!("it is on, and refuses connections at {at}"))),
+        Some(Answer::NoHandshake) => {
+            Some((Code::DaemonStopped, format!("it is on, and what listens at {at} does not answer")))
+        }
+        Some(Answer::OnlyElsewhere) => {
+            Some((Code::ControlPortBlocked, format!("it is on, and packets to {at} are dropped")))
+        }
+        Some(Answer::Handshake) => {
+            is_down.then(|| (Code::ControlPortBlocked, "its daemon runs, and reaches no manager".to_owned()))
+        }
+    };
+    let since = if node.restarts.is_some() { " since its daemon has announced a restart" } else { "" };
+    let off = if answer == Some(&Answer::Nothing) {
+        ", and answers no ping: it is off, or cut off from the network"
+    } else {
+        ""
+    };
+    let down = is_down.then(|| finding(Code::HostDown, format!("it sends no heartbeats{since}{off}")));
+    cause.map(|(code, message)| finding(code, message)).into_iter().chain(down).collect()
+}
