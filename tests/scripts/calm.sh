@@ -28,7 +28,7 @@ ask network create -d overlay plain >/dev/null && ask network create -d overlay 
 ask network create -d overlay strict >/dev/null && ask network update --policy enforce strict >/dev/null || exit
 ask service create -q --name web --replicas 6 --network plain --network sealed --network strict --allow-from caller:80 \
     --limit-cpu 0.5 --limit-memory 64m --update-monitor 0s demo:1 serve >/dev/null || exit
-ask service create -q --name caller --network strict --stop-grace-period 0s demo:1 sh -c 'while sleep 0.2; do wget -T 1 -qO- web; done' >/dev/null || exit
+ask service create -q --name caller --network strict --stop-grace-period 0s demo:1 sh -c 'while sleep 0.2; do timeout 1 wget -qO- web; done' >/dev/null || exit
 ask service create -q --name client --mode global --network plain demo:1 idle >/dev/null || exit
 for _ in $(seq "$(nproc)"); do
     sh -c 'while :; do :; done' &

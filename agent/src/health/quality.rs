@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 /// How many pings one round sends over a path. A minute of them tells a loss of 5 % from none almost surely.
-pub(crate) const BURST: u16 = 32;
+pub(crate) const BURST: u16 = 48;
 const ROUNDS: usize = 14;
 const LOSSY_PERMILLE: u32 = 20;
 /// The losses must be in this many rounds. A task that ends, or a full queue, hits only one.

@@ -1,6 +1,9 @@
 //! The command `status`: the first look at a cluster, in one screen. Each part shows its worst rows first.
 
-use shoal_client::{Client, findings::by_cause};
+use shoal_client::{
+    Client,
+    findings::{by_cause, is_well, rank},
+};
 use shoal_docker::text::approximately;
 use shoal_flags::args::diagnosis::Status;
 use shoal_proto::pb;
@@ -31,11 +34,11 @@ fn part(header: &[&str], mut rows: Vec<Row>, most: usize, command: &str) -> Resu
     if rows.is_empty() {
         return Ok(());
     }
-    rows.sort_by_key(|(is_well, _)| *is_well);
+    rows.sort_by_key(|(well, _)| *well);
     let more = rows.split_off(rows.len().min(most));
     out::line("")?;
     out::table(header, rows.into_iter().map(|(_, cells)| cells).collect())?;
-    let well = if more.iter().all(|(is_well, _)| *is_well) { ", all well" } else { "" };
+    let well = if more.iter().all(|(well, _)| *well) { ", all well" } else { "" };
     if more.is_empty() { Ok(()) } else { out::line(format!("and {} more{well}: shoal {command}", more.len())) }
 }
 
@@ -50,7 +53,7 @@ fn findings(overview: &pb::Overview) -> Result<(), Failure> {
     out::line(match causes.len() {
         0 => "Nothing is wrong.".to_owned(),
         1..=MAX_FINDINGS => "'shoal doctor' has the remedies.".to_owned(),
-        all => format!("'shoal doctor' has the remedies, and {} more findings.", all - MAX_FINDINGS),
+        all => format!("'shoal doctor' has all {all} findings, and the remedies."),
     })
 }
 
@@ -62,10 +65,10 @@ fn hosts(overview: &pb::Overview) -> Vec<Row> {
             it.load.map(|it| [it.cpu_percent, it.memory_percent, it.disk_percent].map(|part| format!("{part} %")));
         let cells =
             [it.name.clone(), it.role.clone(), state, it.tasks.to_string()].into_iter().chain(load.unwrap_or_default());
-        (it.state == "ready" && !overview.findings.iter().any(|finding| finding.host == it.name), cells.collect())
+        (is_well(it, &overview.findings), cells.collect())
     };
     let mut hosts = Vec::from_iter(&overview.hosts);
-    hosts.sort_by_key(|it| (it.role == "worker", &it.name));
+    hosts.sort_by_key(|it| rank(it));
     hosts.into_iter().map(row).collect()
 }
 

@@ -1,13 +1,13 @@
 //! What the page of one service shows besides the overview: its deploys and its data.
 
 use serde_json::{Value, json};
-use shoal_client::{Client, services};
+use shoal_client::{Client, services, volumes};
 use shoal_proto::pb;
 use tonic::Status;
 
 pub(super) async fn details(client: &Client, name: &str) -> Result<Value, Status> {
     let found = services::one(client, name).await?;
-    let claims = client.control().list_claims(pb::ListClaimsRequest::default()).await?.into_inner().claims;
+    let claims = volumes::claims(client, "").await?;
     let own = claims.iter().filter(|it| it.slot.split_once('.').is_some_and(|(service, _)| service == name));
     let claim = |it: &pb::Claim| json!({ "Task": it.slot, "Volume": it.volume, "Host": it.host, "State": it.state });
     let image =

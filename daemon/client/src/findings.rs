@@ -65,3 +65,13 @@ async fn last_lines(client: &Client, workload: &str, host: &str, name: &str) -> 
         .try_collect()
         .await
 }
+
+/// Whether a host is ready, and no finding concerns it.
+pub fn is_well(host: &pb::HostSummary, findings: &[pb::Finding]) -> bool {
+    host.state == "ready" && findings.iter().all(|it| it.host != host.name)
+}
+
+/// Managers come first, and then the order of the names.
+pub fn rank(host: &pb::HostSummary) -> (bool, &str) {
+    (host.role == "worker", &host.name)
+}

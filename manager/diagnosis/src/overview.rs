@@ -3,6 +3,7 @@
 use shoal_common::{
     NetworkId, NodeId, ServiceId,
     container::Wanted,
+    finding::Code,
     policy::{ObservedFlow, Rule},
     service::Mode,
     task::Endpoint,
@@ -86,9 +87,11 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
             .filter(|path| it.is_up(NodeId(path.peer)))
         {
             let Some((network, tally)) = networks.get_mut(&NetworkId(path.network)) else { continue };
-            let kind = usize::from(!path.code.is_empty());
+            // The probe of a path that loses some packets has passed. The path is listed with the faulty ones.
+            let is_faulty = !path.code.is_empty();
+            let kind = usize::from(is_faulty && path.code != Code::PathLossy.as_str());
             (own[kind], tally[kind]) = (own[kind] + 1, tally[kind] + 1);
-            paths[kind].push((*network, node, path));
+            paths[usize::from(is_faulty)].push((*network, node, path));
         }
         let mut row = host(it, node, own);
         // The web page finds a host's tasks by its hostname. If a host has joined again, its former node is shown by

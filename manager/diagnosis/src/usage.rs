@@ -8,16 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// After this many series, the others keep only their newest value.
 const MAX_WHOLE: usize = 150;
 
-/// The hosts that are up and may have figures of the service. Those with its tasks come first.
+/// The hosts that may have figures of the service. Those with its tasks come first.
 pub fn hosts_of(state: &State, service: &Service) -> Vec<NodeId> {
     let with_tasks = BTreeSet::from_iter(state.tasks_of_service(service.id).filter_map(|task| task.node));
     let proxies = state.proxy_hosts().map(|node| node.id).filter(|_| !service.spec.routes.is_empty());
-    with_tasks
-        .iter()
-        .copied()
-        .chain(proxies.filter(|node| !with_tasks.contains(node)))
-        .filter(|node| state.is_up(*node))
-        .collect()
+    with_tasks.iter().copied().chain(proxies.filter(|node| !with_tasks.contains(node))).collect()
 }
 
 /// Adds up the series that several hosts have of one task or route, and puts the sums over all tasks first.

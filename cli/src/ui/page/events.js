@@ -25,11 +25,18 @@ const VERBS = {
 };
 
 /** @type {Record<string, string | undefined>} */
-const NOUNS = { node: 'host', updatestate: 'update', desiredrole: 'role' };
+const NOUNS = { node: 'host', updatestate: 'update', desiredrole: 'role', desired: 'desired state' };
+
+/** @type {Record<string, string | undefined>} */
+const ENDS = { shutdown: 'was shut down', failed: 'has failed', complete: 'has completed', rejected: 'was rejected' };
+
+/** States that a task passes on its way to running. */
+const PASSING = /^(new|pending|assigned|accepted|preparing|ready|starting)$/;
 
 /** @param {State} state */
 export function eventsPage({ route, events }) {
   const found = events
+    .filter((event) => route.filter || !isRoutine(event))
     .filter((event) => matches(route.filter, event.Kind, event.Name, event.Action, predicate(event), ...pairs(event)))
     .reverse();
   const rows = table(found, (event) => event.key, {
@@ -37,7 +44,17 @@ export function eventsPage({ route, events }) {
     Event: sentence,
     User: (event) => event.Attributes['shoal.user'],
   });
-  return [heading('Events', 'Newest first', filterBox(route, 'Filter events')), card('', rows)];
+  const about = route.filter ? 'Newest first' : 'Newest first. A filter also finds the single steps of tasks.';
+  return [heading('Events', about, filterBox(route, 'Filter events')), card('', rows)];
+}
+
+/**
+ * Whether it is a step in the life of a task that tells nothing beyond "running" and how the task has ended.
+ * @param {ClusterEvent} event
+ */
+function isRoutine({ Kind, Action, Attributes }) {
+  if (Kind === 'task') return PASSING.test(Attributes['state.new'] ?? 'new');
+  return Kind === 'container' && 'com.docker.swarm.task.id' in Attributes && !/^(exec|health|oom)/.test(Action);
 }
 
 /**
@@ -55,14 +72,15 @@ function sentence(event) {
 /** @param {ClusterEvent} event */
 function predicate({ Action, Attributes }) {
   const changed = Object.keys(Attributes).flatMap((name) => name.match(/^(.*)\.new$/)?.[1] ?? []);
-  if (changed.join() === 'state') return ` is now ${Attributes['state.new']}.`;
+  const code = Attributes.exitCode ? ` with code ${Attributes.exitCode}` : '';
+  if (changed.filter((name) => name !== 'desired').join() === 'state')
+    return ` ${ENDS[Attributes['state.new']] ?? `is now ${Attributes['state.new']}`}${code}.`;
   const change = (/** @type {string} */ name) => {
     const [before, after] = ['old', 'new'].map((side) => shortDigest(Attributes[`${name}.${side}`] ?? ''));
     return `its ${NOUNS[name] ?? name} went ${before && `from ${before} `}to ${after || 'none'}`;
   };
   if (changed.length > 0) return `: ${changed.map(change).join(', and ')}.`;
   const [action, state] = Action.split(': ');
-  const code = Attributes.exitCode ? ` with code ${Attributes.exitCode}` : '';
   return state ? ` is now ${state}.` : ` ${VERBS[action] ?? action}${code}.`;
 }
 

@@ -60,7 +60,12 @@ function plot(usage, { Values, Limit }, metric) {
   const title = `The last ${duration(spanMs(usage))}: at most ${METRICS[metric].text(Math.max(...values))}`;
   return h(
     'svg.plot',
-    { class: metric, viewBox: `0 0 ${UNIT} ${UNIT}`, preserveAspectRatio: 'none', role: 'img' },
+    {
+      class: values.some(Boolean) ? metric : '',
+      viewBox: `0 0 ${UNIT} ${UNIT}`,
+      preserveAspectRatio: 'none',
+      role: 'img',
+    },
     h('title', {}, title),
     h('path.area', { d: `${line}V${UNIT}H${x(0)}z` }),
     h('path.curve', { d: line }),

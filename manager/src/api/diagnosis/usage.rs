@@ -41,7 +41,8 @@ async fn gather(manager: &Manager, state: &State, nodes: &[NodeId], service: &st
             answer(host.get_host_usage(request)).await
         })
     };
-    let answers = join_all(Vec::from_iter(nodes.iter().take(MAX_HOSTS).map(ask))).await;
+    let answers =
+        join_all(Vec::from_iter(nodes.iter().filter(|node| state.is_up(**node)).take(MAX_HOSTS).map(ask))).await;
     let answers = Vec::from_iter(answers.into_iter().flatten());
     pb::Usage {
         step_ms: answers.first().map_or(0, |it| it.step_ms),

@@ -39,7 +39,7 @@ fn partial_faults_are_named_and_write_nothing_to_the_log() -> anyhow::Result<()>
         serve(lab, "db", "w2", "--network back page serve")?;
         serve(lab, "unused", "w2", "--network back page idle")?;
         shoal(lab, "network update --policy enforce back")?;
-        script(lab, "client", "--network back", "while sleep 1; do wget -T 1 -qO- db; done")?;
+        script(lab, "client", "--network back", "while sleep 1; do timeout 1 wget -qO- db; done")?;
 
         let (paths, others) = (
             ["PathLossy m1", "PathLossy w1", "PathLossy w2"],
