@@ -172,7 +172,7 @@ codes! {
         "see the daemon's log on HOST, and any firewall in the container";
     CrashLoop: Error,
         "A task or a container has failed at least three times in a row.",
-        "read its output: 'shoal service logs NAME' for a service, 'shoal logs NAME' for a container";
+        "mend what its output complains about, or go back to a version that ran";
     TaskFailed: Warning,
         "A task of a version that its service still uses has failed in the last five minutes.",
         "see 'shoal service ps NAME' and 'shoal service logs NAME'";

@@ -85,7 +85,11 @@ pub(super) async fn examine(client: &Client) -> Result<pb::ListFindingsReply, Fa
     let finding = |code: &str, message| pb::Finding::new(code, &own.hostname, "", message);
     let mut findings: Vec<_> = own.conditions.iter().map(|it| finding(&it.code, it.message.clone())).collect();
     if !own.connected {
-        findings.push(finding(Code::HostSilent.as_str(), format!("no manager serves it: {}", own.unconnected)));
+        let silent = finding(Code::HostSilent.as_str(), format!("no manager serves it: {}", own.unconnected));
+        // It probes the hosts and tasks that it has heard of last, which may be gone.
+        let of_paths = findings.iter_mut().filter(|it| it.code.parse().is_ok_and(Code::is_of_a_path));
+        of_paths.for_each(|it| it.cause.clone_from(&silent.id));
+        findings.insert(0, silent);
     }
     if !own.message.is_empty() {
         findings.push(finding(Code::Stalled.as_str(), own.message.clone()));

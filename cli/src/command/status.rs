@@ -20,6 +20,9 @@ pub(super) async fn run(client: &Client, a: &Status) -> Result<(), Failure> {
     let overview = client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await?.into_inner();
     show::one(a.format.as_ref(), &overview, || {
         findings(&overview)?;
+        if !overview.has_quorum {
+            out::line("Without a quorum, the tables show the last state that the managers have agreed on.")?;
+        }
         part(&["HOST", "ROLE", "STATE", "TASKS", "CPU", "MEMORY", "DISK"], hosts(&overview), MAX_HOSTS, "node ls")?;
         part(&["STACK", "SERVICES", "TASKS", "NOT READY"], stacks(&overview), MAX_ROWS, "service ls")?;
         part(&["ROUTE", "SERVICE", "TASKS", "CERTIFICATE"], routes(&overview), MAX_ROWS, "route ls")?;

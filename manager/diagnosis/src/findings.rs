@@ -35,6 +35,17 @@ const ADDRESSES_PERCENT: u128 = 90;
 /// How long a new floating address may lack a holder. A host first checks that no other machine uses the address.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// These stand first among the findings of their severity: they concern the whole cluster, or cost requests now.
+const URGENT: &[Code] = &[
+    Code::NoQuorum,
+    Code::MostHostsSilent,
+    Code::ManagerMissing,
+    Code::PathLossy,
+    Code::PolicyDrops,
+    Code::PortDark,
+    Code::OutOfMemory,
+];
+
 /// Returns all findings, errors first. Every caller sees the findings about hosts, just as every caller may list the
 /// nodes.
 pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
@@ -51,8 +62,15 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     found.all.extend(routes::findings(&it.state, rights, it.now));
     found.all.extend(crate::snapshots::findings(&it.state, rights, it.now));
     found.all.extend(drops::findings(it, rights));
-    let order = |it: &pb::Finding| (it.severity.clone(), it.code.clone(), it.host.clone(), it.object.clone());
-    found.all.sort_by_cached_key(order);
+    if !it.has_quorum {
+        // These commands need a leader.
+        let of_shoal = found.all.iter_mut().filter(|it| it.command.starts_with("shoal ") && !it.is(Code::NoQuorum));
+        of_shoal.for_each(|it| it.command.clear());
+    }
+    found.all.sort_by_cached_key(|it| {
+        let urgency = URGENT.iter().position(|code| it.is(*code)).unwrap_or(URGENT.len());
+        (it.severity.clone(), urgency, it.code.clone(), it.host.clone(), it.object.clone())
+    });
     causes::link(it, &mut found.all);
     found.all
 }
@@ -148,6 +166,7 @@ impl Findings<'_> {
             Some(more) => format!("; {more} more may fail without a loss of the quorum"),
         };
         for (node, why) in missing {
+            let why = with_hostnames(state, why, [*node].into_iter());
             self.add(Code::ManagerMissing, Some(*node), "", format!("{why}{margin}"));
         }
         if all.is_multiple_of(2) && all > 0 {
@@ -369,12 +388,9 @@ impl Findings<'_> {
                 self.add(Code::Unhealthy, Some(container.node), name, status.message.clone());
             }
             if loops && self.rights.sees(Object::Named(name)) {
-                self.add(
-                    Code::CrashLoop,
-                    Some(container.node),
-                    name,
-                    format!("it was restarted {} times", status.restarts),
-                );
+                let code = status.exit_code.map(|code| format!(", last after exit code {code}")).unwrap_or_default();
+                let message = format!("it was restarted {} times{code}", status.restarts);
+                self.add(Code::CrashLoop, Some(container.node), name, message);
                 let id = container.id.to_string();
                 self.amend(|it| (it.command, it.workload) = (format!("shoal logs --tail 50 {id}"), id));
             }

@@ -56,8 +56,10 @@ fn suggestion(
 ) -> Result<pb::SuggestPolicyReply, Invalid> {
     let policy = state.policies.get(&network.id);
     let Some((policy, since)) = policy.and_then(|policy| Some((policy, policy.learned_since?))) else {
-        let reason =
-            format!("no flows were learned on it; begin with: shoal network update --policy learn {}", network.name());
+        let reason = format!(
+            "no flows were learned on it; begin with 'shoal network update --policy learn {}', under which all connections pass",
+            network.name()
+        );
         return Err(Invalid::because("network", network.name(), reason));
     };
     let learned = Learned::on(state, rights, network);

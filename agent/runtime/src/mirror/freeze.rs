@@ -44,7 +44,7 @@ pub(super) struct Freezer {
 impl Freezer {
     /// `on_timeout` is called if the containers are still frozen `limit` after the daemon has named them.
     pub(super) fn start(limit: Duration, on_timeout: impl FnOnce() + Send + 'static) -> io::Result<Self> {
-        let (frozen, (ask, asked)) = (Arc::<Mutex<Cgroups>>::default(), mpsc::channel());
+        let (frozen, (ask, asked)) = (Arc::<Mutex<Cgroups>>::default(), mpsc::sync_channel(1));
         let own = Arc::clone(&frozen);
         thread::Builder::new().name("thaw".to_owned()).spawn(move || {
             let (stdin, mut line) = (io::stdin(), String::new());

@@ -20,8 +20,8 @@ const VERBS = {
   stop: 'was stopped',
   restart: 'was restarted',
   rename: 'was renamed',
-  connect: 'has a new container',
-  disconnect: 'has lost a container',
+  connect: 'has one container more',
+  disconnect: 'has one container fewer',
 };
 
 /** @type {Record<string, string | undefined>} */
@@ -81,7 +81,7 @@ function predicate({ Action, Attributes }) {
   };
   if (changed.length > 0) return `: ${changed.map(change).join(', and ')}.`;
   const [action, state] = Action.split(': ');
-  return state ? ` is now ${state}.` : ` ${VERBS[action] ?? action}${code}.`;
+  return state ? ` is now ${state}.` : ` ${VERBS[action] ?? action}${action === 'die' ? code : ''}.`;
 }
 
 /** @param {ClusterEvent} event */

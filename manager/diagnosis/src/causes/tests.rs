@@ -109,3 +109,14 @@ fn a_silent_host_has_the_cause_that_its_answer_tells() {
         assert_eq!(found(&it), expected);
     }
 }
+
+#[test]
+fn a_lost_quorum_stands_first_and_no_command_needs_one() {
+    let mut it = with_paths(Code::PathLossy, &[]);
+    let mut state = (*it.state).clone();
+    apply(&mut state, Command::SetLiveness { nodes: vec![(NodeId(2), Liveness::Down)] });
+    (it.state, it.has_quorum) = (state.into(), false);
+    let all = findings(&it, it.state.rights(Principal::Root));
+    let commands = Vec::from_iter(all.iter().map(|it| (it.code.as_str(), it.command.as_str())));
+    assert_eq!(commands, [("NoQuorum", "shoal status"), ("HostDown", "")]);
+}

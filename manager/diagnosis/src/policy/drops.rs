@@ -87,7 +87,12 @@ pub(crate) fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Find
             let quoted = |word: &str| if word.contains('[') { format!("'{word}'") } else { word.to_owned() };
             let flags = rule.map(|rule| Vec::from_iter(rule.to_string().split(' ').map(quoted)).join(" "));
             let command = flags.map(|flags| format!("shoal service update {flags}")).unwrap_or_default();
-            found.push(pb::Finding { command, ..pb::Finding::new(Code::PolicyDrops.as_str(), &host, &from, message) });
+            let mut finding = pb::Finding::new(Code::PolicyDrops.as_str(), &host, &from, message);
+            if command.is_empty() {
+                "no rule can name a standalone container; if they should pass, run it as a service"
+                    .clone_into(&mut finding.remedy);
+            }
+            found.push(pb::Finding { command, ..finding });
         }
     }
     found
