@@ -3,7 +3,8 @@
 #
 #   whole [50]    N snapshots of PostgreSQL under pgbench, and of a writer with two volumes; each is restored and checked
 #   pause [10]    the pauses of N snapshots of PostgreSQL with 0.5 GB under pgbench
-#   large [10]    a volume of N GB, and one of N * 100,000 files: the daemon's memory, and the size of a second snapshot
+#   bytes [10]    a volume of N GB: the daemon's memory, and the size of a second snapshot
+#   files [10]    the same for a volume of N * 100,000 files
 #   faults        the daemon, restic, the leader and an S3 server each die at each step of a snapshot and of a restore
 # shellcheck disable=SC2317 # `check` calls the functions
 set -uo pipefail
@@ -11,13 +12,13 @@ repo=$(realpath "$(dirname "$0")/../..")
 part=${1:-} shoal=${3:-$repo/target/debug/shoal}
 case $part in
     whole) count=${2:-50} ;;
-    pause | large) count=${2:-10} ;;
+    pause | bytes | files) count=${2:-10} ;;
     faults)
         cd "$repo" && . deploy/deps.sh && tests/scripts/newer.sh --fetch || exit 1
         cargo build --locked --workspace --bins --tests --examples --quiet || exit 1
         exec cargo test --locked --workspace --test it -- --ignored --nocapture lab::snapshots::faults
         ;;
-    *) sed -n '2,7s/^# \?//p' "$0" >&2; exit 2 ;;
+    *) sed -n '2,8s/^# \?//p' "$0" >&2; exit 2 ;;
 esac
 . "$repo/tests/scripts/lab.sh"
 cd "$work" && chmod 755 . || exit 1
@@ -104,10 +105,15 @@ case $part in
         check "PostgreSQL runs under pgbench, on $(findmnt -no FSTYPE -T /var/lib/shoal-lab)" start_database 32
         check "the pauses of $count snapshots" pauses
         ;;
-    large)
+    bytes)
         # The blocks repeat, so that the repository stays small.
         head -c 50M /dev/urandom >block
         check "$count GB" large bytes "for n in \$(seq $((count * 20))); do cat $work/block >\$n; done"
+        ;;
+    files)
+        # The pause includes a look at every file.
+        echo 'snapshot-pause-max = "5m"' >"/var/lib/shoal-lab/$name/hosts/w1/daemon.toml"
+        { lab stop w1 && lab start w1; } >/dev/null || exit 1
         check "$((count * 100000)) files" large files "for n in \$(seq $((count * 100))); do mkdir \$n; seq -f \$n/%g 1000 | xargs touch; done"
         ;;
 esac

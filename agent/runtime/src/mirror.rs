@@ -95,7 +95,9 @@ fn run(dir: &Path, request: &Request) -> io::Result<Report> {
     }
     copier.keep_notes()?;
     if last > limit {
-        return Ok(Report::Failed(too_long("the volumes change so fast that their copy would take")));
+        return Ok(Report::Failed(too_long(
+            "the volumes have so many files, or change so fast, that their copy would take",
+        )));
     }
     say(&Report::Ready);
     let cgroups = freezer.cgroups()?;

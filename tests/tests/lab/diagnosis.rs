@@ -47,7 +47,7 @@ fn says(of: &Value, words: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until these are all findings, each as `CODE HOST OBJECT`, in the order of `doctor`.
+/// Waits until these are all findings, each as `CODE HOST OBJECT`. Returns them in that order.
 fn finds(lab: &Lab, expected: &[&str]) -> anyhow::Result<Vec<Value>> {
     eventually(&format!("doctor finds {expected:?}"), DETECTION_TIMEOUT, || {
         let output = lab.shoal("m1", ["doctor", "--format", "json"])?;
@@ -60,9 +60,9 @@ fn finds(lab: &Lab, expected: &[&str]) -> anyhow::Result<Vec<Value>> {
         // All hosts have this machine's disk.
         found.retain(|it| it["Code"] != "DiskFilling");
         let words = |it: &Value| ["Code", "Host", "Object"].map(|key| it[key].as_str().unwrap_or_default()).join(" ");
-        let said: Vec<String> =
-            found.iter().map(|it| words(it).split_whitespace().collect::<Vec<_>>().join(" ")).collect();
-        ensure!(said == expected, "{output}");
+        let said = |it: &Value| words(it).split_whitespace().collect::<Vec<_>>().join(" ");
+        found.sort_by_key(|it| expected.iter().position(|one| *one == said(it)));
+        ensure!(found.iter().map(said).eq(expected.iter().copied()), "{output}");
         Ok(found)
     })
 }

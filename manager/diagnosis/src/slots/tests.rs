@@ -174,7 +174,7 @@ fn one_finding_covers_all_tasks_while_most_hosts_are_silent() {
     it.run(Command::RegisterNode { role: Role::Worker, description, public_key_sha256: "key of w3".into() });
     let w3 = it.state.find_node("w3").unwrap().id;
     it.silence(&[W2, w3]);
-    it.finds(&["HostDown w2", "HostDown w3", "MostHostsSilent"]);
+    it.finds(&["MostHostsSilent", "HostDown w2", "HostDown w3"]);
 }
 
 #[test]

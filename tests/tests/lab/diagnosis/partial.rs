@@ -54,13 +54,9 @@ fn partial_faults_are_named_and_write_nothing_to_the_log() -> anyhow::Result<()>
             let index = overview(lab)?["Index"].take();
             let found = finds(lab, &[&others[..], &paths, &["PolicyDrops w1 client"]].concat())?;
             eventually("further reports have come", DETECTION_TIMEOUT, || {
-                let later = overview(lab)?;
-                ensure!(
-                    later["Findings"]
-                        .as_array()
-                        .and_then(|all| all.last())
-                        .is_some_and(|it| it["Message"] != found[6]["Message"])
-                );
+                let later = overview(lab)?["Findings"].take();
+                let drops = later.as_array().into_iter().flatten().find(|it| it["Code"] == "PolicyDrops");
+                ensure!(drops.is_some_and(|it| it["Message"] != found[6]["Message"]));
                 Ok(())
             })?;
             ensure!(overview(lab)?["Index"] == index, "the log has grown");

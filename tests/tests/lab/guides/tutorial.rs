@@ -32,7 +32,7 @@ fn run(is_s3: bool) -> anyhow::Result<()> {
         )?;
         fs::write(
             home.join(".curlrc"),
-            format!("cacert = {:?}\nconnect-to = \"::{M1}:\"\nnoproxy = *\n", home.join("issuer.pem")),
+            format!("cacert = {:?}\nconnect-to = \"shop.example.com::{M1}:\"\nnoproxy = *\n", home.join("issuer.pem")),
         )?;
         let set_up = format!(
             "{PRELUDE}; cd ..; echo {M1} shop.example.com | cat /etc/hosts - >names; mount --bind names /etc/hosts

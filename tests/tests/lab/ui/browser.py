@@ -215,6 +215,9 @@ def markup_stays_text(page):
     page.wait_for_text("the log line", ".log samp", MARKUP)
     assert not page.texts("#injected")
     page.press("nav a[href='#/events']")
+    page.wait_for_text("the events", "summary", "Task web.1 is now running.")
+    assert not any("Container" in text for text in page.texts("summary"))
+    page.driver.find_element("css selector", "#filter").send_keys("note=")
     page.wait_for_text("the label", ".pair", f"note={MARKUP}")
     assert not page.texts("#injected")
 
