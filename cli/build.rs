@@ -31,10 +31,9 @@ fn main() -> io::Result<()> {
         page += &format!("({:?}, include_bytes!({file:?})),", file.file_name().unwrap_or_default());
     }
     fs::write(Path::new(&env::var_os("OUT_DIR").unwrap_or_default()).join("page.rs"), format!("&[{page}]"))?;
-    // A debug build has half a million relocations, and tests start it many thousand times.
-    if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some()
-        && env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux")
-    {
+    // At a random address, each process would rewrite its own copy of all pointers in the program's constants: 2 MiB, and
+    // several milliseconds, for each container and each CNI call. See "Memory" in docs/internals/hosts.md.
+    if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux") {
         println!("cargo::rustc-link-arg-bins=-no-pie");
     }
     Ok(())

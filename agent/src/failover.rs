@@ -1,11 +1,11 @@
 //! The daemon's side of floating addresses ([`crate::floating`]). It tells the failover agent which addresses to hold or to stand
 //! by for (its duties), keeps that process running, and reports to the managers which addresses the kernel has.
 
+use shoal_rt::clock::tick;
 use std::{io, process::Stdio, time::Duration};
 use tokio::{
     process::{Child, Command},
     sync::watch,
-    time::sleep,
 };
 
 use crate::{
@@ -19,12 +19,16 @@ use crate::{
 
 /// How often the daemon checks the duties, the failover agent and the kernel.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The same, on a host without duties and without floating addresses.
+const IDLE_CHECK_EVERY: Duration = Duration::from_secs(4);
 
 /// Passes the duties to the failover agent, and reports in `known` which floating addresses the kernel has. Never returns.
 pub(crate) async fn run(host: Host, known: watch::Sender<Surroundings>) {
     let mut launcher = Launcher { host, ordered: None, agent: None };
     let mut logged = None;
     loop {
+        let mut assignments = launcher.host.assignments();
+        assignments.mark_unchanged();
         // Without an assignment, the failover agent keeps the duties that an earlier daemon wrote.
         let duties = launcher.host.assignment().node.as_ref().map(|node| node.floating.clone());
         let failure = duties.and_then(|duties| launcher.direct(duties).err()).map(|error| error.to_string());
@@ -36,7 +40,14 @@ pub(crate) async fn run(host: Host, known: watch::Sender<Surroundings>) {
         if !is_idle && let Ok(held) = launcher.host.kernel().floating().await {
             known.send_if_modified(|known| std::mem::replace(&mut known.floating, held) != known.floating);
         }
-        sleep(CHECK_EVERY).await;
+        tick(CHECK_EVERY).await;
+        if is_idle && logged.is_none() {
+            // The limit is needed because the next agent of this host has another channel.
+            tokio::select! {
+                Ok(()) = assignments.changed() => {}
+                () = tick(IDLE_CHECK_EVERY) => {}
+            }
+        }
     }
 }
 

@@ -137,7 +137,7 @@ impl Supervisor {
                 Ok(()) = assignments.changed() => {}
                 Ok(()) = self.certificates.changed() => {}
                 () = ends => {}
-                () = sleep(pause) => {}
+                () = shoal_rt::clock::tick(pause) => {}
             }
         }
     }

@@ -9,10 +9,7 @@ use shoal_common::{
 };
 use shoal_image::Space;
 use std::{net::IpAddr, time::Duration};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Host, network::progress::Converged};
@@ -52,7 +49,7 @@ pub(crate) async fn follow(
     shutdown: CancellationToken,
 ) {
     let mut network_read = Instant::now();
-    while shutdown.run_until_cancelled(sleep(CONDITIONS_EVERY)).await.is_some() {
+    while shutdown.run_until_cancelled(shoal_rt::clock::tick(CONDITIONS_EVERY)).await.is_some() {
         let mut now = known.borrow().clone();
         if network_read.elapsed() >= NETWORK_EVERY {
             network_read = Instant::now();

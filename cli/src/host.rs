@@ -1,5 +1,6 @@
 //! The commands that only a host runs: the daemon, its helper processes, and the lab. They all ignore contexts.
 
+mod allocator;
 mod stdio;
 
 use shoal_client::{DEFAULT_SOCKET, context::store::DEFAULT, endpoint::Endpoint};
@@ -16,10 +17,6 @@ use crate::{
     failure::{Exit, Failure},
     lab, out,
 };
-
-/// With mimalloc, a busy manager answers more writes than with glibc's allocator: see `docs/performance.md`.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs an internal command, which the daemon or a container runtime has started. Returns `None` for a user's command.
 ///
@@ -80,7 +77,8 @@ pub(crate) fn run(Cli { to, command }: &Cli) -> Option<ExitCode> {
     Some(match command {
         Command::Lab(a) => refuse_remote(to).and_then(|()| lab::run(a)).unwrap_or_else(|f| end(&f)),
         Command::Daemon(a) => status(socket(to).and_then(|socket| {
-            shoal_daemon::run(a, &socket, BUILD).map_err(|e| Failure::new(Exit::General, format!("{e:#}")))
+            shoal_daemon::run(a, &socket, BUILD, allocator::release)
+                .map_err(|e| Failure::new(Exit::General, format!("{e:#}")))
         })),
         Command::DialStdio => status(socket(to).and_then(|socket| stdio::dial(&socket))),
         Command::Config(Config::Check { file }) => status(refuse_remote(to).and_then(|()| check(file))),

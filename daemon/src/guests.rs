@@ -17,10 +17,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{
-    sync::Mutex,
-    time::{sleep, timeout},
-};
+use tokio::{sync::Mutex, time::timeout};
 use tonic::{Code, Request, Response, Status};
 
 use crate::{local::whole, membership::Cluster, plugin::journal::Journal};
@@ -109,7 +106,7 @@ impl GuestService {
     pub(super) async fn tidy(self) {
         let (mut gone, mut unclaimed) = (Lasting::default(), Lasting::default());
         loop {
-            sleep(LOOK).await;
+            shoal_rt::clock::tick(LOOK).await;
             let Ok(guests) = self.cluster.guests().await else { continue };
             let now = Instant::now();
             let mut over = gone.see(&guests.gone(), now, GONE_FOR);

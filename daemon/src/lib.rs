@@ -17,6 +17,7 @@ pub mod plugin;
 mod shutdown;
 mod socket_group;
 mod sockets;
+mod threads;
 mod watchdog;
 
 use anyhow::{Context, bail};
@@ -31,12 +32,7 @@ use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{guests_server::GuestsServer, local_node_server::LocalNodeServer},
 };
-use shoal_rt::{
-    Fatal, Tasks,
-    apart::{self, Threads},
-    durable,
-    middleware::Wrapped,
-};
+use shoal_rt::{Fatal, Tasks, apart::Threads, durable, middleware::Wrapped};
 use std::{
     fs::{self, File, Permissions},
     io,
@@ -59,6 +55,7 @@ pub use config::flags::Daemon;
 use forward::Forwarder;
 use guests::GuestService;
 use membership::Cluster;
+use threads::Runtimes;
 
 /// How long running calls may continue once the daemon is asked to end.
 const STREAMS_END: Duration = Duration::from_millis(300);
@@ -69,28 +66,20 @@ const LOCK: &str = "lock";
 const AUDIT: &str = "audit";
 
 /// Runs until SIGTERM, SIGINT or a shutdown.
-/// `build` names the sources of this program.
-pub fn run(args: &Daemon, socket: &Path, build: &'static str) -> anyhow::Result<()> {
+/// `build` names the sources of this program. `release` returns the free memory of the calling thread to the kernel.
+pub fn run(args: &Daemon, socket: &Path, build: &'static str, release: fn()) -> anyhow::Result<()> {
     shoal_rt::telemetry::init();
     raise_open_files();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let for_raft = apart::runtime("raft")?;
-    let for_hosts = tokio::runtime::Builder::new_multi_thread().thread_name("hosts").enable_all().build()?;
-    let for_heartbeats = apart::runtime("heartbeats")?;
-    for_heartbeats.spawn(async { prefer_this_thread() });
-    let [raft, hosts, heartbeats] = [&for_raft, &for_hosts, &for_heartbeats].map(|runtime| runtime.handle().clone());
-    let threads = Threads { raft, hosts, heartbeats };
-    let done = runtime.block_on(async {
+    let runtimes = Runtimes::start(release)?;
+    let done = runtimes.main.block_on(async {
         let config = Config::read(args, socket)?;
         match args {
             Daemon { clear: true, .. } => clear(&config).await,
             Daemon { shutdown: true, .. } => shutdown::run(&config).await,
-            Daemon { .. } => serve(config, threads, build).await,
+            Daemon { .. } => serve(config, runtimes.threads(), build).await,
         }
     });
-    for runtime in [for_heartbeats, for_hosts, runtime, for_raft] {
-        runtime.shutdown_timeout(Duration::from_secs(1));
-    }
+    runtimes.end();
     done
 }
 
@@ -98,15 +87,6 @@ pub fn run(args: &Daemon, socket: &Path, build: &'static str) -> anyhow::Result<
 /// host.
 pub fn check(file: &Path) -> anyhow::Result<Vec<String>> {
     Config::check(file).map(|config| config.misfits())
-}
-
-/// Raises this thread's priority, so that a manager that is short of CPU answers heartbeats first. Otherwise its hosts
-/// reconnect, which costs even more.
-fn prefer_this_thread() {
-    // On Linux, each thread has its own nice value (setpriority(2)). Lowering it fails in a lab without root.
-    if let Err(error) = rustix::process::setpriority_process(None, -10) {
-        tracing::debug!(%error, "cannot raise the priority of heartbeats");
-    }
 }
 
 /// The daemon's limit of open files: the kernel's default hard limit (`fs.nr_open`). Not higher, because containers

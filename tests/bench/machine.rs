@@ -1,29 +1,14 @@
 //! Reads this machine's load and its processes' use of CPU and memory (proc(5)).
 
-use std::{fs, io, os::fd::AsFd as _, panic::resume_unwind, thread, time::Duration};
+use std::{fs, io, os::fd::AsFd as _, panic::resume_unwind, thread};
 
 use anyhow::Context as _;
 use rustix::{
     process::{Resource, getrlimit, setrlimit},
     thread::{LinkNameSpaceType, move_into_link_name_space},
 };
-
-/// `USER_HZ`, the unit of times in `/proc/PID/stat`, is 100 on every architecture that Shoal runs on.
-const TICK: Duration = Duration::from_millis(10);
-
-/// CPU time that a process and all of its threads have used: in user mode and in the kernel.
-pub(crate) fn cpu(pid: u32) -> anyhow::Result<Duration> {
-    let path = format!("/proc/{pid}/stat");
-    let text = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-    ticks(&text).map(|ticks| TICK * ticks).with_context(|| format!("{path} is not as proc(5) says: {text}"))
-}
-
-/// Fields 14 and 15. The second field is a name in parentheses, which may contain anything.
-fn ticks(stat: &str) -> Option<u32> {
-    let (_, after_name) = stat.rsplit_once(") ")?;
-    let mut fields = after_name.split(' ').skip(11).map(str::parse::<u32>);
-    Some(fields.next()?.ok()? + fields.next()?.ok()?)
-}
+use shoal_tests::footprint::TICK;
+pub(crate) use shoal_tests::footprint::cpu;
 
 /// CPU seconds of the whole machine since boot, without idle time and waiting for disks.
 pub(crate) fn busy() -> anyhow::Result<f64> {
@@ -71,13 +56,6 @@ pub(crate) fn load() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_process_may_have_any_name() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 250 50 9 9 20 0 4 0 100 1 1";
-        assert_eq!(ticks(stat), Some(300));
-        assert_eq!(ticks("7 (a"), None);
-    }
 
     #[test]
     fn this_process_uses_cpu_and_memory() {

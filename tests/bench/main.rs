@@ -3,7 +3,7 @@
 //! `tests/scripts/bench.sh ROW[=SIZE,…]…` builds and runs this; without a row it lists them. A simulated host behaves like an
 //! agent towards the managers: gRPC and mutual TLS, from its own address ([`hosts`]). It has no kernel, containers or
 //! disk, so all figures are about the managers only. It reports a task as running as soon as it is assigned. The rows
-//! `replicas`, `traffic`, `names` and `guests` use real containers or namespaces, on the hosts of a lab.
+//! `replicas`, `small`, `traffic`, `names` and `guests` use real containers or namespaces, on the hosts of a lab.
 #![allow(clippy::print_stdout, reason = "it prints tables")]
 
 mod args;
@@ -13,6 +13,7 @@ mod etcd;
 mod hosts;
 mod machine;
 mod meter;
+mod plot;
 mod questions;
 mod rows;
 mod stage;

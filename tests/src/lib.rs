@@ -18,6 +18,7 @@
 
 mod control;
 pub mod faults;
+pub mod footprint;
 pub mod image;
 mod lab;
 mod nobody;

@@ -1,6 +1,8 @@
 //! How long it takes to start a container, beside two bare OCI runtimes with the same specification: libcontainer as a
 //! library, and `runc` if it is installed. They have no seccomp filter, overlay, log or supervisor, and sync no file.
 //!
+//! It also prints the floor for the CPU time of a task's start, which the row `replicas` of `tests/bench` measures.
+//!
 //! `cargo build --release -p shoal && cargo bench -p shoal-runtime` as root.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "in a bench a panic is the report")]
@@ -10,6 +12,10 @@ mod common;
 
 use common::Host;
 use libcontainer::{container::builder::ContainerBuilder, syscall::syscall::SyscallType};
+use nix::sys::{
+    resource::{UsageWho, getrusage},
+    time::TimeValLike as _,
+};
 use serde_json::Value;
 use shoal_runtime::{Runtime, RuntimeConfig};
 use std::{
@@ -37,9 +43,11 @@ fn main() {
     let bundle = tokio.block_on(bundle(&runtime, &host));
     let has_runc = Command::new("runc").arg("--version").output().is_ok();
     let [mut own, mut library, mut program, mut other] = [const { Vec::new() }; 4];
+    let mut library_cpu = Duration::ZERO;
     for n in 0..ROUNDS {
         own.push(tokio.block_on(shoal(&runtime, &host, &format!("s{n}"))));
-        let (inside, whole) = floor(&bundle);
+        let (inside, whole, cpu) = floor(&bundle);
+        library_cpu += cpu;
         library.push(inside);
         program.push(whole);
         other.extend(has_runc.then(|| runc(&bundle)));
@@ -51,6 +59,26 @@ fn main() {
     if has_runc {
         row("runc run --detach", other, Some(own));
     }
+    let [library, network] = [library_cpu, network_cpu()].map(|cpu| cpu.as_secs_f64() * 1e3 / ROUNDS as f64);
+    println!("floor of CPU, ms: libcontainer {library:.1}, a network namespace with a veth pair {network:.1}");
+}
+
+/// The CPU time of this process, or of its children that have ended.
+fn cpu(who: UsageWho) -> Duration {
+    let usage = getrusage(who).unwrap();
+    Duration::from_micros((usage.user_time() + usage.system_time()).num_microseconds().cast_unsigned())
+}
+
+/// The CPU time in which one process creates a namespace with a veth pair for each round. All end with that process.
+fn network_cpu() -> Duration {
+    let commands =
+        (0..ROUNDS).map(|n| format!("netns add n{n}\nlink add v{n} up type veth peer name eth0 netns n{n}\n"));
+    let before = cpu(UsageWho::RUSAGE_CHILDREN);
+    let script = r#"mount -t tmpfs tmpfs /run && printf %s "$0" | ip -batch -"#;
+    let status =
+        Command::new("unshare").args(["--net", "--mount", "sh", "-c", script, &commands.collect::<String>()]).status();
+    assert!(status.unwrap().success());
+    cpu(UsageWho::RUSAGE_CHILDREN) - before
 }
 
 async fn shoal(runtime: &Runtime, host: &Host, id: &str) -> Duration {
@@ -87,19 +115,20 @@ async fn bundle(runtime: &Runtime, host: &Host) -> PathBuf {
     bundle
 }
 
-/// The time of libcontainer's calls, and the time from the start of their process until they have returned.
-fn floor(bundle: &Path) -> (Duration, Duration) {
+/// The time of libcontainer's calls, the time from the start of their process until they have returned, and the CPU time
+/// until the container's program has ended.
+fn floor(bundle: &Path) -> (Duration, Duration, Duration) {
     let begin = Instant::now();
     let mut child =
         Command::new(env::current_exe().unwrap()).arg("floor").arg(bundle).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let inside = Duration::from_secs_f64(lines.next().unwrap().unwrap().parse().unwrap());
-    let whole = begin.elapsed();
+    let mut seconds = || Duration::from_secs_f64(lines.next().unwrap().unwrap().parse().unwrap());
+    let (inside, whole, cpu) = (seconds(), begin.elapsed(), seconds());
     assert!(child.wait().unwrap().success());
-    (inside, whole)
+    (inside, whole, cpu)
 }
 
-/// Prints how many seconds the start took. Must run in a process with one thread, because libcontainer forks.
+/// Prints how many seconds the start took, and then its CPU seconds. Must run in a process with one thread, because libcontainer forks.
 fn libcontainer(bundle: &Path) {
     let begin = Instant::now();
     let builder = ContainerBuilder::new("floor".to_owned(), SyscallType::default()).with_root_path(bundle.join("oci"));
@@ -108,6 +137,7 @@ fn libcontainer(bundle: &Path) {
     container.start().unwrap();
     println!("{}", begin.elapsed().as_secs_f64());
     nix::sys::wait::waitpid(nix::unistd::Pid::from_raw(pid), None).unwrap();
+    println!("{}", (cpu(UsageWho::RUSAGE_SELF) + cpu(UsageWho::RUSAGE_CHILDREN)).as_secs_f64());
     container.delete(true).unwrap();
 }
 

@@ -82,6 +82,16 @@ pub(crate) fn start_ticks(pid: i32) -> io::Result<Option<u64>> {
     Ok(stat.rsplit_once(')').and_then(|(_, rest)| rest.split_ascii_whitespace().nth(19)?.parse().ok()))
 }
 
+/// Returns the free memory of the system's allocator to the kernel. A start needs much more than the wait that follows.
+#[allow(unsafe_code, reason = "malloc_trim(3) has no safe interface")]
+pub(crate) fn release_memory() {
+    // SAFETY: The function has no precondition.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        nix::libc::malloc_trim(0);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

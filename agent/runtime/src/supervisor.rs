@@ -111,6 +111,7 @@ fn supervise_container(dir: &Path) -> ExitCode {
         // The container runs even if the daemon is gone.
         let _ = say(report, &Report::Running(container.started.clone()));
         output = None;
+        process::release_memory();
         let end = container.wait(&record, &dir);
         // The lock is released only after everything is written.
         drop(io.lock);

@@ -169,8 +169,9 @@ impl ResolverSupervisor {
                 news
             });
             // The process sends nothing unasked. So if there is something to read, it has ended.
-            if timeout(PING_EVERY, connection.ends()).await.is_ok() {
-                return End::Gone;
+            tokio::select! {
+                _ = connection.ends() => return End::Gone,
+                () = shoal_rt::clock::tick(PING_EVERY) => {}
             }
         }
     }

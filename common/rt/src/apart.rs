@@ -1,8 +1,8 @@
 //! Separate tokio runtimes with their own threads. A runtime runs its tasks in the order in which they became ready. On
 //! a shared runtime, an election or a user's command would wait behind the work for thousands of hosts.
 
-use std::{future::pending, io, panic::resume_unwind};
-use tokio::runtime::{Builder, Handle, Runtime};
+use std::{future::pending, panic::resume_unwind};
+use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The runtimes of a daemon beside its main one.
@@ -12,12 +12,6 @@ pub struct Threads {
     /// The runtime for the calls of other hosts, and their streams of assignments.
     pub hosts: Handle,
     pub heartbeats: Handle,
-}
-
-/// Creates a runtime with one thread, named `name`. Its tasks must move slow work to other threads. A second thread
-/// would not help: waking tasks across threads costs more than the work of one write (`docs/performance.md`).
-pub fn runtime(name: &str) -> io::Result<Runtime> {
-    Builder::new_multi_thread().thread_name(name).worker_threads(1).enable_all().build()
 }
 
 /// Runs `work`, and everything that it spawns, on these threads. It ends if the returned future is dropped.
@@ -43,10 +37,12 @@ mod tests {
     use super::*;
     use crate::tasks::caught;
     use std::thread::current;
+    use tokio::runtime::{Builder, Runtime};
 
     #[test]
     fn work_runs_on_its_own_threads_and_its_panic_is_not_lost() {
-        let (apart, usual) = (runtime("apart").unwrap(), Runtime::new().unwrap());
+        let (apart, usual) =
+            (Builder::new_multi_thread().thread_name("apart").build().unwrap(), Runtime::new().unwrap());
         usual.block_on(async {
             let name = on(apart.handle(), async { tokio::spawn(async { current().name().map(str::to_owned) }).await });
             let name = name.await.unwrap();

@@ -19,7 +19,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     runtime::Handle,
     sync::{Semaphore, mpsc},
-    time::{MissedTickBehavior, error::Elapsed, interval, timeout},
+    time::{error::Elapsed, timeout},
 };
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -161,10 +161,8 @@ fn start(
 }
 
 async fn expire(connections: Connections, credentials: Credentials) {
-    let mut check = interval(EXPIRY_CHECK);
-    check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        check.tick().await;
+        crate::clock::tick(EXPIRY_CHECK).await;
         connections.close_expired();
         let identity = credentials.current();
         if !identity.trust.is_empty() {

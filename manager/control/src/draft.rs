@@ -1,6 +1,6 @@
 //! A decision in progress: a bounded batch of changes.
 
-use shoal_common::{TaskId, Timestamp};
+use shoal_common::{TaskId, Timestamp, limits::CHANGE_MAX_BYTES};
 use shoal_state::{Command, TaskChange};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,8 +8,10 @@ use std::{collections::BTreeMap, time::Duration};
 /// many decisions.
 pub const BATCH_CHANGES: usize = 2_000;
 /// How many changes one log entry may have. Users' writes wait while an entry is applied, and a change takes up to 50
-/// µs on a busy host.
-pub const ENTRY_CHANGES: usize = 200;
+/// µs on a busy host. But each entry also costs the leader a round trip to the other managers.
+pub const ENTRY_CHANGES: usize = 400;
+/// How much text the changes of one entry may have. The log refuses a larger entry than [`CHANGE_MAX_BYTES`].
+const ENTRY_TEXT_BYTES: usize = CHANGE_MAX_BYTES / 2;
 
 /// Why a slot is not at its goal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,7 +108,36 @@ impl Draft {
     pub(crate) fn into_commands(mut self) -> Vec<Command> {
         let left = BATCH_CHANGES.saturating_sub(self.changes.len());
         self.changes.extend(self.forget.into_iter().take(left));
-        self.changes.chunks(ENTRY_CHANGES).map(|part| Command::Orchestrate { changes: part.to_vec() }).collect()
+        entries(self.changes)
+    }
+}
+
+/// Splits changes into log entries of limited length and size.
+pub(crate) fn entries(changes: impl IntoIterator<Item = TaskChange>) -> Vec<Command> {
+    let mut parts: Vec<(Vec<TaskChange>, usize)> = Vec::new();
+    for change in changes {
+        let bytes = text_bytes(&change);
+        match parts.last_mut() {
+            Some((part, size)) if part.len() < ENTRY_CHANGES && *size + bytes <= ENTRY_TEXT_BYTES => {
+                part.push(change);
+                *size += bytes;
+            }
+            Some(_) | None => parts.push((vec![change], bytes)),
+        }
+    }
+    parts.into_iter().map(|(changes, _)| Command::Orchestrate { changes }).collect()
+}
+
+/// The size of the parts of a change that can quote a user's text.
+fn text_bytes(change: &TaskChange) -> usize {
+    match change {
+        TaskChange::Create { why_pending: why, .. }
+        | TaskChange::CreateSuccessor { why_pending: why, .. }
+        | TaskChange::StepUpdate { why, .. }
+        | TaskChange::Pend { why, .. }
+        | TaskChange::Shutdown { why, .. } => why.len(),
+        TaskChange::Claim { volumes, .. } => volumes.iter().map(|(at, name)| at.len() + name.as_str().len()).sum(),
+        _ => 0,
     }
 }
 
@@ -115,4 +146,21 @@ impl Draft {
 pub(crate) fn due(since: Timestamp, delay: Duration, now: Timestamp) -> Option<Timestamp> {
     let at = since + delay;
     (at > now && since <= now + delay).then_some(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_reasons_make_short_entries_and_no_change_is_lost() {
+        let pend = |task| TaskChange::Pend { task: TaskId(task), why: "x".repeat(10_000) };
+        let mut all = Vec::new();
+        for entry in entries((0..1_000).map(pend)) {
+            let Command::Orchestrate { changes } = entry else { panic!("{entry:?}") };
+            assert!(changes.len() * 10_000 < CHANGE_MAX_BYTES, "{} changes", changes.len());
+            all.extend(changes);
+        }
+        assert!(all.into_iter().eq((0..1_000).map(pend)));
+    }
 }

@@ -6,7 +6,7 @@
 use shoal_common::task::Slot;
 use shoal_state::{Command, Node, State, Task, TaskChange};
 
-use crate::{draft::ENTRY_CHANGES, scheduler::filter};
+use crate::{draft::entries, scheduler::filter};
 
 /// A task that a drain of its node stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub fn stopped<'a>(state: &'a State, node: &Node, force: bool) -> Vec<Stopped<'a
 pub fn commands(node: &Node, stopped: &[Stopped<'_>]) -> Vec<Command> {
     let why = format!("{} is drained", node.description.hostname);
     let end = |stopped: &Stopped<'_>| TaskChange::Shutdown { task: stopped.task.id, why: why.clone() };
-    stopped.chunks(ENTRY_CHANGES).map(|part| Command::Orchestrate { changes: part.iter().map(end).collect() }).collect()
+    entries(stopped.iter().map(end))
 }
 
 fn tie(state: &State, node: &Node, task: &Task) -> Option<String> {

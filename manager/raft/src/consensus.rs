@@ -23,11 +23,13 @@ use std::{
 };
 
 use crate::{
-    Connector, Settings, codec,
+    Connector, Settings,
+    batches::Batches,
+    codec,
     error::{LeaderError, ProposeError, fits, reason, stopped},
     failure::Failure,
     files::Files,
-    leadership::{Leadership, QUORUM_TIMEOUT, follow, stand},
+    leadership::{Leadership, QUORUM_TIMEOUT, connect_followers, follow, stand},
     log_store::{self, LogStore},
     machine::{Machine, Published, Raft},
     membership::next_step,
@@ -49,9 +51,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the last write may take when a member ends.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often to check whether Raft has failed.
-const FAILURE_CHECK: Duration = Duration::from_millis(100);
-
 /// The text of ENOSPC. openraft keeps only the text of an error, not its code.
 const NO_SPACE: &str = "No space left on device";
 
@@ -66,6 +65,7 @@ pub struct Consensus(Arc<Inner>);
 struct Inner {
     settings: Settings,
     raft: Raft,
+    batches: Batches,
     log: LogStore,
     disk: Disk,
     snapshots: Snapshots,
@@ -121,9 +121,11 @@ impl Consensus {
         let defect = Failure::default();
         let leadership = follow(&raft, &settings, &defect);
         defect.own("candidature", stand(raft.clone(), settings.stands_from));
+        defect.own("connections of followers", connect_followers(raft.clone(), peers.clone()));
         let space = space::watch(raft.clone(), opened.disk.clone(), log.short_of_space(), &defect);
         Ok(Self(Arc::new(Inner {
             settings,
+            batches: Batches::start(raft.clone(), &defect),
             raft,
             log,
             disk: opened.disk,
@@ -346,21 +348,14 @@ impl Consensus {
     }
 
     async fn raft_ended(&self) -> String {
-        let mut metrics = self.0.raft.metrics();
-        loop {
-            if let Err(fatal) = &metrics.borrow_and_update().running_state
-                && !matches!(fatal, Fatal::Stopped)
-            {
-                return fatal.to_string();
-            }
-            // The metrics change with each write, so do not wake for every change.
-            rt::sleep(FAILURE_CHECK).await;
-            if metrics.changed().await.is_err() {
-                if *self.0.ending.borrow() {
-                    std::future::pending::<()>().await;
-                }
-                return "Raft has ended unexpectedly: see the log of the daemon".to_owned();
-            }
+        // The other metrics change with each write and each tick. This channel is quiet, and closes when Raft ends.
+        let mut roles = self.0.raft.server_metrics();
+        while roles.changed().await.is_ok() {}
+        let is_ending = *self.0.ending.borrow();
+        match self.metrics().running_state {
+            Err(fatal) if !matches!(fatal, Fatal::Stopped) => fatal.to_string(),
+            _ if is_ending => std::future::pending().await,
+            _ => "Raft has ended unexpectedly: see the log of the daemon".to_owned(),
         }
     }
 
@@ -438,16 +433,8 @@ impl Consensus {
         if self.space() == space::Level::Full {
             return Err(LeaderError::Unsure("the leader's disk is full: free some space there".to_owned()));
         }
-        let work = self.0.raft.client_write(logged);
-        match rt::timeout(self.0.settings.deadline, work).await {
-            Ok(Ok(done)) => match done.data.0 {
-                Some(outcome) => Ok((LogIndex(done.log_id.index), outcome)),
-                None => Err(LeaderError::Unsure("the entry has no answer".to_owned())),
-            },
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Err(LeaderError::NotLeader),
-            Ok(Err(e)) => Err(LeaderError::Unsure(e.to_string())),
-            Err(_) => Err(LeaderError::Unsure("no majority of the managers has answered".to_owned())),
-        }
+        let written = rt::timeout(self.0.settings.deadline, self.0.batches.write(logged)).await;
+        written.unwrap_or_else(|_| Err(LeaderError::Unsure("no majority of the managers has answered".to_owned())))
     }
 
     pub(crate) async fn read_index_as_leader(&self) -> Result<u64, LeaderError> {

@@ -17,6 +17,7 @@ macro_rules! mutant {
 }
 
 mod appends;
+mod batches;
 mod codec;
 pub mod consensus;
 pub mod error;

@@ -4,7 +4,6 @@
 use shoal_common::node::Liveness;
 use shoal_state::State;
 use std::{sync::Arc, time::Duration};
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::streams::Streams;
 use crate::ManagerHandle;
@@ -17,10 +16,8 @@ const AT_ONCE: usize = 5;
 const SLACK: usize = 10;
 
 pub(super) async fn run(handle: ManagerHandle, streams: Arc<Streams>) {
-    let mut period = interval(PERIOD);
-    period.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        period.tick().await;
+        shoal_rt::clock::tick(PERIOD).await;
         let Ok(manager) = handle.manager() else { continue };
         let state = manager.consensus.state().borrow().clone();
         if let Some(max_hosts) = max_hosts(&state) {

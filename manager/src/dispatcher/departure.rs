@@ -30,7 +30,7 @@ impl Dispatch {
     pub(super) async fn departed_here(&self, manager: &Manager, index: LogIndex) {
         let feed = self.feed(manager);
         let all = async {
-            if feed.state(index).await.is_none() {
+            if feed.state_soon(index).await.is_none() {
                 return;
             }
             let mut behind = self.streams.behind();

@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     encoded::{Encoded, Rows},
-    pace::Pace,
+    pace::{MAX_PAUSE, Pace},
     streams::Streams,
 };
 
@@ -38,6 +38,8 @@ pub(super) struct Feed {
     /// times.
     source: watch::Receiver<Arc<State>>,
     shown: watch::Sender<Arc<State>>,
+    /// The newest state that a caller has waited for. It cuts a long pause short.
+    awaited: watch::Sender<LogIndex>,
     /// The recent states that were passed to streams, oldest first.
     kept: Mutex<VecDeque<Arc<State>>>,
     encoded: Encoded,
@@ -55,6 +57,7 @@ impl Feed {
             source,
             kept: Mutex::new([first.clone()].into()),
             shown: watch::Sender::new(first),
+            awaited: watch::Sender::new(LogIndex(0)),
             encoded: Encoded::default(),
             turns: Semaphore::new(cores.saturating_sub(1).max(1)),
             pace: Pace::new(cores),
@@ -68,7 +71,6 @@ impl Feed {
     /// Passes each new state to the streams that it concerns, until the manager ends.
     pub(super) async fn run(self: Arc<Self>, streams: Arc<Streams>) {
         let mut source = self.source.clone();
-        let mut factor = 1;
         let mut ready = Instant::now();
         while source.changed().await.is_ok() {
             let state = source.borrow_and_update().clone();
@@ -79,10 +81,17 @@ impl Feed {
             self.shown.send_replace(state);
             let messages = streams.wake(touched.as_ref());
             if Pace::pauses(messages, ready.elapsed()) {
-                sleep(self.pace.pause(messages, factor)).await;
+                let (shown, mut awaited) = (self.shown.borrow().applied, self.awaited.subscribe());
+                let is_needed = async {
+                    sleep(MAX_PAUSE).await;
+                    awaited.wait_for(|awaited| *awaited > shown).await.map(drop)
+                };
+                tokio::select! {
+                    () = self.pace.pause(messages, || streams.lagging(touched.as_ref())) => {}
+                    _ = is_needed => {}
+                }
             }
             ready = Instant::now();
-            factor = Pace::factor(factor, messages, streams.lagging(touched.as_ref()));
         }
     }
 
@@ -102,8 +111,14 @@ impl Feed {
         Some((self.shown.borrow().clone(), turn))
     }
 
+    /// Like [`Self::state`], for a caller that cannot wait for the end of a long pause.
+    pub(super) async fn state_soon(&self, at_least: LogIndex) -> Option<Arc<State>> {
+        self.awaited.send_modify(|awaited| *awaited = at_least.max(*awaited));
+        self.state(at_least).await
+    }
+
     /// Waits until streams have a state that is at least this new.
-    pub(super) async fn state(&self, at_least: LogIndex) -> Option<Arc<State>> {
+    async fn state(&self, at_least: LogIndex) -> Option<Arc<State>> {
         let mut shown = self.shown.subscribe();
         shown.wait_for(|state| state.applied >= at_least).await.ok().map(|state| state.clone())
     }

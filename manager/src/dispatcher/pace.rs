@@ -3,7 +3,10 @@
 //! Raft. So messages to hosts may take about a quarter of the cores, and changes accumulate in between.
 
 use std::time::Duration;
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, sleep_until},
+};
 
 /// Messages may use at most 1/`SHARE` of all cores.
 const SHARE: u32 = 4;
@@ -13,11 +16,13 @@ const BYTE_NANOS: u64 = 2;
 /// The shortest pause between two states. It makes the streams of one network send the same changes, so they share the
 /// encoding.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
-/// The longest pause. It is well below the 3 s for which an ending task waits until all hosts have stopped sending to
-/// it.
-const MAX_PAUSE: Duration = Duration::from_millis(500);
-/// The largest factor by which pauses grow while the streams do not keep up.
-const SLOWEST: u32 = 8;
+/// The longest pause while the streams keep up, or while a task waits to end. It is well below the 3 s for which that task
+/// waits until all hosts have stopped sending to it.
+pub(super) const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// The longest pause while the streams do not keep up.
+const MAX_BUSY_PAUSE: Duration = Duration::from_secs(4);
+/// With fewer messages, a single host that reads nothing could make the manager seem busy.
+const MANY: usize = 10;
 /// A message that costs less CPU time than this is sent at once.
 const LONG: Duration = Duration::from_micros(500);
 
@@ -39,17 +44,21 @@ impl Pace {
         messages > 0 || quiet < MIN_PAUSE
     }
 
-    /// The pause after a state that caused this many messages. `factor` comes from [`Self::factor`].
-    pub(super) fn pause(&self, messages: usize, factor: u32) -> Duration {
-        let messages = u32::try_from(messages).unwrap_or(u32::MAX);
-        let pause = MESSAGE.saturating_mul(messages).saturating_mul(SHARE) / self.cores;
-        pause.max(MIN_PAUSE).saturating_mul(factor).min(MAX_PAUSE)
-    }
-
-    /// The factor for the next pause. `lagging` counts the streams that have not sent their message yet. If there are
-    /// many, the cores are busy and the pause grows; a few hosts that read nothing are ignored.
-    pub(super) fn factor(before: u32, messages: usize, lagging: usize) -> u32 {
-        if messages >= 10 && lagging > messages / 2 { SLOWEST.min(before * 2) } else { 1 }
+    /// Waits after a state that caused this many messages. `lagging` counts the streams that have not sent theirs yet.
+    ///
+    /// On busy cores, messages take longer than estimated. So the time in which half of them are sent is measured, and the
+    /// pause grows with it.
+    pub(super) async fn pause(&self, messages: usize, lagging: impl Fn() -> usize) {
+        let begun = Instant::now();
+        let estimate =
+            MESSAGE.saturating_mul(u32::try_from(messages).unwrap_or(u32::MAX)).saturating_mul(SHARE) / self.cores;
+        let mut end = begun + estimate.clamp(MIN_PAUSE, MAX_PAUSE);
+        sleep(MIN_PAUSE).await;
+        while messages >= MANY && lagging() > messages / 2 && begun.elapsed() < MAX_BUSY_PAUSE {
+            end = end.max(begun + (begun.elapsed() * 2 * SHARE).min(MAX_BUSY_PAUSE));
+            sleep(MIN_PAUSE).await;
+        }
+        sleep_until(end).await;
     }
 
     /// Sends a message of this size. Only one large message is sent at a time, over all streams.
@@ -68,14 +77,21 @@ impl Pace {
 mod tests {
     use super::*;
 
-    #[test]
-    fn pauses_grow_with_the_hosts_and_while_streams_lag() {
-        let pace = Pace::new(2);
-        let ms = |messages, factor| pace.pause(messages, factor).as_millis();
-        assert_eq!([ms(0, 1), ms(40, 1), ms(300, 1), ms(300, 8), ms(100_000, 1)], [10, 10, 60, 480, 500]);
-        assert_eq!([Pace::factor(1, 300, 200), Pace::factor(8, 300, 200), Pace::factor(8, 300, 100)], [2, 8, 1]);
-        // One host that reads nothing does not delay the others.
-        assert_eq!(Pace::factor(1, 1, 1), 1);
+    #[tokio::test(start_paused = true)]
+    async fn pauses_grow_with_the_hosts_and_while_streams_lag() {
+        let ms = async |messages, lagging, lags_for_ms| {
+            let begun = Instant::now();
+            let lagging = || if begun.elapsed().as_millis() <= lags_for_ms { lagging } else { 0 };
+            Pace::new(2).pause(messages, lagging).await;
+            begun.elapsed().as_millis()
+        };
+        assert_eq!(
+            [ms(0, 0, 0).await, ms(40, 0, 0).await, ms(300, 0, 0).await, ms(100_000, 0, 0).await],
+            [10, 10, 60, 500]
+        );
+        assert_eq!([ms(300, 200, 100).await, ms(300, 200, u128::MAX).await], [800, 4_000]);
+        // Some hosts that read nothing do not delay the others.
+        assert_eq!([ms(1, 1, u128::MAX).await, ms(300, 100, u128::MAX).await], [10, 60]);
     }
 
     #[tokio::test(start_paused = true)]

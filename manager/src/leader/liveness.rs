@@ -8,7 +8,7 @@ use shoal_state::{Command, State};
 use std::{pin::pin, sync::Arc};
 use tokio::{
     sync::watch,
-    time::{Duration, Instant, sleep, sleep_until},
+    time::{Duration, Instant, sleep_until},
 };
 
 use super::{PAUSE, propose, retry};
@@ -33,7 +33,7 @@ pub(super) async fn confirm_silence(manager: Manager) {
             // After a failure, the next round has the command again.
             propose(&manager, command).await;
         }
-        sleep(LEASES_EVERY).await;
+        shoal_rt::clock::tick(LEASES_EVERY).await;
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
     net::SocketAddr,
     time::Duration,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Code;
 
 use crate::{Manager, others::Others};
@@ -46,7 +46,7 @@ pub async fn replaced(manager: Manager) -> String {
                 finding::Code::ClusterReplaced
             );
         }
-        sleep(CHECK).await;
+        shoal_rt::clock::tick(CHECK).await;
     }
 }
 

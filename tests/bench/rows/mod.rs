@@ -12,6 +12,7 @@ mod names;
 mod overlay;
 mod replicas;
 mod scale;
+mod small;
 mod stack;
 mod tasks;
 mod together;
@@ -83,6 +84,12 @@ pub(crate) const ROWS: &[Row] = &[
         what: "REPLICAS: a service of real containers on five lab hosts; with --peer swarm beside Docker Swarm",
         sizes: "100",
         run: replicas::run,
+    },
+    Row {
+        name: "small",
+        what: "TASKS: memory and CPU of three lab hosts at rest, and their memory during and after a burst of containers",
+        sizes: "300",
+        run: |sizes, _| small::run(sizes),
     },
     Row {
         name: "stack",

@@ -1,6 +1,7 @@
 //! Measures everything at once: many tasks, a large overlay among them, and a user who scales a small service meanwhile.
 
 use std::{
+    env, process,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
@@ -14,6 +15,8 @@ use crate::{
     cluster::Cluster,
     hosts::{Hosts, Whole},
     machine,
+    meter::Meter,
+    plot,
     stage::Stage,
     stats::percentile,
     table::Table,
@@ -29,8 +32,23 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
     stage.cluster(stage.leader()?).create_overlay("blue", SUBNET)?;
     let table = Table::begin(
         "together: created, until all run and all hosts know all endpoints; calls of `service scale` meanwhile",
-        &["hosts", "tasks", "endpoints", "create s", "p50 ms", "p99 ms", "leader MiB", "rm s", "lost", "down", "wrong"],
+        &[
+            "hosts",
+            "tasks",
+            "endpoints",
+            "create s",
+            "managers CPU s",
+            "hosts CPU s",
+            "p50 ms",
+            "p99 ms",
+            "leader MiB",
+            "rm s",
+            "lost",
+            "down",
+            "wrong",
+        ],
     );
+    let (mut counts, mut times, mut memories) = (Vec::new(), Vec::new(), Vec::new());
     for size in sizes {
         hosts.grow_to(size.count)?;
         let before = hosts.ready()?;
@@ -41,6 +59,7 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
         cluster.create_service("small", 1, None)?;
         hosts.counts();
 
+        let (meter, own) = (Meter::start(&stage)?, machine::cpu(process::id())?);
         let (begun, is_done) = (Instant::now(), AtomicBool::new(false));
         let (services, took, calls) = thread::scope(|scope| {
             let scaling = scope.spawn(|| scale(&cluster, &is_done));
@@ -56,6 +75,7 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
             let (services, took) = created?;
             anyhow::Ok((services, took, calls))
         })?;
+        let (of_managers, of_hosts) = (meter.each()?.iter().sum(), machine::cpu(process::id())? - own);
         let resident = machine::resident(stage.lab.daemon(&leader.name)?)?;
         let created = hosts.counts();
 
@@ -69,6 +89,8 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
             size.load() as f64,
             endpoints as f64,
             took.as_secs_f64(),
+            of_managers,
+            of_hosts.as_secs_f64(),
             percentile(&calls, 0.5),
             percentile(&calls, 0.99),
             resident,
@@ -77,6 +99,14 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
             before.fallen(&cluster.ready()?) as f64,
             (created.wrong + removed.wrong) as f64,
         ]);
+        counts.push(hosts.len() as f64);
+        times.push(took.as_secs_f64());
+        memories.push(resident);
+    }
+    if sizes.len() > 1 {
+        let path = env::current_exe()?.with_file_name("together.svg");
+        plot::draw(&path, &counts, &[("seconds until all tasks run", times), ("MiB of the leader", memories)])?;
+        println!("plot: {}", path.display());
     }
     drop(hosts);
     stage.end()

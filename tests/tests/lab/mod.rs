@@ -4,6 +4,7 @@ mod api_cluster;
 mod api_host;
 mod bare;
 mod corpus;
+mod counts;
 mod diagnosis;
 mod directories;
 mod disk;

@@ -336,10 +336,11 @@ fn a_host_that_leaves_stops_its_tasks_only_after_their_traffic_has_moved() -> an
         let before = running(lab, "m1", "web")?;
         ensure!(before.iter().any(|t| t.node == "w1"), "none to move: {before:?}");
         lab.shoal("w1", ["leave"])?.success()?;
-        let web = running(lab, "m1", "web")?;
-        ensure!(web.iter().all(|t| t.node != "w1"), "{web:?}");
         let asker = running(lab, "m1", "client")?.into_iter().find(|t| t.node == "m1").context("on m1")?;
         let names = answered_to(lab, &asker)?;
+        // The tasks are listed after the answer, because a successor may start at any moment.
+        let web = running(lab, "m1", "web")?;
+        ensure!(web.iter().all(|t| t.node != "w1"), "{web:?}");
         ensure!(!names.is_empty() && names.is_subset(&addresses(&web)), "{names:?} are answered, {web:?} run");
         lab.shoal("m1", ["node", "rm", "w1"])?.success().map(drop)
     })

@@ -65,6 +65,16 @@ impl Runtime {
         blocking("check the state of a container", move || this.look(&id)).await
     }
 
+    fn look_at_all(&self) -> Result<(), Error> {
+        let ids: Vec<String> = self.containers().keys().cloned().collect();
+        for id in ids {
+            if let Err(e) = self.look(&id) {
+                tracing::error!(container = id, error = %e, "cannot determine the state of a container");
+            }
+        }
+        Ok(())
+    }
+
     /// Updates the state of one container from its files.
     pub(super) fn look(&self, id: &str) -> Result<(), Error> {
         self.read_again(id);
@@ -125,30 +135,33 @@ pub(super) async fn notice(runtime: std::sync::Weak<Inner>, mut exits: Exits) {
         let Some(runtime) = runtime.upgrade().map(Runtime) else {
             return;
         };
-        let mut looks = Vec::new();
+        let (mut ended, mut checks_all) = (Vec::new(), false);
         match noticed {
             Ok(noticed) => {
                 for one in noticed {
                     match one {
-                        Noticed::Ended(id) => looks.push((id, true)),
-                        Noticed::TooMuch => looks.extend(runtime.containers().keys().map(|id| (id.clone(), false))),
+                        Noticed::Ended(id) => ended.push(id),
+                        Noticed::TooMuch => checks_all = true,
                     }
                 }
             }
             Err(e) => {
                 // The periodic check takes over. If an end went unnoticed, the task would count as running for ever.
                 tracing::error!(error = %e, "cannot read inotify events; checking all containers");
-                looks.extend(runtime.containers().keys().map(|id| (id.clone(), false)));
+                checks_all = true;
                 tokio::time::sleep(AFTER_AN_ERROR).await;
             }
         }
-        for (id, is_said_to_end) in looks {
+        for id in ended {
             if let Err(e) = runtime.refresh(id.clone()).await {
                 tracing::error!(container = id, error = %e, "cannot determine the state of a container");
             }
-            if is_said_to_end && !runtime.has_ended(&id) {
+            if !runtime.has_ended(&id) {
                 tokio::spawn(runtime.clone().see_it_end(id));
             }
+        }
+        if checks_all && let Err(e) = blocking("check all containers", move || runtime.look_at_all()).await {
+            tracing::error!(error = %e, "cannot determine the states of the containers");
         }
     }
 }
