@@ -118,7 +118,7 @@ impl Feed {
     }
 
     /// Waits until streams have a state that is at least this new.
-    async fn state(&self, at_least: LogIndex) -> Option<Arc<State>> {
+    pub(super) async fn state(&self, at_least: LogIndex) -> Option<Arc<State>> {
         let mut shown = self.shown.subscribe();
         shown.wait_for(|state| state.applied >= at_least).await.ok().map(|state| state.clone())
     }
