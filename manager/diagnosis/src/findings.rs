@@ -359,7 +359,9 @@ impl Findings<'_> {
         let has_failing_sidecar = |task: &&Task| {
             task.is_serving() && !task.sidecars.is_empty() && !["", SIDECARS_RUN_AGAIN].contains(&&*task.status.message)
         };
-        if let Some(task) = state.tasks_of_service(service.id).find(has_failing_sidecar) {
+        if service.specs().any(|spec| !spec.sidecars.is_empty())
+            && let Some(task) = state.tasks_of_service(service.id).find(has_failing_sidecar)
+        {
             self.add(Code::Unhealthy, task.node, name, format!("{}: {}", task.name(), task.status.message));
         }
         if let Some(update) =
