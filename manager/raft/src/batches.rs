@@ -31,7 +31,7 @@ impl Batches {
     /// Must be called on Raft's thread. Raft then finds all proposals of a batch at once.
     pub(crate) fn start(raft: Raft, defect: &Failure) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING);
-        defect.own("batches of proposals", run(raft, waiting));
+        defect.own("batches of proposals", run(raft, waiting, defect.clone()));
         Self(queue)
     }
 
@@ -44,12 +44,12 @@ impl Batches {
     }
 }
 
-async fn run(raft: Raft, mut waiting: mpsc::Receiver<Waiting>) {
+async fn run(raft: Raft, mut waiting: mpsc::Receiver<Waiting>, defect: Failure) {
     let mut batch = Vec::new();
     while waiting.recv_many(&mut batch, WAITING).await > 0 {
         let round = join_all(batch.drain(..).map(|proposal| write(raft.clone(), proposal)));
         let (runs, ended) = oneshot::channel::<()>();
-        rt::spawn(async move {
+        defect.own("a batch of proposals", async move {
             round.await;
             drop(runs);
         });
