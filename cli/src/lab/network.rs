@@ -19,6 +19,9 @@ use crate::failure::{Exit, Failure};
 /// The switch's addresses. They are the hosts' default gateways, but nothing is behind them.
 const GATEWAY_V4: &str = "172.31.0.1";
 const GATEWAY_V6: &str = "fd5a:10ab::1";
+/// Without an address of its own, a bridge takes the lowest of its ports'. That would change when a host is switched off, and
+/// the other hosts would lose their gateway until their neighbour entries expire.
+const GATEWAY_MAC: &str = "02:5a:ac:1f:00:01";
 const PREFIX_V4: u8 = 24;
 const PREFIX_V6: u8 = 64;
 
@@ -32,7 +35,7 @@ pub(super) fn build_switch(switch: &Process) -> Result<(), Failure> {
             add_bridge(MAIN_BRIDGE),
             format!("addr add {GATEWAY_V4}/{PREFIX_V4} dev br{MAIN_BRIDGE}"),
             format!("addr add {GATEWAY_V6}/{PREFIX_V6} dev br{MAIN_BRIDGE} nodad"),
-            format!("link set br{MAIN_BRIDGE} up"),
+            format!("link set br{MAIN_BRIDGE} address {GATEWAY_MAC} up"),
             "route add unreachable 0.0.0.0/0".to_owned(),
             "route add unreachable ::/0".to_owned(),
         ],

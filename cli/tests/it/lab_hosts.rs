@@ -183,6 +183,22 @@ fn a_partition_cuts_and_heal_joins_again() {
 }
 
 #[test]
+fn the_gateway_keeps_its_mac_address_while_hosts_come_and_go() {
+    let lab = Lab::new("gateway");
+    lab.up("1", "1");
+    let gateway = |host| {
+        assert!(lab.reaches(host, "172.31.0.1"));
+        lab.sh(host, "ip neighbour show 172.31.0.1 | grep -o 'lladdr [^ ]*'")
+    };
+    let before = gateway("m1");
+    for (off, other) in [("m1", "w1"), ("w1", "m1")] {
+        lab.ok(&["power-off", off]);
+        assert_eq!(gateway(other), before);
+        lab.ok(&["start", off]);
+    }
+}
+
+#[test]
 fn kill_ends_only_the_daemon_and_power_off_ends_everything() {
     let lab = Lab::new("power");
     lab.up("1", "1");
