@@ -79,8 +79,9 @@ pub(crate) fn findings(state: &State, service: &Service, now: Timestamp, are_mos
 fn faults(state: &State, service: &Service, now: Timestamp, are_most_silent: bool) -> BTreeMap<Slot, Fault> {
     let reasons: BTreeMap<TaskId, Reason> = explain(service, state, now);
     let blocked = |task: &Task| reasons.get(&task.id).filter(|it| it.is_blocked).map(|it| it.text.as_str());
-    let (silent, known): (Vec<&Task>, Vec<&Task>) =
-        state.tasks_of_service(service.id).partition(|task| state.silent_node(task).is_some());
+    // Each task costs a lookup in a large table, so they are read only once.
+    let tasks: Vec<&Task> = state.tasks_of_service(service.id).collect();
+    let (silent, known): (Vec<&Task>, Vec<&Task>) = tasks.iter().partition(|task| state.silent_node(task).is_some());
     let mut found = BTreeMap::new();
     let mut add = |task: &Task, fault: Option<Fault>| {
         if let Some(fault) = fault {
@@ -101,7 +102,7 @@ fn faults(state: &State, service: &Service, now: Timestamp, are_most_silent: boo
     let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
     let is_back = |task: &&&Task| is_paused && task.is_live() && task.spec_version != service.spec_version;
     let back: BTreeSet<Slot> = known.iter().chain(&silent).filter(is_back).map(|task| task.slot).collect();
-    let mut failing = failing_slots(state, service, now);
+    let mut failing = failing_among(tasks.into_iter(), state, service, now);
     failing.retain(|(task, _)| task.spec_version != service.spec_version || !back.contains(&task.slot));
     let (loops, failures): (Vec<_>, Vec<_>) = failing.into_iter().partition(|(_, is_loop)| *is_loop);
     let failed = |code, task: &Task| {
@@ -180,7 +181,8 @@ fn on_one_host(state: &State, service: &Service) -> Option<Fault> {
     let is_at_rest = service.rebalances_after.is_none() && service.unfinished_update().is_none();
     let live = || state.tasks_of_service(service.id).filter(|task| task.is_live());
     let node = live().next().filter(|_| is_at_rest && service.spec.job.is_none())?.node?;
-    if live().count() != replicas as usize || !live().all(|task| task.is_serving() && task.node == Some(node)) {
+    // The first test usually ends at the second task, and the other reads them all.
+    if !live().all(|task| task.is_serving() && task.node == Some(node)) || live().count() != replicas as usize {
         return None;
     }
     let (host, other) = (state.hostname(node), state.hostname(uneven::steps(service, state).first()?.to));
@@ -190,10 +192,19 @@ fn on_one_host(state: &State, service: &Service) -> Option<Fault> {
 
 /// Returns the last failed task of each failing slot, and whether that slot is in a crash loop.
 pub fn failing_slots<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<(&'a Task, bool)> {
+    failing_among(state.tasks_of_service(service.id), state, service, now)
+}
+
+fn failing_among<'a>(
+    tasks: impl Iterator<Item = &'a Task>,
+    state: &State,
+    service: &Service,
+    now: Timestamp,
+) -> Vec<(&'a Task, bool)> {
     let is_in_use =
         |task: &&Task| task.spec_version == service.spec_version || service.former.contains_key(&task.spec_version);
     let mut slots: BTreeMap<Slot, (&Task, Vec<&Task>)> = BTreeMap::new();
-    for task in state.tasks_of_service(service.id).filter(is_in_use) {
+    for task in tasks.filter(is_in_use) {
         if has_failed(task) {
             slots.insert(task.slot, (task, Vec::new()));
         } else if let Some((_, later)) = slots.get_mut(&task.slot) {
