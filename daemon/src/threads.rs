@@ -10,6 +10,9 @@ use tokio::runtime::{Builder, Runtime};
 
 /// How often a thread that has nothing to do returns its free memory.
 const RELEASE_EVERY: Duration = Duration::from_secs(5);
+/// How long a thread for blocking work waits for more. Periodic jobs go to these threads in turn, so with tokio's default
+/// of 10 s, twenty of them would outlive a burst for good, each with its own heap.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// How long each runtime waits for its blocking work at the end.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -25,7 +28,7 @@ impl Runtimes {
     pub(crate) fn start(release: fn()) -> io::Result<Self> {
         let builder = || {
             let mut builder = Builder::new_multi_thread();
-            builder.enable_all().on_thread_park(move || now_and_then(release));
+            builder.enable_all().thread_keep_alive(KEEP_ALIVE).on_thread_park(move || now_and_then(release));
             builder
         };
         // A second thread would not help: waking tasks across threads costs more than the work of one write.
