@@ -137,7 +137,19 @@ fn text_bytes(change: &TaskChange) -> usize {
         | TaskChange::Pend { why, .. }
         | TaskChange::Shutdown { why, .. } => why.len(),
         TaskChange::Claim { volumes, .. } => volumes.iter().map(|(at, name)| at.len() + name.as_str().len()).sum(),
-        _ => 0,
+        TaskChange::NameTask { hostname, .. } => hostname.len(),
+        TaskChange::Prepare { .. }
+        | TaskChange::CancelPreparation { .. }
+        | TaskChange::Prove { .. }
+        | TaskChange::Retire { .. }
+        | TaskChange::SetContact { .. }
+        | TaskChange::EndMoveLease { .. }
+        | TaskChange::Begin { .. }
+        | TaskChange::Rebalanced { .. }
+        | TaskChange::EndRun { .. }
+        | TaskChange::Assign { .. }
+        | TaskChange::Orphan { .. }
+        | TaskChange::Forget { .. } => 0,
     }
 }
 
