@@ -54,6 +54,12 @@ impl<'a> Cluster<'a> {
         Ok(Ready(ready.map(|node| (node.id, node.liveness_since_ms)).collect()))
     }
 
+    /// How many tasks of all services run.
+    pub(crate) fn running(&self) -> anyhow::Result<usize> {
+        let listed = self.answer(self.control.clone().list_services(pb::ListServicesRequest::default()))?;
+        Ok(listed.services.iter().map(|service| service.running as usize).sum())
+    }
+
     pub(crate) fn create_overlay(&self, name: &str, subnet: &str) -> anyhow::Result<()> {
         let subnets = vec![pb::SubnetSpec { subnet: subnet.to_owned(), ..Default::default() }];
         let spec =

@@ -128,7 +128,8 @@ fn floor(bundle: &Path) -> (Duration, Duration, Duration) {
     (inside, whole, cpu)
 }
 
-/// Prints how many seconds the start took, and then its CPU seconds. Must run in a process with one thread, because libcontainer forks.
+/// Prints how many seconds the start took, and then its CPU seconds. Must run in a process with one thread, because
+/// libcontainer forks.
 fn libcontainer(bundle: &Path) {
     let begin = Instant::now();
     let builder = ContainerBuilder::new("floor".to_owned(), SyscallType::default()).with_root_path(bundle.join("oci"));

@@ -6,11 +6,12 @@ use std::{
 };
 
 use anyhow::ensure;
-use serde::Deserialize;
-use shoal_tests::{Lab, eventually};
+use shoal_tests::{Lab, control, eventually};
+use tokio::runtime::Builder;
 
 use super::REST;
 use crate::{
+    cluster::Cluster,
     machine,
     stats::median,
     swarm::{self, Swarm},
@@ -61,9 +62,12 @@ pub(super) fn compare(
     own: &Load<'_>,
     other: Option<(&Swarm<'_>, &Load<'_>)>,
 ) -> anyhow::Result<()> {
+    // A command for each look would take a fifth of the machine.
+    let (runtime, socket) = (Builder::new_current_thread().enable_all().build()?, lab.dir("m1")?.join("shoal.sock"));
+    let cluster = Cluster::new(runtime.block_on(async { control(&socket) }), &runtime);
     let mut ratios = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        let shoal = measure(lab, own, NETNS, &|| running(lab))?;
+        let shoal = measure(lab, own, NETNS, &|| cluster.running())?;
         let swarm = other.map(|(swarm, load)| measure(lab, load, swarm::NETNS, &|| swarm.running())).transpose()?;
         let swarm = swarm.unwrap_or(Took::NOTHING);
         let ratio = (swarm.create / shoal.create, swarm.cpu_ms / shoal.cpu_ms);
@@ -76,18 +80,6 @@ pub(super) fn compare(
         println!("medians: {:.1} times the time, {:.1} times the CPU", median(&ratios.0), median(&ratios.1));
     }
     Ok(())
-}
-
-/// How many tasks of all services run.
-fn running(lab: &Lab) -> anyhow::Result<usize> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Service {
-        replicas: String,
-    }
-    let all = lab.shoal("m1", ["service", "ls", "--format", "json"])?.json::<Service>()?;
-    let running = |service: &Service| service.replicas.split('/').next()?.parse::<usize>().ok();
-    Ok(all.iter().filter_map(running).sum())
 }
 
 fn measure(
@@ -105,7 +97,8 @@ fn measure(
     (load.create)()?;
     while running()? < load.tasks {
         ensure!(begun.elapsed() < TIMEOUT, "{} of {} tasks run after {TIMEOUT:?}", running()?, load.tasks);
-        thread::sleep(LOOK_EVERY);
+        // Each look costs CPU time, and the result is still right within 2 %.
+        thread::sleep(LOOK_EVERY.max(begun.elapsed() / 50));
     }
     let took = begun.elapsed().as_secs_f64();
     let cpu_ms = (machine::busy()? - busy - idle * took) * 1e3 / load.tasks as f64;
