@@ -22,7 +22,7 @@ use shoal_proto::{
     parts::Joined,
     pb::{self, assignments_reply::Kind, dispatcher_client::DispatcherClient},
 };
-use shoal_rt::{Credentials, Removed, Tempo, connect::connect_session, tls::Purpose};
+use shoal_rt::{Credentials, Removed, Tempo, connect::connect_session, passed_on, tls::Purpose};
 use shoal_runtime::Volumes;
 use std::{
     collections::BTreeMap,
@@ -100,8 +100,8 @@ pub(crate) struct Session {
 #[derive(Debug)]
 enum End {
     Shutdown,
-    /// A new session must begin, because this host has a new certificate or description, or because this session is too
-    /// old.
+    /// A new session must begin, because this host has a new certificate or description, because this session is too
+    /// old, or because its manager has too many hosts.
     Renewed,
     /// The manager says that this host was removed from the cluster.
     Removed(String),
@@ -110,6 +110,9 @@ enum End {
 
 impl End {
     fn of(own: NodeId, doing: &str, status: &Status) -> Self {
+        if passed_on::is_in(status) {
+            return End::Renewed;
+        }
         let reason = format!(
             "{doing}: {}",
             if status.message().is_empty() { chain(status) } else { status.message().to_owned() }
@@ -158,6 +161,7 @@ impl Session {
                     End::Lost(reason) => {
                         self.log_failure(&format!("no session with manager {node} at {addr}"), reason);
                         if is_settled {
+                            shutdown.run_until_cancelled(sleep(tempo.session_failed())).await;
                             continue 'rounds;
                         }
                     }

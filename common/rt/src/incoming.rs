@@ -2,7 +2,6 @@
 
 use futures::Stream;
 use rustix::io::Errno;
-use rustls::{ServerConfig, server::Acceptor};
 use shoal_common::{Timestamp, node::Role};
 use socket2::{Domain, Socket, Type};
 use std::{
@@ -15,33 +14,25 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
+    io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
     runtime::Handle,
-    sync::{Semaphore, mpsc},
-    time::{error::Elapsed, timeout},
+    sync::mpsc,
 };
-use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::{Server, server::Connected};
 
 use crate::{
-    Credentials, Identity, Peer, PeerIdentity, UserPeer,
+    Credentials, Peer, PeerIdentity, UserPeer,
     apart::Threads,
     clock,
     connections::{Connections, Counted},
+    handshake::{Configs, Queues},
     peer::issuer,
     tls::{self, Purpose},
 };
 
-/// A handshake that takes longer is aborted, which stops slowloris attacks. A normal one takes two round trips and some
-/// 2 ms of work.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many handshakes run at once on each core. The others wait for a turn. If a thousand hosts that connect together
-/// all shook hands at once, all would time out and try again.
-const TURNS_PER_CORE: usize = 16;
-/// How long a handshake may hold its turn. A slower one continues, but frees the turn, so that it delays no other host.
-const TURN: Duration = Duration::from_millis(250);
 /// The limit of connections that have finished their handshake and wait for the server.
 const READY: usize = 64;
 /// The listen backlog: how many connections the kernel accepts in advance.
@@ -174,8 +165,7 @@ async fn expire(connections: Connections, credentials: Credentials) {
 async fn accept(listener: TcpListener, credentials: Credentials, connections: Connections, servers: Servers) {
     let mut identity = credentials.current();
     let mut acceptor = Configs::of(&identity);
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let turns = Arc::new(Semaphore::new(cores * TURNS_PER_CORE));
+    let queues = Arc::new(Queues::default());
     loop {
         let (stream, addr) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -201,11 +191,11 @@ async fn accept(listener: TcpListener, credentials: Credentials, connections: Co
         };
         let servers = servers.clone();
         let (connections, handshake) = (connections.clone(), connections.handshake(addr.ip()));
-        let turns = Arc::clone(&turns);
+        let queues = Arc::clone(&queues);
         tokio::spawn(async move {
             let _ = stream.set_nodelay(true);
             let shaken = tokio::select! {
-                shaken = shake(&acceptor, stream, &turns) => shaken,
+                shaken = queues.shake(&acceptor, stream) => shaken,
                 () = handshake.cancelled.cancelled() => return,
             };
             drop(handshake);
@@ -217,25 +207,6 @@ async fn accept(listener: TcpListener, credentials: Credentials, connections: Co
             let Some((peer, counted)) = count(&connections, addr, &stream) else { return };
             servers.pass(Connection::new(stream, peer, counted)).await;
         });
-    }
-}
-
-/// The TLS configurations for hosts and for users, which share a port.
-#[derive(Clone)]
-struct Configs {
-    hosts: Arc<ServerConfig>,
-    users: Arc<ServerConfig>,
-}
-
-impl Configs {
-    fn of(identity: &Identity) -> Result<Self, tls::SetupError> {
-        Ok(Self { hosts: tls::server(identity)?, users: tls::user::server(identity)? })
-    }
-
-    async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let is_user = begun.client_hello().alpn().is_some_and(|mut offered| offered.any(|p| p == tls::user::PROTOCOL));
-        begun.into_stream(Arc::clone(if is_user { &self.users } else { &self.hosts })).await
     }
 }
 
@@ -255,28 +226,6 @@ fn count(connections: &Connections, addr: SocketAddr, stream: &TlsStream<TcpStre
     let peer = Peer { addr, identity, expired, user: None };
     let issuer = certificate.and_then(|certificate| issuer(certificate));
     Some((peer.clone(), connections.open(peer, expires.filter(|_| !is_expired), issuer)?))
-}
-
-/// Waits for a turn, and then runs the handshake. The timeout starts with the turn.
-async fn shake(
-    acceptor: &Configs,
-    stream: TcpStream,
-    turns: &Semaphore,
-) -> Result<io::Result<TlsStream<TcpStream>>, Elapsed> {
-    // A client that sends nothing gets no turn.
-    timeout(HANDSHAKE_TIMEOUT, stream.readable()).await?.ok();
-    let turn = turns.acquire().await;
-    // The client may have disconnected while it waited for its turn.
-    if stream.ready(Interest::READABLE).await.is_ok_and(|ready| ready.is_read_closed()) {
-        return Ok(Err(io::ErrorKind::UnexpectedEof.into()));
-    }
-    let shaking = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream));
-    tokio::pin!(shaking);
-    if let Ok(shaken) = timeout(TURN, &mut shaking).await {
-        return shaken;
-    }
-    drop(turn);
-    shaking.await
 }
 
 /// The identity of the peer, and when its certificate expires.

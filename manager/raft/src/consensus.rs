@@ -29,7 +29,7 @@ use crate::{
     error::{LeaderError, ProposeError, fits, reason, stopped},
     failure::Failure,
     files::Files,
-    leadership::{Leadership, QUORUM_TIMEOUT, connect_followers, follow, stand},
+    leadership::{Leadership, QUORUM_TIMEOUT, follow, stand},
     log_store::{self, LogStore},
     machine::{Machine, Published, Raft},
     membership::next_step,
@@ -121,7 +121,6 @@ impl Consensus {
         let defect = Failure::default();
         let leadership = follow(&raft, &settings, &defect);
         defect.own("candidature", stand(raft.clone(), settings.stands_from));
-        defect.own("connections of followers", connect_followers(raft.clone(), peers.clone()));
         let space = space::watch(raft.clone(), opened.disk.clone(), log.short_of_space(), &defect);
         Ok(Self(Arc::new(Inner {
             settings,

@@ -11,17 +11,12 @@ use crate::{
     Settings,
     failure::Failure,
     machine::Raft,
-    peers::Peers,
     rt::{self, watch},
     types::{Metrics, Roles},
 };
 
 /// How often the leader checks whether a majority still answers.
 const QUORUM_CHECK: Duration = Duration::from_millis(200);
-
-/// How often a follower renews its connections to the other followers, and how long it waits for one.
-const CONNECT_EVERY: Duration = Duration::from_secs(5);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A leader that no majority has answered for this long does not count as one. This is longer than an election, so that
 /// writes are not refused only because the disks of a majority are slow for a moment.
@@ -87,24 +82,6 @@ pub(crate) async fn stand(raft: Raft, from: LogIndex) {
         }
     }
     raft.runtime_config().elect(true);
-}
-
-/// Keeps this follower connected to the other followers, until Raft ends. When the leader dies, all its hosts connect to
-/// the other managers, and a new connection for the election would wait behind their handshakes.
-pub(crate) async fn connect_followers(raft: Raft, peers: Peers) {
-    let mut roles = raft.server_metrics();
-    loop {
-        let now = roles.borrow_and_update().clone();
-        let follows = now.state == ServerState::Follower && now.current_leader.is_some();
-        let others = now.membership_config.nodes().filter(|(id, _)| **id != now.id && Some(**id) != now.current_leader);
-        for (id, node) in others.filter(|_| follows).collect::<Vec<_>>() {
-            // Any call opens the connection. A follower refuses this one at once.
-            let _ = peers.peer(NodeId(*id), &node.addr).read_index(CONNECT_TIMEOUT).await;
-        }
-        if let Ok(Err(_)) = rt::timeout(CONNECT_EVERY, roles.changed()).await {
-            return;
-        }
-    }
 }
 
 fn leadership(roles: &Roles, metrics: &Metrics, settings: &Settings) -> Leadership {

@@ -201,9 +201,7 @@ impl Stream {
         let (node, from) = (self.node, self.from);
         let by = match end {
             Some(End::Replaced(by)) => by,
-            Some(End::PassedOn) | None => {
-                return Status::unavailable("this manager serves more than its share of hosts: connect to another one");
-            }
+            Some(End::PassedOn) | None => return shoal_rt::passed_on::status(),
         };
         if by.ip() != from.ip() {
             tracing::warn!(%node, %from, %by, "a node connects from another address while it is connected: was its host copied?");

@@ -17,7 +17,7 @@ use shoal_proto::{
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use shoal_rt::{
-    Backoff, Identity, Tempo, apart, peer,
+    Backoff, Identity, Tempo, apart, passed_on, peer,
     tls::{self, Purpose},
 };
 use tokio::{
@@ -95,7 +95,7 @@ impl Host {
             for (manager, addr) in self.managers(last) {
                 let begun = Instant::now();
                 let ended = tokio::select! {
-                    why = self.session(manager, addr, &tempo) => Some(why),
+                    why = self.session(manager, addr, &tempo) => why,
                     () = self.renew.notified() => None,
                 };
                 let was_connected = self.connected.swap(false, Ordering::Relaxed);
@@ -104,6 +104,8 @@ impl Host {
                 if was_connected {
                     self.common.tally.lost(manager, why);
                     if lock(&tempo).served(begun.elapsed()) {
+                        let pause = lock(&tempo).session_failed();
+                        sleep(pause).await;
                         continue 'rounds;
                     }
                 }
@@ -121,15 +123,15 @@ impl Host {
         managers
     }
 
-    /// Returns why the session has ended.
-    async fn session(self: &Arc<Self>, manager: NodeId, addr: SocketAddr, tempo: &Arc<Mutex<Tempo>>) -> String {
+    /// Returns why the session has failed, or `None` if its manager has passed the host on.
+    async fn session(self: &Arc<Self>, manager: NodeId, addr: SocketAddr, tempo: &Arc<Mutex<Tempo>>) -> Option<String> {
         let (threads, patience) = (&self.common.heartbeats, lock(tempo).connect_timeout());
         let connecting = async {
             let for_heartbeats = apart::on(threads, Arc::clone(self).connect(Purpose::Heartbeats, manager, addr));
             tokio::try_join!(Arc::clone(self).connect(Purpose::Calls, manager, addr), for_heartbeats)
         };
         let Ok(Ok((channel, for_heartbeats))) = timeout(patience, connecting).await else {
-            return "no connection".to_owned();
+            return Some("no connection".to_owned());
         };
         let heartbeats = Arc::clone(self).heartbeats(DispatcherClient::new(for_heartbeats), Arc::clone(tempo));
         let client = DispatcherClient::new(channel).max_decoding_message_size(shoal_proto::MAX_ASSIGNMENT_BYTES);
@@ -138,7 +140,10 @@ impl Host {
             ended = apart::on(threads, heartbeats) => ("heartbeat", ended),
             ended = self.report(client) => ("report", ended),
         };
-        format!("{call}: {}", ended.map_or_else(|status| status.message().to_owned(), |()| "end of stream".to_owned()))
+        match ended {
+            Ok(()) => Some(format!("{call}: end of stream")),
+            Err(status) => (!passed_on::is_in(&status)).then(|| format!("{call}: {}", status.message())),
+        }
     }
 
     async fn connect(self: Arc<Self>, purpose: Purpose, manager: NodeId, addr: SocketAddr) -> anyhow::Result<Channel> {
