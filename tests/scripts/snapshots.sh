@@ -78,10 +78,10 @@ pauses() {
 peak() { awk '/VmHWM/ { print int($2 / 1024) }' "/proc/$(grep -oE '[0-9]+' "/var/lib/shoal-lab/$name/hosts/w1/daemon.pid" | head -n1)/status"; }
 stored() { du -sk "repository/service-$1" | cut -f1; }
 
-# large SERVICE SCRIPT: the script fills the present directory.
+# large SERVICE SCRIPT: the script fills the present directory. The schedule keeps the mirror between the snapshots.
 large() {
     local before first pause begin
-    on m1 "$create --name $1 --mount src=$1,dst=/data demo idle" >/dev/null &&
+    on m1 "$create --name $1 --snapshot-every 24h --mount src=$1,dst=/data demo idle" >/dev/null &&
         (cd "$(on w1 "shoal volume inspect --format '{{.Mountpoint}}' $1")" && eval "$2") || return
     before=$(peak) begin=$SECONDS
     snapshot "$1" >/dev/null && first=$(stored "$1") && begin=$((SECONDS - begin)) && read -r _ pause < <(snapshot "$1") || return

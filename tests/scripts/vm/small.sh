@@ -42,6 +42,7 @@ ip address add 192.0.2.2/24 dev eth0
 ip link set wire up
 ip link set eth0 up
 ip route add default via 192.0.2.1
+# An emulated processor is slow.
 shoal daemon --raft-heartbeat 500ms >/tmp/daemon.log 2>&1 &
 within shoal info
 shoal init --advertise-addr 192.0.2.2 >/dev/null
