@@ -20,7 +20,8 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const VARIABLES: &[&str] =
     &["DOMAIN=example.com", "KEY=secret", "USERNAME=admin", "HASHED_PASSWORD=$apr1$x"];
 /// Why a task may fail here: the lab lacks files and devices of real hosts, and its root may not raise limits.
-const LACKING: &[&str] = &["does not exist on this host", "cannot set the limit", "too few gpu left", "has no device"];
+const LACKING: &[&str] =
+    &["does not exist on this host", "bind-create-src", "cannot set the limit", "too few gpu left", "has no device"];
 /// A file that other files name. It runs if it is the first process, and is a health check that succeeds otherwise.
 const SCRIPT: &str = "#!/bin/sh\n[ $$ = 1 ] && exec idle\nexit 0\n";
 

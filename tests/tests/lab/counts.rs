@@ -5,7 +5,8 @@ use std::{
     collections::BTreeMap,
     fs,
     process::{Child, Command},
-    time::Duration,
+    thread,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, ensure};
@@ -45,7 +46,15 @@ fn slow_memory_and_system_calls_are_as_recorded() -> anyhow::Result<()> {
         settled("KiB for each further task", &|| Ok(anonymous(lab, "w1")?.saturating_sub(worker) / CONTAINERS))?;
         scale(lab, 0)?;
         settled("KiB of a worker after these tasks", &|| anonymous(lab, "w1"))?;
-        compare("system calls for a write", system_calls(lab, "m1", || write(lab))? / WRITES).map(drop)
+        let begun = Instant::now();
+        let writing = system_calls(lab, "m1", || write(lab))?;
+        // On a slow machine, more of the daemon's periodic work falls into that time.
+        let took = begun.elapsed();
+        let resting = system_calls(lab, "m1", || {
+            thread::sleep(took);
+            Ok(())
+        })?;
+        compare("system calls for a write", writing.saturating_sub(resting) / WRITES).map(drop)
     })
 }
 
