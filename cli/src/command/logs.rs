@@ -4,7 +4,7 @@
 use shoal_client::{Client, state::TaskExt as _};
 use shoal_common::{NodeId, WorkloadId, task::TaskState};
 use shoal_docker::{task::row, text::rfc3339};
-use shoal_flags::args::service::{Lines, Logs};
+use shoal_flags::args::{Lines, service::Logs};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::time::Duration;

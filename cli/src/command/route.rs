@@ -2,7 +2,7 @@
 
 use shoal_client::Client;
 use shoal_docker::text::approximately;
-use shoal_flags::args::{route::Route, service::Lines};
+use shoal_flags::args::{Lines, route::Route};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{collections::BTreeSet, time::Duration};

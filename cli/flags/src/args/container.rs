@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Format, Inspection, Rows, service::Tail};
+use super::{Format, Inspection, Rows, Tail};
 use crate::{
     health::Health,
     tuning::Tuning,

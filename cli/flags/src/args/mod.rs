@@ -10,6 +10,7 @@ mod form;
 pub mod image;
 pub mod import;
 pub mod ipam;
+mod lines;
 pub mod login;
 pub mod network;
 pub mod node;
@@ -28,6 +29,7 @@ pub mod volume;
 use clap::Args;
 
 pub use form::Form;
+pub use lines::{Lines, Tail};
 
 /// Options of a listing with filters.
 #[derive(Debug, Clone, Default, Args)]

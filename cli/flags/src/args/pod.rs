@@ -4,9 +4,8 @@ use clap::{Args, Subcommand};
 use shoal_common::Name;
 
 use super::{
-    Format, Listing,
+    Format, Listing, Tail,
     container::{Networking, On},
-    service::Tail,
 };
 use crate::units::{KeyValue, Since, key_value, seconds, since};
 

@@ -5,7 +5,7 @@ use shoal_common::proxy::ProxySettings;
 use shoal_proto::pb;
 use std::{fs::File, path::PathBuf};
 
-use super::{Listing, service::Lines};
+use super::{Lines, Listing};
 use crate::{Usage, bounded::text_at_most};
 
 #[derive(Debug, Subcommand)]

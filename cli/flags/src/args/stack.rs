@@ -1,6 +1,6 @@
 //! `stack …`.
 
-use super::{Listing, Rows, TaskRows, service};
+use super::{Lines, Listing, Rows, TaskRows, service};
 use clap::{Args, Subcommand};
 use shoal_common::{Name, parse, user::Stacks};
 use std::path::PathBuf;
@@ -117,7 +117,7 @@ pub struct Config {
 #[derive(Debug, Args)]
 pub struct Logs {
     #[command(flatten)]
-    pub how: service::Lines,
+    pub how: Lines,
     pub stack: Name,
 }
 
