@@ -40,7 +40,8 @@ trap 'exit 130' INT TERM
 mount -t tmpfs tmpfs "$work"
 ip link set lo up
 # Each machine's network card is a port of the bridge `lan`. The calling script is the only other host on it.
-ip link add lan type bridge
+# Without a MAC address of its own, the bridge would change it when a machine comes or goes.
+ip link add lan address 02:00:c0:00:02:01 type bridge
 ip addr add 192.0.2.1/24 dev lan
 ip addr add fe80::1/64 dev lan nodad
 ip link set lan up

@@ -110,7 +110,7 @@ fn a_host_without_carrier_is_replaced_and_doctor_says_when_no_standby_is_left() 
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         let at_switch = |line: String| lab.at_switch(line.split(' '))?.success();
         let plug = |host: &str, how: &str| at_switch(format!("ip link set lan-{host} {how}"));
-        at_switch("ip link add lan up type bridge".into())?;
+        at_switch("ip link add lan up address 02:00:c6:33:64:01 type bridge".into())?;
         at_switch("ip address add 198.51.100.1/24 dev lan".into())?;
         for (n, host) in lab.hosts().enumerate() {
             at_switch(format!("ip link add lan-{host} up master lan type veth peer eth1 netns {}", lab.init(host)?))?;
