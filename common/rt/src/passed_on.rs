@@ -14,3 +14,15 @@ pub fn status() -> Status {
 pub fn is_in(status: &Status) -> bool {
     status.metadata().contains_key(KEY)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_tells_this_request_from_a_failure_with_the_same_code() {
+        let received = |sent: Status| Status::from_header_map(sent.into_http::<()>().headers()).unwrap();
+        assert!(is_in(&received(status())));
+        assert!(!is_in(&received(Status::new(status().code(), status().message()))));
+    }
+}

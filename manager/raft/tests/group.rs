@@ -27,6 +27,32 @@ async fn one_member_remembers_what_it_acknowledged() {
     assert!(state.find_network("blue", None).is_some());
 }
 
+/// Proposals that arrive together share rounds of replication.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_of_many_concurrent_proposals_gets_its_own_answer() {
+    let mut group = Group::new();
+    group.bootstrap(1).await;
+    group.grow(&[1, 2, 3]).await;
+    // Each name is proposed twice, so a batch mixes successes with rejections.
+    let names: Vec<String> = (0..60).map(|n| format!("net{}", n / 2)).collect();
+    let members = [1, 2, 3].map(|id| group.member(id));
+    let proposals = names.iter().zip(members.iter().cycle()).map(|(name, member)| member.propose(network(name)));
+    let answers = futures::future::try_join_all(proposals).await.unwrap();
+
+    let state = members[0].read().await.unwrap();
+    let mut created = 0;
+    for (name, (_, outcome)) in names.iter().zip(&answers) {
+        match outcome {
+            Ok(Reply::Network(id)) => {
+                assert_eq!(state.find_network(name, None).map(|network| network.id), Some(*id));
+                created += 1;
+            }
+            other => assert!(matches!(other, Err(Rejection::NameTaken { .. })), "{other:?}"),
+        }
+    }
+    assert_eq!(created, names.len() / 2);
+}
+
 /// The log begins with a membership of only the first member. When it returns, it must not take itself for the only
 /// voter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -297,7 +297,8 @@ mod tests {
         let mut young = open(3);
         let mut ended = |count| {
             streams.pass_on(count);
-            settled.iter_mut().filter_map(|stream| stream.ended().now_or_never()).count()
+            let ends = settled.iter_mut().filter_map(|stream| stream.ended().now_or_never());
+            ends.filter(shoal_rt::passed_on::is_in).count()
         };
         assert_eq!([ended(0), ended(1), ended(9)], [0, 1, 2]);
         assert!(young.ended().now_or_never().is_none());
