@@ -17,6 +17,9 @@ pub const PERIOD: Duration = Duration::from_secs(1);
 /// The most heartbeats that the managers get in a [`PERIOD`]. More would dominate the work of idle managers, and would
 /// end the sessions of a busy cluster.
 const HEARTBEATS: usize = 2_000;
+/// The most nodes of a small cluster. Its hosts reconnect at once when their manager fails, and the other managers must
+/// accept them all within [`TIMEOUT`]. With a longer period, hosts spread their reconnects (`shoal_rt::Tempo`).
+const SMALL_CLUSTER: usize = 1_000;
 
 /// How long a node that no leader has heard yet may take for its first heartbeat. Such a node has just joined, or its
 /// cluster has lost all managers but one. In the second case the node tries the lost managers first, each for up to 3
@@ -35,7 +38,8 @@ pub const DEAF: Duration = Duration::from_secs(60);
 
 /// The factor by which [`PERIOD`] and [`TIMEOUT`] grow in a cluster with this many nodes.
 pub fn slowness(nodes: usize) -> u32 {
-    u32::try_from(nodes.div_ceil(HEARTBEATS)).unwrap_or(u32::MAX).max(1)
+    let least = if nodes <= SMALL_CLUSTER { 1 } else { 2 };
+    u32::try_from(nodes.div_ceil(HEARTBEATS)).unwrap_or(u32::MAX).max(least)
 }
 
 /// Times are milliseconds of one steady clock with any origin. Do not use the wall clock, which can jump.

@@ -115,16 +115,16 @@ fn asking_at_the_wake_up_times_finds_the_silent_node_in_time() {
 
 #[test]
 fn nodes_of_a_large_cluster_have_more_time() {
-    for (nodes, factor) in [(1, 1), (2_000, 1), (2_001, 2), (5_000, 3), (10_000, 5)] {
+    for (nodes, factor) in [(0, 1), (1_000, 1), (1_001, 2), (4_000, 2), (4_001, 3), (10_000, 5)] {
         assert_eq!(slowness(nodes), factor);
     }
-    let mut lab = Lab::new(2_001);
+    let mut lab = Lab::new(1_001);
     let mut liveness = Liveness::new(Timestamp(0), TIMEOUT);
-    let all_but_one: Vec<u64> = (1..=2_000).collect();
+    let all_but_one: Vec<u64> = (1..=1_000).collect();
     let now = run(&mut liveness, &mut lab, Timestamp(0), Timestamp(0) + TIMEOUT * 2, &all_but_one);
-    assert_eq!(of(&lab, 2_001), Ready);
+    assert_eq!(of(&lab, 1_001), Ready);
     run(&mut liveness, &mut lab, now, now + Duration::from_secs(1), &all_but_one);
-    assert_eq!(of(&lab, 2_001), Down);
+    assert_eq!(of(&lab, 1_001), Down);
 }
 
 #[test]
