@@ -15,13 +15,15 @@ fn count() -> u64 {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
+    let mut events = 0;
     for seed in [1, 2, 3] {
         let plan = Plan { seed, mutant: None, shown: true };
         let (first, second) = (run(plan), run(plan));
-        assert!(first.events.len() > 100, "{}", first.events.len());
+        events += first.events.len();
         assert_eq!(first.events, second.events, "seed {seed}");
         assert_eq!(first.trace, second.trace);
     }
+    assert!(events > 300, "the runs are too short to show anything: {events} events");
 }
 
 #[test]

@@ -41,6 +41,8 @@ pub(super) fn now() -> rt::Instant {
 
 /// How often a leader compares the members with the wanted ones.
 const ALIGN: Duration = Duration::from_millis(150);
+/// How long a member may run after a sync has failed. It must not wait for Raft's next write, which may never come.
+const END_TIMEOUT: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct Cluster {
@@ -91,6 +93,8 @@ pub(super) struct SimHost {
     pub(super) member: Option<Consensus>,
     /// The member has reported that it cannot go on.
     ended: Arc<AtomicBool>,
+    /// When the running member was first seen with a failed sync.
+    failed_at: Option<rt::Instant>,
     /// When the host restarts, and what its disk loses.
     pub(super) back: Option<(rt::Instant, Loss)>,
     /// The disk has lost synced data: the member must not start with it.
@@ -119,6 +123,7 @@ impl Cluster {
             owner,
             member: None,
             ended: Arc::default(),
+            failed_at: None,
             back: None,
             rotten: false,
             refused: false,
@@ -187,7 +192,7 @@ impl Cluster {
                 }
                 host.rotten = false;
                 host.member = Some(member.clone());
-                host.ended = Arc::default();
+                (host.ended, host.failed_at) = (Arc::default(), None);
                 let (ended, ending) = (Arc::clone(&host.ended), member.clone());
                 rt::spawn(async move {
                     let why = ending.fatal().await;
@@ -275,6 +280,10 @@ impl Cluster {
             let metrics = member.raft().metrics().borrow_watched().clone();
             if metrics.state == ServerState::Leader {
                 oracle::leads(metrics.current_term, *node);
+            }
+            let is_running = !host.ended.load(Ordering::Relaxed);
+            if is_running && host.disk.has_failed() && now() > *host.failed_at.get_or_insert_with(now) + END_TIMEOUT {
+                oracle::wrong(format!("{node} keeps running although a sync has failed"));
             }
         }
     }

@@ -105,6 +105,11 @@ impl Disk {
         self.host().off
     }
 
+    /// Whether a sync has failed since the host started.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.host().failure.get().is_some()
+    }
+
     pub(crate) fn life(&self) -> u64 {
         self.host().life
     }
