@@ -124,8 +124,9 @@ left() {
     return 1
 }
 
-newer() {
-    tests/scripts/newer.sh 2>&1 | tee -a "$output"
+# Runs a command whose tests count in the last line.
+counted() {
+    "$@" 2>&1 | tee -a "$output"
 }
 
 # Adds up the numbers before a word in the runners' summary lines. (nextest also prints the output of a failed test,
@@ -154,13 +155,13 @@ if is ci full; then
     [ $build_status -ne 0 ] || [ "$(uname -m)" != x86_64 ] ||
         step machines tests/scripts/vm/cluster.sh --short target/debug/shoal
 fi
-if is full; then step_with micromamba newer newer; fi
+if is full; then step_with micromamba newer counted tests/scripts/newer.sh; fi
 if is ci full || changed '^(Cargo\.lock|deny\.toml)'; then step_with micromamba audit deploy/audit.sh; fi
 if is ci full || changed '^cli/src/ui/|\.py$'; then step_with micromamba page deploy/lint-page.sh; fi
 
 step lint linted
 # The simulation has a build of its own, and uses all cores.
-if is full || changed '^manager/(raft|state)/'; then step simulation tests/scripts/simulate.sh --check; fi
+if is full || changed '^manager/(raft|state)/'; then step simulation counted tests/scripts/simulate.sh --check; fi
 step left left
 
 passed=$(count passed)
