@@ -35,14 +35,16 @@ const UNCOUNTED: &str = "trace=!futex,sched_yield,madvise,?epoll_wait,epoll_pwai
 fn slow_memory_and_system_calls_are_as_recorded() -> anyhow::Result<()> {
     use_two_cores()?;
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        let settled = |name: &str, count: &dyn Fn() -> anyhow::Result<u64>| {
-            eventually("free memory is returned", SETTLE_TIMEOUT, || compare(name, count()?))
+        let mut counts = BTreeMap::new();
+        // A count that stays too high fails the test only at its end, when all counts are known.
+        let mut settled = |name: &'static str, count: &dyn Fn() -> anyhow::Result<u64>| {
+            let low = eventually("free memory is returned", SETTLE_TIMEOUT, || compare(name, count()?));
+            low.or_else(|_| count()).inspect(|count| _ = counts.insert(name, *count))
         };
         one_task_each(lab, "node.hostname==w1")?;
         settled("KiB of a manager with one task", &|| anonymous(lab, "m1"))?;
         let worker = settled("KiB of a worker with one task", &|| anonymous(lab, "w1"))?;
         let starts = system_calls(lab, "w1", || scale(lab, CONTAINERS as usize))?;
-        compare("system calls to start a task", starts / CONTAINERS)?;
         settled("KiB for each further task", &|| Ok(anonymous(lab, "w1")?.saturating_sub(worker) / CONTAINERS))?;
         scale(lab, 0)?;
         settled("KiB of a worker after these tasks", &|| anonymous(lab, "w1"))?;
@@ -54,7 +56,10 @@ fn slow_memory_and_system_calls_are_as_recorded() -> anyhow::Result<()> {
             thread::sleep(took);
             Ok(())
         })?;
-        compare("system calls for a write", writing.saturating_sub(resting) / WRITES).map(drop)
+        counts.insert("system calls to start a task", starts / CONTAINERS);
+        counts.insert("system calls for a write", writing.saturating_sub(resting) / WRITES);
+        eprintln!("{}", serde_json::to_string_pretty(&counts)?);
+        counts.into_iter().try_for_each(|(name, count)| compare(name, count).map(drop))
     })
 }
 
@@ -72,7 +77,6 @@ fn compare(name: &str, count: u64) -> anyhow::Result<u64> {
         count * 100 <= recorded * (100 + TOLERANCE),
         "{name}: {count}, and {recorded} is recorded. If that is intended, change tests/testdata/counts.json"
     );
-    eprintln!("{name}: {count}, and {recorded} is recorded");
     Ok(count)
 }
 
