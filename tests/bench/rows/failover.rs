@@ -17,8 +17,8 @@ use crate::{
 
 /// The row gives up after this long without an acknowledged write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// A new leader waits for the node timeout of 5 s before it marks any host as down.
-const VERDICTS_TIMEOUT: Duration = Duration::from_secs(8);
+/// A new leader may wait for two node timeouts before it marks hosts as down. With up to 6,000 hosts, each is at most 15 s.
+const VERDICTS_TIMEOUT: Duration = Duration::from_secs(35);
 
 pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
     let stage = Stage::new()?;
