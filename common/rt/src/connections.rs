@@ -19,8 +19,9 @@ use crate::{Peer, PeerIdentity, clock};
 /// The limit of concurrent TLS handshakes from one address. A host begins a few at once: for its agent, its manager and
 /// its users.
 pub const HANDSHAKES_PER_ADDRESS: usize = 16;
-/// The limit of TLS handshakes that run or wait. Each takes a socket and up to 20 KiB. If one of three managers fails in
-/// a cluster of 1,000 hosts, they reconnect without a pause (see `tempo`). Each other manager gets 333 connections at once.
+/// The limit of TLS handshakes that run or wait. Each takes a socket and up to 20 KiB. In a cluster of up to 1,000
+/// hosts, those of a failed manager reconnect without a pause (see `tempo`), with two connections each. If that manager was
+/// one of three, each other one gets up to 333 connections at once.
 pub const HANDSHAKES: usize = 1024;
 /// The limit of connections without a certificate from one address. Joining hosts make such connections.
 pub const STRANGERS_PER_ADDRESS: usize = 8;
