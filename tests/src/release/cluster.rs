@@ -41,6 +41,24 @@ const LEVEL_5: &[&str] = &[
      --stop-grace-period 1s tiny /busybox sleep 1d",
 ];
 
+/// What the releases with feature level 6 can make too.
+const LEVEL_6: &[&str] = &[
+    "service create --name routed --no-resolve-image --network blue --route routed.test:80 --update-monitor 0s \
+     --stop-grace-period 1s tiny /busybox httpd -f -h /",
+    "exec loose_db.1 /busybox cp /hello /unnamed/in-volume",
+];
+
+/// A project for `up`, with a sent mount and a volume without a name.
+const PROJECT: &str = "
+services:
+  db:
+    image: tiny
+    command: /busybox sleep 1d
+    init: true
+    volumes: [/unnamed, './hello:/sent:ro']
+    deploy: { update_config: { monitor: 0s }, placement: { constraints: [node.hostname==m1] } }
+";
+
 const STACK: &str = "
 services:
   db:
@@ -83,6 +101,8 @@ const SHOWN: &[(&str, &[&str])] = &[
     ("address ls", &["/Address"]),
     ("network inspect strict", &["/Id", "/Policy"]),
     ("service inspect guarded", &["/ID", "/Spec"]),
+    ("route ls", &[]),
+    ("service inspect routed loose_db", &["/ID", "/Spec"]),
 ];
 
 /// By command. It lacks the commands that the release did not have.
@@ -108,6 +128,7 @@ impl User<'_> {
     fn furnish(self, files: &Path) -> anyhow::Result<()> {
         fs::write(files.join("hello"), "hello\n")?;
         fs::write(files.join("stack.yml"), STACK)?;
+        fs::write(files.join("project.yml"), PROJECT)?;
         tar(files, &["-chf", "tiny.tar", "hello", "-C", "/bin", "busybox"])?;
         let files = files.display();
         for host in self.lab.hosts() {
@@ -120,6 +141,10 @@ impl User<'_> {
         if self.knows("user create")? {
             LEVEL_5.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
         }
+        if self.knows("snapshot setup")? {
+            self.run("m1", &format!("up -f {files}/project.yml -p loose --resolve-image never"))?.success()?;
+            LEVEL_6.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
+        }
         Ok(())
     }
 
@@ -130,6 +155,9 @@ impl User<'_> {
         }
         if !self.knows("user create")? {
             unknown.extend(["user", "audit", "address", "strict", "guarded"]);
+        }
+        if !self.knows("snapshot setup")? {
+            unknown.push("route");
         }
         let known = SHOWN.iter().filter(|(line, _)| !unknown.iter().any(|word| line.contains(word)));
         known.map(|(line, _)| Ok(((*line).to_owned(), self.json(line)?))).collect()
