@@ -76,8 +76,9 @@ impl Level {
     /// namespaces and cores of the host, the length of histories, users, the audit, rotation of the CA, node indexes,
     /// floating addresses, policies, and names for tasks that start. 6: slots keep their last good version, hosts prepare
     /// for any replacement, tasks of silent hosts are unknown, leases of writers, directories of hosts as data, rights that
-    /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots.
-    pub const KNOWN: Self = Self(6 + cfg!(feature = "next-level") as u32);
+    /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots. 7: hosts report the mounts of
+    /// tasks, and data keeps its history and its owner.
+    pub const KNOWN: Self = Self(7 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
     pub const ENCRYPTS: Self = Self(2);
@@ -111,6 +112,7 @@ impl Level {
     pub const KEEPS_IMAGES: Self = Self(6);
     pub const HAS_ROUTES: Self = Self(6);
     pub const HAS_SNAPSHOTS: Self = Self(6);
+    pub const KNOWS_MOUNTS: Self = Self(7);
 }
 
 impl fmt::Display for Level {

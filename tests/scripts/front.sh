@@ -13,7 +13,7 @@ fi
 . "$repo/deploy/deps.sh"
 deps lab test
 have hey || install_packages hey
-old=${1:-bc1714e}
+old=${1:-580a2f86}
 [ -f "$old" ] || old=$("$repo/tests/scripts/release.sh" --build "$old")
 old=$(realpath "$old")
 shoal=$(realpath "${2:-$repo/target/debug/shoal}")

@@ -28,7 +28,7 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 deps
-old=${1:-bc1714e}
+old=${1:-580a2f86}
 [ -f "$old" ] || old=$(tests/scripts/release.sh --build "$old")
 cargo build --locked --quiet --workspace --bin shoal --example upgrade
 exec "$target/examples/upgrade" "$old" "${2:-$target/shoal}"

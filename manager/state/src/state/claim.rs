@@ -141,6 +141,12 @@ impl State {
         })
     }
 
+    /// The path at which the tasks of the claim's service have its data.
+    pub fn claim_target<'a>(&'a self, claim: &'a Claim) -> Option<&'a str> {
+        let mut mounts = self.services.named(claim.of.service.as_str())?.spec.mounts();
+        mounts.find(|mount| mount.claimed_source() == Some(&claim.source)).map(|mount| mount.target.as_str())
+    }
+
     /// Whether the data's node still reports it.
     pub fn is_present(&self, data: &Data) -> bool {
         match &data.storage {
