@@ -217,7 +217,17 @@ codes! {
     SnapshotsReadOnly: Warning,
         "The cluster was restored from a backup, so it takes no snapshots and deletes none. A drill thus leaves the \
          repository of the original as it is.",
-        "if this cluster replaces the original for good, run 'shoal snapshot setup' again";
+        "if this cluster replaces the original for good, run 'shoal snapshot setup' again, with --take-over";
+    SnapshotsTakenOver: Error,
+        "A cluster that was restored from this one has taken its repositories over. This cluster takes no snapshots \
+         there and deletes none. Its tasks run on.",
+        "if the other cluster has replaced this one, shut this one down; otherwise run 'shoal snapshot setup' with \
+         another location";
+    NotRestorable: Warning,
+        "A slot with a schedule would not survive the loss of its host: one of its volumes is in no snapshot yet, or \
+         no other host could run its task.",
+        "'shoal snapshot create NAME' saves a new volume now; if no other host fits, add one, or change the \
+         service's placement";
     DataReplaced: Warning,
         "A host still has a volume that a restore has replaced. It may have writes that the snapshot lacked.",
         "save what you need with 'shoal volume export', and then remove it: shoal volume rm --node HOST NAME";

@@ -1,6 +1,7 @@
 //! Snapshots: copies of the volumes of one slot at one instant, in a repository of restic.
 
 mod access;
+mod tags;
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -11,7 +12,7 @@ use std::{
 };
 
 use crate::{
-    Invalid, LogIndex, Timestamp,
+    Invalid, LogIndex, Name, Timestamp,
     data::{SlotName, VolumeInstanceId, VolumeInstances},
     name::Labels,
     service::VolumeName,
@@ -19,6 +20,7 @@ use crate::{
 };
 
 pub use access::{Access, PASSWORD, RepositoryName};
+pub use tags::{HistoryId, TaggedVolume, Tags};
 
 /// The longest error or progress of a snapshot that the log keeps.
 pub const TEXT_MAX_BYTES: usize = 1024;
@@ -78,6 +80,38 @@ pub struct Snapshot {
     pub pause: Duration,
 }
 
+/// A snapshot in a repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// restic's host, which Shoal uses for the name of the slot.
+    pub host: String,
+    pub snapshot: Snapshot,
+    /// All digits of its id.
+    pub long_id: String,
+    pub tags: Option<Tags>,
+}
+
+impl Listed {
+    /// Zero for a snapshot without tags, which is older than all that have some.
+    pub fn index(&self) -> LogIndex {
+        self.tags.as_ref().map_or(LogIndex(0), |tags| tags.index)
+    }
+
+    /// Sorts snapshots from old to new. The time decides only where the index cannot.
+    pub fn rank(&self) -> (LogIndex, Timestamp) {
+        (self.index(), self.snapshot.time)
+    }
+}
+
+/// What a repository has.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// By their [rank](Listed::rank).
+    pub snapshots: Vec<Listed>,
+    /// The snapshots whose own file is damaged. Nothing else is known of them.
+    pub unreadable: Vec<SnapshotId>,
+}
+
 /// The part of a host's assignment that concerns snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -111,14 +145,44 @@ pub struct SnapshotOrder {
 #[serde(deny_unknown_fields)]
 pub enum Work {
     /// Takes a snapshot, after this command has succeeded in the slot's task.
-    Take { before: Option<String> },
-    /// Gets the images of the slot's task, and copies a snapshot into new instances. `None` stands for the newest.
-    Fetch { snapshot: Option<SnapshotId>, images: BTreeSet<String>, labels: BTreeMap<VolumeName, Labels> },
+    Take {
+        before: Option<String>,
+        /// Encoded [`Tags`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        tags: Vec<String>,
+    },
+    /// Gets the images of the slot's task, and copies snapshots into new instances.
+    Fetch {
+        /// Counts only if there are no `parts`. `None` stands for the slot's newest.
+        snapshot: Option<SnapshotId>,
+        images: BTreeSet<String>,
+        labels: BTreeMap<VolumeName, Labels>,
+        /// What the managers have chosen. Below level 7 they choose nothing.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        parts: Vec<Part>,
+    },
+}
+
+/// The volumes that a restore takes from one snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Part {
+    /// The service whose repository has the snapshot.
+    pub service: Name,
+    pub snapshot: Snapshot,
+    /// For each volume that is restored, its top directory in the snapshot.
+    pub directories: BTreeMap<VolumeName, VolumeName>,
 }
 
 impl SnapshotOrder {
     pub fn is_fetch(&self) -> bool {
         matches!(self.work, Work::Fetch { .. })
+    }
+
+    /// Whether the order needs the repository of this service.
+    pub fn uses(&self, service: &Name) -> bool {
+        self.slot.service == *service
+            || matches!(&self.work, Work::Fetch { parts, .. } if parts.iter().any(|part| part.service == *service))
     }
 }
 

@@ -112,6 +112,7 @@ impl Level {
     pub const KEEPS_IMAGES: Self = Self(6);
     pub const HAS_ROUTES: Self = Self(6);
     pub const HAS_SNAPSHOTS: Self = Self(6);
+    pub const KNOWS_HISTORIES: Self = Self(7);
     pub const KNOWS_MOUNTS: Self = Self(7);
 }
 

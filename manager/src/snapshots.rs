@@ -5,13 +5,13 @@
 
 use shoal_common::{
     chain,
-    snapshot::{Access, PASSWORD, RepositoryName},
+    snapshot::{Access, Listed, PASSWORD, RepositoryName},
 };
 use shoal_control::snapshots::upkeep::retention;
-use shoal_restic::{Directory, Listed, Repository, Restic};
+use shoal_restic::{Directory, Repository, Restic};
 use shoal_rt::clock;
 use shoal_state::{State, Upkeep};
-use std::{fs, io, path::Path, sync::Arc};
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 use tokio::task::spawn_blocking;
 
 use crate::{
@@ -52,7 +52,7 @@ impl Storage {
                 self.create(&repository, setup.access_for_hosts(service)).await
             }
             (Upkeep::Prune, _, Some((all, hourly))) => repository.prune(all, hourly).await,
-            (Upkeep::Check, ..) => repository.check().await,
+            (Upkeep::Check, ..) => read_newest(&repository).await,
             (Upkeep::Create | Upkeep::Prune | Upkeep::Save, ..) => Ok(()),
         };
         done.map_err(|error| error.to_string())
@@ -75,7 +75,7 @@ impl Storage {
         let images = match state.uploads.is_empty() || !self.blobs.dir().exists() {
             true => Ok(()),
             false => {
-                let from = Directory { path: self.blobs.dir(), excluded: &["*.part", "*.sent"], lock: None };
+                let from = Directory { path: self.blobs.dir(), excluded: &["*.part", "*.sent"], lock: None, tags: &[] };
                 repository.back_up(&format!("{id}{IMAGES_SUFFIX}"), clock::now(), from, |_, _| {}).await.map(drop)
             }
         };
@@ -84,14 +84,14 @@ impl Storage {
             backup::write(&state, clock::now(), &mut bytes).map(|()| bytes)
         });
         let bytes = encoded.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())?;
-        repository.back_up_bytes(&id, STATE_FILE, &bytes).await.map_err(|error| error.to_string())?;
+        repository.back_up_bytes(&id, &[], STATE_FILE, &bytes).await.map_err(|error| error.to_string())?;
         images.map_err(|error| format!("cannot save the uploaded images: {error}"))
     }
 
     /// Reads the newest saved state that is whole. `warnings` gets a sentence for each newer one that is not.
     pub async fn read_state(&self, root: &Access, warnings: &mut Vec<String>) -> Result<Backup, String> {
         let repository = self.restic.repository(root.of(&RepositoryName::Cluster));
-        let all = repository.snapshots(None).await.map_err(|error| error.to_string())?;
+        let all = repository.list().await.map_err(|error| error.to_string())?.snapshots;
         for Listed { snapshot, .. } in all.iter().rev().filter(|it| it.host == cluster_of(it)).take(STATES_TRIED) {
             // Only a damaged state is skipped. After a failure of the network, the next attempt must get the newest.
             let bytes = repository
@@ -115,13 +115,14 @@ impl Storage {
     /// Puts the newest saved images of this cluster among this host's blobs.
     pub async fn read_images(&self, root: &Access, cluster: &str) -> Result<(), String> {
         let repository = self.restic.repository(root.of(&RepositoryName::Cluster));
-        let all = repository.snapshots(Some(&format!("{cluster}{IMAGES_SUFFIX}"))).await;
-        let Some(newest) = all.map_err(|error| error.to_string())?.pop() else { return Ok(()) };
+        let (all, host) =
+            (repository.list().await.map_err(|error| error.to_string())?, format!("{cluster}{IMAGES_SUFFIX}"));
+        let Some(newest) = all.snapshots.iter().rfind(|it| it.host == host) else { return Ok(()) };
         // A file among the blobs must be whole, so they arrive in a directory beside it.
         let (blobs, part) = (self.blobs.dir().to_owned(), self.blobs.dir().with_extension("part"));
         let failed = |error: io::Error| format!("cannot write in {}: {}", blobs.display(), chain(&error));
         tokio::fs::create_dir_all(&part).await.map_err(failed)?;
-        let restored = repository.restore(&newest.snapshot.id, &part, |_| {}).await;
+        let restored = repository.restore(&newest.snapshot.id, &[], &part, |_| {}).await;
         let (is_whole, to) = (restored.is_ok(), blobs.clone());
         let moved = spawn_blocking(move || {
             if is_whole { move_files(&part, &to) } else { Ok(()) }.and(fs::remove_dir_all(&part))
@@ -129,6 +130,16 @@ impl Storage {
         let moved = moved.await.map_err(io::Error::other).flatten();
         restored.map_err(|error| error.to_string()).and(moved.map_err(failed))
     }
+}
+
+/// Checks the repository, and reads the newest snapshot of each of restic's hosts.
+async fn read_newest(repository: &Repository) -> Result<(), shoal_restic::Error> {
+    let all = repository.list().await?.snapshots;
+    repository.check().await?;
+    for snapshot in BTreeMap::from_iter(all.into_iter().map(|it| (it.host, it.snapshot))).values() {
+        repository.read_back(&snapshot.id).await?;
+    }
+    Ok(())
 }
 
 fn move_files(from: &Path, to: &Path) -> io::Result<()> {

@@ -4,10 +4,12 @@
 //! order that is withdrawn ends its work. The keys of a repository stay in memory, and only for the time of the order.
 
 mod fetch;
+mod parts;
 mod settle;
 mod take;
 
 use shoal_common::{
+    Name,
     assignment::Assignment,
     snapshot::{Access, OrderStatus, Snapshot, SnapshotOrder, Work},
 };
@@ -73,26 +75,35 @@ impl Orders {
     }
 
     async fn work(&self, order: &SnapshotOrder, say: impl Fn(String) + Copy) -> Result<Snapshot, String> {
-        let repository = self.host.restic().repository(self.access(order).await?);
+        let repository = self.host.restic().repository(self.access(order, &order.slot.service).await?);
         match &order.work {
-            Work::Take { before } => take::take(&self.host, &repository, order, before.as_deref(), say).await,
-            Work::Fetch { snapshot, images, labels } => {
+            Work::Take { before, tags } => {
+                take::take(&self.host, &repository, order, (before.as_deref(), tags), say).await
+            }
+            Work::Fetch { snapshot, images, labels, parts } => {
                 if let Some(fetched) = self.host.runtime().fetched(order.number) {
                     return Ok(fetched);
                 }
-                let snapshot = fetch::find(&repository, order, snapshot.as_ref()).await?;
+                let mut sources = Vec::new();
+                for part in parts {
+                    let repository = self.host.restic().repository(self.access(order, &part.service).await?);
+                    sources.push(parts::Source { repository, part: part.clone() });
+                }
+                if sources.is_empty() {
+                    sources.push(parts::find(repository, order, snapshot.as_ref()).await?);
+                }
                 for image in images {
                     self.pulls.ensure(image, say).await.map_err(|error| shoal_common::chain(&error))?;
                 }
-                fetch::fetch(self.host.runtime(), &repository, order, (&snapshot, labels), say).await.map(|()| snapshot)
+                fetch::fetch(self.host.runtime(), &sources, order, labels, say).await
             }
         }
     }
 
     /// Waits for a manager. If that no longer has the order, the assignment soon lacks it too.
-    async fn access(&self, order: &SnapshotOrder) -> Result<Access, String> {
-        let request = pb::GetRepositoryRequest { order: order.number.0 };
+    async fn access(&self, order: &SnapshotOrder, service: &Name) -> Result<Access, String> {
         loop {
+            let request = pb::GetRepositoryRequest { order: order.number.0, service: service.to_string() };
             match self.call(|mut manager| async move { manager.get_repository(request).await }).await {
                 Some(access) => return Access::try_from(access).map_err(|error| error.to_string()),
                 None => sleep(RETRY).await,

@@ -22,7 +22,7 @@ pub(super) async fn take(
     host: &Host,
     repository: &Repository,
     order: &SnapshotOrder,
-    before: Option<&str>,
+    (before, tags): (Option<&str>, &[String]),
     say: impl Fn(String),
 ) -> Result<Snapshot, String> {
     // No task is touched for a repository that does not open.
@@ -37,7 +37,7 @@ pub(super) async fn take(
     say("copying the volumes".to_owned());
     let Mirror { path, time, pause, lock } = mirror(host, order, &say).await.map_err(|error| chain(&error))?;
     let sent = |done: u64, all: u64| say(format!("sending: {} of {} MB", done / 1_000_000, all / 1_000_000));
-    let from = Directory { path: &path, excluded: &[], lock: Some(&lock) };
+    let from = Directory { path: &path, excluded: &[], lock: Some(&lock), tags };
     let id = repository.back_up(&order.slot.to_string(), time, from, sent).await.map_err(|error| error.to_string())?;
     Ok(Snapshot { id, time, pause })
 }

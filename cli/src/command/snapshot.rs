@@ -47,7 +47,8 @@ async fn finish(client: &Client, request: Response<pb::SnapshotRequest>) -> Resu
 
 async fn set_up(client: &Client, a: &Setup) -> Result<(), Failure> {
     let access = snapshot::access(&a.url, a.env_file.as_ref())?;
-    let request = pb::SetUpSnapshotsRequest { access: Some((&access).into()), request_id: request_id() };
+    let request =
+        pb::SetUpSnapshotsRequest { access: Some((&access).into()), take_over: false, request_id: request_id() };
     finish(client, client.snapshots().set_up_snapshots(request).await?).await?;
     out::line(format!("The state of the cluster is saved at {access}, and stays up to date there."))?;
     out::line("Keep the URL, the password and the keys outside the cluster: nothing can be restored without them.")?;
@@ -84,6 +85,7 @@ async fn restore(client: &Client, a: &Restore) -> Result<(), Failure> {
     let request = pb::RestoreSnapshotRequest {
         slot: a.slot.clone(),
         snapshot: a.snapshot.as_ref().map(ToString::to_string).unwrap_or_default(),
+        from: String::new(),
         to: a.to.clone().unwrap_or_default(),
         request_id: request_id(),
     };

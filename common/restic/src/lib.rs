@@ -11,6 +11,5 @@ mod output;
 mod process;
 mod repository;
 
-pub use output::Listed;
 pub use process::{Error, is_installed};
 pub use repository::{Directory, Repository, Restic};

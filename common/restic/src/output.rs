@@ -4,38 +4,44 @@ use chrono::DateTime;
 use serde::Deserialize;
 use shoal_common::{
     Timestamp,
-    snapshot::{Snapshot, SnapshotId},
+    service::VolumeName,
+    snapshot::{Listed, Snapshot, SnapshotId, Tags},
 };
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 /// A longer line of `backup --json` is skipped. It can only be a status with very long paths.
 const LINE_MAX_BYTES: usize = 1 << 20;
 
-/// A snapshot in a repository.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
-    /// restic's host, which Shoal uses for the name of the slot.
-    pub host: String,
-    pub snapshot: Snapshot,
-}
-
-/// Reads the answer of `snapshots --json`. The oldest snapshot comes first.
+/// Reads the answer of `snapshots --json`, and sorts it by rank.
 pub(crate) fn listed(json: &[u8]) -> Option<Vec<Listed>> {
     #[derive(Deserialize)]
     struct Row {
-        id: SnapshotId,
+        id: String,
         time: String,
         #[serde(default)]
         hostname: String,
+        tags: Option<Vec<String>>,
     }
-    let read = |Row { id, time, hostname }| {
+    let read = |Row { id, time, hostname, tags }| {
         let time = Timestamp(u64::try_from(DateTime::parse_from_rfc3339(&time).ok()?.timestamp_millis()).unwrap_or(0));
-        Some(Listed { host: hostname, snapshot: Snapshot { id, time, pause: Duration::ZERO } })
+        let snapshot = Snapshot { id: id.parse().ok()?, time, pause: Duration::ZERO };
+        Some(Listed { host: hostname, snapshot, long_id: id, tags: Tags::decode(&tags.unwrap_or_default()) })
     };
     let rows: Option<Vec<Row>> = serde_json::from_slice(json).ok()?;
     let mut all: Vec<Listed> = rows.into_iter().flatten().map(read).collect::<Option<_>>()?;
-    all.sort_by_key(|listed| listed.snapshot.time);
+    all.sort_by_key(Listed::rank);
     Some(all)
+}
+
+/// The directories in the answer of `ls --json` that could be volumes.
+pub(crate) fn directories(json: &[u8]) -> BTreeSet<VolumeName> {
+    #[derive(Deserialize)]
+    struct Node {
+        path: String,
+        r#type: String,
+    }
+    let nodes = json.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Node>(line).ok());
+    nodes.filter(|node| node.r#type == "dir").filter_map(|node| node.path.strip_prefix('/')?.parse().ok()).collect()
 }
 
 /// Follows the lines of `backup --json`.

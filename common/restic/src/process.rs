@@ -75,6 +75,8 @@ pub(crate) enum Event<'a> {
     Output(&'a [u8]),
     /// How many bytes restic has written so far.
     Written(u64),
+    /// restic has written to its standard error. It may still succeed.
+    Warning,
 }
 
 impl Run<'_> {
@@ -112,6 +114,9 @@ impl Run<'_> {
                 count = stderr.read(&mut err), if are_open[1] => {
                     let count = count.unwrap_or(0);
                     are_open[1] = count > 0;
+                    if count > 0 {
+                        tell(Event::Warning);
+                    }
                     said.extend_from_slice(&err[..count]);
                     said.drain(..said.len().saturating_sub(STDERR_KEPT_BYTES));
                     if self.is_short && String::from_utf8_lossy(&said).matches("retrying after").count() >= SHORT_RETRIES {

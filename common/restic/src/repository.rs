@@ -4,22 +4,25 @@ use chrono::DateTime;
 use serde::Deserialize;
 use shoal_common::{
     Timestamp,
-    snapshot::{Access, SnapshotId},
+    service::VolumeName,
+    snapshot::{Access, Listed, Listing, SnapshotId},
 };
 use std::{
-    collections::BTreeMap,
+    collections::BTreeSet,
     fs::File,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use crate::{
-    output::{self, BackupLines, Listed},
+    output::{self, BackupLines},
     process::{Error, Event, Input, Run},
 };
 
 /// The longest answer that is read into memory. A list of 400,000 snapshots fits.
 const ANSWER_MAX_BYTES: usize = 256 << 20;
+/// How many snapshots one command names. The kernel limits the size of all arguments.
+const FORGOTTEN_AT_ONCE: usize = 1000;
 
 /// restic on this host.
 #[derive(Debug, Clone)]
@@ -53,6 +56,8 @@ pub struct Directory<'a> {
     pub excluded: &'a [&'a str],
     /// A locked file that keeps others from changing the directory. restic holds the lock too.
     pub lock: Option<&'a File>,
+    /// The snapshot gets these tags.
+    pub tags: &'a [String],
 }
 
 impl Repository {
@@ -84,12 +89,20 @@ impl Repository {
         self.write(Run { args, input: Input::Bytes(password.as_bytes()), ..Run::default() }, |_| {}).await
     }
 
-    /// The snapshots of one host, or of all. The oldest comes first.
-    pub async fn snapshots(&self, host: Option<&str>) -> Result<Vec<Listed>, Error> {
-        let mut args = vec!["snapshots", "--json", "--no-lock"];
-        args.extend(host.into_iter().flat_map(|host| ["--host", host]));
-        let answer = self.answer(Run { args: &args, is_short: true, ..Run::default() }, ANSWER_MAX_BYTES).await?;
-        answer.and_then(|json| output::listed(&json)).ok_or(Error::Unreadable("snapshots"))
+    pub async fn list(&self) -> Result<Listing, Error> {
+        let run = |args| Run { args, is_short: true, ..Run::default() };
+        let (answer, has_warned) =
+            self.answer_and_warning(run(&["snapshots", "--json", "--no-lock"]), ANSWER_MAX_BYTES).await?;
+        let snapshots = answer.and_then(|json| output::listed(&json)).ok_or(Error::Unreadable("snapshots"))?;
+        let mut unreadable = Vec::new();
+        // restic skips a snapshot that it cannot read, and succeeds. Each version words its warning differently.
+        if has_warned {
+            let files = self.answer(run(&["list", "snapshots", "--no-lock"]), ANSWER_MAX_BYTES).await?;
+            let files = String::from_utf8_lossy(&files.ok_or(Error::Unreadable("list"))?).into_owned();
+            let read = BTreeSet::from_iter(snapshots.iter().map(|it| it.long_id.as_str()));
+            unreadable.extend(files.lines().filter(|id| !read.contains(id)).filter_map(|id| id.parse().ok()));
+        }
+        Ok(Listing { snapshots, unreadable })
     }
 
     /// Saves a directory as it was at `time`. `progress` gets the bytes that are done, and all bytes.
@@ -105,14 +118,22 @@ impl Repository {
         let time = time.naive_utc().to_string();
         let mut args = vec!["backup", "--json", "--host", host, "--time", &time, "."];
         args.extend(from.excluded.iter().flat_map(|pattern| ["--exclude", pattern]));
+        args.extend(from.tags.iter().flat_map(|tag| ["--tag", tag]));
         let input = from.lock.map_or(Input::Nothing, Input::Lock);
         self.save(Run { args: &args, dir: Some(from.path), input, is_short: false }, progress).await
     }
 
     /// Saves one file that is in memory, and so never reaches this host's disk.
-    pub async fn back_up_bytes(&self, host: &str, name: &str, content: &[u8]) -> Result<SnapshotId, Error> {
-        let args = &["backup", "--json", "--host", host, "--stdin", "--stdin-filename", name];
-        self.save(Run { args, input: Input::Bytes(content), ..Run::default() }, |_, _| {}).await
+    pub async fn back_up_bytes(
+        &self,
+        host: &str,
+        tags: &[String],
+        name: &str,
+        content: &[u8],
+    ) -> Result<SnapshotId, Error> {
+        let mut args = vec!["backup", "--json", "--host", host, "--stdin", "--stdin-filename", name];
+        args.extend(tags.iter().flat_map(|tag| ["--tag", tag]));
+        self.save(Run { args: &args, input: Input::Bytes(content), ..Run::default() }, |_, _| {}).await
     }
 
     async fn save(&self, run: Run<'_>, progress: impl Fn(u64, u64)) -> Result<SnapshotId, Error> {
@@ -120,6 +141,7 @@ impl Repository {
         let follow = |event: Event<'_>| match event {
             Event::Output(bytes) => lines.feed(bytes),
             Event::Written(_) => progress(lines.progress.0, lines.progress.1),
+            Event::Warning => {}
         };
         self.write(run, follow).await?;
         lines.snapshot.ok_or(Error::Unreadable("backup"))
@@ -138,13 +160,29 @@ impl Repository {
         stats.map(|stats| stats.total_size).ok_or(Error::Unreadable("stats"))
     }
 
-    /// Writes a snapshot into a directory that exists. `progress` gets about how many bytes are written.
-    pub async fn restore(&self, snapshot: &SnapshotId, to: &Path, progress: impl Fn(u64)) -> Result<(), Error> {
+    /// The top directories of a snapshot.
+    pub async fn directories(&self, snapshot: &SnapshotId) -> Result<BTreeSet<VolumeName>, Error> {
+        let args = &["ls", "--json", "--no-lock", snapshot.as_str(), "/"];
+        let answer = self.answer(Run { args, is_short: true, ..Run::default() }, ANSWER_MAX_BYTES).await?;
+        answer.map(|json| output::directories(&json)).ok_or(Error::Unreadable("ls"))
+    }
+
+    /// Writes a snapshot into a directory that exists: all of it, or `only` these top directories. `progress` gets about
+    /// how many bytes are written.
+    pub async fn restore(
+        &self,
+        snapshot: &SnapshotId,
+        only: &[&VolumeName],
+        to: &Path,
+        progress: impl Fn(u64),
+    ) -> Result<(), Error> {
         let help = self.answer(Run { args: &["restore", "--help"], ..Run::default() }, ANSWER_MAX_BYTES).await?;
+        let paths = Vec::from_iter(only.iter().map(|name| format!("/{name}")));
         let mut args = vec!["restore", "--no-lock", "--target", ".", snapshot.as_str()];
+        args.extend(paths.iter().flat_map(|path| ["--include", path]));
         args.extend(String::from_utf8_lossy(&help.unwrap_or_default()).contains("--sparse").then_some("--sparse"));
         let follow = |event: Event<'_>| match event {
-            Event::Output(_) => {}
+            Event::Output(_) | Event::Warning => {}
             Event::Written(bytes) => progress(bytes),
         };
         self.run(Run { args: &args, dir: Some(to), ..Run::default() }, follow).await
@@ -156,15 +194,24 @@ impl Repository {
         self.answer(Run { args, ..Run::default() }, max_bytes).await?.ok_or(Error::Unreadable("dump"))
     }
 
-    /// Checks the structure of the repository, and reads the newest snapshot of each host. Nothing comes from the cache.
+    /// Checks the structure of the repository. It does not read the content of files.
     pub async fn check(&self) -> Result<(), Error> {
-        let all = self.snapshots(None).await?;
-        self.run(Run { args: &["check", "--no-lock"], ..Run::default() }, |_| {}).await?;
-        for snapshot in BTreeMap::from_iter(all.into_iter().map(|it| (it.host, it.snapshot))).values() {
-            let args = &["dump", "--no-lock", "--no-cache", snapshot.id.as_str(), "/"];
-            self.run(Run { args, ..Run::default() }, |_| {}).await?;
+        self.run(Run { args: &["check", "--no-lock"], ..Run::default() }, |_| {}).await
+    }
+
+    /// Reads all of a snapshot, and nothing of it from the cache.
+    pub async fn read_back(&self, snapshot: &SnapshotId) -> Result<(), Error> {
+        let args = &["dump", "--no-lock", "--no-cache", snapshot.as_str(), "/"];
+        self.run(Run { args, ..Run::default() }, |_| {}).await
+    }
+
+    /// Deletes these snapshots, and all data that no other one needs.
+    pub async fn delete(&self, snapshots: &[&Listed]) -> Result<(), Error> {
+        for some in snapshots.chunks(FORGOTTEN_AT_ONCE) {
+            let args = Vec::from_iter(["forget"].into_iter().chain(some.iter().map(|it| it.long_id.as_str())));
+            self.write(Run { args: &args, ..Run::default() }, |_| {}).await?;
         }
-        Ok(())
+        self.write(Run { args: &["prune"], ..Run::default() }, |_| {}).await
     }
 
     /// Deletes old snapshots. Those within `all` of a host's newest stay, and one for each hour within `hourly`.
@@ -187,14 +234,20 @@ impl Repository {
 
     /// What a command prints. `None` if that is longer than `max_bytes`.
     async fn answer(&self, run: Run<'_>, max_bytes: usize) -> Result<Option<Vec<u8>>, Error> {
-        let mut answer = Some(Vec::new());
+        self.answer_and_warning(run, max_bytes).await.map(|(answer, _)| answer)
+    }
+
+    /// The same, and whether restic has warned of something.
+    async fn answer_and_warning(&self, run: Run<'_>, max_bytes: usize) -> Result<(Option<Vec<u8>>, bool), Error> {
+        let (mut answer, mut has_warned) = (Some(Vec::new()), false);
         let collect = |event: Event<'_>| {
+            has_warned |= matches!(event, Event::Warning);
             if let Event::Output(bytes) = event {
                 answer.take_if(|answer| answer.len() + bytes.len() > max_bytes);
                 answer.iter_mut().for_each(|answer| answer.extend_from_slice(bytes));
             }
         };
-        self.run(run, collect).await.map(|()| answer)
+        self.run(run, collect).await.map(|()| (answer, has_warned))
     }
 
     async fn run(&self, run: Run<'_>, tell: impl FnMut(Event<'_>)) -> Result<(), Error> {

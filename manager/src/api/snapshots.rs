@@ -64,7 +64,7 @@ impl Snapshots {
         let repository = self.restic.repository(access.of(&RepositoryName::Cluster));
         let unusable = |error| Status::failed_precondition(format!("cannot use {access}: {error}"));
         repository.create().await.map_err(unusable)?;
-        match repository.snapshots(None).await.map_err(unusable)?.iter().map(cluster_of).find(|id| *id != cluster) {
+        match repository.list().await.map_err(unusable)?.snapshots.iter().map(cluster_of).find(|id| *id != cluster) {
             None => Ok(()),
             Some(other) => Err(Status::failed_precondition(format!(
                 "{access} has the snapshots of another cluster ({other}): choose another location, or bring that cluster \
@@ -75,10 +75,10 @@ impl Snapshots {
 
     async fn list(&self, root: &Access, service: Name) -> Result<Vec<pb::Snapshot>, String> {
         let _turn = self.listings.acquire().await;
-        let listed = self.restic.repository(root.of(&RepositoryName::Service(service.clone()))).snapshots(None).await;
-        let mut listed = listed.map_err(|error| format!("cannot list the snapshots of {service}: {error}"))?;
+        let listed = self.restic.repository(root.of(&RepositoryName::Service(service.clone()))).list().await;
+        let mut listed = listed.map_err(|error| format!("cannot list the snapshots of {service}: {error}"))?.snapshots;
         listed.sort_by_cached_key(|it| it.host.parse::<SlotName>().ok());
-        Ok(listed.iter().map(|it| pb::Snapshot::new(&it.host, &it.snapshot)).collect())
+        Ok(listed.iter().map(Into::into).collect())
     }
 }
 

@@ -287,7 +287,7 @@ impl Dispatcher for Dispatch {
     ) -> Result<Response<pb::RepositoryAccess>, Status> {
         // A manager that lags could give keys for an order that has been withdrawn.
         let state = self.handle.manager()?.consensus.read().await.map_err(refused)?;
-        snapshots::access(&state, peer::node(&request)?.node, LogIndex(request.get_ref().order)).map(Response::new)
+        snapshots::access(&state, peer::node(&request)?.node, request.get_ref()).map(Response::new)
     }
 
     async fn report_order(

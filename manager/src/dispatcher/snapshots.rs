@@ -5,10 +5,18 @@ use shoal_proto::pb;
 use shoal_state::{SnapshotChange, State};
 use tonic::Status;
 
-pub(super) fn access(state: &State, node: NodeId, order: LogIndex) -> Result<pb::RepositoryAccess, Status> {
-    let found = state.snapshots.orders.get(&(node, order)).zip(state.snapshots.setup.as_ref());
-    let (order, setup) = found.ok_or_else(|| Status::not_found(format!("{node} has no order {order}")))?;
-    Ok((&setup.access_for_hosts(&order.assigned.slot.service)).into())
+pub(super) fn access(
+    state: &State,
+    node: NodeId,
+    asked: &pb::GetRepositoryRequest,
+) -> Result<pb::RepositoryAccess, Status> {
+    let access = || {
+        let order = &state.snapshots.orders.get(&(node, LogIndex(asked.order)))?.assigned;
+        let service = if asked.service.is_empty() { order.slot.service.clone() } else { asked.service.parse().ok()? };
+        Some(state.snapshots.setup.as_ref().filter(|_| order.uses(&service))?.access_for_hosts(&service))
+    };
+    let access = access().ok_or_else(|| Status::not_found(format!("{node} has no order {}", asked.order)))?;
+    Ok((&access).into())
 }
 
 /// `None` if the report says nothing new, or the order is not the host's.

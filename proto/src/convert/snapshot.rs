@@ -5,7 +5,7 @@ use shoal_common::{
     Invalid, LogIndex, Timestamp,
     data::{SlotName, VolumeInstanceId},
     service::SnapshotPolicy,
-    snapshot::{Access, OrderStatus, Snapshot, SnapshotAssignment, SnapshotOrder, TEXT_MAX_BYTES, Work},
+    snapshot::{Access, Listed, OrderStatus, Part, Snapshot, SnapshotAssignment, SnapshotOrder, TEXT_MAX_BYTES, Work},
     text,
 };
 use std::time::Duration;
@@ -58,7 +58,48 @@ impl From<&Access> for pb::RepositoryAccess {
 
 impl pb::Snapshot {
     pub fn new(slot: impl ToString, of: &Snapshot) -> Self {
-        Self { id: of.id.to_string(), slot: slot.to_string(), time_ms: of.time.0, pause_ms: millis(of.pause) }
+        let (time_ms, pause_ms) = (of.time.0, millis(of.pause));
+        Self { id: of.id.to_string(), slot: slot.to_string(), time_ms, pause_ms, volumes: Vec::new() }
+    }
+}
+
+impl From<&Listed> for pb::Snapshot {
+    fn from(listed: &Listed) -> Self {
+        let volumes = listed.tags.iter().flat_map(|tags| &tags.volumes).map(|(name, it)| pb::SnapshotVolume {
+            name: name.to_string(),
+            history: it.history.to_string(),
+            path: it.path.clone(),
+        });
+        Self { volumes: volumes.collect(), ..Self::new(&listed.host, &listed.snapshot) }
+    }
+}
+
+impl TryFrom<pb::Snapshot> for Snapshot {
+    type Error = Invalid;
+    fn try_from(s: pb::Snapshot) -> Result<Self, Invalid> {
+        Ok(Self { id: s.id.parse()?, time: Timestamp(s.time_ms), pause: Duration::from_millis(s.pause_ms) })
+    }
+}
+
+impl TryFrom<snapshot_order::Part> for Part {
+    type Error = Invalid;
+    fn try_from(p: snapshot_order::Part) -> Result<Self, Invalid> {
+        let pair = |(to, from): (&String, &String)| Ok((parsed("directories", to)?, parsed("directories", from)?));
+        Ok(Self {
+            service: parsed("service", &p.service)?,
+            snapshot: required("snapshot", p.snapshot)?.try_into()?,
+            directories: p.directories.iter().map(pair).collect::<Result<_, Invalid>>()?,
+        })
+    }
+}
+
+impl From<Part> for snapshot_order::Part {
+    fn from(p: Part) -> Self {
+        Self {
+            service: p.service.to_string(),
+            snapshot: Some(pb::Snapshot::new("", &p.snapshot)),
+            directories: p.directories.into_iter().map(|(to, from)| (to.into(), from.into())).collect(),
+        }
     }
 }
 
@@ -88,12 +129,13 @@ impl TryFrom<pb::SnapshotOrder> for SnapshotOrder {
     type Error = Invalid;
     fn try_from(o: pb::SnapshotOrder) -> Result<Self, Invalid> {
         let work = match required("work", o.work)? {
-            snapshot_order::Work::Take(take) => Work::Take { before: unless_empty(take.before) },
+            snapshot_order::Work::Take(take) => Work::Take { before: unless_empty(take.before), tags: take.tags },
             snapshot_order::Work::Fetch(fetch) => Work::Fetch {
                 snapshot: unless_empty(fetch.snapshot).map(TryInto::try_into).transpose()?,
                 images: fetch.images.into_iter().collect(),
                 labels: (fetch.labels.into_iter().map(|(name, it)| Ok((parsed("labels", &name)?, it.labels))))
                     .collect::<Result<_, Invalid>>()?,
+                parts: each("parts", fetch.parts, |_, it| it.try_into())?,
             },
         };
         Ok(Self { number: LogIndex(o.number), slot: parsed("slot", &o.slot)?, volumes: instances(&o.volumes)?, work })
@@ -103,15 +145,16 @@ impl TryFrom<pb::SnapshotOrder> for SnapshotOrder {
 impl From<SnapshotOrder> for pb::SnapshotOrder {
     fn from(o: SnapshotOrder) -> Self {
         let work = match o.work {
-            Work::Take { before } => {
-                snapshot_order::Work::Take(snapshot_order::Take { before: before.unwrap_or_default() })
+            Work::Take { before, tags } => {
+                snapshot_order::Work::Take(snapshot_order::Take { before: before.unwrap_or_default(), tags })
             }
-            Work::Fetch { snapshot, images, labels } => snapshot_order::Work::Fetch(snapshot_order::Fetch {
+            Work::Fetch { snapshot, images, labels, parts } => snapshot_order::Work::Fetch(snapshot_order::Fetch {
                 snapshot: snapshot.map(Into::into).unwrap_or_default(),
                 images: images.into_iter().collect(),
                 labels: (labels.into_iter())
                     .map(|(name, labels)| (name.into(), snapshot_order::VolumeLabels { labels }))
                     .collect(),
+                parts: parts.into_iter().map(Into::into).collect(),
             }),
         };
         let volumes = o.volumes.into_iter().map(|(name, instance)| (name.into(), instance.0)).collect();
@@ -127,11 +170,7 @@ impl TryFrom<pb::ReportOrderRequest> for OrderStatus {
         Ok(match required("status", r.status)? {
             Status::Progress(progress) => Self::UnderWay(plain(progress)),
             Status::Error(why) => Self::Failed(plain(why)),
-            Status::Done(it) => Self::Done(Snapshot {
-                id: it.id.parse()?,
-                time: Timestamp(it.time_ms),
-                pause: Duration::from_millis(it.pause_ms),
-            }),
+            Status::Done(it) => Self::Done(it.try_into()?),
         })
     }
 }

@@ -117,8 +117,10 @@ impl State {
         let is_free = self.snapshots.order_of(slot).is_none() && self.snapshots.may_take(&slot.service);
         let service = self.services.named(slot.service.as_str()).filter(|_| is_free);
         let Some((service, node)) = service.zip(self.snapshot_source(slot).ok()) else { return };
-        let (work, claimed) =
-            (Work::Take { before: service.spec.snapshots.before.clone() }, self.snapshot_volumes(slot));
+        let (work, claimed) = (
+            Work::Take { before: service.spec.snapshots.before.clone(), tags: Vec::new() },
+            self.snapshot_volumes(slot),
+        );
         let cause = self.snapshots.slot(slot).requested.take().map_or(Cause::Schedule, Cause::Request);
         let assigned = SnapshotOrder { number: entry.index, slot: slot.clone(), volumes: claimed.clone(), work };
         self.snapshots.open(node, Order { assigned, claimed, cause, since: entry.at, progress: String::new() });
@@ -141,7 +143,12 @@ impl State {
             !claimed.is_empty() && self.nodes.contains_key(&node) && self.check_restore_target(slot, node).is_ok();
         let Some(service) = self.services.named(slot.service.as_str()).filter(|_| is_free && fits) else { return };
         let labels = self.snapshot_data(slot).map(|(volume, _, mount)| (volume.clone(), mount.volume.labels.clone()));
-        let work = Work::Fetch { snapshot, images: service.spec.images().cloned().collect(), labels: labels.collect() };
+        let work = Work::Fetch {
+            snapshot,
+            images: service.spec.images().cloned().collect(),
+            labels: labels.collect(),
+            parts: Vec::new(),
+        };
         let volumes = claimed.iter().map(|(volume, old)| (volume.clone(), next_instance(entry, *old))).collect();
         let assigned = SnapshotOrder { number: entry.index, slot: slot.clone(), volumes, work };
         self.snapshots.slot(slot).restore_request = None;
