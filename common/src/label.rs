@@ -10,8 +10,15 @@ pub const SERVICE_NAME: &str = "shoal.service.name";
 pub const CONTAINER_NAME: &str = "shoal.container.name";
 /// The sequence number of the user's `start` that created a standalone container.
 pub const START: &str = "shoal.start";
+/// On the container of a stack's task: the paths whose volumes without a name end with it, one in each line, or `*`.
+pub const DISPOSABLE: &str = "shoal.task.disposable";
 /// The attribute of an event that names the user who has caused it.
 pub const USER: &str = "shoal.user";
+
+/// The stack of a service, of its containers and of its volumes, as in Docker.
+pub const STACK: &str = "com.docker.stack.namespace";
+/// On a volume that had no name: its path in the container.
+pub const UNNAMED: &str = "shoal.volume.path";
 
 /// Users set this label on a volume, so that all services that mount it run on one host.
 pub const ONE_HOST: &str = "shoal.one-host";

@@ -48,10 +48,12 @@ pub mod time;
 pub mod trust;
 pub mod tunnel;
 mod unlock;
+pub mod unnamed;
 pub mod upload;
 pub mod user;
 pub mod version;
 pub mod views;
+pub mod writable;
 
 pub use chain::chain;
 pub use id::{NetworkId, NodeId, ServiceId, TaskId, UserId, WorkloadId};

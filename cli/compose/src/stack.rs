@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Every object of a stack has this label. Its value is the stack's name.
-pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+pub const NAMESPACE_LABEL: &str = shoal_common::label::STACK;
 /// This label of a service has the image as the file names it.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 /// Networks that every host has. Containers have no aliases there.

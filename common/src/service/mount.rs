@@ -234,7 +234,8 @@ impl Backing {
         !self.is_of_one_host() && self.kind != "tmpfs"
     }
 
-    fn is_path(&self) -> bool {
+    /// Whether the volume stands for a path of the host.
+    pub fn is_path(&self) -> bool {
         self.kind == "none" || self.options.split(',').any(|o| matches!(o, "bind" | "rbind"))
     }
 }

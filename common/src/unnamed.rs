@@ -1,0 +1,200 @@
+//! Volumes without a name: those that an image declares with `VOLUME`, and anonymous mounts.
+//!
+//! Each task begins with its own copy of the image's files there. In a stack that keeps such volumes, a copy that has been
+//! written to becomes a named volume, which the slot claims. A copy that has not goes with its container.
+
+use serde::{Deserialize, Serialize};
+use std::{fmt, str::FromStr};
+
+use crate::{
+    Invalid, Name,
+    data::SlotName,
+    label,
+    name::Labels,
+    service::{ContainerSpec, MountSource, VolumeName},
+    task::Slot,
+};
+
+/// The beginning of a claim's source for a volume without a name. No volume and no directory begins like this.
+const SOURCE_MARK: &str = "unnamed:";
+/// Directories for scratch files, sockets, caches and logs.
+const SCRATCH: [&str; 6] = ["/run", "/tmp", "/var/cache", "/var/log", "/var/run", "/var/tmp"];
+/// How many bytes of its path the name of a volume shows.
+const PATH_IN_NAME_BYTES: usize = 60;
+const DIGEST_DIGITS: usize = 8;
+
+/// What a deploy decides about the volumes without a name of its services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UnnamedVolumes {
+    /// They belong to their slots, as under Docker Compose.
+    Keep,
+    /// They end with each task, as in Docker Swarm.
+    Discard,
+}
+
+/// A path in the container of a task, or in one of its sidecars.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct TaskPath {
+    pub sidecar: Option<Name>,
+    /// Absolute, without empty parts.
+    path: String,
+}
+
+impl TaskPath {
+    pub fn new(sidecar: Option<Name>, path: &str) -> Self {
+        let parts = Vec::from_iter(path.split('/').filter(|part| !matches!(*part, "" | ".")));
+        Self { sidecar, path: format!("/{}", parts.join("/")) }
+    }
+
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Whether a mount's target names this path.
+    pub fn is_at(&self, target: &str) -> bool {
+        Self::new(None, target).path == self.path
+    }
+
+    /// The source under which a slot claims the volume without a name at this path.
+    pub fn source(&self) -> String {
+        format!("{SOURCE_MARK}{self}")
+    }
+
+    pub fn of_source(source: &str) -> Option<Self> {
+        source.strip_prefix(SOURCE_MARK)?.parse().ok()
+    }
+
+    /// The path in [`Self::source`], without the sidecar.
+    pub fn path_of_source(source: &str) -> Option<&str> {
+        let rest = source.strip_prefix(SOURCE_MARK)?;
+        Some(&rest[rest.find('/')?..])
+    }
+
+    pub fn is_scratch(&self) -> bool {
+        SCRATCH.iter().any(|it| self.path.strip_prefix(it).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
+    }
+
+    /// Whether a volume without a name at this path of the container is worth keeping. It is not if the path is for
+    /// scratch files, if the user has called it disposable, or if another mount takes its place.
+    pub fn is_kept_in(&self, container: &ContainerSpec) -> bool {
+        let mount = container.mounts.iter().find(|mount| self.is_at(&mount.target));
+        !self.is_scratch()
+            && mount.is_none_or(|it| matches!(it.source, MountSource::Anonymous(_)) && !it.volume.anywhere)
+    }
+
+    /// The labels of the slot's volume at this path, from those of the task's container.
+    pub fn labels(&self, of_container: &Labels) -> Labels {
+        let stack = of_container.get_key_value(label::STACK).map(|(key, stack)| (key.clone(), stack.clone()));
+        stack.into_iter().chain([(label::UNNAMED.to_owned(), self.to_string())]).collect()
+    }
+
+    /// The name of the slot's volume at this path, such as `shop_db.1-var-lib-mysql-6d1e22f0`. Hosts of all versions must
+    /// find the same name, so the rule never changes.
+    pub fn volume(&self, slot: &SlotName) -> VolumeName {
+        let text = self.to_string();
+        let shown = text.trim_start_matches('/').replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        // FNV-1a tells apart the paths that look the same in a name.
+        let digest = text.bytes().fold(0x811c_9dc5_u32, |sum, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+        let name = format!("{}{}-{digest:08x}", prefix(slot), &shown[..shown.len().min(PATH_IN_NAME_BYTES)]);
+        name.parse().expect("a service's name, a slot and letters make a volume's name")
+    }
+}
+
+/// A slot of a global service is known by its host, whose node id changes when it joins again.
+fn prefix(slot: &SlotName) -> String {
+    match slot.slot {
+        Slot::Replica(n) => format!("{}.{n}-", slot.service),
+        Slot::Node(_) => format!("{}.global-", slot.service),
+    }
+}
+
+/// The replica of this service for which [`TaskPath::volume`] gives the name.
+pub fn replica_of(volume: &VolumeName, service: &Name) -> Option<Slot> {
+    let (number, rest) = volume.as_str().strip_prefix(service.as_str())?.strip_prefix('.')?.split_once('-')?;
+    let (path, digest) = rest.rsplit_once('-')?;
+    let fits = digest.len() == DIGEST_DIGITS && !path.contains('.');
+    number.parse().ok().filter(|_| fits).map(Slot::Replica)
+}
+
+/// Whether the tasks with this container keep their volumes without a name, unless a deploy has decided otherwise. A host
+/// must know that without a manager of its own version, so it follows from the label that every stack gives its containers.
+pub fn is_kept_by_default(container: &ContainerSpec) -> bool {
+    container.labels.contains_key(label::STACK)
+}
+
+impl fmt::Display for TaskPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.sidecar {
+            Some(sidecar) => write!(f, "{sidecar}:{}", self.path),
+            None => f.pad(&self.path),
+        }
+    }
+}
+
+impl FromStr for TaskPath {
+    type Err = Invalid;
+
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        match s.split_once(":/").filter(|_| !s.starts_with('/')) {
+            Some((sidecar, path)) => Ok(Self::new(Some(sidecar.parse()?), path)),
+            None if s.starts_with('/') => Ok(Self::new(None, s)),
+            None => Err(Invalid::new("path", s, "an absolute path in a container")),
+        }
+    }
+}
+
+impl TryFrom<String> for TaskPath {
+    type Error = Invalid;
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<TaskPath> for String {
+    fn from(path: TaskPath) -> Self {
+        path.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{data::VolumeInstanceId, service::Mount, snapshot::replaced_name};
+
+    fn at(text: &str) -> TaskPath {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn each_path_of_each_slot_has_a_volume_of_its_own() {
+        let slot: SlotName = "shop_db.12".parse().unwrap();
+        assert_eq!(at("/a").volume(&slot).as_str(), "shop_db.12-a-70d2182d");
+        assert_eq!(at("//a/./").volume(&slot), at("/a").volume(&slot));
+        let long = format!("/{}", "ä".repeat(2000));
+        let paths = ["/a/b", "/a-b", "/a:/b", "a:/b", &long, &format!("{long}x")];
+        let names = std::collections::BTreeSet::from_iter(paths.map(|path| at(path).volume(&slot)));
+        assert_eq!(names.len(), paths.len());
+        for (path, name) in paths.iter().zip(&names) {
+            assert_eq!(TaskPath::of_source(&at(path).source()), Some(at(path)));
+            assert_eq!(replica_of(name, &slot.service), Some(slot.slot));
+            assert_eq!(replica_of(name, &"shop".parse().unwrap()), None);
+            assert_eq!(replica_of(&replaced_name(name, VolumeInstanceId(1)), &slot.service), None);
+        }
+    }
+
+    #[test]
+    fn a_path_is_kept_unless_it_is_scratch_disposable_or_covered() {
+        let mut disposable = Mount::new(MountSource::of_each_task(), "/cache/");
+        disposable.volume.anywhere = true;
+        let mounts =
+            vec![disposable, Mount::new(MountSource::of_each_task(), "/rows"), Mount::new(MountSource::Tmpfs, "/m")];
+        let container = ContainerSpec { mounts, ..ContainerSpec::default() };
+        for path in ["/rows", "/m/below", "/tmpl", "/var/lib/mysql", "/usr/share/elasticsearch/data"] {
+            assert!(at(path).is_kept_in(&container), "{path}");
+        }
+        for path in ["/cache", "/m", "/tmp", "/var/log/nginx"] {
+            assert!(!at(path).is_kept_in(&container), "{path}");
+        }
+    }
+}
