@@ -6,7 +6,7 @@ use shoal_common::{
     name::Labels,
     service::{BindOptions, ContainerSpec, Resources, TmpfsOptions, Tuning, VolumeOptions},
 };
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use crate::lease::BootTime;
 
@@ -57,6 +57,10 @@ pub struct Options {
     /// The paths of anonymous volumes, which are deleted with the container. They work like the volumes that the image
     /// declares.
     pub own_volumes: Vec<PathBuf>,
+    /// The named volumes that take the place of anonymous volumes, and of those that the image declares, by their paths. A
+    /// container that is started again keeps the ones that it has.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_volumes: BTreeMap<PathBuf, String>,
     /// Capabilities in addition to the default ones: `NET_ADMIN`, `CAP_NET_ADMIN` or `ALL`.
     pub cap_add: Vec<String>,
     pub cap_drop: Vec<String>,

@@ -15,6 +15,7 @@ mod sessions;
 mod shutdown;
 mod sockets;
 mod start;
+mod unnamed;
 mod volumes;
 
 use futures::stream::BoxStream;
@@ -48,6 +49,7 @@ pub use disk::ContainerUsage;
 pub use mirror::Mirror;
 use notice::notice;
 pub use sockets::Socket;
+pub use unnamed::WritableMounts;
 pub use volumes::Export;
 
 const SIGKILL: i32 = nix::libc::SIGKILL;
@@ -347,6 +349,7 @@ impl Runtime {
 
     fn remove_files(&self, record: &Record) -> Result<(), Error> {
         cgroup::remove(&record.cgroup)?;
+        self.remove_own_volumes(&record.id)?;
         self.remove_dir(&record.id)?;
         self.0.images.note_used(&record.image_id);
         let [socket, lend] = crate::socket::paths(record);

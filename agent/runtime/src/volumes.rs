@@ -5,7 +5,9 @@
 //! that users have removed recently, so that the managers can tell them from lost ones.
 
 mod backing;
+mod disk;
 mod fill;
+mod written;
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
@@ -24,8 +26,10 @@ use std::{
 use crate::{Error, container::record::now_ms};
 
 pub(crate) use backing::{attach, mount_shared, try_mount, unmount_shared};
-pub(crate) use fill::fill;
+pub(crate) use disk::lacks_disk;
+pub(crate) use fill::{copy_aside, fill};
 pub(crate) use shoal_image::layer::pack_volume as export;
+pub(crate) use written::{Filled, is_written};
 
 /// Where a new volume is filled before its content is moved into place, and where volumes go to be deleted.
 const ASIDE: &str = ".aside";
@@ -83,6 +87,9 @@ pub(crate) fn open(dir: &Path) -> Result<Volumes, Error> {
             tracing::warn!(volume = name, %error, "the options of a volume cannot be read");
             AboutVolume::default()
         });
+        if let Err(error) = disk::note(dir, &name) {
+            tracing::warn!(volume = name, %error, "cannot record whether a volume has a disk of its own");
+        }
         (name, about)
     };
     Ok(names(dir)?.into_iter().map(described).collect())
@@ -122,7 +129,7 @@ pub(crate) fn note_removed(dir: &Path, removed: &mut Vec<VolumeInstanceId>, copy
 /// The id of a volume, as the disk has it now. `None` if there is no such volume.
 pub(crate) fn instance_of(dir: &Path, name: &str) -> Result<Option<VolumeInstanceId>, Error> {
     check(name)?;
-    if dir.join(name).is_dir() { Ok(about(dir, name)?.copy) } else { Ok(None) }
+    if dir.join(name).is_dir() && !lacks_disk(dir, name) { Ok(about(dir, name)?.copy) } else { Ok(None) }
 }
 
 /// Unpacks an archive into a temporary directory, and syncs it.
@@ -138,9 +145,21 @@ pub(crate) fn unpack(dir: &Path, name: &str, archive: impl io::Read, ids: &Ids) 
 
 /// Turns the result of [`unpack`] into a volume. The caller must prevent concurrent creations.
 pub(crate) fn adopt(dir: &Path, name: &str, unpacked: &Path, labels: Labels) -> Result<AboutVolume, Error> {
+    take_in(dir, name, &unpacked.join(name), labels)
+}
+
+/// Turns a directory into a new volume. The caller must prevent concurrent creations.
+pub(crate) fn take_in(dir: &Path, name: &str, from: &Path, labels: Labels) -> Result<AboutVolume, Error> {
     check_absent(dir, name)?;
     let about = AboutVolume::new(None, labels);
-    move_in(dir, &unpacked.join(name), name, &about).map(|()| about)
+    move_in(dir, from, name, &about).map(|()| about)
+}
+
+/// Whether a directory can be renamed into that of the volumes. The kernel compares the mounts before it looks for the
+/// source, so the attempt needs none.
+pub(crate) fn is_beside(dir: &Path, other: &Path) -> bool {
+    let tried = fs::rename(other.with_file_name(".nothing"), dir.join(".nothing"));
+    tried.is_err_and(|error| error.kind() != io::ErrorKind::CrossesDevices)
 }
 
 /// Makes a directory the volume of this name. Returns false if there is one already.
@@ -209,6 +228,7 @@ pub(crate) fn make(dir: &Path, name: &str, options: &VolumeOptions) -> Result<Op
         durable::create_dir(&dir.join(name)).map_err(Error::Durable)?;
         new = Some(about);
     }
+    disk::note(dir, name)?;
     mount_shared(dir, name)?;
     Ok(new)
 }
@@ -246,6 +266,7 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<tempfile::TempDir, Error>
 
 /// Removes the record of a volume whose directory is gone.
 pub(crate) fn forget(dir: &Path, name: &str) -> Result<(), Error> {
+    disk::forget(dir, name)?;
     let about = dir.join(ABOUT).join(name);
     match fs::remove_file(&about) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", about)(e)),

@@ -14,7 +14,7 @@ use std::{
 use super::aside;
 use crate::{
     Error,
-    config::{Exit, Options},
+    config::{Exit, Mount, MountSource, Options},
 };
 
 /// The record of a container, in its directory.
@@ -63,7 +63,7 @@ pub(crate) struct Record {
     #[serde(default)]
     pub(crate) volumes_dir: PathBuf,
     /// The paths at which the image declares a volume and the user mounts nothing. The n-th one is backed by
-    /// `volumes/N` in the container's directory.
+    /// `volumes/N` in the container's directory, unless it is among [`Options::kept_volumes`].
     #[serde(default)]
     pub(crate) image_volumes: Vec<PathBuf>,
     /// The socket for clients that attach.
@@ -75,6 +75,19 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// The volumes that are deleted with the container, each with its name in [`Dir::volumes`].
+    pub(crate) fn own_volumes(&self) -> impl Iterator<Item = (String, &PathBuf)> {
+        let all = self.image_volumes.iter().enumerate().map(|(n, target)| (n.to_string(), target));
+        all.filter(|(_, target)| !self.options.kept_volumes.contains_key(*target))
+    }
+
+    /// Lets a named volume take the place of the container's own one at this path.
+    pub(crate) fn keep_volume(&mut self, at: &Path, name: &str) {
+        self.options.kept_volumes.insert(at.to_owned(), name.to_owned());
+        self.options.mounts.retain(|mount| mount.target != at);
+        self.options.mounts.push(Mount::new(MountSource::Volume(name.to_owned()), at));
+    }
+
     /// The IDs of the images whose files the container has.
     pub(crate) fn images(&self) -> impl Iterator<Item = &String> {
         [&self.image_id].into_iter().chain(&self.options.mounted_images)

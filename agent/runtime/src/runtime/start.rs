@@ -155,10 +155,11 @@ impl Runtime {
     /// Writes the files that the supervisor needs, and takes its lock.
     fn prepare(
         &self,
-        config: ContainerConfig,
+        mut config: ContainerConfig,
         image: &Image,
         earlier: Option<Arc<Record>>,
     ) -> Result<(Dir, fs::File), Error> {
+        earlier.iter().for_each(|earlier| config.options.kept_volumes.clone_from(&earlier.options.kept_volumes));
         let created_at_ms = earlier.as_ref().map_or_else(now_ms, |earlier| earlier.created_at_ms);
         let record = Arc::new(self.checked(config, image, created_at_ms)?);
         let dir = self.dir(&record.id);
@@ -235,6 +236,7 @@ impl Runtime {
         self.count_mounts(record);
         self.with_volumes(|known| mounts::make_sources(record, known))?;
         durable::create_dir(dir.path()).map_err(Error::Durable)?;
+        self.place_own_volumes(record, dir)?;
         mounts::make_image_volumes(record, dir)?;
         // A supervisor that died during an earlier start may have left the cgroup behind.
         cgroup::remove(&record.cgroup)?;

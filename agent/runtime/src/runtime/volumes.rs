@@ -44,6 +44,12 @@ impl Runtime {
         blocking("read the id of a volume", move || volumes::instance_of(&dir, &name)).await
     }
 
+    /// Whether the volume lay on a disk of its own, which is not mounted now.
+    pub async fn lacks_disk(&self, name: &str) -> Result<bool, Error> {
+        let (dir, name) = (self.volumes_dir(), name.to_owned());
+        blocking("look for the disk of a volume", move || Ok(volumes::lacks_disk(&dir, &name))).await
+    }
+
     /// Writes the content of a volume as a tar archive.
     pub async fn export_volume(
         &self,

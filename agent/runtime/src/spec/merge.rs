@@ -23,7 +23,7 @@ pub(crate) struct Origin<'a> {
 
 /// What to run: the settings of the image, overridden by those of the service.
 pub(crate) fn record(image: &ImageConfig, wanted: ContainerConfig, origin: Origin<'_>) -> Result<Record, Error> {
-    let ContainerConfig { id, spec, resources, labels, netns, hostname, hosts, resolv_conf, options } = wanted;
+    let ContainerConfig { id, spec, resources, labels, netns, hostname, hosts, resolv_conf, mut options } = wanted;
     let run = &image.config;
     let chosen =
         |own: &Option<String>, image: &Option<String>| own.clone().or_else(|| image.clone()).filter(|s| !s.is_empty());
@@ -58,16 +58,13 @@ pub(crate) fn record(image: &ImageConfig, wanted: ContainerConfig, origin: Origi
         }
     }
 
-    let image_volumes = run.volumes.iter().flatten().map(|(path, _)| PathBuf::from("/").join(path));
-    let mut image_volumes: Vec<PathBuf> =
-        image_volumes.filter(|path| !options.mounts.iter().any(|mount| mount.target == *path)).collect();
-    image_volumes
-        .extend(options.own_volumes.iter().filter(|own| !image_volumes.contains(own)).cloned().collect::<Vec<_>>());
+    let image_volumes = unnamed_paths(image, &options);
+    let kept = std::mem::take(&mut options.kept_volumes);
     if let Some(path) = image_volumes.iter().find(|path| !mounts::is_target(path)) {
         return Err(Error::MountTarget(path.clone()));
     }
 
-    Ok(Record {
+    let mut record = Record {
         image: spec.image.clone(),
         image_id: origin.image_id.to_owned(),
         layers_dir: origin.layers_dir,
@@ -93,7 +90,21 @@ pub(crate) fn record(image: &ImageConfig, wanted: ContainerConfig, origin: Origi
         attach: origin.attach,
         created_at_ms: origin.created_at_ms,
         id,
-    })
+    };
+    for (at, name) in &kept {
+        if record.image_volumes.contains(at) {
+            record.keep_volume(at, name);
+        }
+    }
+    Ok(record)
+}
+
+/// The paths of the anonymous volumes, and of those that the image declares where the user mounts nothing.
+pub(crate) fn unnamed_paths(image: &ImageConfig, options: &crate::Options) -> Vec<PathBuf> {
+    let declared = image.config.volumes.iter().flatten().map(|(path, _)| PathBuf::from("/").join(path));
+    let mut paths = Vec::from_iter(declared.filter(|path| !options.mounts.iter().any(|mount| mount.target == *path)));
+    paths.extend(Vec::from_iter(options.own_volumes.iter().filter(|own| !paths.contains(own)).cloned()));
+    paths
 }
 
 #[cfg(test)]

@@ -122,8 +122,8 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
         }
     }
     let own = dir.volumes();
-    for (n, target) in record.image_volumes.iter().enumerate() {
-        volumes::fill(&own, &n.to_string(), &dir.at("rootfs"), target, false).map_err(filling())?;
+    for (name, target) in record.own_volumes() {
+        volumes::fill(&own, &name, &dir.at("rootfs"), target, false).map_err(filling())?;
     }
     Ok(())
 }
@@ -177,8 +177,8 @@ pub(crate) fn volumes(record: &Record) -> Vec<String> {
 
 /// Creates the volumes that the image declares, unless they exist.
 pub(crate) fn make_image_volumes(record: &Record, dir: &Dir) -> Result<(), Error> {
-    for n in 0..record.image_volumes.len() {
-        volumes::make_directory(&dir.volumes(), &n.to_string())?;
+    for (name, _) in record.own_volumes() {
+        volumes::make_directory(&dir.volumes(), &name)?;
     }
     Ok(())
 }
@@ -186,9 +186,9 @@ pub(crate) fn make_image_volumes(record: &Record, dir: &Dir) -> Result<(), Error
 /// The mounts in the format of the OCI specification. Outer ones come first, so that none hides another.
 pub(crate) fn specified(record: &Record, dir: &Dir) -> Vec<Value> {
     let privileged = record.options.privileged;
-    let volumes = record.image_volumes.iter().enumerate().map(|(n, target)| {
-        let mount = Mount::new(MountSource::Volume(n.to_string()), target);
-        (target, one(&mount, dir.volumes().join(n.to_string()), privileged))
+    let volumes = record.own_volumes().map(|(name, target)| {
+        let source = dir.volumes().join(&name);
+        (target, one(&Mount::new(MountSource::Volume(name), target), source, privileged))
     });
     let users = record.options.mounts.iter().enumerate().map(|(n, mount)| {
         let source = match &mount.source {

@@ -55,6 +55,18 @@ pub(crate) fn fill(dir: &Path, name: &str, rootfs: &Path, target: &Path, mounted
     Attributes::read(&image, &fs::metadata(&image)?, Xattrs::OfImages)?.apply(&volume, Xattrs::OfImages)
 }
 
+/// Copies a directory to the file system of the volumes, durably. Returns the guard of the copy, and its path.
+pub(crate) fn copy_aside(dir: &Path, from: &Path) -> Result<(tempfile::TempDir, PathBuf), crate::Error> {
+    let copied = || {
+        let aside = aside(dir)?;
+        let to = aside.path().join("content");
+        copy(from, &to, &mut Linked::new())?;
+        rustix::fs::syncfs(File::open(&to)?)?;
+        Ok((aside, to))
+    };
+    copied().map_err(crate::Error::file("copy", from))
+}
+
 fn copy_below(from: &Path, to: &Path, linked: &mut Linked) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;

@@ -1,0 +1,134 @@
+//! Turns a container's own volumes, which would be deleted with it, into named ones once they have been written to.
+//!
+//! That is a rename, which the container's mount follows, so it works while the container runs. The record names the new
+//! volume first. As long as the container's own directory still exists, the next call finishes the work.
+
+use shoal_common::name::Labels;
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, symlink},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use super::{Busy, Runtime, blocking, volumes::may_write};
+use crate::{
+    ContainerConfig, Error, Mount,
+    container::record::{Dir, Record},
+    spec::merge,
+    volumes::{self, Filled},
+};
+
+/// Beside the named volumes: the own volumes of containers, if the containers are on another file system.
+const OWN: &str = ".own";
+/// The files that every container gets as mounts.
+const HOST_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
+
+/// The writable mounts that a container was started with.
+#[derive(Debug, Clone, Default)]
+pub struct WritableMounts {
+    /// Those that its configuration has named.
+    pub named: Vec<Mount>,
+    /// The paths of its volumes without a name, each with the named volume that it has become.
+    pub unnamed: Vec<(PathBuf, Option<String>)>,
+}
+
+impl Runtime {
+    pub fn writable_mounts(&self, id: &str) -> WritableMounts {
+        let Ok(record) = self.record(id) else { return WritableMounts::default() };
+        let is_named = |mount: &&Mount| !mount.read_only && !record.image_volumes.contains(&mount.target);
+        let unnamed = record.image_volumes.iter().map(|at| (at.clone(), record.options.kept_volumes.get(at).cloned()));
+        WritableMounts {
+            named: record.options.mounts.iter().filter(is_named).cloned().collect(),
+            unnamed: unnamed.collect(),
+        }
+    }
+
+    /// The paths at which a container of this configuration would have volumes without a name. Its image must be here.
+    pub fn unnamed_paths(&self, config: &ContainerConfig) -> Result<Vec<PathBuf>, Error> {
+        Ok(merge::unnamed_paths(&self.0.images.inspect(&config.spec.image)?.config, &config.options))
+    }
+
+    /// If the container's own volume at this path has been written to, it becomes the volume with the first of `names` that
+    /// is free. If named volumes are on another file system, that has to wait for the container's end.
+    pub async fn keep_if_written(&self, id: &str, at: &Path, names: [String; 2], labels: Labels) -> Result<(), Error> {
+        let (this, id, at) = (self.clone(), id.to_owned(), at.to_owned());
+        blocking("keep a volume", move || {
+            let Ok(record) = this.record(&id) else { return Ok(()) };
+            let Some(n) = record.image_volumes.iter().position(|it| *it == at) else { return Ok(()) };
+            let own = this.dir(&id).volumes().join(n.to_string());
+            if !own.exists() || !is_written(&record, &this.dir(&id), &own, &at) {
+                return Ok(());
+            }
+            let copy = match volumes::is_beside(&this.volumes_dir(), &own) {
+                true => None,
+                false if this.containers().get(&id).is_none_or(may_write) => return Ok(()),
+                false => Some(volumes::copy_aside(&this.volumes_dir(), &own)?),
+            };
+            this.keep(&id, (&at, &own), copy.as_ref().map(|(_, path)| path.as_path()), &names, labels)
+        })
+        .await
+    }
+
+    /// `copy` is a copy of `own` that can be renamed, if `own` itself cannot.
+    fn keep(
+        &self,
+        id: &str,
+        (at, own): (&Path, &Path),
+        copy: Option<&Path>,
+        names: &[String; 2],
+        labels: Labels,
+    ) -> Result<(), Error> {
+        // While the lock is held, the container is neither started nor removed, and no other call keeps this volume.
+        let mut containers = self.containers();
+        let Some(entry) = containers.get_mut(id).filter(|entry| entry.busy == Busy::No && own.exists()) else {
+            return Ok(());
+        };
+        let mut record = Record::clone(entry.whole()?);
+        self.with_volumes(|known| {
+            let free = names.iter().find(|name| !record.volumes_dir.join(name).exists());
+            let name = free.ok_or_else(|| Error::VolumeExists(names[1].clone()))?;
+            record.keep_volume(at, name);
+            self.dir(id).write_record(&record)?;
+            known.insert(name.clone(), volumes::take_in(&record.volumes_dir, name, copy.unwrap_or(own), labels)?);
+            entry.record = Arc::new(record);
+            copy.map_or(Ok(()), |_| fs::rename(own, own.with_extension("copied")).map_err(Error::file("rename", own)))
+        })?;
+        drop(containers);
+        self.changed();
+        super::remove_all(&own.with_extension("copied"))
+    }
+
+    /// Puts a new container's own volumes on the file system of the named ones, so that they can be renamed later.
+    pub(super) fn place_own_volumes(&self, record: &Record, dir: &Dir) -> Result<(), Error> {
+        let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).ok();
+        if record.image_volumes.is_empty()
+            || dir.volumes().exists()
+            || device(dir.path()) == device(&record.volumes_dir)
+        {
+            return Ok(());
+        }
+        let beside = volumes::make_directory(&record.volumes_dir.join(OWN), &record.id)?;
+        symlink(beside, dir.volumes()).map_err(Error::file("create the link", dir.volumes()))
+    }
+
+    pub(super) fn remove_own_volumes(&self, id: &str) -> Result<(), Error> {
+        super::remove_all(&self.volumes_dir().join(OWN).join(id))
+    }
+}
+
+fn is_written(record: &Record, dir: &Dir, own: &Path, at: &Path) -> bool {
+    // The supervisor writes this file after it has filled the volumes, and before it starts the program.
+    let until = match fs::metadata(dir.at("config.json")).and_then(|it| it.modified()) {
+        Ok(time) => time,
+        Err(_) if dir.started().is_ok_and(|started| started.is_none()) => return false,
+        Err(_) => UNIX_EPOCH,
+    };
+    let targets = record.options.mounts.iter().map(|mount| mount.target.as_path());
+    let targets = targets.chain(record.image_volumes.iter().chain([&record.cwd]).map(PathBuf::as_path));
+    let below = targets.chain(HOST_FILES.map(Path::new)).filter_map(|target| target.strip_prefix(at).ok());
+    let created = Vec::from_iter(below.filter(|path| *path != Path::new("")).map(Path::to_owned));
+    let from = UNIX_EPOCH + Duration::from_millis(record.created_at_ms);
+    volumes::is_written(own, Filled { from, until }, &created)
+}
