@@ -29,6 +29,7 @@ pub(crate) fn task(id: u64) -> TaskAssignment {
     TaskAssignment {
         route_ports: Default::default(),
         directories: Default::default(),
+        data: Default::default(),
         lease: None,
         instances: Default::default(),
         service: SERVICE,
@@ -116,6 +117,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             snapshots: Default::default(),
             key_turn: None,
             trust: Default::default(),
+            reports_mounts: false,
             views: Default::default(),
             hostname: String::new(),
             labels: Default::default(),

@@ -36,6 +36,7 @@ use crate::{
     trust::Trust,
     tunnel::{PublicKey, Turn},
     views::Views,
+    writable::SlotData,
 };
 
 pub use crate::delta::{MapDelta, Row, Table};
@@ -133,6 +134,9 @@ pub struct NodeAssignment {
     pub proxy: Option<ProxyAssignment>,
     #[serde(default, skip_serializing_if = "SnapshotAssignment::is_empty")]
     pub snapshots: SnapshotAssignment,
+    /// Whether the managers record the writable mounts of tasks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reports_mounts: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -270,6 +274,8 @@ pub struct TaskAssignment {
     /// For each port of the container that has a route, the port by which proxies reach it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub route_ports: BTreeMap<u16, u16>,
+    #[serde(default, skip_serializing_if = "SlotData::is_empty")]
+    pub data: SlotData,
 }
 
 /// What this host needs for a new task, while the old task still runs.
@@ -455,6 +461,7 @@ mod tests {
             managers: BTreeMap::new(),
             key_turn: None,
             trust: Default::default(),
+            reports_mounts: false,
             views: Views::default(),
             hostname: String::new(),
             labels: Labels::new(),

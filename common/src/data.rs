@@ -11,6 +11,7 @@ use crate::{
     Invalid, Name,
     service::{HostVolumes, VolumeName},
     task::Slot,
+    writable::HostMounts,
 };
 
 /// The id of a volume instance. The host that creates the volume picks it at random and stores it beside the volume, so
@@ -95,6 +96,8 @@ pub struct Inventory {
     pub instances: VolumeInstances,
     /// The instances that users removed recently. An instance that is missing and not listed here was lost.
     pub removed: BTreeSet<VolumeInstanceId>,
+    /// The writable mounts of the tasks that have started, and have any.
+    pub mounts: HostMounts,
 }
 
 impl Inventory {

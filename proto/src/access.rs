@@ -164,6 +164,7 @@ impl Call {
             Call::ControlSetQuota => Who::Local,
             Call::ControlListQuotas => Who::Local,
             Call::ControlListClaims => Who::Local,
+            Call::ControlListMounts => Who::Local,
             Call::ControlAbandonData => Who::Local,
             Call::ControlMoveData => Who::Local,
             Call::ControlDeployStack => Who::Local,

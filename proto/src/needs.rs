@@ -86,6 +86,7 @@ impl Call {
             | Call::ControlRouteLogs
             | Call::ControlListFiles
             | Call::ControlListClaims
+            | Call::ControlListMounts
             | Call::ControlSuggestPolicy
             | Call::ControlListStacks
             | Call::ControlListQuotas

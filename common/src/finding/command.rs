@@ -46,6 +46,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::SnapshotFailing, "shoal snapshot create NAME"),
     (Code::SnapshotLate, "shoal snapshot create NAME"),
     (Code::NoSnapshots, "shoal service update --snapshot-every 1h NAME"),
+    (Code::DataLeftOut, "shoal service inspect NAME"),
     (Code::SnapshotUnchecked, "shoal snapshot check"),
     (Code::DataReplaced, "shoal volume export --node HOST -o NAME.tar NAME"),
     (Code::LeaseMissing, "shoal service update --force NAME"),

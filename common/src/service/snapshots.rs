@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Mode, Mount, ServiceSpec};
+use super::{Mode, ServiceSpec};
 use crate::Invalid;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -85,7 +85,10 @@ impl<N> ServiceSpec<N> {
             let expected = format!("a command of at most {} bytes, without a NUL", SnapshotPolicy::COMMAND_MAX_BYTES);
             return Err(Invalid::new("snapshot-before", crate::text::cut(command.clone(), 100), expected));
         }
-        if let Some(every) = policy.interval().filter(|_| self.mounts().find_map(Mount::snapshot_source).is_none()) {
+        // In a stack, the data may lie in a volume that the image declares.
+        let may_have_volume = crate::unnamed::is_kept_by_default(&self.container)
+            || self.mounts().any(|mount| mount.snapshot_source().is_some());
+        if let Some(every) = policy.interval().filter(|_| !may_have_volume) {
             let why = "snapshots include only named volumes on a host's own disk, and the service mounts none; mount \
                        one, or give 0";
             return Err(Invalid::because("snapshot-every", shown(every), why));

@@ -8,7 +8,7 @@ use shoal_common::{
     port::{PublishMode, PublishedPort},
     preparation::PreparationStatus,
     service::{
-        Amount, ServiceSpec, UpdateOrder,
+        Amount, ServiceSpec,
         generic::{Given, Need},
     },
     task::{DesiredState, TaskState},
@@ -141,8 +141,10 @@ pub(crate) struct Replaced<'a> {
 
 impl<'a> Replaced<'a> {
     /// A task that does not serve has nothing to lose by ending first.
-    pub(crate) fn of(service: &Service, view: TaskView<'a>) -> Self {
-        Self { task: view.task, ends_first: service.policy().order == UpdateOrder::StopFirst || !view.serves() }
+    pub(crate) fn of(service: &Service, view: TaskView<'a>, state: &State) -> Self {
+        let starts_first =
+            view.serves() && crate::scheduler::unnamed::starts_first(service, view.task.slot, view.task.node, state);
+        Self { task: view.task, ends_first: !starts_first }
     }
 
     /// The task, if the new one may have its resources on this node.
@@ -189,7 +191,7 @@ impl<'a> Board<'a> {
             let Some((service, task)) = state.services.get(service).zip(state.tasks.get(&next.old)) else { continue };
             let spec = service.spec_at(next.spec_version);
             if let Some(spec) = spec.filter(|_| !matches!(next.status, PreparationStatus::Failed(_))) {
-                board.promise(next.node, spec, Some(Replaced::of(service, TaskView::of(state, task))));
+                board.promise(next.node, spec, Some(Replaced::of(service, TaskView::of(state, task), state)));
             }
         }
         Self { capacity_changed: false, ..board }

@@ -248,7 +248,7 @@ impl Survey {
 fn is_start(old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) -> bool {
     let starts =
         |task: &Arc<Task>| task.is_live() && (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-    old.is_some_and(starts) && new.is_some_and(starts)
+    old.is_some_and(starts) && new.is_some_and(starts) && old.map(|it| &it.mounts) == new.map(|it| &it.mounts)
 }
 
 /// The ports and generic resources that a task holds on its host.

@@ -16,6 +16,7 @@ pub mod findings;
 #[cfg(test)]
 mod fixture;
 pub mod floating;
+pub mod mounts;
 pub mod names;
 pub mod overview;
 mod paths;

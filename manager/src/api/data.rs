@@ -6,6 +6,7 @@ use shoal_common::{
     service::VolumeName,
 };
 use shoal_control::Reason;
+use shoal_diagnosis::mounts;
 use shoal_proto::{
     Call, convert,
     pb::{self, move_data_request::Step},
@@ -33,6 +34,21 @@ pub(super) async fn list(
     };
     claims.sort_by_key(|(claim, data)| (&claim.of, &data.storage));
     Ok(pb::ListClaimsReply { claims: claims.into_iter().map(|(claim, data)| shown(&state, claim, data)).collect() })
+}
+
+pub(super) async fn list_mounts(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::ListMountsRequest,
+) -> Result<pb::ListMountsReply, Refusal> {
+    let (state, mut reply) = (caller.read(manager).await?, pb::ListMountsReply::default());
+    for name in BTreeSet::from_iter(&asked.services) {
+        let (service, whole) = (find::service(&state, name)?, state.whole());
+        reply.mounts.extend(mounts::rows(whole, service));
+        reply.notes.extend(mounts::notes(whole, service));
+        reply.notes.extend(mounts::of_schedule(whole, service));
+    }
+    Ok(reply)
 }
 
 fn shown(state: &State, claim: &Claim, data: &Data) -> pb::Claim {
@@ -139,7 +155,7 @@ fn users<'a>(state: &'a State, node: NodeId, claim: &'a Claim) -> impl Iterator<
     state.tasks_of_node(node).filter(|task| {
         (&task.service_name, task.slot) == (&claim.of.service, claim.of.slot)
             && !task.status.state.is_terminal()
-            && task.spec.mounts().any(|mount| mount.claimed_source() == Some(&claim.source))
+            && task.uses(&claim.source)
     })
 }
 

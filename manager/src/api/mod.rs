@@ -235,6 +235,10 @@ impl control_server::Control for Control {
         answer!(self, data::list, for caller of r)
     }
 
+    async fn list_mounts(&self, r: Request<pb::ListMountsRequest>) -> Answer<pb::ListMountsReply> {
+        answer!(self, data::list_mounts, for caller of r)
+    }
+
     async fn abandon_data(&self, r: Request<pb::AbandonDataRequest>) -> Answer<pb::AbandonDataReply> {
         answer!(self, data::abandon, for caller of r)
     }

@@ -131,7 +131,8 @@ impl snapshots_server::Snapshots for Snapshots {
         let id = request(&asked.request_id, asking.caller, Call::SnapshotsCreateSnapshot, &asked).map_err(refused)?;
         let slots = asking.slots(&asked.service)?;
         let service = asking.state.find_service(slots[0].service.as_str());
-        let warnings = service.and_then(|service| warnings::left_out(&service.spec));
+        let warnings =
+            service.and_then(|service| shoal_diagnosis::mounts::not_in_snapshots(asking.state.whole(), &service.spec));
         let warnings =
             warnings.into_iter().chain(warnings::of_damage(asking.state.whole(), &slots[0].service)).collect();
         let names = slots.iter().map(ToString::to_string).collect();

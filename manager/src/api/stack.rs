@@ -35,6 +35,8 @@ pub(super) async fn deploy(
     let request = request(&asked.request_id, caller, Call::ControlDeployStack, &asked)?;
     let state = caller.read(manager).await?;
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
+    // Below this level, all stacks keep their volumes without a name.
+    let unnamed = asked.unnamed_volumes().filter(|_| state.level >= shoal_common::Level::KNOWS_MOUNTS);
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
@@ -42,13 +44,15 @@ pub(super) async fn deploy(
     let of_policies = shoal_diagnosis::policy::warnings::of_stack(state.whole(), state.rights(), &spec);
     let of_names = shoal_diagnosis::names::of_stack(state.whole(), state.rights(), &name, &spec);
     let of_snapshots = own().flat_map(|spec| shoal_diagnosis::snapshots::warnings::of_service(state.whole(), spec));
+    let discarding = own().filter(|_| unnamed == Some(shoal_common::unnamed::UnnamedVolumes::Discard));
     let warnings = shared
+        .chain(discarding.flat_map(|spec| shoal_diagnosis::mounts::of_discarding(&state, spec)))
         .chain(own().filter_map(DockerSocket::note))
         .chain(of_snapshots)
         .chain(of_policies)
         .chain(of_names)
         .collect();
-    let command = Command::DeployStack { name, spec, prune };
+    let command = Command::DeployStack { name, spec, prune, unnamed };
     if dry_run || !expected.is_empty() {
         let planned = plan(&state, caller, command.clone(), clock::now())?;
         if dry_run {

@@ -74,12 +74,13 @@ fn bytes(rows: &Rows) -> usize {
     let tasks = rows.tasks.iter().map(|r| r.message.len() + ROW_BYTES);
     let containers = rows.containers.iter().map(|r| r.message.len() + ROW_BYTES);
     let volumes = rows.volumes.iter().flat_map(|r| r.volumes.keys()).map(|name| name.as_str().len() + VOLUME_BYTES);
+    let mounts = rows.volumes.iter().flat_map(|r| r.mounts.values()).flatten().map(|mount| mount.bytes());
     let paths = rows.paths.iter().flat_map(|r| r.paths.keys()).map(|path| path_bytes(path));
     let preparations = rows.preparations.iter().map(|r| match &r.status {
         PreparationStatus::UnderWay(message) | PreparationStatus::Failed(message) => message.len() + ROW_BYTES,
         PreparationStatus::Done => ROW_BYTES,
     });
-    tasks.chain(containers).chain(volumes).chain(paths).chain(preparations).sum()
+    tasks.chain(containers).chain(volumes).chain(mounts).chain(paths).chain(preparations).sum()
 }
 
 async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {

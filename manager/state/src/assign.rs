@@ -385,6 +385,7 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         instances: task.instances.clone(),
         resumes: task.resumes,
         directories: task.directories.clone(),
+        data: task.data.clone(),
         lease: task.lease,
         route_ports: task.route_ports.clone(),
     }

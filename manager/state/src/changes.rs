@@ -189,7 +189,8 @@ impl State {
         touched.all |= trust(before) != trust(self);
         let port = |state: &State| state.cluster.as_ref().map(|cluster| cluster.settings.data_path_port);
         touched.all |= port(before) != port(self);
-        touched.all |= (before.level >= Level::HAS_GUESTS) != (self.level >= Level::HAS_GUESTS);
+        touched.all |=
+            [Level::HAS_GUESTS, Level::KNOWS_MOUNTS].iter().any(|it| (before.level >= *it) != (self.level >= *it));
         if before.level != self.level {
             let shown_otherwise = |task: &&Arc<Task>| known(before.level, task) != known(self.level, task);
             touched.nodes.extend(self.tasks.values().filter(shown_otherwise).filter_map(|task| task.node));

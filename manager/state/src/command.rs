@@ -315,6 +315,9 @@ pub enum Command {
         spec: Box<StackSpec>,
         /// Removes what the stack no longer has.
         prune: bool,
+        /// `None`: each service stays as it is, and a new one keeps its volumes without a name.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        unnamed: Option<shoal_common::unnamed::UnnamedVolumes>,
     },
     /// `shoal stack rollback`.
     RollBackStack {

@@ -86,6 +86,8 @@ impl From<FirstState> for State {
                 contact: Default::default(),
                 lease: None,
                 directories: Default::default(),
+                data: Default::default(),
+                mounts: Vec::new(),
                 route_ports: Default::default(),
                 id: old.id,
                 service: old.service,

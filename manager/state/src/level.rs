@@ -36,6 +36,7 @@ impl Command {
             Command::SetRegistry { .. } | Command::RemoveRegistry { .. } | Command::ReportPreparations { .. } => {
                 Level::PULLS_FIRST
             }
+            Command::DeployStack { unnamed: Some(_), .. } => Level::KNOWS_MOUNTS,
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
             Command::ChangeRoutes { .. } => Level::HAS_ROUTES,

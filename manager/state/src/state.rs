@@ -23,6 +23,7 @@ mod task;
 mod upload;
 mod user;
 mod version;
+mod writable;
 
 use serde::{Deserialize, Serialize};
 use std::{

@@ -171,6 +171,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             next_level: of.labels.get("next-level").cloned().unwrap_or_default(),
             key_turn: visible.key_turn(state),
             trust: cluster.trust.clone(),
+            reports_mounts: state.level >= shoal_common::Level::KNOWS_MOUNTS,
             views: cluster.views.clone(),
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),

@@ -59,6 +59,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             labels: n.labels,
             claimed: claimed(n.claimed)?,
             trust: super::trust(n.trust),
+            reports_mounts: n.reports_mounts,
             proxy: n.proxy.map(TryInto::try_into).transpose().inside("proxy")?,
             snapshots: n.snapshots.unwrap_or_default().try_into().inside("snapshots")?,
         })
@@ -91,6 +92,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             labels: n.labels,
             claimed: claimed_entries(n.claimed),
             trust: super::trust_message(n.trust),
+            reports_mounts: n.reports_mounts,
             seat: n.mesh.map_or(0, |own| own.index.into()),
             relay_underlay: n.mesh.map_or(0, |own| own.underlay.get()),
             holds: with_duty(&n.floating, Duty::Hold),

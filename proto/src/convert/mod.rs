@@ -34,6 +34,7 @@ mod tuning;
 mod tunnel;
 mod upload;
 mod volume;
+mod writable;
 
 pub use assignment::{digest, managers};
 pub use endpoints::network_endpoints;

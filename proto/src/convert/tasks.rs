@@ -50,6 +50,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         resumes: t.resumes,
         route_ports: super::route::route_ports(&t.route_ports)?,
         directories: t.directories.into_iter().collect(),
+        data: t.data.unwrap_or_default().try_into().inside("data")?,
         lease: (t.lease_ms != 0).then(|| Duration::from_millis(t.lease_ms)),
     };
     Ok((id("id", t.id, WorkloadId)?, Arc::new(value)))
@@ -85,6 +86,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         resumes: t.resumes,
         route_ports: t.route_ports.iter().map(|(target, own)| ((*target).into(), (*own).into())).collect(),
         directories: t.directories.iter().cloned().collect(),
+        data: (!t.data.is_empty()).then(|| (&t.data).into()),
         lease_ms: t.lease.map_or(0, millis),
     }
 }

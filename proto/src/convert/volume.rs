@@ -8,7 +8,10 @@ use shoal_common::{
 };
 use std::collections::BTreeMap;
 
-use super::field::{map, parsed};
+use super::{
+    field::{map, parsed},
+    writable::{host_mounts, mount_reports},
+};
 
 impl TryFrom<pb::VolumesReport> for Inventory {
     type Error = Invalid;
@@ -32,6 +35,7 @@ impl TryFrom<pb::VolumesReport> for Inventory {
                 .collect(),
             volumes: all.into_iter().map(|(name, (backing, _))| (name, backing)).collect(),
             removed: report.removed.into_iter().map(VolumeInstanceId).collect(),
+            mounts: host_mounts(report.mounts)?,
         })
     }
 }
@@ -43,7 +47,11 @@ impl From<&Inventory> for pb::VolumesReport {
             let copy = inventory.instances.get(name).map(|copy| copy.0);
             pb::VolumeReport { name: name.to_string(), r#type, device, copy }
         });
-        Self { volumes: volumes.collect(), removed: inventory.removed.iter().map(|copy| copy.0).collect() }
+        Self {
+            volumes: volumes.collect(),
+            removed: inventory.removed.iter().map(|copy| copy.0).collect(),
+            mounts: mount_reports(&inventory.mounts),
+        }
     }
 }
 

@@ -42,6 +42,7 @@ pub(super) fn host() -> Assignment {
         managers: managers.into(),
         key_turn: None,
         trust: Default::default(),
+        reports_mounts: false,
         views: Default::default(),
         hostname: String::new(),
         labels: Default::default(),

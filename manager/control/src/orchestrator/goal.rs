@@ -28,12 +28,15 @@ pub(super) struct Goal<'a> {
     pub(super) node: Option<NodeId>,
     /// The slot's data that is being moved.
     pub(super) moved: Option<&'a Data>,
+    pub(super) state: &'a State,
 }
 
 /// Why a task does not meet the goal of its slot.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Cause<'a> {
     DataMoves(&'a Data),
+    /// It has a volume without a name of its own, although its slot has this data for that path.
+    LacksData(&'a Data),
     Drained(&'a Node),
     Unmet(&'a Node, &'a Constraint),
     Outdated,
@@ -47,11 +50,11 @@ impl<'a> Goal<'a> {
         let advances = service.awaits.is_empty() && !is_paused && !is_left;
         let good = state.good_version(service, slot);
         let version = if advances { service.spec_version } else { good };
-        let spec = service.spec_at(version).filter(|spec| spec.keeps_data());
+        let spec = service.spec_at(version).filter(|spec| state.may_have_data(spec));
         let mut data =
             spec.into_iter().flat_map(|spec| state.data_of(SlotName { service: spec.name.clone(), slot }, spec));
         let moved = data.find(|data| data.lease.is_some());
-        Self { version, good, replaces_others: advances, node: moved.and_then(|data| data.lease?.to), moved }
+        Self { version, good, replaces_others: advances, node: moved.and_then(|data| data.lease?.to), moved, state }
     }
 
     /// Why a task that has a node must be replaced. A task is held to the constraints of its own version. Reservations
@@ -66,7 +69,9 @@ impl<'a> Goal<'a> {
             _ if node.availability == Availability::Drain => Some(Cause::Drained(node)),
             _ if is_outdated => Some(Cause::Outdated),
             _ if self.node.is_some_and(|wanted| wanted != node.id) => Some(Cause::Uneven),
-            _ => unmet().map(|constraint| Cause::Unmet(node, constraint)),
+            _ => unmet()
+                .map(|it| Cause::Unmet(node, it))
+                .or_else(|| self.state.data_lacked_by(view.task).map(Cause::LacksData)),
         }
     }
 }
@@ -78,7 +83,7 @@ impl Cause<'_> {
             Self::Outdated if is_newer => "replaced by a newer version of its service".to_owned(),
             Self::Outdated => "replaced by the last good version of its service".to_owned(),
             Self::Uneven => "moved to spread the tasks evenly".to_owned(),
-            Self::DataMoves(_) | Self::Drained(_) | Self::Unmet(..) => self.to_string(),
+            Self::DataMoves(_) | Self::LacksData(_) | Self::Drained(_) | Self::Unmet(..) => self.to_string(),
         }
     }
 }
@@ -87,6 +92,7 @@ impl fmt::Display for Cause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::DataMoves(data) => write!(f, "its {} is being moved", data.storage.described()),
+            Self::LacksData(data) => write!(f, "its slot's data is in {} on {}", data.storage.described(), data.host),
             Self::Drained(node) => write!(f, "{} is drained", node.description.hostname),
             Self::Unmet(node, constraint) => write!(f, "{} does not meet {constraint}", node.description.hostname),
             Self::Outdated => f.write_str("its service has another version"),

@@ -127,8 +127,9 @@ fn occupancy(service: &Service, histories: &[SlotHistory<'_, '_>], board: &Board
     for history in histories {
         let (live, next) =
             (|| history.live().filter_map(|view| view.task.node), prepared.get(&history.slot()).copied());
-        let is_in_place =
-            |next| history.current().is_some_and(|old| Replaced::of(service, old).freed_on(next).is_some());
+        let is_in_place = |next| {
+            history.current().is_some_and(|old| Replaced::of(service, old, board.state).freed_on(next).is_some())
+        };
         occupancy.present.extend(live().chain(next.filter(|next| !is_in_place(*next))));
         occupancy.lasting.extend(next.or(live().last()));
         occupancy.unstarted.extend(history.unstarted(service.spec_version).filter_map(|view| view.task.node));

@@ -22,7 +22,7 @@ use shoal_template::{Budget, Template};
 use super::{
     filter::Refusal,
     sentence::{Tally, clause},
-    sharing, together,
+    sharing, together, unnamed,
 };
 use crate::{board::Board, history::SlotHistory};
 
@@ -40,6 +40,8 @@ pub(crate) struct Data<'v> {
     resting: BTreeMap<Slot, NodeId>,
     /// The volumes that slots on one host would write to together, if there are enough hosts to avoid that.
     apart: Vec<VolumeName>,
+    /// The hosts that have volumes without a name which no slot claims.
+    unnamed: BTreeMap<Slot, BTreeSet<NodeId>>,
 }
 
 impl<'v> Data<'v> {
@@ -52,8 +54,9 @@ impl<'v> Data<'v> {
         let volumes = volumes(service, Slot::Replica(1));
         let is_per_slot = volumes != self::volumes(service, Slot::Replica(2));
         let (homes, free, resting, apart) = Default::default();
-        let mut data = Self { service, state, is_per_slot, homes, free, resting, apart };
-        if !service.spec.keeps_data() {
+        let mut data =
+            Self { service, state, is_per_slot, homes, free, resting, apart, unnamed: unnamed::hosts(service, state) };
+        if !state.may_have_data(&service.spec) {
             return data;
         }
         let histories: Vec<&SlotHistory<'s, 'a>> = histories.collect();
@@ -99,14 +102,18 @@ impl<'v> Data<'v> {
     /// The only hosts on which the next task of the slot may run, or `None` for any host. An error says why it may run
     /// nowhere.
     pub(crate) fn hosts(&self, slot: Slot) -> Result<Option<BTreeSet<NodeId>>, String> {
-        if !self.service.spec.keeps_data() {
-            return Ok(None);
+        if !self.state.may_have_data(&self.service.spec) {
+            return Ok(self.unnamed.get(&slot).cloned());
         }
         if let Some(node) = self.claimed(slot)? {
             return Ok(Some([node].into()));
         }
         let has_abandoned = self.has_abandoned(slot);
         let counts = |node: &NodeId| !has_abandoned || self.takes_tasks(*node);
+        let unnamed = BTreeSet::from_iter(self.unnamed.get(&slot).into_iter().flatten().copied().filter(counts));
+        if !unnamed.is_empty() {
+            return Ok(Some(unnamed));
+        }
         if let Some(home) = self.homes.get(&slot) {
             return Ok(Some([*home].into()));
         }
@@ -214,7 +221,9 @@ impl<'v> Data<'v> {
 
     /// Says why the slot waits, and what the user can do: `waits for host w1, which has volume data and is drained`.
     pub(crate) fn sentence(&self, slot: Slot, refused: &[(&Node, Refusal)], board: &Board<'_>) -> String {
-        let volumes = volumes(self.service, slot);
+        let mut volumes = volumes(self.service, slot);
+        let unnamed = self.state.unnamed_claims(self.name(slot)).filter(|(_, it, _)| it.counts_for(&self.service.spec));
+        volumes.extend(unnamed.filter_map(|(.., data)| data.storage.volume().cloned()));
         let names: Vec<&str> = volumes.iter().map(|volume| volume.as_str()).collect();
         let mounts = self.service.spec.mounts().filter(|mount| mount.kept_source().is_none());
         let directories: Vec<&str> = mounts.filter_map(Mount::claimed_source).collect();
@@ -223,7 +232,7 @@ impl<'v> Data<'v> {
                 .then(|| format!("{} {}", if names.len() == 1 { one } else { several }, names.join(", ")))
         };
         let volumes = listed("volume", "volumes", &names).or_else(|| listed("directory", "directories", &directories));
-        let volumes = volumes.unwrap_or_default();
+        let volumes = volumes.unwrap_or_else(|| "its volume without a name".to_owned());
         let why = |(node, refusal): &(&Node, Refusal)| {
             clause(*refusal, Tally { nodes: 1, most_left: board.left(node, None) }, self.service)
         };
@@ -298,7 +307,7 @@ fn copy_first(is_volume: bool) -> &'static str {
 /// Whether the slot has claimed data that the service mounts.
 pub(crate) fn has_data(service: &Service, slot: Slot, state: &State) -> bool {
     let name = || SlotName { service: service.spec.name.clone(), slot };
-    service.spec.keeps_data() && state.data_of(name(), &service.spec).next().is_some()
+    state.may_have_data(&service.spec) && state.data_of(name(), &service.spec).next().is_some()
 }
 
 /// Whether slots of the service have data on their hosts, or will have once they have run.

@@ -29,6 +29,8 @@ pub(crate) enum Refusal {
     Network(NetworkId),
     /// The index of the first mount whose path the host lacks.
     Path(usize),
+    /// The index of the first mount whose path is on a network file system on other hosts, and not on this one.
+    Unmounted(usize),
     /// The host has not said yet whether it has the paths of the mounts.
     Unchecked,
     Memory,
@@ -108,6 +110,7 @@ pub(crate) fn check_paths(state: &State, node: &Node, spec: &ServiceSpec) -> Res
         match state.host_path(node.id, mount) {
             _ if state.level < Level::KNOWS_DIRECTORIES => {}
             None => return Err(Refusal::Unchecked),
+            Some(_) if state.lacks_network_disk(node.id, spec, mount) => return Err(Refusal::Unmounted(index)),
             Some(path) if !path.exists && !mount.bind.create_source => return Err(Refusal::Path(index)),
             Some(_) => {}
         }

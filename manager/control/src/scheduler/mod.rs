@@ -10,6 +10,7 @@ mod spare;
 pub(crate) mod spread;
 mod together;
 pub mod uneven;
+pub(crate) mod unnamed;
 
 pub(crate) use data::Data;
 pub use sharing::sharing;

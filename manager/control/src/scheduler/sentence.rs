@@ -81,6 +81,12 @@ pub(crate) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> Strin
                 if one { "lacks" } else { "lack" }
             )
         }
+        Refusal::Unmounted(index) => {
+            let path = service.spec.mounts().nth(index).and_then(Mount::checked_path).unwrap_or_default();
+            format!(
+                "{have} not mounted the network file system of {path} (the mount option bind-data=local accepts that)"
+            )
+        }
         Refusal::Unchecked => format!("{have} not checked the paths of its mounts yet"),
         Refusal::Shares => format!("{have} the volume of another replica"),
         Refusal::Memory => format!(

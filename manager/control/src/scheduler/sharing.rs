@@ -80,7 +80,13 @@ fn left_behind(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let present = state.find_service(spec.name.as_str());
     let is_dropped = |claim: &&Claim| !claim.counts_for(spec) && present.is_some_and(|it| claim.counts_for(&it.spec));
     let dropped = state.claims_of_service(&spec.name).filter(is_dropped);
-    let warning = |claim: &Claim| match claim.data.as_ref()?.storage {
+    let warning = |claim: &Claim| match &claim.data.as_ref()?.storage {
+        Storage::Volume(volume) if claim.is_unnamed() => Some(format!(
+            "{} no longer gets what it has written to {}; that stays in volume {volume}, which 'volume prune --all' \
+             would delete after the next update",
+            claim.of,
+            state.claim_target(claim)?
+        )),
         Storage::Volume(_) => Some(format!(
             "{} no longer keeps its data in volume {}; after its next update, 'volume prune --all' would delete it",
             spec.name, claim.source

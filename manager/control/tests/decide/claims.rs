@@ -280,7 +280,10 @@ impl History {
     fn report(&mut self, host: usize) {
         let SimulatedHost { node: Some(node), disk, removed, .. } = &self.hosts[host] else { return };
         let volumes = disk.keys().map(|name| (name.clone(), None)).collect();
-        self.lab.has(*node, Inventory { volumes, instances: disk.clone(), removed: removed.clone() });
+        self.lab.has(
+            *node,
+            Inventory { volumes, instances: disk.clone(), removed: removed.clone(), ..Inventory::default() },
+        );
     }
 
     fn agents(&mut self) -> Result<(), String> {

@@ -21,4 +21,5 @@ mod scheduler;
 mod seeded;
 mod silence;
 mod snapshots;
+mod unnamed;
 mod update;

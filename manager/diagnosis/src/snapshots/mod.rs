@@ -73,7 +73,7 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
     let mut add = |code: Code, host: &str, object: &str, message| {
         found.push(pb::Finding::new(code.as_str(), host, object, message))
     };
-    let services = state.services.values().filter(|it| it.spec.keeps_data() && rights.sees(*it));
+    let services = state.services.values().filter(|it| state.may_have_data(&it.spec) && rights.sees(*it));
     let Some(setup) = &state.snapshots.setup else {
         let finding = |service: &Service| pb::Finding {
             remedy: "run 'shoal snapshot setup' with a repository; see 'shoal help snapshot setup'".to_owned(),

@@ -11,7 +11,11 @@ const MAX_NAMED: usize = 8;
 
 pub fn of_service(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let not_set_up = state.snapshots.writable().is_none().then(|| format!("service {}: {NOT_SET_UP}", spec.name));
-    not_set_up.into_iter().chain(left_out(spec)).filter(|_| spec.snapshots.interval().is_some()).collect()
+    not_set_up
+        .into_iter()
+        .chain(crate::mounts::not_in_snapshots(state, spec))
+        .filter(|_| spec.snapshots.interval().is_some())
+        .collect()
 }
 
 /// What to do about a repository that is damaged or gone.
@@ -29,12 +33,6 @@ pub fn of_move(state: &State, new: &Access) -> Option<String> {
     Some(format!(
         "the earlier snapshots stay at {old}, where Shoal no longer sees them; services without a schedule have none now"
     ))
-}
-
-pub fn left_out(spec: &ServiceSpec) -> Option<String> {
-    let sources = Vec::from_iter(spec.left_out_of_snapshots());
-    let why = "only named volumes on a host's own disk are included";
-    (!sources.is_empty()).then(|| format!("the snapshots of {} leave out {}: {why}", spec.name, sources.join(", ")))
 }
 
 pub fn of_setup(it: &ClusterSnapshot) -> Vec<String> {

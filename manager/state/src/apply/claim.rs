@@ -4,6 +4,7 @@ use shoal_common::{
     Level, Name, NodeId, TaskId, Timestamp,
     data::{SlotName, Storage, VolumeInstanceId},
     service::{Backing, VolumeName},
+    unnamed::TaskPath,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,27 +26,36 @@ impl State {
     pub(super) fn claim(&mut self, task: TaskId, volumes: &BTreeMap<String, VolumeName>) -> bool {
         let Some(unclaimed) = self.tasks.get(&task).filter(|task| !task.has_claimed).cloned() else { return false };
         let (of, Some(node)) = (unclaimed.slot_name(), unclaimed.node) else { return false };
-        let is_local = |(_, volume): &(&String, &VolumeName)| {
-            let backing = self.volumes.get(&node).and_then(|volumes| volumes.get(*volume));
-            backing.is_some_and(|backing| backing.as_ref().is_none_or(Backing::is_of_one_host))
+        // Hosts report only writable mounts, and none before level 7. The others are judged by what their host has.
+        let is_local = |(source, volume): &(&String, &VolumeName)| {
+            let Some(backing) = self.volumes.get(&node).and_then(|volumes| volumes.get(*volume)) else { return false };
+            let reported = unclaimed.mount_of(source).map(|mount| unclaimed.fate(mount).ties());
+            reported.unwrap_or_else(|| backing.as_ref().is_none_or(Backing::is_of_one_host))
         };
         let volumes =
             volumes.iter().filter(is_local).map(|(source, name)| (source.as_str(), Storage::Volume(name.clone())));
-        // A slot of a global service never leaves its host, so it needs no claim on a directory.
-        let directories = self.local_directories(node, unclaimed.spec.mounts()).filter(|_| !of.is_global());
-        let directories =
-            directories.into_iter().flatten().map(|(source, path)| (source, Storage::Directory(path.to_owned())));
+        // A slot of a global service never leaves its host, so it needs a claim on a directory only to wait for its disk.
+        let is_data = |(source, _): &(&str, &str)| match unclaimed.mount_of(source) {
+            Some(mount) => unclaimed.fate(mount).ties() && (!of.is_global() || mount.disk.is_some()),
+            None => !of.is_global(),
+        };
+        let directories = self.local_directories(node, unclaimed.spec.mounts()).into_iter().flatten().filter(is_data);
+        let directories = directories.map(|(source, path)| (source, Storage::Directory(path.to_owned())));
         for (source, storage) in volumes.chain(directories).collect::<Vec<_>>() {
             if self.claim_for(&of, source).and_then(|c| c.data.as_ref()).is_none_or(|d| d.storage != storage) {
                 let instance = storage.volume().and_then(|volume| self.instance_on(node, volume));
                 self.set_claim(
                     &of,
                     source,
-                    Some(Data { storage, instance, node, host: self.hostname(node), lease: None }),
+                    Some(Data { storage, instance, node, host: self.hostname(node), lease: None, disk: None }),
                 );
             }
         }
-        self.change_task(task, |task| task.has_claimed = true)
+        self.change_task(task, |task| task.has_claimed = true);
+        if !unclaimed.mounts.is_empty() {
+            self.follow_mounts(task);
+        }
+        true
     }
 
     pub(super) fn end_move_lease(&mut self, id: u64, until: Timestamp) -> bool {
@@ -113,7 +123,11 @@ impl State {
         let service = self.services.named(of.service.as_str());
         let live = service.and_then(|service| self.tasks.get(self.slots.get(&(service.id, of.slot))?));
         let is_meant = |source: &str, data: Option<&Data>| {
-            volume.is_none_or(|volume| source == volume.as_str() || data.is_some_and(|data| data.storage == *volume))
+            volume.is_none_or(|volume| {
+                source == volume.as_str()
+                    || TaskPath::path_of_source(source) == Some(volume.as_str())
+                    || data.is_some_and(|data| data.storage == *volume)
+            })
         };
         let claimed = self.claims_of_slot(of.clone()).filter(|claim| is_meant(&claim.source, claim.data.as_ref()));
         let mut sources: BTreeSet<String> = claimed.map(|claim| claim.source.clone()).collect();
@@ -121,8 +135,12 @@ impl State {
         let mounts = service.filter(|_| live.is_some()).into_iter().flat_map(|service| service.spec.mounts());
         let mounted = mounts.filter_map(|m| if knows_directories { m.claimed_source() } else { m.kept_source() });
         sources.extend(mounted.filter(|s| is_meant(s, None)).map(str::to_owned));
-        let uses_it = |task: &Task| task.spec.mounts().any(|m| m.claimed_source().is_some_and(|s| sources.contains(s)));
+        let uses_it = |task: &Task| sources.iter().any(|source| task.uses(source));
+        // Such a task may wait on its host for the very disk that the user gives up.
+        let waits = live.filter(|task| !task.has_run() && sources.iter().any(|it| task.data.disks.contains_key(it)));
+        let waits = waits.map(|task| task.id);
         let user = live.filter(|task| !knows_directories || (uses_it(task) && self.silent_node(task).is_none()));
+        let user = user.filter(|_| waits.is_none());
         if let Some(node) = user.and_then(|task| task.node) {
             return Err(Rejection::DataInUse { slot: of.to_string(), host: self.node_name(node) });
         }
@@ -132,6 +150,9 @@ impl State {
         for task in tasks.map(|task| task.id).collect::<Vec<_>>() {
             self.change_task(task, |task| task.has_claimed = true);
             self.give_up_task(entry, task);
+        }
+        if let Some(task) = waits {
+            self.shut_down(entry, task, "its data was abandoned");
         }
         if sources.is_empty() {
             return Err(not_found("data of", volume.map_or_else(|| of.to_string(), |v| format!("{of} in volume {v}"))));
@@ -170,11 +191,11 @@ impl State {
         }
     }
 
-    fn claim_for(&self, of: &SlotName, source: &str) -> Option<&Claim> {
+    pub(super) fn claim_for(&self, of: &SlotName, source: &str) -> Option<&Claim> {
         self.claims_of_slot(of.clone()).find(|claim| claim.source == source)
     }
 
-    fn set_claim(&mut self, of: &SlotName, source: &str, data: Option<Data>) {
+    pub(super) fn set_claim(&mut self, of: &SlotName, source: &str, data: Option<Data>) {
         let id = self.claim_for(of, source).map(|claim| claim.id).unwrap_or_else(|| self.next_id());
         self.claims.insert(id, Claim { id, of: of.clone(), source: source.to_owned(), data });
     }

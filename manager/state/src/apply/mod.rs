@@ -32,6 +32,7 @@ mod upload;
 mod user;
 mod version;
 mod volume;
+mod writable;
 
 use shoal_common::{Level, LogIndex};
 use std::sync::Arc;
@@ -135,7 +136,9 @@ impl State {
             Command::CreateAddress { address, spec } => self.create_address(entry, *address, spec),
             Command::PlaceAddress { address, hosts } => self.place_address(*address, hosts),
             Command::RemoveAddress { address } => self.remove_address(*address),
-            Command::CreateService { spec } => self.create_service(entry, spec),
+            Command::CreateService { spec } => {
+                self.create_service(entry, spec).inspect(|it| self.discard_unnamed_of(it))
+            }
             Command::UpdateService { service, version, spec, rollback } => {
                 self.update_service(entry, *service, *version, spec, *rollback)
             }
@@ -177,7 +180,11 @@ impl State {
             Command::ReportPaths { reports } => self.note_paths(reports),
             Command::AnnounceRestart { node } => self.announce_restart(entry, *node),
             Command::ConfirmSilence { node, since, lasted } => self.confirm_silence(*node, *since, *lasted),
-            Command::DeployStack { name, spec, prune } => self.deploy_stack(entry, name, spec, *prune),
+            Command::DeployStack { name, spec, prune, unnamed } => {
+                let mut reply = self.deploy_stack(entry, name, spec, *prune)?;
+                unnamed.inspect(|decision| self.decide_unnamed_of(spec, *decision, &mut reply));
+                Ok(reply)
+            }
             Command::RollBackStack { name } => self.roll_back_stack(entry, name),
             Command::RemoveStack { name } => self.remove_stack(entry, name),
             Command::TakeGuest { node, spec } => self.take_guest(entry, *node, spec),

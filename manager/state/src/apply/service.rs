@@ -45,6 +45,8 @@ impl State {
             last_run: None,
             former: BTreeMap::new(),
             completed: None,
+            discards_unnamed: false,
+            on_network: Default::default(),
             owner: None,
         };
         self.settle_service(&mut service, &BTreeSet::new())?;

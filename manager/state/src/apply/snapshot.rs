@@ -142,7 +142,7 @@ impl State {
         let fits =
             !claimed.is_empty() && self.nodes.contains_key(&node) && self.check_restore_target(slot, node).is_ok();
         let Some(service) = self.services.named(slot.service.as_str()).filter(|_| is_free && fits) else { return };
-        let labels = self.snapshot_data(slot).map(|(volume, _, mount)| (volume.clone(), mount.volume.labels.clone()));
+        let labels = self.snapshot_data(slot).map(|(volume, _, claim)| (volume.clone(), self.claim_labels(claim)));
         let work = Work::Fetch {
             snapshot,
             images: service.spec.images().cloned().collect(),
@@ -193,11 +193,7 @@ impl State {
         let old_host = self.snapshot_data(slot).next().map(|(_, data, _)| data.host.clone()).unwrap_or_default();
         for claim in Vec::from_iter(self.claims_of_instances(&order.claimed).cloned()) {
             let service = self.services.named(claim.of.service.as_str());
-            let has_it = |task: &&Task| {
-                task.slot == claim.of.slot
-                    && task.node.is_some()
-                    && task.spec.mounts().any(|mount| mount.claimed_source() == Some(&claim.source))
-            };
+            let has_it = |task: &&Task| task.slot == claim.of.slot && task.node.is_some() && task.uses(&claim.source);
             let tasks = service.into_iter().flat_map(|service| self.tasks_of_service(service.id)).filter(has_it);
             for (task, is_silent) in Vec::from_iter(tasks.map(|task| (task.id, self.silent_node(task).is_some()))) {
                 self.shut_down(entry, task, &format!("its data was replaced by snapshot {}", snapshot.id));

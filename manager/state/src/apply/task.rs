@@ -4,7 +4,7 @@ use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, TaskId,
     data::{SlotName, VolumeInstances},
     node::Liveness,
-    service::{Mode, NetworkAttachment, ServiceSpec, UpdateOrder},
+    service::{Mode, NetworkAttachment, ServiceSpec},
     task::{Actor, DesiredState, Slot, TaskState, TaskStatus},
 };
 use std::sync::Arc;
@@ -136,10 +136,10 @@ impl State {
     /// and which has no shared storage to itself.
     fn may_overlap(&self, id: TaskId) -> bool {
         let Some(task) = self.tasks.get(&id).filter(|_| self.level >= Level::KNOWS_SILENCE) else { return true };
-        let order = self.services.get(&task.service).map(|service| service.policy().order);
+        let starts_first = self.services.get(&task.service).is_some_and(|it| self.starts_first(it, task.slot));
         // A frozen task would run again if its host returned, so it has to be given up first.
         let is_harmless = task.lease.is_none() && !self.may_still_write(task);
-        order == Some(UpdateOrder::StartFirst) || (self.silent_node(task).is_some() && is_harmless)
+        starts_first || (self.silent_node(task).is_some() && is_harmless)
     }
 
     /// Returns `None` if the service no longer has this version, or if the node takes no new task.
@@ -205,6 +205,8 @@ impl State {
             contact: Contact::Known,
             lease: None,
             directories: Default::default(),
+            data: Default::default(),
+            mounts: Vec::new(),
         }
     }
 
@@ -256,6 +258,7 @@ impl State {
         match taken {
             Ok((ports, given)) => {
                 (task.ports, task.given, task.instances) = (ports, given, instances);
+                task.data = self.slot_data(task, node);
                 (task.lease, task.directories) = (self.lease_for(task, node), self.claimed_directories(task));
                 task.node = Some(node);
                 task.status.state = TaskState::Assigned;

@@ -17,7 +17,7 @@ use crate::{
 impl State {
     /// Ignores nodes that have left or were removed.
     pub(super) fn note_volumes(&mut self, reports: &[VolumesReport]) {
-        for VolumesReport { node, volumes, instances, removed } in reports {
+        for VolumesReport { node, volumes, instances, removed, mounts } in reports {
             if self.nodes.get(node).is_none_or(|node| node.left) {
                 continue;
             }
@@ -34,6 +34,7 @@ impl State {
                 false => self.instances.insert(*node, Arc::new(instances.clone())),
             };
             self.follow_instances(*node, &before.unwrap_or_default(), instances);
+            self.note_mounts(*node, mounts);
         }
     }
 

@@ -10,6 +10,7 @@ use shoal_common::{
     preparation::PreparationStatus,
     service::HostVolumes,
     task::TaskState,
+    writable::HostMounts,
 };
 use std::collections::BTreeSet;
 
@@ -53,11 +54,18 @@ pub struct VolumesReport {
     /// The claimed volume instances that a user has removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<VolumeInstanceId>,
+    /// The writable mounts of those tasks for which the state has others, or none.
+    #[serde(default, skip_serializing_if = "HostMounts::is_empty")]
+    pub mounts: HostMounts,
 }
 
 impl VolumesReport {
     pub(crate) fn level(&self) -> Level {
-        if self.instances.is_empty() && self.removed.is_empty() { Level::HAS_GUESTS } else { Level::KEEPS_DATA }
+        match self.instances.is_empty() && self.removed.is_empty() {
+            _ if !self.mounts.is_empty() => Level::KNOWS_MOUNTS,
+            true => Level::HAS_GUESTS,
+            false => Level::KEEPS_DATA,
+        }
     }
 }
 

@@ -7,7 +7,9 @@ use shoal_common::{
     Level, Name, NodeId, Timestamp,
     data::{Claimed, Inventory, SlotName, Storage, VolumeInstanceId, VolumeInstances},
     directory::DataKind,
+    name::Labels,
     service::{Mount, ServiceSpec, VolumeName},
+    unnamed::TaskPath,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +25,7 @@ pub struct Claim {
     pub id: u64,
     pub of: SlotName,
     /// The volume or the directory as the spec names it, which may be a template. The claim applies while the spec has this mount.
+    /// For a volume without a name, it is the [`TaskPath::source`].
     pub source: String,
     /// `None` if the data was abandoned. In that case the slot waits for no volume of this name until it has run again.
     pub data: Option<Data>,
@@ -42,6 +45,9 @@ pub struct Data {
     pub host: String,
     #[serde(rename = "hold")]
     pub lease: Option<MoveLease>,
+    /// For a directory: where its host has mounted the file system that it is on, unless that is the root file system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<String>,
 }
 
 /// Keeps a slot stopped while a client copies its data. The leader ends it at `until`, in case the client is gone.
@@ -81,16 +87,28 @@ impl Row for Claim {
 }
 
 impl Claim {
+    /// Whether the claim is on a volume that had no name.
+    pub fn is_unnamed(&self) -> bool {
+        TaskPath::path_of_source(&self.source).is_some()
+    }
+
     /// Whether the claim applies to the tasks of this spec.
     pub fn counts_for(&self, spec: &ServiceSpec) -> bool {
-        spec.mounts().any(|mount| mount.claimed_source() == Some(&self.source))
+        match TaskPath::of_source(&self.source) {
+            Some(at) => spec.container_of(&at).is_some_and(|container| at.is_kept_in(container)),
+            None => spec.mounts().any(|mount| mount.claimed_source() == Some(&self.source)),
+        }
     }
 }
 
 impl State {
     /// What the log needs to know of a host's report. `None` if nothing in it is new.
     pub fn volumes_report(&self, node: NodeId, inventory: Inventory) -> Option<VolumesReport> {
-        let Inventory { volumes, mut instances, mut removed } = inventory;
+        let Inventory { volumes, mut instances, mut removed, mut mounts } = inventory;
+        mounts.retain(|task, mounts| {
+            let task = self.tasks.get(task).filter(|task| task.node == Some(node) && !task.status.state.is_terminal());
+            self.level >= Level::KNOWS_MOUNTS && task.is_some_and(|task| task.mounts != *mounts)
+        });
         if self.level < Level::KEEPS_DATA {
             // This level cannot log instance ids. Dropping them is safe, because the host repeats its report periodically.
             instances.clear();
@@ -98,8 +116,15 @@ impl State {
         removed.retain(|instance| self.ended_by_removal(node, *instance).next().is_some());
         let is_known = self.volumes.get(&node).map_or(volumes.is_empty(), |known| **known == volumes)
             && self.instances.get(&node).map_or(instances.is_empty(), |known| **known == instances)
-            && removed.is_empty();
-        (!is_known && self.level >= Level::HAS_GUESTS).then_some(VolumesReport { node, volumes, instances, removed })
+            && removed.is_empty()
+            && mounts.is_empty();
+        (!is_known && self.level >= Level::HAS_GUESTS).then_some(VolumesReport {
+            node,
+            volumes,
+            instances,
+            removed,
+            mounts,
+        })
     }
 
     pub fn claims_of_service(&self, service: &Name) -> impl Iterator<Item = &Claim> + use<'_> {
@@ -122,9 +147,9 @@ impl State {
 
     /// The claims of the task's slot on data that the task mounts.
     pub(crate) fn claims_of_task<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = (&'a Claim, &'a Data)> {
-        let is_mounted = |claim: &&Claim| task.spec.mounts().any(|it| it.claimed_source() == Some(&claim.source));
-        let claims = task.spec.mounts().next().map(|_| self.claims_of_slot(task.slot_name())).into_iter().flatten();
-        claims.filter(is_mounted).filter_map(|claim| Some((claim, claim.data.as_ref()?)))
+        let has_mounts = task.spec.mounts().next().is_some() || !task.data.unnamed.is_empty();
+        let claims = has_mounts.then(|| self.claims_of_slot(task.slot_name())).into_iter().flatten();
+        claims.filter(|claim| task.uses(&claim.source)).filter_map(|claim| Some((claim, claim.data.as_ref()?)))
     }
 
     /// The sources of the directories that the task must find on its host.
@@ -143,8 +168,25 @@ impl State {
 
     /// The path at which the tasks of the claim's service have its data.
     pub fn claim_target<'a>(&'a self, claim: &'a Claim) -> Option<&'a str> {
+        if let Some(path) = TaskPath::path_of_source(&claim.source) {
+            return Some(path);
+        }
         let mut mounts = self.services.named(claim.of.service.as_str())?.spec.mounts();
         mounts.find(|mount| mount.claimed_source() == Some(&claim.source)).map(|mount| mount.target.as_str())
+    }
+
+    /// The labels that a new volume for this claim gets.
+    pub fn claim_labels(&self, claim: &Claim) -> Labels {
+        let Some(spec) = self.services.named(claim.of.service.as_str()).map(|it| &it.spec) else {
+            return Labels::new();
+        };
+        match TaskPath::of_source(&claim.source) {
+            Some(at) => at.labels(&spec.container.labels),
+            None => {
+                let mount = spec.mounts().find(|mount| mount.claimed_source() == Some(&claim.source));
+                mount.map(|mount| mount.volume.labels.clone()).unwrap_or_default()
+            }
+        }
     }
 
     /// Whether the data's node still reports it.
@@ -199,7 +241,7 @@ impl State {
     /// The volume instances that a task gets in this slot on this node. `None` if it must not start there.
     pub(crate) fn instances_for(&self, slot: SlotName, spec: &ServiceSpec, node: NodeId) -> Option<VolumeInstances> {
         let mut instances = VolumeInstances::new();
-        if spec.keeps_data() {
+        if self.may_have_data(spec) {
             for data in self.data_of(slot, spec) {
                 if data.node != node || data.lease.is_some() || !self.is_present(data) {
                     return None;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
@@ -68,6 +68,12 @@ pub struct Service {
     /// `None` before level 6, and for a service of root's that is in no stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// Whether volumes without a name end with each task, although the service belongs to a stack.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discards_unnamed: bool,
+    /// The directories that its tasks have found on a network file system, by their sources in the spec.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub on_network: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -76,7 +76,7 @@ impl State {
 
     /// The task whose end the slot's next task has to wait for. It may belong to a removed service of the same name.
     pub fn predecessor(&self, service: &Service, slot: Slot) -> Option<&Task> {
-        if self.stopping.is_empty() || service.policy().order == UpdateOrder::StartFirst {
+        if self.stopping.is_empty() || self.starts_first(service, slot) {
             return None;
         }
         let name = SlotName { service: service.spec.name.clone(), slot };

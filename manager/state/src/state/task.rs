@@ -11,6 +11,8 @@ use shoal_common::{
         generic::{Given, Need},
     },
     task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
+    unnamed::TaskPath,
+    writable::{SlotData, WritableMount},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -78,6 +80,11 @@ pub struct Task {
     /// See [`shoal_common::assignment::TaskAssignment::route_ports`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub route_ports: BTreeMap<u16, u16>,
+    #[serde(default, skip_serializing_if = "SlotData::is_empty")]
+    pub data: SlotData,
+    /// The writable mounts that its host has made. Empty before the task has started, and before level 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<WritableMount>,
 }
 
 impl Task {
@@ -154,6 +161,11 @@ impl TaskSpec {
     /// The task's container and its sidecars.
     pub fn containers(&self) -> impl Iterator<Item = &ContainerSpec> {
         [&*self.container].into_iter().chain(self.sidecars.iter().map(|sidecar| &sidecar.container))
+    }
+
+    /// The container that has this path.
+    pub fn container_of(&self, at: &TaskPath) -> Option<&ContainerSpec> {
+        Sidecar::container_of(&self.container, &self.sidecars, at)
     }
 
     /// The mounts of the task's container and of its sidecars.

@@ -37,7 +37,7 @@ pub(crate) fn deploy(stack: &str, mut spec: ServiceSpec) -> Command {
     let networks = std::mem::take(&mut spec.networks).into_iter().map(|n| (StackNetwork::Existing(n.network), vec![]));
     let services = vec![StackService { networks: networks.collect(), spec, after: vec![] }];
     let spec = Box::new(StackSpec { services, ..StackSpec::default() });
-    Command::DeployStack { name: stack.parse().unwrap(), spec, prune: false }
+    Command::DeployStack { name: stack.parse().unwrap(), spec, prune: false, unnamed: None }
 }
 
 fn secret(name: &str, content: &str) -> Command {

@@ -42,7 +42,7 @@ fn on_own(spec: ServiceSpec) -> StackService {
 }
 
 fn deploy(w: &mut World, spec: StackSpec, prune: bool) -> Outcome {
-    w.apply(Command::DeployStack { name: name("shop"), spec: Box::new(spec), prune })
+    w.apply(Command::DeployStack { name: name("shop"), spec: Box::new(spec), prune, unnamed: None })
 }
 
 #[test]
@@ -57,7 +57,8 @@ fn a_stack_takes_over_nothing_that_it_has_not_created() {
         ("network shop_default", StackSpec { networks, ..none() }),
         ("service shop_db", StackSpec { services, ..none() }),
     ] {
-        let refused = w.apply(Command::DeployStack { name: name("blog"), spec: Box::new(spec), prune: false });
+        let refused =
+            w.apply(Command::DeployStack { name: name("blog"), spec: Box::new(spec), prune: false, unnamed: None });
         let refused = refused.unwrap_err().to_string();
         assert!(
             refused.starts_with(&format!("{what} belongs to stack shop, so stack blog cannot have it")),
@@ -177,7 +178,7 @@ fn a_network_keeps_its_policy_until_the_stack_names_another() {
         ..StackSpec::default()
     };
     let spec = Box::new(of(false, Some(PolicyMode::Enforce)));
-    w.state.level = Command::DeployStack { name: name("shop"), spec, prune: false }.level();
+    w.state.level = Command::DeployStack { name: name("shop"), spec, prune: false, unnamed: None }.level();
     assert_eq!(w.state.level, shoal_common::Level::HAS_POLICIES);
     for (spec, did, mode) in [
         (of(false, Some(PolicyMode::Enforce)), Did::Created, PolicyMode::Enforce),

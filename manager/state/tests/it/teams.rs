@@ -28,8 +28,13 @@ impl World {
 
     fn has_volumes(&mut self, names: &[&str]) {
         let volumes = names.iter().map(|name| (name.parse().unwrap(), None)).collect();
-        let report =
-            VolumesReport { node: NodeId(1), volumes, instances: Default::default(), removed: Default::default() };
+        let report = VolumesReport {
+            node: NodeId(1),
+            volumes,
+            instances: Default::default(),
+            removed: Default::default(),
+            mounts: Default::default(),
+        };
         self.apply(Command::ReportContainers { reports: vec![], volumes: vec![report] }).unwrap();
     }
 

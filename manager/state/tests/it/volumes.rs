@@ -18,6 +18,7 @@ fn report(node: u64, names: &[&str]) -> Command {
             volumes,
             instances: Default::default(),
             removed: Default::default(),
+            mounts: Default::default(),
         }],
     }
 }

@@ -6,7 +6,6 @@ use shoal_common::{
     Level, LogIndex, NodeId,
     node::Liveness,
     preparation::PreparationStatus,
-    service::UpdateOrder,
     task::{Slot, TaskState},
 };
 use shoal_state::{Node, Task, TaskChange};
@@ -20,7 +19,7 @@ use crate::{
         restart::{self, Replace},
         silence,
     },
-    scheduler::Wish,
+    scheduler::{Wish, unnamed::starts_first},
 };
 
 /// A host that returns reports its ended tasks before its first heartbeat. Their slots wait this long for the heartbeat,
@@ -126,7 +125,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             .tasks()
             .iter()
             .find(|view| ends_soon(view) || (view.silent && self.awaits_end(view.task).is_none()));
-        let may_overlap = self.service.policy().order == UpdateOrder::StartFirst && self.service.spec.job.is_none();
+        let may_overlap =
+            starts_first(self.service, history.slot(), last.task.node, self.state) && self.service.spec.job.is_none();
         if let Some(stopping) = stopping.filter(|_| !may_overlap) {
             self.draft.explain(stopping.task.id, false, || "the next task starts when this one has ended".to_owned());
             return Some(Standing::Moving);

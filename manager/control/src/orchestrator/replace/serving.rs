@@ -51,7 +51,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     }
 
     fn replaced(&self, old: TaskView<'a>, goal: &Goal<'r>) -> Replaced<'a> {
-        let replaced = Replaced::of(self.service, old);
+        let replaced = Replaced::of(self.service, old, self.state);
         Replaced { ends_first: replaced.ends_first || goal.moved.is_some(), ..replaced }
     }
 

@@ -227,7 +227,8 @@ impl Teams {
         let volumes = volumes.map(|(name, backing)| (name.parse().unwrap(), backing)).into();
         let instances = ["bank_data", "shop_data", LEDGER].into_iter().zip(1..);
         let instances = instances.map(|(name, id)| (name.parse().unwrap(), VolumeInstanceId(id))).collect();
-        let report = VolumesReport { node, volumes, instances, removed: Default::default() };
+        let report =
+            VolumesReport { node, volumes, instances, removed: Default::default(), mounts: Default::default() };
         stage.propose(Command::ReportContainers { reports: vec![], volumes: vec![report] }).await;
         let mut written = BTreeMap::new();
         for service in self.state().await.services.values() {

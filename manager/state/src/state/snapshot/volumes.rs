@@ -4,9 +4,10 @@ use shoal_common::{
     NodeId,
     data::{SlotName, VolumeInstanceId, VolumeInstances},
     node::Liveness,
-    service::{Mount, VolumeName},
+    service::VolumeName,
     snapshot::{SnapshotAssignment, replaced_name},
     task::Slot,
+    writable::{Behind, Fate},
 };
 use std::collections::BTreeSet;
 
@@ -17,15 +18,19 @@ use crate::{
 };
 
 impl State {
-    /// The claimed volumes that a snapshot of the slot has, each with its mount.
-    pub fn snapshot_data(&self, slot: &SlotName) -> impl Iterator<Item = (&VolumeName, &Data, &Mount)> + use<'_> {
+    /// The claimed volumes that a snapshot of the slot has, each with its claim.
+    pub fn snapshot_data(&self, slot: &SlotName) -> impl Iterator<Item = (&VolumeName, &Data, &Claim)> + use<'_> {
         let service = self.services.named(slot.service.as_str());
         self.claims_of_slot(slot.clone()).filter_map(move |claim| {
-            let mount = service?.spec.mounts().find(|mount| mount.snapshot_source() == Some(&claim.source))?;
+            let spec = &service.filter(|service| claim.counts_for(&service.spec))?.spec;
             let data = claim.data.as_ref().filter(|data| data.instance.is_some())?;
             let volume = data.storage.volume()?;
             let backing = self.volumes.get(&data.node).and_then(|volumes| volumes.get(volume)?.as_ref());
-            backing.is_none().then_some((volume, data, mount))
+            let asked = spec.mounts().filter(|mount| mount.claimed_source() == Some(&claim.source));
+            let asked = asked.min_by_key(|mount| mount.volume.backing.is_some());
+            // The host may be gone, and its report with it.
+            let behind = Behind::of_volume(backing.or(asked.and_then(|mount| mount.volume.backing.as_ref())))?;
+            (behind.fate(asked, true) == Fate::InSnapshots).then_some((volume, data, claim))
         })
     }
 

@@ -1,0 +1,32 @@
+//! Finds volumes without a name that no slot claims. Hosts keep them below the level at which slots can, and a user may
+//! import one. Their names tell whose they are.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_common::{NodeId, service::VolumeName, task::Slot, unnamed::replica_of};
+use shoal_state::{Service, State};
+
+/// For each replica, the hosts that have such a volume of it.
+pub(super) fn hosts(service: &Service, state: &State) -> BTreeMap<Slot, BTreeSet<NodeId>> {
+    let mut hosts: BTreeMap<Slot, BTreeSet<NodeId>> = BTreeMap::new();
+    for node in state.volumes.keys().filter(|_| service.keeps_unnamed()) {
+        for slot in slots_on(*node, service, state) {
+            hosts.entry(slot).or_default().insert(*node);
+        }
+    }
+    hosts
+}
+
+/// Whether the slot's next task may start while its task on this node runs.
+pub(crate) fn starts_first(service: &Service, slot: Slot, node: Option<NodeId>, state: &State) -> bool {
+    let has_one = |node| service.keeps_unnamed() && slots_on(node, service, state).any(|it| it == slot);
+    state.starts_first(service, slot) && !node.is_some_and(has_one)
+}
+
+fn slots_on<'a>(node: NodeId, service: &'a Service, state: &'a State) -> impl Iterator<Item = Slot> {
+    let name = &service.spec.name;
+    let is_claimed =
+        move |volume: &VolumeName| state.claims_on(node).any(|(_, data)| data.storage.volume() == Some(volume));
+    let volumes = state.volumes.get(&node).into_iter().flat_map(|volumes| volumes.keys());
+    volumes.filter_map(move |volume| replica_of(volume, name).filter(|_| !is_claimed(volume)))
+}

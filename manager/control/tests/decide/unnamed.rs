@@ -1,0 +1,220 @@
+//! What follows from the mounts that hosts report: volumes without a name, and disks.
+
+use shoal_common::{
+    Level, NodeId, ServiceId, TaskId,
+    data::{Inventory, VolumeInstanceId},
+    directory::DataKind,
+    label,
+    node::{Availability, Liveness},
+    service::{Backing, ServiceSpec, UpdateOrder, VolumeName},
+    task::{DesiredState, TaskState},
+    unnamed::{TaskPath, UnnamedVolumes},
+    writable::{Behind, Disk, WritableMount},
+};
+use shoal_state::{Command, DataChange, StackService, StackSpec, Task};
+
+use crate::{
+    data::{bind, mount},
+    lab::{Lab, spec},
+};
+
+fn deploy(lab: &mut Lab, unnamed: Option<UnnamedVolumes>, change: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
+    let mut spec = spec("shop_db", 1);
+    spec.container.labels.insert(label::STACK.to_owned(), "shop".to_owned());
+    change(&mut spec);
+    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+    let spec = Box::new(StackSpec { services, ..StackSpec::default() });
+    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed }).unwrap();
+    lab.state.services.named("shop_db").unwrap().id
+}
+
+fn release(lab: &mut Lab, order: UpdateOrder) {
+    deploy(lab, None, |spec| (spec.container.image, spec.update.order) = ("new".to_owned(), order));
+}
+
+fn at() -> TaskPath {
+    "/data".parse().unwrap()
+}
+
+/// The task's host reports this mount at `/data`, and has its volume.
+fn reports(lab: &mut Lab, task: TaskId, mount: WritableMount, backing: Option<Backing>) {
+    let node = lab.state.tasks[&task].node.unwrap();
+    let volumes = mount.volume.iter().map(|name| (name.clone(), backing.clone())).collect();
+    let instances = mount.volume.iter().map(|name| (name.clone(), VolumeInstanceId(node.0))).collect();
+    lab.has(node, Inventory { volumes, instances, mounts: [(task, vec![mount])].into(), ..Inventory::default() });
+}
+
+fn made(behind: Behind) -> WritableMount {
+    WritableMount { at: at(), behind, volume: None, source: None, disk: None }
+}
+
+fn writes(lab: &mut Lab, task: TaskId) -> VolumeName {
+    let volume = at().volume(&lab.state.tasks[&task].slot_name());
+    reports(lab, task, WritableMount { volume: Some(volume.clone()), ..made(Behind::Unnamed) }, None);
+    volume
+}
+
+fn only(lab: &Lab, service: ServiceId) -> Task {
+    lab.in_slot(service, 1).clone()
+}
+
+#[test]
+fn a_written_volume_ties_its_slot_and_an_unchanged_one_does_not() {
+    let mut lab = Lab::new(3);
+    let db = deploy(&mut lab, Some(UnnamedVolumes::Keep), |_| {});
+    lab.settle();
+    let first = only(&lab, db);
+    reports(&mut lab, first.id, made(Behind::Unnamed), None);
+    lab.availability(first.node.unwrap().0, Availability::Drain);
+    lab.settle_in_time();
+    let second = only(&lab, db);
+    assert!(second.is_serving() && second.node != first.node);
+
+    let volume = writes(&mut lab, second.id);
+    assert_eq!(
+        Vec::from_iter(lab.state.snapshot_volumes(&second.slot_name()).into_keys()),
+        std::slice::from_ref(&volume)
+    );
+    lab.liveness(second.node.unwrap().0, Liveness::Down);
+    lab.settle_in_time();
+    assert!(lab.reasons(db).concat().contains(&format!("which has volume {volume}")), "{:?}", lab.reasons(db));
+    lab.ready();
+    release(&mut lab, UpdateOrder::StopFirst);
+    lab.settle_in_time();
+    let third = only(&lab, db);
+    assert_eq!((third.node, third.data.unnamed), (second.node, [(at(), volume)].into()));
+}
+
+#[test]
+fn what_a_task_writes_as_it_ends_decides_where_the_next_one_runs() {
+    let mut lab = Lab::new(3);
+    let db = deploy(&mut lab, None, |_| {});
+    lab.settle();
+    let old = only(&lab, db);
+    lab.availability(old.node.unwrap().0, Availability::Drain);
+    lab.lead_on();
+    assert_eq!(lab.state.tasks[&old.id].desired, DesiredState::Shutdown);
+    writes(&mut lab, old.id);
+    lab.settle_in_time();
+    assert_eq!(only(&lab, db).status.state, TaskState::Pending);
+}
+
+#[test]
+fn two_tasks_never_share_a_written_volume_at_any_level() {
+    for level in [Level::KNOWN, Level::HAS_SNAPSHOTS] {
+        let mut lab = Lab::new(3);
+        (1..=3).for_each(|node| lab.describe(node, |it| it.level = level));
+        lab.state.level = level;
+        let db = deploy(&mut lab, None, |_| {});
+        lab.settle();
+        let old = only(&lab, db);
+        writes(&mut lab, old.id);
+        // The host is the worst choice for a task without data.
+        lab.create("busy", 3, |spec| {
+            spec.placement.constraints = vec![format!("node.id=={}", old.node.unwrap()).parse().unwrap()]
+        });
+        lab.settle();
+        release(&mut lab, UpdateOrder::StartFirst);
+        lab.lead_on();
+        assert!(lab.live(db).is_empty(), "level {level}: {:?}", lab.live(db));
+        lab.settle_in_time();
+        assert_eq!(only(&lab, db).node, old.node, "level {level}");
+    }
+}
+
+#[test]
+fn a_successor_makes_way_for_what_its_predecessor_has_written_meanwhile() {
+    let mut lab = Lab::new(3);
+    let db = deploy(&mut lab, None, |_| {});
+    lab.settle();
+    let old = only(&lab, db);
+    release(&mut lab, UpdateOrder::StartFirst);
+    lab.lead_on();
+    lab.agents();
+    let next = lab.live(db).into_iter().find(|task| task.id != old.id).unwrap().id;
+    reports(&mut lab, next, made(Behind::Unnamed), None);
+    let volume = writes(&mut lab, old.id);
+    lab.settle_in_time();
+    let last = only(&lab, db);
+    assert!(last.id > next && last.is_serving() && last.spec.container.image == "new");
+    assert_eq!((last.node, last.data.unnamed), (old.node, [(at(), volume)].into()));
+}
+
+#[test]
+fn a_deploy_decides_without_a_new_task_and_a_service_by_itself_discards() {
+    let mut lab = Lab::new(2);
+    let db = deploy(&mut lab, None, |_| {});
+    lab.settle();
+    let task = only(&lab, db).id;
+    writes(&mut lab, task);
+    for (decision, keeps) in [(Some(UnnamedVolumes::Discard), false), (None, false), (Some(UnnamedVolumes::Keep), true)]
+    {
+        deploy(&mut lab, decision, |_| {});
+        lab.settle();
+        let now = only(&lab, db);
+        assert_eq!((now.id, now.data.discards_unnamed, lab.state.claims.len()), (task, !keeps, usize::from(keeps)));
+    }
+    let own =
+        lab.create("own", 1, |spec| drop(spec.container.labels.insert(label::STACK.to_owned(), "own".to_owned())));
+    lab.settle();
+    let task = only(&lab, own).id;
+    writes(&mut lab, task);
+    assert_eq!(lab.state.claims_of_service(&"own".parse().unwrap()).count(), 0);
+}
+
+#[test]
+fn a_task_gets_the_disk_of_its_directory_and_its_user_can_give_that_up() {
+    let mut lab = Lab::new(1);
+    let db = lab.create("db", 1, |spec| spec.container.mounts = vec![bind("/srv/db", None)]);
+    lab.has_path(1, "/srv/db", Some(DataKind::Local));
+    lab.settle();
+    let first = only(&lab, db).id;
+    reports(&mut lab, first, WritableMount { disk: Some("/srv".to_owned()), ..made(Behind::Directory) }, None);
+    lab.report(first, TaskState::Failed);
+    lab.pass(std::time::Duration::from_secs(60));
+    lab.lead_on();
+    let waiting = only(&lab, db);
+    assert_eq!(waiting.data.disks, [("/srv/db".to_owned(), Disk::MountedAt("/srv".to_owned()))].into());
+    lab.propose(Command::ChangeData { change: DataChange::Abandon { slot: waiting.slot_name(), volume: None } })
+        .unwrap();
+    lab.settle_in_time();
+    assert!(only(&lab, db).id > waiting.id && only(&lab, db).data.disks.is_empty());
+}
+
+#[test]
+fn a_task_that_wrote_to_a_network_file_system_does_not_start_on_an_empty_mount_point() {
+    let mut lab = Lab::new(2);
+    lab.availability(1, Availability::Pause);
+    let db = lab.create("db", 1, |spec| spec.container.mounts = vec![bind("/srv", None)]);
+    lab.has_path(1, "/srv", Some(DataKind::Local));
+    lab.has_path(2, "/srv", Some(DataKind::Shared));
+    lab.settle();
+    let first = only(&lab, db).id;
+    reports(&mut lab, first, made(Behind::Network), None);
+    lab.availability(1, Availability::Active);
+    lab.availability(2, Availability::Drain);
+    lab.settle_in_time();
+    assert!(
+        only(&lab, db).id == first && lab.reasons(db).concat().contains("not mounted the network file system of /srv")
+    );
+    lab.has_path(1, "/srv", Some(DataKind::Shared));
+    lab.settle_in_time();
+    let next = only(&lab, db);
+    assert_eq!((next.node, next.data.disks), (Some(NodeId(1)), [("/srv".to_owned(), Disk::Network)].into()));
+}
+
+#[test]
+fn a_volume_that_stands_for_a_directory_ties_its_slot_and_is_in_no_snapshot() {
+    let mut lab = Lab::new(2);
+    let db = lab.create("db", 1, |spec| spec.container.mounts = vec![mount("data")]);
+    lab.lead_on();
+    let task = only(&lab, db);
+    let backing = Backing { kind: "none".to_owned(), device: "/srv/db".to_owned(), options: String::new() };
+    let directory = WritableMount { volume: Some("data".parse().unwrap()), ..made(Behind::Directory) };
+    reports(&mut lab, task.id, directory, Some(backing));
+    lab.report(task.id, TaskState::Running);
+    lab.availability(task.node.unwrap().0, Availability::Drain);
+    lab.settle_in_time();
+    assert!(lab.live(db).iter().all(|it| it.node.is_none_or(|node| Some(node) == task.node)), "{:?}", lab.live(db));
+    assert!(lab.state.claims.len() == 1 && lab.state.snapshot_volumes(&task.slot_name()).is_empty());
+}

@@ -1,0 +1,165 @@
+//! Where the writable paths of tasks lie, as their hosts have reported, and what users should know about that.
+
+use shoal_common::{
+    data::SlotName,
+    finding::Code,
+    service::{MountSource, ServiceSpec, UpdateOrder},
+    task::Slot,
+    unnamed::TaskPath,
+    writable::{Behind, Fate, WritableMount},
+};
+use shoal_proto::pb;
+use shoal_state::{Rights, Service, State, Task};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The mounts of each slot's newest task that has reported any.
+fn reported<'a>(
+    state: &'a State,
+    service: &Service,
+) -> impl Iterator<Item = (&'a Task, &'a WritableMount, Fate)> + use<'a> {
+    let tasks = state.tasks_of_service(service.id).filter(|task| task.has_run());
+    let newest: BTreeMap<Slot, &Task> = tasks.map(|task| (task.slot, task)).collect();
+    newest.into_values().flat_map(move |task| task.mounts.iter().map(move |it| (task, it, state.fate(task, it))))
+}
+
+/// The rows of `stack data`. Claims stand in for the mounts of a slot whose tasks are forgotten, or no longer mount them.
+pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
+    let snapshot_ms = |slot: &SlotName, source: Option<&str>| {
+        let has_it = state.snapshot_data(slot).any(|(.., claim)| Some(claim.source.as_str()) == source);
+        let newest = state.snapshots.slots.get(slot).filter(|_| has_it).and_then(|it| it.newest.as_ref());
+        newest.map_or(0, |(snapshot, _)| snapshot.time.0)
+    };
+    let mut rows = BTreeMap::new();
+    for (task, mount, fate) in reported(state, service) {
+        let row = pb::TaskMount {
+            slot: task.name(),
+            path: mount.at.to_string(),
+            host: task.node.map(|node| state.hostname(node)).unwrap_or_default(),
+            kind: mount.behind.as_str().to_owned(),
+            source: mount.volume.as_ref().map(ToString::to_string).or(mount.source.clone()).unwrap_or_default(),
+            fate: fate.to_string(),
+            snapshot_ms: snapshot_ms(&task.slot_name(), task.source_of(mount).as_deref()),
+        };
+        rows.insert((task.slot, mount.at.clone()), row);
+    }
+    for claim in state.claims_of_service(&service.spec.name).filter(|claim| claim.counts_for(&service.spec)) {
+        let Some((data, path)) = claim.data.as_ref().zip(state.claim_target(claim)) else { continue };
+        let is_shown = |row: &pb::TaskMount| row.slot == claim.of.to_string() && row.source == data.storage.as_str();
+        let is_read = |mount: &shoal_common::service::Mount| mount.read_only && mount.target == path;
+        if rows.values().any(is_shown) || service.spec.mounts().any(is_read) {
+            continue;
+        }
+        let has_snapshots = state.snapshot_data(&claim.of).any(|(.., other)| other.id == claim.id);
+        let behind = if claim.is_unnamed() { Behind::Unnamed } else { Behind::Volume };
+        rows.entry((claim.of.slot, TaskPath::new(None, path))).or_insert_with(|| pb::TaskMount {
+            slot: claim.of.to_string(),
+            path: path.to_owned(),
+            host: data.host.clone(),
+            kind: data.storage.volume().map_or(Behind::Directory, |_| behind).as_str().to_owned(),
+            source: data.storage.to_string(),
+            fate: if has_snapshots { Fate::InSnapshots } else { Fate::Kept }.to_string(),
+            snapshot_ms: snapshot_ms(&claim.of, Some(&claim.source)),
+        });
+    }
+    rows.into_values().collect()
+}
+
+/// What the file or the flags of a service do not show: the fate of its volumes without a name, and of single files.
+pub fn notes(state: &State, service: &Service) -> Vec<String> {
+    let (spec, mut kept, mut lost) = (&service.spec, BTreeSet::new(), BTreeSet::new());
+    let mut left = BTreeSet::new();
+    for (task, mount, fate) in reported(state, service).filter(|(task, ..)| task.spec_version == service.spec_version) {
+        let is_chosen = task.asked_at(&mount.at).is_some_and(|it| it.volume.anywhere || it.bind.data.is_some());
+        match (mount.behind, fate) {
+            (Behind::Unnamed, Fate::InSnapshots) => kept.insert(mount.at.to_string()),
+            (Behind::Unnamed, _) if !is_chosen => lost.insert(mount.at.to_string()),
+            (Behind::System, Fate::ThrownAway) if !is_chosen => left.insert(mount.at.to_string()),
+            _ => false,
+        };
+    }
+    // No task may have run yet.
+    for mount in spec.container.mounts.iter().filter(|it| matches!(it.source, MountSource::Anonymous(_))) {
+        let at = TaskPath::new(None, &mount.target);
+        match service.keeps_unnamed() && at.is_kept_in(&spec.container) {
+            true => kept.insert(at.to_string()),
+            false => !mount.volume.anywhere && lost.insert(at.to_string()),
+        };
+    }
+    let listed = |paths: BTreeSet<String>| (!paths.is_empty()).then(|| Vec::from_iter(paths).join(", "));
+    let stops = if spec.update.order == UpdateOrder::StartFirst { ", and updates stop the old task first" } else { "" };
+    let name = &spec.name;
+    let kept = listed(kept).map(|paths| {
+        format!(
+            "{name} keeps what it writes to {paths}. Once a task has written there, it stays on its host{stops}; \
+             'x-shoal-disposable: [{paths}]' throws that data away instead"
+        )
+    });
+    let lost = listed(lost).map(|paths| {
+        format!("{name} loses what it writes to {paths} with each task; mount a named volume there to keep it")
+    });
+    let left = listed(left)
+        .map(|paths| format!("{name} leaves what it writes to {paths} behind if a task moves to another host"));
+    kept.into_iter().chain(lost).chain(left).collect()
+}
+
+/// Warns of the data that tasks have kept so far, if a deploy with Swarm's meaning is about to end that.
+pub fn of_discarding(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let claims = state.claims_of_service(&spec.name).filter(|claim| claim.is_unnamed() && claim.counts_for(spec));
+    let warning = |claim| {
+        let (path, data) = (state.claim_target(claim)?, claim.data.as_ref()?);
+        Some(format!(
+            "the next task of {} starts without the data in {path}, as in Swarm. That stays in {} on {}: mount it there \
+             by its name, or deploy with 'shoal up'",
+            claim.of,
+            data.storage.described(),
+            data.host
+        ))
+    };
+    claims.filter_map(warning).collect()
+}
+
+/// The paths with data that the service's snapshots lack, each with what is behind it. `counts` tells which fates count.
+fn left_out(state: &State, service: &Service, counts: impl Fn(Fate) -> bool) -> BTreeSet<String> {
+    let holds_data = |task: &Task, mount: &WritableMount| {
+        let is_given_up = task.asked_at(&mount.at).is_some_and(|it| it.volume.anywhere) || mount.at.is_scratch();
+        task.fate(mount).ties() || (!is_given_up && !matches!(mount.behind, Behind::Memory | Behind::System))
+    };
+    let mounts = reported(state, service).filter(|(task, mount, fate)| counts(*fate) && holds_data(task, mount));
+    let shown = |mount: &WritableMount| match mount.volume.as_ref().map(ToString::to_string).or(mount.source.clone()) {
+        Some(source) => format!("{} ({source})", mount.at),
+        None => mount.at.to_string(),
+    };
+    mounts.map(|(_, mount, _)| shown(mount)).collect()
+}
+
+/// Says what the snapshots of a service lack. Before a task of this spec has reported, the spec has to tell.
+pub fn not_in_snapshots(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let service = state.services.named(spec.name.as_str()).filter(|it| it.spec.mounts().eq(spec.mounts()));
+    let paths = match service.filter(|service| reported(state, service).next().is_some()) {
+        Some(service) => left_out(state, service, |fate| fate != Fate::InSnapshots),
+        None => spec.left_out_of_snapshots().into_iter().map(str::to_owned).collect(),
+    };
+    let why = "only named volumes on a host's own disk are included";
+    (!paths.is_empty())
+        .then(|| format!("the snapshots of {} leave out {}: {why}", spec.name, Vec::from_iter(paths).join(", ")))
+}
+
+/// What the schedule of a service leaves out, as far as its deploy could not tell from the spec.
+pub fn of_schedule(state: &State, service: &Service) -> Option<String> {
+    let is_news = service.spec.snapshots.interval().is_some()
+        && left_out(state, service, |fate| fate != Fate::InSnapshots).len()
+            > service.spec.left_out_of_snapshots().len();
+    not_in_snapshots(state, &service.spec).filter(|_| is_news)
+}
+
+/// A schedule that does not cover all data which would be lost with a host. Shared storage outlives the host.
+pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
+    let scheduled = state.services.values().filter(|it| it.spec.snapshots.interval().is_some() && rights.sees(*it));
+    let finding = |service: &Service| {
+        let paths = Vec::from_iter(left_out(state, service, |fate| matches!(fate, Fate::Kept | Fate::ThrownAway)));
+        let message = format!("its snapshots leave out {}", paths.join(", "));
+        (!paths.is_empty())
+            .then(|| pb::Finding::new(Code::DataLeftOut.as_str(), "", service.spec.name.as_str(), message))
+    };
+    scheduled.filter_map(finding).collect()
+}

@@ -1,0 +1,132 @@
+//! What follows from the writable mounts that hosts have reported for their tasks.
+
+use shoal_common::{
+    NodeId,
+    data::SlotName,
+    directory::DataKind,
+    service::{Mount, MountSource, ServiceSpec, UpdateOrder},
+    task::Slot,
+    unnamed::{self, TaskPath},
+    writable::{Behind, Disk, Fate, SlotData, WritableMount},
+};
+
+use super::{Claim, Data, Service, State, Task};
+
+impl Service {
+    pub fn keeps_unnamed(&self) -> bool {
+        !self.discards_unnamed && unnamed::is_kept_by_default(&self.spec.container)
+    }
+}
+
+impl Task {
+    /// The mount that the spec has at this path.
+    pub fn asked_at(&self, at: &TaskPath) -> Option<&Mount> {
+        self.spec.container_of(at)?.mounts.iter().find(|mount| at.is_at(&mount.target))
+    }
+
+    /// What becomes of the data in one of the task's mounts.
+    pub fn fate(&self, mount: &WritableMount) -> Fate {
+        let keeps = !self.data.discards_unnamed && unnamed::is_kept_by_default(&self.spec.container);
+        let keeps = keeps && self.spec.container_of(&mount.at).is_some_and(|container| mount.at.is_kept_in(container));
+        mount.behind.fate(self.asked_at(&mount.at), keeps)
+    }
+
+    /// The source under which the slot would claim the data in one of the task's mounts.
+    pub fn source_of(&self, mount: &WritableMount) -> Option<String> {
+        match mount.behind == Behind::Unnamed {
+            true => Some(mount.at.source()),
+            false => self.asked_at(&mount.at)?.claimed_source().map(str::to_owned),
+        }
+    }
+
+    /// The reported mount of the data that a claim has under this source.
+    pub(crate) fn mount_of(&self, source: &str) -> Option<&WritableMount> {
+        self.mounts.iter().find(|mount| self.source_of(mount).as_deref() == Some(source))
+    }
+
+    /// Whether the task has, or will have, the data that its slot claims under this source.
+    pub fn uses(&self, source: &str) -> bool {
+        match TaskPath::of_source(source) {
+            Some(at) if self.mounts.is_empty() && !self.has_run() => self.data.unnamed.contains_key(&at),
+            Some(_) => self.mount_of(source).is_some_and(|mount| mount.volume.is_some()),
+            None => self.spec.mounts().any(|mount| mount.claimed_source() == Some(source)),
+        }
+    }
+}
+
+impl State {
+    /// Whether a slot of this service may have to find data again. Most services have none, and this check is cheap.
+    pub fn may_have_data(&self, spec: &ServiceSpec) -> bool {
+        spec.keeps_data() || (!self.claims.is_empty() && self.claims_of_service(&spec.name).next().is_some())
+    }
+
+    /// What becomes of the data in a task's mount, given the claims. The name of a volume may depend on the host or on the
+    /// task. The next task then has another volume, so the slot claims none.
+    pub fn fate(&self, task: &Task, mount: &WritableMount) -> Fate {
+        let template = task.asked_at(&mount.at).and_then(|asked| match &asked.source {
+            MountSource::Template(template) => Some(template),
+            _ => None,
+        });
+        let is_unclaimed = |source: &String| self.claims_of_slot(task.slot_name()).all(|claim| claim.source != *source);
+        match task.fate(mount) {
+            Fate::InSnapshots if task.has_claimed && template.is_some_and(is_unclaimed) => Fate::ThrownAway,
+            fate => fate,
+        }
+    }
+
+    /// The slot's claims on volumes without a name.
+    pub fn unnamed_claims(&self, slot: SlotName) -> impl Iterator<Item = (TaskPath, &Claim, &Data)> {
+        let claims = self.claims_of_slot(slot);
+        claims.filter_map(|claim| Some((TaskPath::of_source(&claim.source)?, claim, claim.data.as_ref()?)))
+    }
+
+    /// Whether the slot's next task may start while its last one runs. Two tasks never share a volume without a name.
+    pub fn starts_first(&self, service: &Service, slot: Slot) -> bool {
+        let claims = || self.unnamed_claims(SlotName { service: service.spec.name.clone(), slot });
+        service.policy().order == UpdateOrder::StartFirst
+            && !claims().any(|(_, claim, _)| claim.counts_for(&service.spec))
+    }
+
+    /// The slot's data at a path where this task has another volume without a name. The task that it has replaced may
+    /// have written there first while both ran.
+    pub fn data_lacked_by<'a>(&'a self, task: &Task) -> Option<&'a Data> {
+        let mut own = task.mounts.iter().filter(|it| it.behind == Behind::Unnamed && task.fate(it).ties());
+        own.find_map(|mount| {
+            let (.., data) = self.unnamed_claims(task.slot_name()).find(|(at, ..)| *at == mount.at)?;
+            (Some(data.node) != task.node || data.storage.volume() != mount.volume.as_ref()).then_some(data)
+        })
+    }
+
+    /// Whether tasks of the service have written through this mount to a network file system, and the node has something
+    /// else at its path: probably the empty directory on which that should be mounted.
+    pub fn lacks_network_disk(&self, node: NodeId, spec: &ServiceSpec, mount: &Mount) -> bool {
+        self.host_path(node, mount).is_some_and(|path| path.kind == DataKind::Local)
+            && self.needs_network_disk(node, spec, mount)
+    }
+
+    /// The server of a network file system has it as a directory of its own, and a slot may have claimed that.
+    fn needs_network_disk(&self, node: NodeId, spec: &ServiceSpec, mount: &Mount) -> bool {
+        let Some(source) = mount.directory().filter(|_| mount.bind.data.is_none()) else { return false };
+        let is_claimed_here =
+            |claim: &Claim| claim.source == source && claim.data.as_ref().is_some_and(|data| data.node == node);
+        self.services.named(spec.name.as_str()).is_some_and(|service| service.on_network.contains(source))
+            && !self.claims_of_service(&spec.name).any(is_claimed_here)
+    }
+
+    /// What the node must know of the data of the task's slot.
+    pub(crate) fn slot_data(&self, task: &Task, node: NodeId) -> SlotData {
+        let Some(service) = self.services.get(&task.service) else { return task.data.clone() };
+        let discards_unnamed = service.discards_unnamed && unnamed::is_kept_by_default(&task.spec.container);
+        let mut data = SlotData { discards_unnamed, ..SlotData::default() };
+        if self.claims.is_empty() && service.on_network.is_empty() {
+            return data;
+        }
+        let here = self.unnamed_claims(task.slot_name()).filter(|(.., data)| data.node == node);
+        data.unnamed = here.filter_map(|(at, _, data)| Some((at, data.storage.volume()?.clone()))).collect();
+        let claimed = self.claims_of_task(task).filter_map(|(claim, data)| Some((&claim.source, data.disk.clone()?)));
+        data.disks = claimed.map(|(source, point)| (source.clone(), Disk::MountedAt(point))).collect();
+        let shared = task.spec.mounts().filter(|mount| self.needs_network_disk(node, &service.spec, mount));
+        data.disks.extend(shared.filter_map(Mount::directory).map(|source| (source.to_owned(), Disk::Network)));
+        data
+    }
+}
