@@ -136,7 +136,7 @@ impl Agent {
         let names =
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);
         let (store, volumes) = (host.store().clone(), host.runtime().known_volumes());
-        let removed_instances = host.runtime().removed_instances();
+        let (removed_instances, mounts) = (host.runtime().removed_instances(), tasks.mounts());
         let (checked, paths) = watch::channel(HostPaths::new());
         forever(owner, "agent: paths", paths::run(assignment_rx.clone(), host.runtime().changes(), checked));
         forever(owner, "agent: preparations", tasks.prepare());
@@ -192,6 +192,7 @@ impl Agent {
             manager,
             volumes,
             removed_instances,
+            mounts,
             paths,
             first_reports_due: OnceLock::new(),
         };

@@ -7,6 +7,7 @@ use shoal_common::{
     label,
     name::Labels,
     service::{Backing, ContainerSpec, MountSource, VolumeName},
+    writable::{HostMounts, WritableMount},
 };
 use shoal_proto::pb;
 use shoal_runtime::{ContainerState, Error, Export, Volume, Volumes};
@@ -16,7 +17,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::Host;
+use crate::{Host, containers::task_of, tasks::MadeMounts};
 
 /// The label of a volume that its user has not named.
 pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";
@@ -36,6 +37,26 @@ fn inventory(known: &Volumes, removed: &[VolumeInstanceId], assignment: &Assignm
         inventory.volumes.insert(name, backing);
     }
     inventory
+}
+
+/// The writable mounts of the assigned tasks, with those of their sidecars. If there are too many, those that hold no data
+/// are left out first.
+fn task_mounts(made: &MadeMounts, assignment: &Assignment) -> HostMounts {
+    let mut all = HostMounts::new();
+    for (id, mounts) in made.iter().filter(|_| assignment.node.as_ref().is_some_and(|node| node.reports_mounts)) {
+        let task = task_of(assignment, *id);
+        if assignment.tasks.contains_key(&task) && !mounts.is_empty() {
+            all.entry(task).or_default().extend(mounts.iter().cloned());
+        }
+    }
+    let mut ranked = Vec::from_iter(all);
+    ranked.sort_by_key(|(_, mounts)| mounts.iter().all(|mount| mount.volume.is_none() && mount.disk.is_none()));
+    let mut bytes = 0;
+    let fits = |(_, mounts): &(_, Vec<WritableMount>)| {
+        bytes += mounts.iter().map(WritableMount::bytes).sum::<usize>();
+        bytes <= WritableMount::REPORT_MAX_BYTES
+    };
+    ranked.into_iter().take_while(fits).collect()
 }
 
 pub(crate) async fn list(host: &Host) -> Result<Vec<pb::HostVolume>, Error> {
@@ -165,6 +186,7 @@ pub(crate) struct InventoryReporter {
     known: watch::Receiver<Arc<Volumes>>,
     removed: watch::Receiver<Vec<VolumeInstanceId>>,
     assignment: watch::Receiver<Arc<Assignment>>,
+    mounts: watch::Receiver<MadeMounts>,
     sent: Option<Inventory>,
     at: Instant,
 }
@@ -174,16 +196,22 @@ impl InventoryReporter {
         mut known: watch::Receiver<Arc<Volumes>>,
         removed: watch::Receiver<Vec<VolumeInstanceId>>,
         assignment: watch::Receiver<Arc<Assignment>>,
+        mounts: watch::Receiver<MadeMounts>,
     ) -> Self {
         known.mark_changed();
-        Self { known, removed, assignment, sent: None, at: Instant::now() }
+        Self { known, removed, assignment, mounts, sent: None, at: Instant::now() }
     }
 
     /// Waits until there is an inventory to send. An empty one, which most hosts have, is sent only along with other reports.
     pub(crate) async fn news(&mut self) {
         loop {
             let again = sleep_until(self.at + RESEND_EVERY);
+            let reports_mounts = |it: &Arc<Assignment>| it.node.as_ref().is_some_and(|node| node.reports_mounts);
+            let is_awaited = !reports_mounts(&self.assignment.borrow());
+            let is_asked = async { self.assignment.wait_for(reports_mounts).await.is_ok() };
             tokio::select! {
+                true = is_asked, if is_awaited => {}
+                Ok(()) = self.mounts.changed() => {}
                 changed = self.known.changed() => if changed.is_err() { std::future::pending().await },
                 () = again => (self.sent, self.at) = (None, Instant::now()),
             }
@@ -197,8 +225,11 @@ impl InventoryReporter {
 
     /// The inventory of volumes, unless the managers already have it.
     pub(crate) fn unsent(&self) -> Option<Inventory> {
+        // The mounts are read first, so that the volumes include those that they name.
+        let assignment = Arc::clone(&self.assignment.borrow());
+        let mounts = task_mounts(&self.mounts.borrow(), &assignment);
         let known = Arc::clone(&self.known.borrow());
-        let volumes = inventory(&known, &self.removed.borrow(), &self.assignment.borrow());
+        let volumes = Inventory { mounts, ..inventory(&known, &self.removed.borrow(), &assignment) };
         (self.sent.as_ref() != Some(&volumes)).then_some(volumes)
     }
 
@@ -234,7 +265,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn managers_are_told_of_named_volumes_when_they_change_and_now_and_then() {
         let (volumes, seen) = watch::channel(known(&[]));
-        let mut sent = InventoryReporter::new(seen, watch::channel(Vec::new()).1, watch::channel(Arc::default()).1);
+        let mut sent = InventoryReporter::new(
+            seen,
+            watch::channel(Vec::new()).1,
+            watch::channel(Arc::default()).1,
+            watch::channel(MadeMounts::new()).1,
+        );
         let is_quiet = tokio::time::timeout(RESEND_EVERY * 3, sent.news()).await.is_err();
         assert!(is_quiet, "this host has no volumes");
         volumes.send_replace(known(&["data"]));

@@ -36,7 +36,9 @@ impl Host {
             {
                 tracing::warn!(container = c.id, %error, "cannot stop a container; killing it");
             }
-            self.0.runtime.remove(&c.id).await.map_err(|e| format!("container {}: {e}", c.id))
+            let failed = |why: String| format!("container {}: {why}", c.id);
+            crate::tasks::keep_written(&self.0.runtime, &c.id).await.map_err(failed)?;
+            self.0.runtime.remove(&c.id).await.map_err(|e| failed(e.to_string()))
         });
         failures.extend(join_all(removals).await.into_iter().filter_map(Result::err));
         let mirrors = self.0.runtime.keep_mirrors(BTreeSet::new()).await;

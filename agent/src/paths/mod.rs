@@ -23,6 +23,7 @@ use tokio::{
 };
 
 use mounts::Mounts;
+pub(crate) use mounts::Mounts as MountTable;
 
 /// How often the paths are checked again. Users create and mount directories at any time.
 const CHECK_EVERY: Duration = Duration::from_secs(3);

@@ -53,15 +53,17 @@ const VIRTUAL: [&str; 7] = ["bpf", "cgroup", "cgroup2", "debugfs", "devtmpfs", "
 const MAX_LINKS: usize = 40;
 
 #[derive(Debug, Default)]
-pub(super) struct Mounts {
+pub(crate) struct Mounts {
     /// The type of each mount, by its ID.
     types: BTreeMap<u64, String>,
     /// The mount points whose file systems depend on a server or on another process.
     remote: Vec<PathBuf>,
+    /// What the topmost file system at each mount point holds.
+    points: BTreeMap<PathBuf, DataKind>,
 }
 
 impl Mounts {
-    pub(super) fn read() -> io::Result<Self> {
+    pub(crate) fn read() -> io::Result<Self> {
         Ok(Self::parse(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?)))
     }
 
@@ -77,6 +79,7 @@ impl Mounts {
         };
         let mut mounts = Self::default();
         for (id, point, name) in text.lines().filter_map(row) {
+            mounts.points.insert(point.clone().into(), kind_of(&name));
             if kind_of(&name) == DataKind::Shared || name == "autofs" || name.starts_with("fuse") {
                 mounts.remote.push(point.into());
             }
@@ -107,6 +110,34 @@ impl Mounts {
             break;
         }
         None
+    }
+
+    /// What a path holds, and the mount point of its file system unless that is the root. `None` for a socket or a
+    /// device. No remote file system is entered.
+    pub(crate) fn holder(&self, path: &Path) -> Option<(DataKind, Option<String>)> {
+        let (resolved, is_directory) = match self.first_remote(path) {
+            Some(point) => (point, true),
+            None => {
+                let found = fs::metadata(path).ok().filter(|found| found.is_dir() || found.is_file())?;
+                (path.canonicalize().ok()?, found.is_dir())
+            }
+        };
+        let holder = resolved.ancestors().find_map(|above| self.points.get_key_value(above));
+        let point = holder.and_then(|(point, _)| point.to_str()).filter(|point| *point != "/");
+        match holder.map_or(DataKind::Local, |(_, kind)| *kind) {
+            DataKind::Local if is_directory => Some((DataKind::Local, point.map(str::to_owned))),
+            DataKind::Local | DataKind::None => Some((DataKind::None, None)),
+            DataKind::Shared => Some((DataKind::Shared, None)),
+        }
+    }
+
+    pub(crate) fn has_point(&self, point: &Path) -> bool {
+        self.points.contains_key(point)
+    }
+
+    /// Whether the path leads into a file system that other hosts reach, or into one that an automounter provides.
+    pub(crate) fn is_on_network(&self, path: &Path) -> bool {
+        self.first_remote(path).is_some()
     }
 
     /// What is at the path. This blocks for as long as the server of its file system does not answer.

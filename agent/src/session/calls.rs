@@ -48,8 +48,12 @@ impl Session {
         compare.tick().await;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         let mut failures = 0;
-        let mut volumes =
-            InventoryReporter::new(self.volumes.clone(), self.removed_instances.clone(), self.assignment.subscribe());
+        let mut volumes = InventoryReporter::new(
+            self.volumes.clone(),
+            self.removed_instances.clone(),
+            self.assignment.subscribe(),
+            self.mounts.clone(),
+        );
         let mut paths = self.paths.clone();
         loop {
             tokio::select! {

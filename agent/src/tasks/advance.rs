@@ -62,7 +62,13 @@ impl Tasks {
         if life.busy || (needs_record && self.is_unread(id)) {
             return;
         }
+        if self.examine(id, assignment, container) {
+            return;
+        }
         self.check(id, container, assigned.and_then(Assigned::health_on_record));
+        let is_examined =
+            |sidecar: &WorkloadId| self.lives.get(sidecar).is_none_or(|life| !life.busy && !life.examined.holds_back());
+        let is_in_use = tie.is_in_use || !sharing.get(&id).into_iter().flatten().all(is_examined);
         let wired = assigned.is_some_and(|assigned| self.is_wired(id, assigned, assignment, container, now));
         let Some(life) = self.lives.get_mut(&id) else { return };
         let hosts = match assigned {
@@ -110,7 +116,7 @@ impl Tasks {
             Some(Assigned::Task(task)) => {
                 let status = status::of_task(task.desired, task.known, &seen);
                 if let Some(status) =
-                    status.and_then(|status| if tie.is_in_use { status.before_the_end() } else { Some(status) })
+                    status.and_then(|status| if is_in_use { status.before_the_end() } else { Some(status) })
                 {
                     let (state, message, exit_code) = (status.state, status.message, status.exit_code);
                     self.reports.record(Report::Task(TaskReport { task: id, state, message, exit_code }));
@@ -165,7 +171,10 @@ impl Tasks {
         }
         match step {
             Step::Wait => {}
-            Step::Forget => drop(self.lives.remove(&id)),
+            Step::Forget => {
+                self.lives.remove(&id);
+                self.mounts.send_if_modified(|all| all.remove(&id).is_some());
+            }
             Step::FetchImage(of) => self.fetch(id, of.spec().image.clone()),
             Step::ServeNames => self.serve_names(id, stack, scope),
             Step::WriteHosts((started_at_ms, lines)) => self.write_hosts(id, *started_at_ms, lines.clone()),

@@ -12,6 +12,7 @@ use super::{
     assigned::Assigned,
     drain::Drain,
     health::HealthMonitor,
+    mounts::Examined,
     names::Serving,
     step::{Image, Unstarted},
 };
@@ -63,6 +64,7 @@ pub(super) struct Life {
     pub(super) sidecar_problem: Option<String>,
     /// The restart state of a standalone container.
     pub(super) run: Run,
+    pub(super) examined: Examined,
     /// Whether the last pass found nothing to do.
     pub(super) waits: bool,
     /// The state that the last pass saw, if it found nothing to do.
@@ -163,6 +165,7 @@ impl Default for Life {
             waits_for: None,
             sidecar_problem: None,
             run: Run::new(0, 0),
+            examined: Examined::default(),
             waits: false,
             steady: None,
         }
@@ -261,6 +264,7 @@ impl Life {
             self.wire_deadline(),
             self.drain.map(|drain| drain.due()),
             self.run.restart_at,
+            self.examined.again_at,
             self.watch().and_then(HealthMonitor::due),
         ];
         times.into_iter().flatten().min()

@@ -8,10 +8,12 @@ mod advance;
 mod assigned;
 mod config;
 mod create;
+mod disks;
 mod drain;
 mod health;
 mod life;
 mod links;
+mod mounts;
 mod names;
 mod preparations;
 mod resume;
@@ -59,6 +61,7 @@ use assigned::Assigned;
 pub(crate) use health::run_command;
 use health::{HealthMonitor, Probed};
 use life::{Checks, Life, Steady};
+pub(crate) use mounts::{MadeMounts, keep_written};
 pub(crate) use names::{HOST, Names, Serving};
 use preparations::Preparations;
 pub(crate) use resume::BlockedTasks;
@@ -82,6 +85,7 @@ pub(crate) struct Tasks {
     files: Files,
     session_state: watch::Receiver<SessionState>,
     waiting: watch::Sender<BlockedTasks>,
+    mounts: watch::Sender<MadeMounts>,
     lives: BTreeMap<WorkloadId, Life>,
     /// When the last pass began. That pass has handled all earlier deadlines.
     last_pass_at: Instant,
@@ -115,6 +119,7 @@ impl Tasks {
             files,
             session_state,
             waiting: watch::Sender::default(),
+            mounts: watch::Sender::default(),
             lives: BTreeMap::new(),
             last_pass_at: Instant::now(),
             work: JoinSet::new(),
@@ -129,6 +134,10 @@ impl Tasks {
 
     pub(crate) fn waiting(&self) -> watch::Receiver<BlockedTasks> {
         self.waiting.subscribe()
+    }
+
+    pub(crate) fn mounts(&self) -> watch::Receiver<MadeMounts> {
+        self.mounts.subscribe()
     }
 
     pub(crate) fn pulls(&self) -> &Pulls {
@@ -237,6 +246,17 @@ impl Tasks {
             }
             Outcome::Hosts(started_at_ms, lines, Ok(())) => {
                 life.run.hosts = Some((started_at_ms, lines));
+                None
+            }
+            Outcome::Examined(stage, Ok((mounts, took))) => {
+                life.examined.note(stage, Ok(took));
+                self.mounts.send_if_modified(|all| all.insert(task, mounts.clone()).as_ref() != Some(&mounts));
+                None
+            }
+            Outcome::Examined(stage, Err(why)) => {
+                tracing::warn!(%task, "{why}");
+                life.examined.note(stage, Err(()));
+                self.reports.warn(task, &why);
                 None
             }
             Outcome::Serving(Err(why)) | Outcome::Done(Err(why)) | Outcome::Hosts(.., Err(why)) => Some(why),

@@ -6,18 +6,22 @@ use shoal_common::{
     chain,
     container::Networking,
     service::{ContainerSpec, VolumeName},
+    writable::WritableMount,
 };
 use shoal_dns::Scope;
 use shoal_plan::Ns;
 use shoal_rt::tasks::{Panicked, caught};
-use shoal_runtime::{ContainerConfig, Error};
+use shoal_runtime::{ContainerConfig, ContainerState, Error};
+use std::time::Duration;
+use tokio::time::Instant;
 
 use super::{
     MAX_STARTS, Tasks,
     activity::Activity,
     assigned::Assigned,
     config::{self, HostFiles},
-    links,
+    disks, links,
+    mounts::{self, SlotVolumes, Stage},
     names::Serving,
     step::Unstarted,
     template, volumes,
@@ -31,6 +35,8 @@ pub(super) enum Outcome {
     Serving(Result<Serving, String>),
     Started(Result<(), Unstarted>),
     Hosts(u64, Vec<String>, Result<(), String>),
+    /// The container's writable mounts at this stage, and how long it took to find a volume still unchanged.
+    Examined(Stage, Result<(Vec<WritableMount>, Option<Duration>), String>),
     /// The container was stopped or removed. The runtime has its new state.
     Done(Result<(), String>),
     /// The container was no longer wanted when the step's turn came.
@@ -178,6 +184,9 @@ impl Tasks {
                 return Outcome::Started(Err(Unstarted::other(why)));
             }
             activity.set("preparing its container");
+            if let Err(why) = disks::wait_for_data(&runtime, id, &mut config, &assignment, &wanted, &activity).await {
+                return Outcome::Started(Err(Unstarted::other(why)));
+            }
             let present = assignment.borrow().clone();
             if let Err(why) = volumes::check_data(&runtime, id, &mut config, &present).await {
                 return Outcome::Started(Err(Unstarted::other(why)));
@@ -201,6 +210,42 @@ impl Tasks {
             };
             Outcome::Started(started.map_err(|e| Unstarted { why: chain(&e), fault: e.fault(), unwired: false }))
         });
+    }
+
+    /// Examines the writable mounts of a task or a sidecar, if that is due. Returns whether all else has to wait for it.
+    pub(super) fn examine(
+        &mut self,
+        id: WorkloadId,
+        assignment: &Assignment,
+        container: Option<&ContainerState>,
+    ) -> bool {
+        let (task, now) = (assignment.tasks.get(&containers::task_of(assignment, id)), Instant::now());
+        let Some(life) = self.lives.get_mut(&id) else { return false };
+        let Some(stage) = Stage::of(container, task.map(AsRef::as_ref)) else {
+            life.examined = Default::default();
+            return false;
+        };
+        if !life.examined.is_due(stage, now) {
+            return life.examined.holds_back();
+        }
+        let runtime = self.host.runtime().clone();
+        let made = runtime.writable_mounts(&containers::id(id));
+        let is_standalone = task.is_none() && assignment.containers.contains_key(&id);
+        if is_standalone || (made.named.is_empty() && made.unnamed.is_empty()) {
+            life.examined.note(stage, Ok(None));
+            return false;
+        }
+        let (of_slot, assignment) = (SlotVolumes::of(&runtime, assignment, id), self.assignment.borrow().clone());
+        let examined = async move {
+            let is_unchanged = match of_slot {
+                Some(of_slot) => of_slot.keep_written(&runtime, id).await?,
+                None => false,
+            };
+            let took = is_unchanged.then(|| now.elapsed());
+            Ok((mounts::describe(&runtime, &assignment, id).await?, took))
+        };
+        self.begin(id, Activity::new("examining its volumes"), async move { Outcome::Examined(stage, examined.await) });
+        true
     }
 
     pub(super) fn stop(&mut self, id: WorkloadId) {

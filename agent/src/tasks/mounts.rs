@@ -1,0 +1,215 @@
+//! Examines the writable mounts of a task's containers: it keeps volumes without a name that have been written to, and
+//! describes all mounts for the managers.
+//!
+//! This happens after a container has started, now and then while it has such a volume that is still unchanged, and after
+//! its end. The end of a task is reported only afterwards, so the managers know its data before they place the next one.
+
+use shoal_common::{
+    Name, WorkloadId,
+    assignment::{Assignment, TaskAssignment},
+    chain,
+    container::Kind,
+    data::SlotName,
+    directory::is_of_system,
+    label,
+    name::Labels,
+    service::{ContainerSpec, VolumeName},
+    unnamed::{self, TaskPath},
+    writable::{Behind, WritableMount},
+};
+use shoal_runtime::{ContainerState, MountSource, Runtime, Volumes, WritableMounts};
+use std::{collections::BTreeMap, path::Path, time::Duration};
+use tokio::{task::spawn_blocking, time::Instant};
+
+use super::assigned::Assigned;
+use crate::{
+    containers::{self, task_of},
+    paths::MountTable,
+};
+
+/// The first and the longest pause between two examinations of an unchanged volume. What a program first writes within
+/// the pause before its host is lost for good is unknown to the managers.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+/// A pause is at least this many times as long as the examination, which reads the times of all files.
+const PAUSE_FACTOR: u32 = 200;
+
+const ALL_PATHS: &str = "*";
+
+/// The writable mounts of each container of a task. Sidecars have entries of their own.
+pub(crate) type MadeMounts = BTreeMap<WorkloadId, Vec<WritableMount>>;
+
+/// An examination is valid as long as this stays the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stage {
+    /// When the container has started, or ended.
+    since_ms: u64,
+    has_ended: bool,
+    /// Whether its task keeps volumes without a name. `None` if the task is no longer assigned.
+    keeps: Option<bool>,
+}
+
+impl Stage {
+    /// `None` if there is nothing to examine yet.
+    pub(super) fn of(container: Option<&ContainerState>, task: Option<&TaskAssignment>) -> Option<Self> {
+        let (since_ms, has_ended) = match container? {
+            ContainerState::Created => return None,
+            ContainerState::Running { started_at_ms, .. } => (*started_at_ms, false),
+            ContainerState::Exited(exit) => (exit.finished_at_ms, true),
+        };
+        Some(Self { since_ms, has_ended, keeps: task.map(keeps_unnamed) })
+    }
+}
+
+/// The last examination of a container.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Examined {
+    stage: Option<Stage>,
+    has_failed: bool,
+    pause: Duration,
+    pub(super) again_at: Option<Instant>,
+}
+
+impl Examined {
+    pub(super) fn is_due(&self, stage: Stage, now: Instant) -> bool {
+        let is_same = |last: Stage| last == Stage { keeps: stage.keeps.or(last.keeps), ..stage };
+        !self.stage.is_some_and(is_same) || self.again_at.is_some_and(|at| at <= now)
+    }
+
+    /// Whether the container has ended, and its report or its removal could give data up.
+    pub(super) fn holds_back(&self) -> bool {
+        self.has_failed && self.stage.is_some_and(|stage| stage.has_ended)
+    }
+
+    /// `Ok` has the duration of an examination that has found a volume still unchanged.
+    pub(super) fn note(&mut self, stage: Stage, outcome: Result<Option<Duration>, ()>) {
+        (self.stage, self.has_failed) = (Some(stage), outcome.is_err());
+        self.pause = (self.pause * 2).clamp(PAUSE.0, PAUSE.1);
+        let took = outcome.map_or(Some(Duration::ZERO), |took| took.filter(|_| !stage.has_ended));
+        self.again_at = took.map(|took| Instant::now() + self.pause.max(took * PAUSE_FACTOR));
+    }
+}
+
+/// The volumes without a name of a container, which belong to its slot.
+#[derive(Debug, Clone)]
+pub(super) struct SlotVolumes {
+    slot: SlotName,
+    sidecar: Option<Name>,
+    labels: Labels,
+    disposable: Vec<TaskPath>,
+}
+
+impl SlotVolumes {
+    /// `None` if the container's volumes end with it. A task that is no longer assigned is judged by its container: the
+    /// managers may have given it up while its host was cut off.
+    pub(super) fn of(runtime: &Runtime, assignment: &Assignment, id: WorkloadId) -> Option<Self> {
+        let Some(assigned) = Assigned::find(assignment, id) else {
+            let labels = runtime.labels(&containers::id(id), Labels::clone)?;
+            let disposable = labels.get(label::DISPOSABLE).map_or("", String::as_str);
+            let keeps = labels.contains_key(label::STACK) && disposable != ALL_PATHS;
+            let disposable = disposable.lines().flat_map(str::parse).collect();
+            let slot = labels.get(label::TASK_NAME).filter(|_| keeps)?.parse().ok()?;
+            return Some(Self { slot, sidecar: None, labels, disposable });
+        };
+        let task = assignment.tasks.get(&task_of(assignment, id)).filter(|task| keeps_unnamed(task))?;
+        let slot = SlotName { service: task.service_name.clone(), slot: task.slot };
+        let (labels, disposable) = (task.container.labels.clone(), disposable(assigned.spec()).collect());
+        Some(Self { slot, sidecar: sidecar_name(assignment, id), labels, disposable })
+    }
+
+    /// The path with the usual name of the slot's volume there, unless the path is disposable.
+    pub(super) fn volume_at(&self, path: &Path) -> Option<(TaskPath, VolumeName)> {
+        let at = TaskPath::new(self.sidecar.clone(), path.to_str()?);
+        let is_kept = !at.is_scratch() && !self.disposable.iter().any(|it| it.path() == at.path());
+        is_kept.then(|| (at.clone(), at.volume(&self.slot)))
+    }
+
+    pub(super) fn slot(&self) -> &SlotName {
+        &self.slot
+    }
+
+    /// Gives the container's volumes that have been written to a name. Returns whether an unchanged one is left.
+    pub(super) async fn keep_written(&self, runtime: &Runtime, id: WorkloadId) -> Result<bool, String> {
+        let container = containers::id(id);
+        for (path, _) in runtime.writable_mounts(&container).unnamed {
+            let Some((at, name)) = self.volume_at(&path) else { continue };
+            // Another task of the slot may have been first.
+            let names = [name.to_string(), format!("{name}.{id}")];
+            let kept = runtime.keep_if_written(&container, &path, names, at.labels(&self.labels)).await;
+            kept.map_err(|error| format!("cannot keep what it has written to {at}: {}", chain(&error)))?;
+        }
+        let mut unnamed = runtime.writable_mounts(&container).unnamed.into_iter();
+        Ok(unnamed.any(|(path, volume)| volume.is_none() && self.volume_at(&path).is_some()))
+    }
+}
+
+/// Keeps what an ended container has written to the volumes of its slot, on a host that has no assignment any more.
+pub(crate) async fn keep_written(runtime: &Runtime, container: &str) -> Result<(), String> {
+    let Ok(id) = container.parse() else { return Ok(()) };
+    let Some(volumes) = SlotVolumes::of(runtime, &Assignment::default(), id) else { return Ok(()) };
+    volumes.keep_written(runtime, id).await.map(drop)
+}
+
+fn keeps_unnamed(task: &TaskAssignment) -> bool {
+    !task.data.discards_unnamed && unnamed::is_kept_by_default(&task.container)
+}
+
+/// The paths at which the spec has a volume without a name that is not kept.
+fn disposable(spec: &ContainerSpec) -> impl Iterator<Item = TaskPath> {
+    let anonymous =
+        spec.mounts.iter().filter(|it| matches!(it.source, shoal_common::service::MountSource::Anonymous(_)));
+    anonymous.map(|mount| TaskPath::new(None, &mount.target)).filter(|at| !at.is_kept_in(spec))
+}
+
+/// The value of [`label::DISPOSABLE`] for a task's container, if it needs one.
+pub(super) fn disposable_label(task: &TaskAssignment) -> Option<String> {
+    let paths = || Vec::from_iter(disposable(&task.container).map(String::from)).join("\n");
+    let value = if task.data.discards_unnamed { ALL_PATHS.to_owned() } else { paths() };
+    Some(value).filter(|value| !value.is_empty() && unnamed::is_kept_by_default(&task.container))
+}
+
+fn sidecar_name(assignment: &Assignment, id: WorkloadId) -> Option<Name> {
+    assignment.containers.get(&id).filter(|it| it.spec.kind == Kind::Sidecar).map(|it| it.spec.name.clone())
+}
+
+/// Says what is behind each writable mount of the container.
+pub(super) async fn describe(
+    runtime: &Runtime,
+    assignment: &Assignment,
+    id: WorkloadId,
+) -> Result<Vec<WritableMount>, String> {
+    let (made, known) = (runtime.writable_mounts(&containers::id(id)), runtime.known_volumes().borrow().clone());
+    let sidecar = sidecar_name(assignment, id);
+    let described = spawn_blocking(move || MountTable::read().map(|table| described(&made, sidecar, &known, &table)));
+    let described = described.await.map_err(std::io::Error::other).flatten();
+    described.map_err(|error| format!("cannot read the mounts of this host: {error}"))
+}
+
+fn described(made: &WritableMounts, sidecar: Option<Name>, known: &Volumes, table: &MountTable) -> Vec<WritableMount> {
+    let mount = |target: &Path, behind, volume: Option<&String>| WritableMount {
+        at: TaskPath::new(sidecar.clone(), &target.to_string_lossy()),
+        behind,
+        volume: volume.and_then(|name| name.parse().ok()),
+        source: None,
+        disk: None,
+    };
+    let of_path = |target: &Path, path: &Path, volume| {
+        let (kind, disk) = table.holder(path)?;
+        let source = path.to_string_lossy().into_owned();
+        let behind = if is_of_system(&source) { Behind::System } else { Behind::of_path(kind) };
+        Some(WritableMount { source: Some(source), disk, ..mount(target, behind, volume) })
+    };
+    let named = made.named.iter().filter_map(|it| match &it.source {
+        MountSource::Bind(path) => of_path(&it.target, path, None),
+        MountSource::Volume(name) => {
+            let backing = known.get(name).and_then(|about| about.backing.as_ref());
+            let source = backing.map(|backing| backing.device.clone());
+            match Behind::of_volume(backing) {
+                Some(behind) => Some(WritableMount { source, ..mount(&it.target, behind, Some(name)) }),
+                None => of_path(&it.target, Path::new(&source?), Some(name)),
+            }
+        }
+        MountSource::Tmpfs {} => Some(mount(&it.target, Behind::Memory, None)),
+        MountSource::Socket(_) => None,
+    });
+    named.chain(made.unnamed.iter().map(|(target, volume)| mount(target, Behind::Unnamed, volume.as_ref()))).collect()
+}
