@@ -273,6 +273,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.working_dir", Text, Done),
     key("services.*.x-shoal-allow-from", List, Done),
     key("services.*.x-shoal-allow-to", List, Done),
+    key("services.*.x-shoal-disposable", List, Done),
     key("services.*.x-shoal-docker-api", Text, Done),
     key("services.*.x-shoal-resolve-early", Text, Done),
     key("services.*.x-shoal-routes", List, Done),

@@ -89,7 +89,9 @@ async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
         clear_ports::warn(client, vec![name.clone()]).await;
     }
     out::line(ServiceId(r.id).to_string())?;
-    wait_for(client, &name, r.id, r.version, &c.wait).await
+    let waited = wait_for(client, &name, r.id, r.version, &c.wait).await;
+    super::stack::note_paths(client, vec![name]).await;
+    waited
 }
 
 fn or_without_digest(failure: Failure) -> Failure {

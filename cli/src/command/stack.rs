@@ -1,5 +1,6 @@
 //! `stack …`.
 
+mod data;
 mod deploy;
 mod files;
 mod plan;
@@ -7,6 +8,7 @@ mod quota;
 mod request;
 mod up;
 
+pub(super) use data::note_paths;
 pub(super) use files::findings;
 use shoal_client::{Client, request_id, wait::tasks_ended};
 use shoal_common::Name;
@@ -64,6 +66,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
             let names = services(client, stack).await?;
             if names.is_empty() { Ok(()) } else { service::ls(client, &names, rows).await }
         }
+        Stack::Data(a) => data::ls(client, services(client, &a.stack).await?, &a.listing).await,
         Stack::Logs(a) => {
             let names = services(client, &a.stack).await?;
             let logs = names.into_iter().map(|service| Logs { lines: a.how.clone(), sidecar: String::new(), service });
@@ -116,7 +119,7 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
     if client.is_remote() {
         out::warnings(&files.local_binds(&request));
     }
-    let mut request = pb::DeployStackRequest { prune: a.prune, ..request };
+    let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(false), ..request };
     if a.resolve_image != "never" {
         pin(client, &mut request, a.resolve_image == "changed").await?;
     }

@@ -9,6 +9,7 @@ use shoal_common::{
         self, Backing, BindOptions, ContainerSpec, Dns, HostNamespaces, LogPolicy, Privileges, Terminal, TmpfsOptions,
         Tuning, VolumeOptions,
     },
+    unnamed::TaskPath,
 };
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ pub(super) fn spec(service: &Service, project: &Project, report: &mut Report) ->
         stop_grace: service.stop_grace_period.unwrap_or(usual.stop_grace),
         ports: service.ports.iter().filter_map(|port| named(port)).collect::<Result<_, _>>()?,
         terminal: Terminal { tty: service.tty, stdin: service.stdin_open },
-        mounts: service.volumes.iter().map(|mount| mounted(mount, project)).collect::<Result<_, _>>()?,
+        mounts: mounts(service, project)?,
         dns: Dns { servers: all(&service.dns), search: all(&service.dns_search), options: all(&service.dns_opt) },
         extra_hosts: service.extra_hosts.iter().map(|host| (host.name.clone(), host.address)).collect(),
         privileges: Privileges {
@@ -165,6 +166,32 @@ fn health(check: &Spanned<Healthcheck>) -> Result<HealthCheck, Diagnostic> {
         start_interval: check.start_interval,
         retries: check.retries,
     })
+}
+
+/// A disposable path is a volume without a name that ties no task to a host. It also takes the place of an image's `VOLUME`.
+fn mounts(service: &Service, project: &Project) -> Result<Vec<service::Mount>, Diagnostic> {
+    let mut all = service.volumes.iter().map(|mount| mounted(mount, project)).collect::<Result<Vec<_>, _>>()?;
+    for path in &service.disposable {
+        let at = TaskPath::new(None, path);
+        if !path.starts_with('/') || at.path() == "/" {
+            return Err(error(
+                &path.at,
+                format!("`{}` is no path for a volume", path.value),
+                "write one such as /app/cache",
+            ));
+        }
+        if !all.iter().any(|mount| at.is_at(&mount.target)) {
+            all.push(service::Mount::new(service::MountSource::of_each_task(), at.path()));
+        }
+        for mount in all.iter_mut().filter(|mount| at.is_at(&mount.target)) {
+            if !matches!(mount.source, service::MountSource::Anonymous(_)) {
+                let advice = "only a volume without a name is disposable: remove the mount, or this path";
+                return Err(error(&path.at, format!("{} has a mount with a source", at.path()), advice));
+            }
+            mount.volume.anywhere = true;
+        }
+    }
+    Ok(all)
 }
 
 fn mounted(mount: &Spanned<Mount>, project: &Project) -> Result<service::Mount, Diagnostic> {

@@ -11,10 +11,11 @@ const OF_A_SERVICE: &str = "services.*.";
 const EXTENSION: &str = "x-shoal-";
 
 /// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
-const EXTENSIONS: [(&str, &str); 19] = [
+const EXTENSIONS: [(&str, &str); 20] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
     ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
+    ("disposable", "[the paths whose volumes without a name end with each task](../data.md#volumes-without-a-name)"),
     ("docker-api", "[what a mount of Docker's socket gives the container](../docker-api.md#from-a-container)"),
     ("exec", "whether programs on the tmpfs may be executed"),
     ("gid", "the group of the tmpfs"),

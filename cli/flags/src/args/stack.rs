@@ -23,6 +23,8 @@ pub enum Stack {
     Ps(Ps),
     /// List the services of a stack
     Services(One),
+    /// Show where each writable path of a stack lies, and how old its last snapshot is
+    Data(Data),
     /// Show the merged stack file, as 'deploy' reads it
     Config(Config),
     /// Show the output of all containers of a stack
@@ -32,6 +34,14 @@ pub enum Stack {
     /// Remove stacks with their services, networks, secrets and configs; volumes stay
     #[command(visible_aliases = ["remove", "down"])]
     Rm(Rm),
+}
+
+#[derive(Debug, Args)]
+pub struct Data {
+    #[command(flatten)]
+    pub listing: Listing,
+    /// The stack's name
+    pub stack: Name,
 }
 
 /// The stack files, and the variables and profiles with which they are loaded.

@@ -119,6 +119,7 @@ pub(super) async fn converge(
     clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
     let names = in_order(&changed | &kept, &dependencies);
     if wait.detach || names.is_empty() {
+        super::note_paths(client, Vec::from_iter(changed)).await;
         return Ok(());
     }
     let found = client
@@ -141,6 +142,7 @@ pub(super) async fn converge(
             failures.push(failure);
         }
     }
+    super::note_paths(client, Vec::from_iter(changed)).await;
     report_all(failures)
 }
 

@@ -108,7 +108,8 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let files = Files { compose_file, env_file: a.env_file.clone(), profile: a.profile.clone(), strict: false };
     let files = StackFiles::read_as(&files, Dialect::Up { name: a.project_name.as_ref().map(ToString::to_string) })?;
     let (loaded, stack, request) = files.project()?;
-    let (client, mut request) = (daemon.client().await?, pb::DeployStackRequest { prune: a.prune, ..request });
+    let (client, mut request) =
+        (daemon.client().await?, pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), ..request });
     let hosts = Hosts::list(&client).await?;
     let present = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
     let packed = mounts::settle(&mut request, &stack, files.directory(), &present).await?;
