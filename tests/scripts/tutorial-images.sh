@@ -55,6 +55,7 @@ FROM scratch
 COPY postgres /
 RUN busybox chown postgres /var/lib/postgresql/data /var/run/postgresql && busybox chmod 700 /var/lib/postgresql/data
 ENV PATH=/bin:/usr/lib/postgresql/$version/bin PGDATA=/var/lib/postgresql/data
+VOLUME /var/lib/postgresql/data
 USER postgres
 STOPSIGNAL SIGINT
 CMD ["start"]

@@ -31,4 +31,7 @@ deps
 old=${1:-580a2f86}
 [ -f "$old" ] || old=$(tests/scripts/release.sh --build "$old")
 cargo build --locked --quiet --workspace --bin shoal --example upgrade
-exec "$target/examples/upgrade" "$old" "${2:-$target/shoal}"
+"$target/examples/upgrade" "$old" "${2:-$target/shoal}"
+# Only a release with `up` can deploy the database.
+[ $# -eq 2 ] || ! "$old" up --help >/dev/null 2>&1 ||
+    SHOAL_TEST_RELEASE=$(realpath "$old") cargo test --locked --quiet --workspace --test it -- --ignored lab::marks::postgres

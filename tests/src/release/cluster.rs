@@ -181,6 +181,11 @@ impl User<'_> {
         for line in ["exec box /busybox cat /data/in-volume", "exec box /busybox cat /in-container", "logs ended"] {
             ensure!(self.run("m1", line)?.success()? == "hello\n", "{line}");
         }
+        if before.contains_key("route ls") {
+            eventually("a volume without a name has its file", SETTLE_TIMEOUT, || {
+                self.run("m1", "exec loose_db.1 /busybox cat /unnamed/in-volume")?.success()
+            })?;
+        }
         eventually("the name, the VIP and the port of web answer", SETTLE_TIMEOUT, || {
             self.run("m1", "exec box /busybox wget -O- http://web/hello")?.success()?;
             self.lab.exec("w1", ["curl", "-sSf", "-m", "2", "http://127.0.0.1:8080/hello"])?.success()

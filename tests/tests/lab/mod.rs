@@ -24,6 +24,7 @@ mod ingress;
 mod ipv6;
 mod leases;
 mod limits;
+mod marks;
 mod members;
 mod options;
 mod pods;

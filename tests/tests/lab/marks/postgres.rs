@@ -1,0 +1,120 @@
+//! PostgreSQL, in an image that declares its data directory as the official one does, keeps its rows however a Compose file
+//! mounts that directory.
+
+use anyhow::{Context as _, ensure};
+use shoal_tests::{Lab, Storage, built, eventually, in_lab};
+use std::{fs, path::Path};
+
+use super::{SETTLE_TIMEOUT, SHAPE, destroy, sh};
+
+/// The services, each with its port and its mounts.
+const DATABASES: [(&str, u16, &str); 3] = [
+    ("bare", 5001, ""),
+    ("above", 5002, "'rows:/var/lib/postgresql'"),
+    ("relative", 5003, "'./data:/var/lib/postgresql/data'"),
+];
+
+const CLIENT: &str = "import sys, psycopg2
+db = psycopg2.connect(host='127.0.0.1', port=sys.argv[1], user='postgres', password='p', connect_timeout=3)
+rows = db.cursor()
+rows.execute(sys.argv[2])
+db.commit()
+print(rows.fetchone()[0])";
+
+struct Shop<'a> {
+    lab: &'a Lab,
+    databases: &'a [(&'a str, u16, &'a str)],
+    storage: Storage<'a>,
+}
+
+impl<'a> Shop<'a> {
+    /// Deploys on w1 with the lab's own program, and writes the rows.
+    fn open(lab: &'a Lab, databases: &'a [(&'a str, u16, &'a str)], program: &Path) -> anyhow::Result<Self> {
+        let (shop, home) = (Self { lab, databases, storage: Storage::new(lab, false)? }, lab.dir("m1")?);
+        let (root, run) = (home.join("buildah"), home.join("buildah-run"));
+        fs::write(
+            home.join("storage.conf"),
+            format!("[storage]\ndriver = 'vfs'\ngraphroot = {root:?}\nrunroot = {run:?}\n"),
+        )?;
+        fs::write(home.join("client.py"), CLIENT)?;
+        fs::write(home.join("keys"), Storage::VARIABLES)?;
+        let images = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/tutorial-images.sh");
+        let builder = "SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$PWD/storage.conf";
+        sh(lab, "m1", &format!("export {builder}; {images} && shoal image upload postgres:17"))?;
+        sh(lab, "m1", "shoal node update --availability pause m1 && shoal node update --availability pause w2")?;
+        shop.up(program, 1, "")?;
+        shop.ask("create table book as select generate_series(1, 1000); select count(*) from book")?;
+        sh(lab, "m1", "shoal node update --availability active m1 && shoal node update --availability active w2")?;
+        Ok(shop)
+    }
+
+    fn up(&self, program: &Path, release: u32, keys: &str) -> anyhow::Result<()> {
+        let service = |(name, port, mounts): &(&str, u16, &str)| {
+            format!(
+                "  {name}: {{image: 'postgres:17', environment: [POSTGRES_PASSWORD=p, R={release}], ports: ['{port}:5432'], \
+                 volumes: [{mounts}], healthcheck: {{test: pg_isready, interval: 1s, start_period: 2m}}, restart: always, \
+                 deploy: {{update_config: {{monitor: 0s}}}}, {keys}}}\n"
+            )
+        };
+        let file = format!("services:\n{}volumes: {{rows: }}\n", String::from_iter(self.databases.iter().map(service)));
+        fs::write(self.lab.dir("m1")?.join("compose.yaml"), file)?;
+        sh(self.lab, "m1", &format!("'{}' up -p shop", program.display())).map(drop)
+    }
+
+    /// A database that has started empty answers too, and then lacks the table.
+    fn ask(&self, query: &str) -> anyhow::Result<()> {
+        for (name, port, _) in self.databases {
+            let line = format!("/usr/bin/python3 client.py {port}");
+            eventually(name, SETTLE_TIMEOUT, || sh(self.lab, "m1", &format!("{line} 'select 1'")))?;
+            let count = sh(self.lab, "m1", &format!("{line} '{query}'")).context(name.to_string())?;
+            ensure!(count == "1000\n", "{name} has {count} rows");
+        }
+        Ok(())
+    }
+
+    fn outlives_a_release_a_reboot_and_its_host(&self) -> anyhow::Result<()> {
+        let (lab, new) = (self.lab, built()?);
+        let has_rows = |after: &'static str| self.ask("select count(*) from book").context(after);
+        let shoal = |line: &str| sh(lab, "m1", &format!("'{}' {line}", new.display()));
+        self.up(&new, 2, "x-shoal-snapshots: {every: 1h}")?;
+        has_rows("after a release")?;
+        lab.lab(["power-off", "w1"])?.success()?;
+        lab.lab(["start".as_ref(), "--daemon".as_ref(), new.as_os_str(), "w1".as_ref()])?.success()?;
+        has_rows("after a reboot")?;
+        shoal(&format!("snapshot setup {} --env-file keys", self.storage.url()))?;
+        self.databases.iter().try_for_each(|(name, ..)| shoal(&format!("snapshot create shop_{name}")).map(drop))?;
+        destroy(lab, "w1")?;
+        eventually("the host is down", SETTLE_TIMEOUT, || shoal("node ls | grep Down"))?;
+        self.databases.iter().try_for_each(|(name, ..)| shoal(&format!("snapshot restore shop_{name}")).map(drop))?;
+        has_rows("after a restore")
+    }
+}
+
+#[test]
+fn a_database_keeps_its_rows_with_no_volume_with_one_too_high_and_with_a_relative_path() -> anyhow::Result<()> {
+    in_lab(SHAPE, |lab| Shop::open(lab, &DATABASES, &built()?)?.outlives_a_release_a_reboot_and_its_host())
+}
+
+#[test]
+#[ignore = "needs the program of the last release: tests/scripts/upgrade.sh"]
+fn a_database_without_a_volume_that_the_last_release_has_deployed_keeps_its_rows() -> anyhow::Result<()> {
+    let old = std::env::var_os("SHOAL_TEST_RELEASE").context("SHOAL_TEST_RELEASE names the program")?;
+    let (lab, new) = (Lab::up_of(old.as_ref(), SHAPE)?, built()?);
+    let upgraded = || {
+        let shop = Shop::open(&lab, &DATABASES[..1], old.as_ref())?;
+        for host in ["m1", "w1", "w2"] {
+            lab.lab(["stop", host])?.success()?;
+            lab.lab(["start".as_ref(), "--daemon".as_ref(), new.as_os_str(), host.as_ref()])?.success()?;
+            if host == "w1" {
+                // w2 still holds the level back.
+                eventually("a replacement", SETTLE_TIMEOUT, || {
+                    sh(&lab, "m1", "shoal service update --force shop_bare")
+                })?;
+                shop.ask("select count(*) from book").context("during the upgrade")?;
+            }
+        }
+        shop.outlives_a_release_a_reboot_and_its_host()
+    };
+    upgraded().inspect_err(|_| lab.print_logs())?;
+    lab.down()
+}
