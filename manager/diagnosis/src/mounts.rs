@@ -1,6 +1,7 @@
 //! Where the writable paths of tasks lie, as their hosts have reported, and what users should know about that.
 
 use shoal_common::{
+    Level,
     data::SlotName,
     finding::Code,
     service::{MountSource, ServiceSpec, UpdateOrder},
@@ -11,6 +12,8 @@ use shoal_common::{
 use shoal_proto::pb;
 use shoal_state::{Rights, Service, State, Task};
 use std::collections::{BTreeMap, BTreeSet};
+
+const NOTHING: &str = "its tasks write to no volume on their hosts' own disks";
 
 /// The mounts of each slot's newest task that has reported any.
 fn reported<'a>(
@@ -144,12 +147,23 @@ pub fn not_in_snapshots(state: &State, spec: &ServiceSpec) -> Option<String> {
         .then(|| format!("the snapshots of {} leave out {}: {why}", spec.name, Vec::from_iter(paths).join(", ")))
 }
 
+/// Whether tasks have run, and none has a mount that a snapshot could include.
+fn has_nothing_to_save(state: &State, service: &Service) -> bool {
+    let is_reported = |task: &Task| task.has_run() && (!task.mounts.is_empty() || task.spec.mounts().next().is_none());
+    state.level >= Level::KNOWS_MOUNTS
+        && state.tasks_of_service(service.id).any(is_reported)
+        && reported(state, service).all(|(.., fate)| fate != Fate::InSnapshots)
+        && state.snapshot_slots(service).is_empty()
+}
+
 /// What the schedule of a service leaves out, as far as its deploy could not tell from the spec.
 pub fn of_schedule(state: &State, service: &Service) -> Option<String> {
-    let is_news = service.spec.snapshots.interval().is_some()
-        && left_out(state, service, |fate| fate != Fate::InSnapshots).len()
-            > service.spec.left_out_of_snapshots().len();
-    not_in_snapshots(state, &service.spec).filter(|_| is_news)
+    service.spec.snapshots.interval()?;
+    if has_nothing_to_save(state, service) {
+        return Some(format!("{} gets no snapshots: {NOTHING}", service.spec.name));
+    }
+    let all = left_out(state, service, |fate| fate != Fate::InSnapshots);
+    not_in_snapshots(state, &service.spec).filter(|_| all.len() > service.spec.left_out_of_snapshots().len())
 }
 
 /// A schedule that does not cover all data which would be lost with a host. Shared storage outlives the host.
@@ -157,9 +171,12 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
     let scheduled = state.services.values().filter(|it| it.spec.snapshots.interval().is_some() && rights.sees(*it));
     let finding = |service: &Service| {
         let paths = Vec::from_iter(left_out(state, service, |fate| matches!(fate, Fate::Kept | Fate::ThrownAway)));
-        let message = format!("its snapshots leave out {}", paths.join(", "));
-        (!paths.is_empty())
-            .then(|| pb::Finding::new(Code::DataLeftOut.as_str(), "", service.spec.name.as_str(), message))
+        let message = match paths.is_empty() {
+            false => format!("its snapshots leave out {}", paths.join(", ")),
+            true if has_nothing_to_save(state, service) => format!("it gets no snapshots: {NOTHING}"),
+            true => return None,
+        };
+        Some(pb::Finding::new(Code::DataLeftOut.as_str(), "", service.spec.name.as_str(), message))
     };
     scheduled.filter_map(finding).collect()
 }
