@@ -231,6 +231,9 @@ codes! {
          no other host could run its task.",
         "'shoal snapshot create NAME' saves a new volume now; if no other host fits, add one, or change the \
          service's placement";
+    RestoreStuck: Error,
+        "A host cannot put a restored volume in the place of the old one, so its task does not start.",
+        "remove the cause on HOST, which tries again by itself; 'shoal snapshot undo' for the task goes back to the old data";
     DataReplaced: Warning,
         "A host still has a volume that a restore has replaced. It may have writes that the snapshot lacked.",
         "save what you need with 'shoal volume export', and then remove it: shoal volume rm --node HOST NAME";

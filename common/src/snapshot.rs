@@ -116,7 +116,6 @@ pub struct Listing {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SnapshotAssignment {
-    /// The host works on one order at a time.
     pub orders: Vec<SnapshotOrder>,
     /// The slots with a schedule. The host keeps their mirrors between snapshots.
     pub mirrored: BTreeSet<SlotName>,

@@ -26,6 +26,9 @@ impl HealthReports {
         report.paths.truncate(MAX);
         report.symptoms.truncate(MAX);
         report.drops.truncate(MAX);
+        let failures = std::mem::take(&mut report.rename_failures).into_iter().take(MAX);
+        report.rename_failures =
+            failures.map(|(volume, why)| (text::cut(volume, TEXT_MAX_BYTES), text::cut(why, TEXT_MAX_BYTES))).collect();
         let drops = report
             .drops
             .iter_mut()

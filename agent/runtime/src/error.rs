@@ -130,6 +130,8 @@ pub enum Error {
     Mirror(String),
     #[error("a container with these volumes has started or ended during the copy")]
     MirrorDisturbed,
+    #[error("volume {volume} cannot be replaced: {why}")]
+    Irreplaceable { volume: String, why: &'static str },
     #[error("the snapshot has no volume {0}")]
     NotInSnapshot(String),
     #[error("a worker thread of the runtime failed to {0}")]

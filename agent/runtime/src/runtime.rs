@@ -84,6 +84,8 @@ struct Inner {
     mounted: Mutex<BTreeMap<String, u64>>,
     /// For each volume, the value of `mounted` when it was last exported for a move.
     moving: Mutex<BTreeMap<String, u64>>,
+    /// See [`Runtime::rename_failures`].
+    rename_failures: Mutex<BTreeMap<String, String>>,
     /// Locked while a user's pause begins or ends, and during the pause of a snapshot.
     freezer: tokio::sync::Mutex<()>,
     /// The containers that are frozen for a snapshot.
@@ -166,6 +168,7 @@ impl Runtime {
             volumes: Mutex::new(watch::Sender::new(Arc::new(volumes))),
             mounted: Mutex::default(),
             moving: Mutex::default(),
+            rename_failures: Mutex::default(),
             freezer: tokio::sync::Mutex::default(),
             held: watch::Sender::default(),
             changes: watch::Sender::new(0),

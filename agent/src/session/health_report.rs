@@ -36,6 +36,7 @@ impl LastHealthReport {
             disk_free_bytes: space.map_or(0, |space| space.free_bytes),
             certificate_expires_ms: certificate_expires.0,
             load: host.history().borrow().load,
+            rename_failures: host.runtime().rename_failures(),
             lacks_restic: !shoal_restic::is_installed(),
             ..found
         })

@@ -1,4 +1,4 @@
-//! Carries out the host's orders to take and to fetch snapshots, one at a time.
+//! Carries out the host's orders to take and to fetch snapshots. They run side by side, and take [`turns`] at the disk.
 //!
 //! An order stays in the assignment until the managers have its result. So a daemon that restarts begins it again, and an
 //! order that is withdrawn ends its work. The keys of a repository stay in memory, and only for the time of the order.
@@ -7,7 +7,9 @@ mod fetch;
 mod parts;
 mod settle;
 mod take;
+mod turns;
 
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use shoal_common::{
     Name,
     assignment::Assignment,
@@ -26,6 +28,7 @@ use crate::{
     files::{ANSWER_TIMEOUT, ManagerClient},
     pulls::Pulls,
 };
+use turns::Turns;
 
 pub(crate) use settle::settle;
 
@@ -48,22 +51,39 @@ fn orders(assignment: &Assignment) -> &[SnapshotOrder] {
 impl Orders {
     /// Never returns.
     pub(crate) async fn run(self, mut assignment: watch::Receiver<Arc<Assignment>>) {
-        // A restore comes first, because a service waits for it.
-        let first = |it: &Assignment| orders(it).iter().min_by_key(|order| (!order.is_fetch(), order.number)).cloned();
-        while let Ok(Some(order)) = assignment.wait_for(|it| !orders(it).is_empty()).await.map(|it| first(&it)) {
-            let is_over = |it: &Arc<Assignment>| !orders(it).contains(&order);
+        let (turns, mut begun, mut running) = (Turns::default(), Vec::new(), FuturesUnordered::new());
+        loop {
+            let given = Arc::clone(&assignment.borrow_and_update());
+            for order in orders(&given).iter().filter(|order| !begun.contains(*order)) {
+                running.push(self.until_withdrawn(order.clone(), &turns, assignment.clone()));
+            }
+            begun = orders(&given).to_vec();
+            drop(given);
             tokio::select! {
-                never = self.carry_out(&order) => match never {},
-                _ = async { assignment.wait_for(is_over).await.is_ok() } => {}
+                Ok(()) = assignment.changed() => {}
+                Some(()) = running.next() => {}
+                else => return std::future::pending().await,
             }
         }
-        std::future::pending().await
     }
 
-    async fn carry_out(&self, order: &SnapshotOrder) -> Infallible {
+    async fn until_withdrawn(
+        &self,
+        order: SnapshotOrder,
+        turns: &Turns,
+        mut assignment: watch::Receiver<Arc<Assignment>>,
+    ) {
+        let is_over = |it: &Arc<Assignment>| !orders(it).contains(&order);
+        tokio::select! {
+            never = self.carry_out(&order, turns) => match never {},
+            _ = async { assignment.wait_for(is_over).await.is_ok() } => {}
+        }
+    }
+
+    async fn carry_out(&self, order: &SnapshotOrder, turns: &Turns) -> Infallible {
         let progress = watch::Sender::default();
         let done = tokio::select! {
-            done = self.work(order, |text| drop(progress.send_replace(text))) => done,
+            done = self.work(order, turns, |text| drop(progress.send_replace(text))) => done,
             never = self.report_progress(order, progress.subscribe()) => match never {},
         };
         let status = done.map_or_else(OrderStatus::Failed, OrderStatus::Done);
@@ -74,13 +94,19 @@ impl Orders {
         }
     }
 
-    async fn work(&self, order: &SnapshotOrder, say: impl Fn(String) + Copy) -> Result<Snapshot, String> {
+    async fn work(
+        &self,
+        order: &SnapshotOrder,
+        turns: &Turns,
+        say: impl Fn(String) + Copy,
+    ) -> Result<Snapshot, String> {
         let repository = self.host.restic().repository(self.access(order, &order.slot.service).await?);
         match &order.work {
             Work::Take { before, tags } => {
-                take::take(&self.host, &repository, order, (before.as_deref(), tags), say).await
+                take::take(&self.host, turns, &repository, order, (before.as_deref(), tags), say).await
             }
             Work::Fetch { snapshot, images, labels, parts } => {
+                fetch::check_switch(&self.host, order).await?;
                 if let Some(fetched) = self.host.runtime().fetched(order.number) {
                     return Ok(fetched);
                 }
@@ -95,7 +121,9 @@ impl Orders {
                 for image in images {
                     self.pulls.ensure(image, say).await.map_err(|error| shoal_common::chain(&error))?;
                 }
-                fetch::fetch(self.host.runtime(), &sources, order, labels, say).await
+                let snapshot = fetch::fetch(self.host.runtime(), turns, &sources, order, labels, say).await?;
+                // The fetch may have taken hours, and the report of its end stops the tasks.
+                fetch::check_switch(&self.host, order).await.map(|()| snapshot)
             }
         }
     }

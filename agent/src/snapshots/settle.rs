@@ -11,18 +11,20 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 
 /// How often to check again while a mirror exists, because the disk may fill, or after a failure.
-const CHECK_EVERY: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Never returns.
 pub(crate) async fn settle(runtime: Runtime, assignment: watch::Receiver<Arc<Assignment>>) {
     let wanted = |it: &Assignment| it.node.as_ref().map(|node| node.snapshots.clone());
-    let (mut assignment, mut containers) = (assignment, runtime.changes());
+    let (mut assignment, mut containers, mut logged) = (assignment, runtime.changes(), String::new());
     loop {
         // Without an assignment, a fetched copy may still be needed.
         let present = wanted(&assignment.borrow_and_update());
         let checks_again = match &present {
             Some(present) => pass(&runtime, present).await.unwrap_or_else(|error| {
-                tracing::warn!(error = chain(&error), "cannot rename volumes after a restore, or delete a mirror");
+                if std::mem::replace(&mut logged, chain(&error)) != logged {
+                    tracing::warn!(error = logged, "cannot rename volumes after a restore, or delete a mirror");
+                }
                 true
             }),
             None => false,

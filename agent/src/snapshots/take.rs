@@ -10,9 +10,10 @@ use shoal_runtime::{ContainerState, Error, Mirror};
 use std::time::Duration;
 use tokio::time::sleep;
 
+use super::turns::{Turns, while_there_is_room};
 use crate::{Host, containers, tasks::run_command};
 
-/// How long the command before a snapshot may take. The host's other orders wait meanwhile.
+/// How long the command before a snapshot may take. Only its own slot waits meanwhile.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How often the mirror is updated if containers start or end meanwhile, as in an update of the service.
 const MIRROR_TRIES: u32 = 5;
@@ -20,25 +21,33 @@ const MIRROR_RETRY: Duration = Duration::from_secs(1);
 
 pub(super) async fn take(
     host: &Host,
+    turns: &Turns,
     repository: &Repository,
     order: &SnapshotOrder,
     (before, tags): (Option<&str>, &[String]),
     say: impl Fn(String),
 ) -> Result<Snapshot, String> {
+    let mut turn = turns.of_mirrors(&say).await;
     // No task is touched for a repository that does not open.
     say("opening the repository".to_owned());
     repository.open().await.map_err(|error| error.to_string())?;
     if let Some((command, container)) = before.zip(container_of(host, order)) {
+        drop(turn);
         say("running the command before the snapshot".to_owned());
         let args = ["sh", "-c", command].map(str::to_owned).into();
         let done = run_command(host.runtime(), &container, args, COMMAND_TIMEOUT).await;
         done.map_err(|why| format!("the command before the snapshot has failed: {why}"))?;
+        turn = turns.of_mirrors(&say).await;
     }
     say("copying the volumes".to_owned());
     let Mirror { path, time, pause, lock } = mirror(host, order, &say).await.map_err(|error| chain(&error))?;
     let sent = |done: u64, all: u64| say(format!("sending: {} of {} MB", done / 1_000_000, all / 1_000_000));
     let from = Directory { path: &path, excluded: &[], lock: Some(&lock), tags };
-    let id = repository.back_up(&order.slot.to_string(), time, from, sent).await.map_err(|error| error.to_string())?;
+    let send =
+        async { repository.back_up(&order.slot.to_string(), time, from, sent).await.map_err(|it| it.to_string()) };
+    // A mirror cannot be deleted while restic reads it.
+    let id = while_there_is_room(host.runtime(), send).await?;
+    drop(turn);
     Ok(Snapshot { id, time, pause })
 }
 

@@ -149,11 +149,25 @@ impl Repository {
 
     /// The sum of the sizes of a snapshot's files.
     pub async fn size_bytes(&self, snapshot: &SnapshotId) -> Result<u64, Error> {
+        self.stats(snapshot, "restore-size").await
+    }
+
+    /// The least space that a snapshot's files take, however sparse they are. `None` if this restic fills their holes.
+    pub async fn least_bytes(&self, snapshot: &SnapshotId) -> Result<Option<u64>, Error> {
+        if self.restores_holes().await? { self.stats(snapshot, "raw-data").await.map(Some) } else { Ok(None) }
+    }
+
+    async fn restores_holes(&self) -> Result<bool, Error> {
+        let help = self.answer(Run { args: &["restore", "--help"], ..Run::default() }, ANSWER_MAX_BYTES).await?;
+        Ok(String::from_utf8_lossy(&help.unwrap_or_default()).contains("--sparse"))
+    }
+
+    async fn stats(&self, snapshot: &SnapshotId, mode: &str) -> Result<u64, Error> {
         #[derive(Deserialize)]
         struct Stats {
             total_size: u64,
         }
-        let args = &["stats", "--json", "--no-lock", snapshot.as_str()];
+        let args = &["stats", "--json", "--no-lock", "--mode", mode, snapshot.as_str()];
         let answer = self.answer(Run { args, ..Run::default() }, ANSWER_MAX_BYTES).await?.unwrap_or_default();
         // Some versions print their progress first.
         let stats = answer.split(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice::<Stats>(line).ok());
@@ -176,11 +190,10 @@ impl Repository {
         to: &Path,
         progress: impl Fn(u64),
     ) -> Result<(), Error> {
-        let help = self.answer(Run { args: &["restore", "--help"], ..Run::default() }, ANSWER_MAX_BYTES).await?;
         let paths = Vec::from_iter(only.iter().map(|name| format!("/{name}")));
         let mut args = vec!["restore", "--no-lock", "--target", ".", snapshot.as_str()];
         args.extend(paths.iter().flat_map(|path| ["--include", path]));
-        args.extend(String::from_utf8_lossy(&help.unwrap_or_default()).contains("--sparse").then_some("--sparse"));
+        args.extend(self.restores_holes().await?.then_some("--sparse"));
         let follow = |event: Event<'_>| match event {
             Event::Output(_) | Event::Warning => {}
             Event::Written(bytes) => progress(bytes),

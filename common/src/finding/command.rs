@@ -48,6 +48,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::NoSnapshots, "shoal service update --snapshot-every 1h NAME"),
     (Code::DataLeftOut, "shoal service inspect NAME"),
     (Code::SnapshotUnchecked, "shoal snapshot check"),
+    (Code::RestoreStuck, "shoal volume claims"),
     (Code::DataReplaced, "shoal volume export --node HOST -o NAME.tar NAME"),
     (Code::LeaseMissing, "shoal service update --force NAME"),
     (Code::OnOneHost, "shoal service rebalance NAME"),

@@ -236,6 +236,10 @@ impl Findings<'_> {
         node.description.conditions.iter().for_each(|condition| self.host_condition(node.id, condition));
         if let Some(report) = self.it.health_report(node.id) {
             self.figures(node, report);
+            let rights = self.rights;
+            for (volume, why) in report.rename_failures.iter().filter(|(it, _)| rights.knows_of(Object::Volume(it))) {
+                self.add(Code::RestoreStuck, here, volume, format!("the host cannot rename it: {why}"));
+            }
             self.all.extend(paths::lossy(self.it, node.id));
             report.symptoms.iter().for_each(|condition| self.workload_condition(node.id, condition));
         }

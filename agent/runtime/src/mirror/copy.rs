@@ -1,6 +1,7 @@
 //! One pass over the volumes, which makes the mirror equal to them.
 //!
 //! A running task may replace any directory by a link, so the volumes are walked by descriptors, and no link is followed.
+//! Only a volume's own directory may be a link: no task can change that, and an admin may have moved it to another disk.
 //! Nobody else writes to the mirror, so paths lead through it.
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, lremovexattr, mknodat, openat};
@@ -37,7 +38,8 @@ const MAX_DEPTH: usize = 400;
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Copier<'a, P> {
-    from: File,
+    /// The directory of each volume.
+    roots: Vec<File>,
     to: PathBuf,
     volumes: &'a [String],
     notes: Notes,
@@ -91,14 +93,18 @@ impl<'a, P: FnMut(u64, u64)> Copier<'a, P> {
         let has_reflinks = reflink(&tempfile::tempfile_in(dir)?, &tempfile::tempfile_in(dir)?);
         let new = volumes.iter().filter(|name| !has_reflinks && !to.join(name).exists());
         need_room(&to, new.map(|name| disk_bytes(&from.join(name))).sum())?;
-        let from = File::open(from)?;
-        let (notes, buffers, pass) = (Notes::read(dir, &from)?, Buffers::default(), Pass::default());
-        Ok(Self { from, to, volumes, notes, buffers, has_reflinks, pass, progress, reported: Instant::now() })
+        let open = |name: &String| {
+            let root = File::options().read(true).custom_flags(nix::libc::O_DIRECTORY).open(from.join(name));
+            root.map_err(|error| io::Error::other(format!("{name}: {error}")))
+        };
+        let roots: Vec<File> = volumes.iter().map(open).collect::<io::Result<_>>()?;
+        let (notes, buffers, pass) = (Notes::read(dir, &roots)?, Buffers::default(), Pass::default());
+        Ok(Self { roots, to, volumes, notes, buffers, has_reflinks, pass, progress, reported: Instant::now() })
     }
 
     /// Copies while the containers run. Returns how long that took, without the flush before it.
     pub(super) fn live_pass(&mut self) -> io::Result<Duration> {
-        self.notes.begin(&self.from)?;
+        self.notes.begin()?;
         let begun = Instant::now();
         self.run(true)?;
         self.notes.end();
@@ -115,10 +121,9 @@ impl<'a, P: FnMut(u64, u64)> Copier<'a, P> {
 
     fn run(&mut self, is_live: bool) -> io::Result<()> {
         self.pass = Pass { is_live, ..Pass::default() };
-        let from = self.from.try_clone()?;
-        for name in self.volumes {
-            let about = fs::symlink_metadata(through(&from).join(name))?;
-            self.entry(&from, Path::new(name), &about, &self.to.join(name), 0)?;
+        for (nth, name) in self.volumes.iter().enumerate() {
+            let root = self.roots[nth].try_clone()?;
+            self.entry(&root, Path::new("."), &root.metadata()?, &self.to.join(name), 0)?;
         }
         Ok(())
     }
@@ -218,16 +223,16 @@ impl<'a, P: FnMut(u64, u64)> Copier<'a, P> {
     }
 
     fn write_content(&mut self, file: &File, about: &Metadata, before: Option<&Metadata>, to: &Path) -> io::Result<()> {
-        let missing_bytes = allocated(about).saturating_sub(before.map_or(0, allocated));
-        need_room(&self.to, if self.has_reflinks { 0 } else { missing_bytes })?;
         // A lease of a frozen process would block the call.
         let flags = nix::libc::O_NOATIME | nix::libc::O_NONBLOCK;
         let file = File::options().read(true).custom_flags(flags).open(through(file))?;
         let copy = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(to)?;
-        if self.has_reflinks && reflink(&file, &copy) {
+        if self.has_reflinks && need_room(&self.to, 0).is_ok() && reflink(&file, &copy) {
             self.pass.bytes += about.size();
             return Ok(());
         }
+        // A file on another disk cannot share its blocks, even where the mirror's file system has reflinks.
+        need_room(&self.to, allocated(about).saturating_sub(before.map_or(0, allocated)))?;
         let Self { buffers, pass, progress, reported, .. } = self;
         buffers.update(&file, &copy, |bytes| {
             pass.bytes += bytes;

@@ -4,6 +4,7 @@
 //! makes it miss. The modification time counts for nothing, because programs can set it.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File, Metadata},
     hash::{DefaultHasher, Hash as _, Hasher as _},
     io,
@@ -26,26 +27,30 @@ pub(super) struct Notes {
     path: PathBuf,
     /// The copies are never flushed, so their notes must not outlive a power cut.
     boot: String,
-    /// The device whose files may get notes. `None`: every file is compared in every pass.
-    device: Option<u64>,
+    /// The devices whose files may get notes, each with one of its directories. Other files are compared in every pass.
+    devices: BTreeMap<u64, File>,
     known: Vec<u64>,
     /// The notes of the present pass, and the change time up to which it takes any.
     next: Option<(Vec<u64>, Duration)>,
 }
 
 impl Notes {
-    pub(super) fn read(dir: &Path, volumes: &File) -> io::Result<Self> {
-        let is_trusted = u32::try_from(rustix::fs::fstatfs(volumes)?.f_type).is_ok_and(|kind| TRUSTED.contains(&kind));
-        let (path, device) = (dir.join(FILE), is_trusted.then_some(volumes.metadata()?.dev()));
+    pub(super) fn read(dir: &Path, volumes: &[File]) -> io::Result<Self> {
+        let (path, mut devices) = (dir.join(FILE), BTreeMap::new());
+        for volume in volumes {
+            if u32::try_from(rustix::fs::fstatfs(volume)?.f_type).is_ok_and(|kind| TRUSTED.contains(&kind)) {
+                devices.insert(volume.metadata()?.dev(), volume.try_clone()?);
+            }
+        }
         let stored = fs::read(&path).unwrap_or_default();
         let known = stored.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
-        Ok(Self { path, boot: boot_id()?, device, known, next: None })
+        Ok(Self { path, boot: boot_id()?, devices, known, next: None })
     }
 
     /// Begins a pass that takes notes. A write to a dirty page of a mapping changes no time, so all pages are flushed first.
-    pub(super) fn begin(&mut self, volumes: &File) -> io::Result<()> {
+    pub(super) fn begin(&mut self) -> io::Result<()> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        rustix::fs::syncfs(volumes)?;
+        self.devices.values().try_for_each(rustix::fs::syncfs)?;
         self.next = Some((Vec::new(), now.saturating_sub(SETTLED)));
         Ok(())
     }
@@ -66,7 +71,7 @@ impl Notes {
         let note = self.note(file, copy);
         let changed = Duration::new(file.ctime().unsigned_abs(), u32::try_from(file.ctime_nsec()).unwrap_or(0));
         if let Some((next, _)) =
-            self.next.as_mut().filter(|(_, until)| changed < *until && Some(file.dev()) == self.device)
+            self.next.as_mut().filter(|(_, until)| changed < *until && self.devices.contains_key(&file.dev()))
         {
             next.push(note);
         }

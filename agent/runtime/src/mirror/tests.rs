@@ -112,3 +112,22 @@ fn a_pass_over_unchanged_files_touches_no_copy_and_keeps_holes() {
     assert_eq!(copies(), first);
     assert!(first[2].2 < 1000, "{first:?}");
 }
+
+#[test]
+fn a_volume_that_is_a_link_to_another_place_is_copied_with_its_content() {
+    let (dir, volumes) = (tempfile::tempdir().unwrap(), ["data".to_owned()]);
+    let (moved, mirror) = (dir.path().join("larger-disk"), dir.path().join("mirror"));
+    fs::create_dir(&moved).unwrap();
+    fs::write(moved.join("rows"), "mark").unwrap();
+    symlink("/etc", moved.join("not-followed")).unwrap();
+    symlink(&moved, dir.path().join("data")).unwrap();
+    // An earlier release has left the link itself in the mirror.
+    fs::create_dir_all(mirror.join(VOLUMES)).unwrap();
+    symlink(&moved, mirror.join(VOLUMES).join("data")).unwrap();
+    let mut copier = Copier::open(&mirror, dir.path(), &volumes, |_, _| {}).unwrap();
+    copier.live_pass().and_then(|_| copier.frozen_pass()).unwrap();
+    assert_eq!(listing(&mirror.join(VOLUMES).join("data")), listing(&moved));
+
+    fs::remove_dir_all(&moved).unwrap();
+    assert!(Copier::open(&mirror, dir.path(), &volumes, |_, _| {}).is_err());
+}

@@ -3,19 +3,21 @@
 //! A snapshot is written to `.fetched/ORDER.part`, and renamed to `.fetched/ORDER` once it is complete and durable. Its
 //! directories become volumes only when the managers have moved the claims to them.
 
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    LogIndex,
+    LogIndex, chain,
     data::{VolumeInstanceId, VolumeInstances},
     name::Labels,
     service::VolumeName,
     snapshot::Snapshot,
 };
-use shoal_rt::json;
+use shoal_rt::{json, mutex::lock};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
-    os::unix::fs::DirBuilderExt as _,
+    io,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::{Path, PathBuf},
 };
 
@@ -32,11 +34,54 @@ struct Record {
     volumes: BTreeMap<VolumeName, AboutVolume>,
 }
 
+type Failures = BTreeMap<String, Error>;
+
+fn wanted<'n>(names: &'n BTreeMap<VolumeInstanceId, VolumeName>, about: &AboutVolume) -> Option<&'n str> {
+    names.get(&about.copy?).map(VolumeName::as_str)
+}
+
 fn record(dir: &Path) -> Result<Option<Record>, Error> {
     Ok(json::read(&dir.join(RECORD), "a fetched snapshot")?)
 }
 
+/// Why an entry of `dir` cannot be renamed. A link can, wherever it leads.
+fn why_fixed(dir: &Path, name: &str) -> io::Result<Option<&'static str>> {
+    let path = dir.join(name);
+    let found = statx(CWD, &path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty())?;
+    let is_mount_point = match found.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT) {
+        true => found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
+        // Linux tells this only from 5.8 on.
+        false => fs::symlink_metadata(&path)?.dev() != fs::metadata(dir)?.dev(),
+    };
+    if is_mount_point {
+        return Ok(Some(
+            "its directory is a mount point, which cannot be renamed; restore it on another host with --to, or mount \
+             the disk elsewhere and put a link in the directory's place",
+        ));
+    }
+    let is_protected = found.stx_attributes.intersects(StatxAttributes::IMMUTABLE | StatxAttributes::APPEND);
+    Ok(is_protected.then_some("its directory is immutable or append-only; see 'lsattr -d'"))
+}
+
 impl Runtime {
+    /// Fails unless a fetched volume could get this name, once no container has the present one.
+    pub async fn check_replaceable(&self, volume: &VolumeName) -> Result<(), Error> {
+        let (dir, volume) = (self.volumes_dir(), volume.to_string());
+        blocking("check a volume", move || {
+            let why = match why_fixed(&dir, &volume) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                Err(error) => return Err(Error::file("examine", dir.join(volume))(error)),
+                Ok(None) if volumes::instance_of(&dir, &volume)?.is_none() => Some(
+                    "what has its name is not the volume, as if its disk were missing; mount the disk, or remove the \
+                     stand-in with 'shoal volume rm'",
+                ),
+                Ok(why) => why,
+            };
+            why.map_or(Ok(()), |why| Err(Error::Irreplaceable { volume, why }))
+        })
+        .await
+    }
+
     /// The snapshot that has been fetched for this order, perhaps by an earlier daemon.
     pub fn fetched(&self, order: LogIndex) -> Option<Snapshot> {
         record(&self.fetched_dir().join(order.to_string())).ok()?.map(|record| record.snapshot)
@@ -88,7 +133,8 @@ impl Runtime {
     }
 
     /// Gives volume instances these names, as far as that is possible now, and deletes what was fetched for no open order.
-    /// A volume keeps its name while a container runs with it.
+    /// A volume keeps its name while a container runs with it. A failure holds up no other volume: it is returned, and
+    /// [`Self::rename_failures`] has it until the next call.
     pub async fn name_volumes(
         &self,
         names: BTreeMap<VolumeInstanceId, VolumeName>,
@@ -96,29 +142,49 @@ impl Runtime {
     ) -> Result<(), Error> {
         let this = self.clone();
         blocking("rename volumes", move || {
-            let wanted = |about: &AboutVolume| names.get(&about.copy?).map(VolumeName::as_str);
-            let (dir, known) = (this.volumes_dir(), this.known_volumes().borrow().clone());
+            let (known, mut failures) = (this.known_volumes().borrow().clone(), Failures::new());
             for (name, about) in known.iter().filter(|_| !names.is_empty()) {
-                if let Some(to) = wanted(about).filter(|to| to != name) {
-                    this.rename_volume(name, about, to)?;
+                if let Some(to) = wanted(&names, about).filter(|to| to != name) {
+                    failures.extend(this.rename_volume(name, about, to).err().map(|error| (name.clone(), error)));
                 }
             }
-            for entry in fs::read_dir(this.fetched_dir()).into_iter().flatten().flatten() {
-                let (path, mut is_needed) = (entry.path(), false);
-                let complete = if path.extension().is_none() { record(&path)? } else { None };
-                for (name, about) in complete.iter().flat_map(|record| &record.volumes) {
-                    let from = path.join(CONTENT).join(name.as_str());
-                    let Some(to) = wanted(about).filter(|_| from.exists()) else { continue };
-                    is_needed |= !this.with_volumes(|known| volumes::put(&dir, &from, to, about, known))?;
-                }
+            let entries = fs::read_dir(this.fetched_dir()).into_iter().flatten().flatten();
+            let cleaned = Vec::from_iter(entries.map(|entry| {
+                let path = entry.path();
+                let is_needed = this.put_fetched(&path, &names, &mut failures)?;
                 let order = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
-                if !is_needed && !order.is_some_and(|order| orders.contains(&LogIndex(order))) {
-                    remove_all(&path)?;
-                }
-            }
-            Ok(())
+                let is_open = order.is_some_and(|order| orders.contains(&LogIndex(order)));
+                if is_needed || is_open { Ok(()) } else { remove_all(&path) }
+            }));
+            *lock(&this.0.rename_failures) = failures.iter().map(|(name, why)| (name.clone(), chain(why))).collect();
+            failures.into_values().map(Err).chain(cleaned).collect()
         })
         .await
+    }
+
+    /// Why volumes have not got their names after a restore, by the names that they have or should get.
+    pub fn rename_failures(&self) -> BTreeMap<String, String> {
+        lock(&self.0.rename_failures).clone()
+    }
+
+    /// Turns the directories of one fetched snapshot into volumes. Returns whether any still waits for its name.
+    fn put_fetched(
+        &self,
+        path: &Path,
+        names: &BTreeMap<VolumeInstanceId, VolumeName>,
+        failures: &mut Failures,
+    ) -> Result<bool, Error> {
+        let (complete, mut waits) = (if path.extension().is_none() { record(path)? } else { None }, false);
+        for (name, about) in complete.iter().flat_map(|record| &record.volumes) {
+            let from = path.join(CONTENT).join(name.as_str());
+            let Some(to) = wanted(names, about).filter(|_| from.exists()) else { continue };
+            let put = self.with_volumes(|known| volumes::put(&self.volumes_dir(), &from, to, about, known));
+            waits |= !matches!(put, Ok(true));
+            if let Err(error) = put {
+                failures.entry(to.to_owned()).or_insert(error);
+            }
+        }
+        Ok(waits)
     }
 
     fn rename_volume(&self, name: &str, about: &AboutVolume, to: &str) -> Result<(), Error> {

@@ -1,6 +1,7 @@
 //! The daemon's side of mirrors: starts the process that updates one, and tells it which containers to freeze.
 
 use shoal_common::{Timestamp, data::VolumeInstances};
+use shoal_image::Space;
 use shoal_rt::json;
 use std::{
     collections::BTreeSet,
@@ -30,6 +31,10 @@ const MARKER: &str = "frozen.json";
 /// How long after the longest pause the daemon thaws by itself, if the process has not answered.
 const THAW_MARGIN: Duration = Duration::from_secs(2);
 const LOCK_POLL: Duration = Duration::from_millis(100);
+/// Mirrors stay between snapshots only while this part of the disk is free, or this many bytes. A task that writes quickly
+/// would otherwise fill the disk before they are deleted.
+const HEADROOM_PART: u64 = 5;
+const HEADROOM_BYTES: u64 = 10 << 30;
 
 /// The volumes of a slot at one instant.
 #[derive(Debug)]
@@ -156,7 +161,7 @@ impl Runtime {
         blocking("delete mirrors", move || {
             let entries = fs::read_dir(this.mirrors_dir()).into_iter().flatten().flatten();
             let all = Vec::from_iter(entries.map(|entry| entry.file_name()));
-            let is_short = this.0.images.space().is_ok_and(|space| space.is_exhausted() || space.lacks_inodes());
+            let is_short = this.space_of_volumes().is_ok_and(lacks_headroom);
             let is_kept =
                 |name: &std::ffi::OsString| !is_short && name.to_str().is_some_and(|name| slots.contains(name));
             let (kept, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_kept);
@@ -168,6 +173,12 @@ impl Runtime {
             Ok(!kept.is_empty())
         })
         .await
+    }
+
+    /// Measures the disk that has the volumes, their mirrors and the fetched snapshots.
+    pub fn space_of_volumes(&self) -> Result<Space, Error> {
+        let dir = self.volumes_dir();
+        Space::of(&dir).map_err(Error::file("measure", dir))
     }
 
     /// `None` while a mirror is being updated or read, also by a process of an earlier daemon.
@@ -190,6 +201,10 @@ impl Runtime {
     fn marker(&self) -> PathBuf {
         self.0.config.run_dir.join(MARKER)
     }
+}
+
+fn lacks_headroom(space: Space) -> bool {
+    space.free_bytes < HEADROOM_BYTES.min(space.total_bytes / HEADROOM_PART) || space.lacks_inodes()
 }
 
 /// The next report that is no failure.

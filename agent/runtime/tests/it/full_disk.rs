@@ -2,10 +2,10 @@
 
 use crate::common::{Host, busybox, run, within};
 
-struct Disk(std::path::PathBuf);
+pub(crate) struct Disk(std::path::PathBuf);
 
 impl Disk {
-    fn new(at: &std::path::Path, size: &str) -> Self {
+    pub(crate) fn new(at: &std::path::Path, size: &str) -> Self {
         std::fs::create_dir_all(at).unwrap();
         run("mount", &["-t", "tmpfs", "-o", &format!("size={size}"), "shoal-test", at.to_str().unwrap()]);
         Self(at.to_owned())

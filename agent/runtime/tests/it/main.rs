@@ -7,6 +7,7 @@ mod common;
 mod confined;
 mod containers;
 mod faithful;
+mod fetched;
 mod full_disk;
 mod images;
 mod leases;

@@ -163,7 +163,10 @@ impl<'v> Data<'v> {
                     format!("its host {host} is not in the cluster, and has to join again")
                 }
                 _ if !self.state.is_present(data) && self.is_replaced(*node, storage.volume()) => {
-                    return Err(format!("waits for the restored {what}: a container on {host} still has the old one"));
+                    return Err(format!(
+                        "waits for the restored {what}: {host} puts it in place once no container has the old one; \
+                         'shoal doctor' says if that fails"
+                    ));
                 }
                 _ if !self.state.is_present(data) => match storage {
                     Storage::Directory(path) if !is_checked(path) => format!("host {host} has not checked it yet"),
