@@ -11,6 +11,7 @@ pub mod mounts;
 pub mod network;
 pub mod networking;
 pub mod ports;
+pub mod repository;
 pub mod rolling;
 pub mod run;
 pub mod secret;

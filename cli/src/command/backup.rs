@@ -8,10 +8,7 @@ mod state;
 use futures::{StreamExt as _, stream};
 use shoal_client::Client;
 use shoal_common::{LogIndex, Timestamp};
-use shoal_flags::{
-    args::{cluster, snapshot},
-    bounded::read_at_most,
-};
+use shoal_flags::{args::cluster, bounded::read_at_most};
 use shoal_proto::pb;
 use shoal_rt::chunks;
 use std::{
@@ -21,7 +18,7 @@ use std::{
     path::Path,
 };
 
-use super::cluster::invite;
+use super::{cluster::invite, repository};
 use crate::{connection::Connection, failure::Failure, out};
 #[cfg(not(feature = "host"))]
 use envelope as format;
@@ -113,16 +110,19 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
 }
 
 async fn restore_from(daemon: &Connection, a: &cluster::Restore) -> Result<(), Failure> {
-    let access = snapshot::access(a.from.as_deref().unwrap_or_default(), a.env_file.as_ref())?;
-    let request = pb::RestoreFromRequest {
-        access: Some((&access).into()),
-        advertise_addr: a.advertise_addr.clone(),
-        availability: a.availability.to_string(),
-        dry_run: a.dry_run,
-    };
-    let client = daemon.client_of_one_host().await?;
-    out::note(format!("reading {access}"));
-    let reply = client.local().restore_from(request).await?.into_inner();
+    let readings = repository::readings(a.from.as_deref().unwrap_or_default(), a.env_file.as_ref())?;
+    let client = &daemon.client_of_one_host().await?;
+    let restored = repository::open(readings, |access, _| {
+        out::note(format!("reading {access}"));
+        let request = pb::RestoreFromRequest {
+            access: Some(access.into()),
+            advertise_addr: a.advertise_addr.clone(),
+            availability: a.availability.to_string(),
+            dry_run: a.dry_run,
+        };
+        async move { client.local().restore_from(request).await }
+    });
+    let reply = restored.await?.1.into_inner();
     out::warnings(&reply.warnings);
     reply.summary.lines().try_for_each(out::line)?;
     let Some(manager) = reply.manager else { return out::line("The saved state is intact. Nothing was changed.") };

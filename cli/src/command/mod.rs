@@ -29,6 +29,7 @@ mod pod;
 mod policy;
 mod prune;
 mod registry;
+mod repository;
 mod route;
 mod servers;
 mod service;

@@ -119,6 +119,10 @@ impl snapshots_server::Snapshots for Snapshots {
             ));
         }
         let cluster = asking.state.cluster.as_ref().map(|it| it.settings.id.clone()).unwrap_or_default();
+        if asked.must_exist {
+            let opened = self.restic.repository(access.of(&RepositoryName::Cluster)).open().await;
+            opened.map_err(|error| Status::failed_precondition(format!("cannot use {access}: {error}")))?;
+        }
         self.prepare(&access, &cluster).await?;
         let warnings = warnings::of_setup(&facts).into_iter().chain(warnings::of_move(&facts.state, &access)).collect();
         let change = SnapshotChange::SetUp { access, seed: Content(rand::random::<[u8; 32]>().into()) };

@@ -1,15 +1,10 @@
 //! `snapshot …`, and the flags of services that concern snapshots.
 
 use clap::{Args, Subcommand};
-use shoal_common::{
-    parse::duration,
-    service::SnapshotPolicy,
-    snapshot::{Access, PASSWORD, SnapshotId},
-};
+use shoal_common::{parse::duration, service::SnapshotPolicy, snapshot::SnapshotId};
 use std::{path::PathBuf, time::Duration};
 
 use super::Listing;
-use crate::{Usage, env};
 
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
@@ -36,24 +31,6 @@ pub struct Setup {
     /// A file with RESTIC_PASSWORD and the keys of the storage, as NAME=VALUE (default: only this command's RESTIC_PASSWORD)
     #[arg(long, value_name = "FILE")]
     pub env_file: Option<PathBuf>,
-}
-
-/// Reads what opens the repositories at `url`.
-pub fn access(url: &str, env_file: Option<&PathBuf>) -> Result<Access, Usage> {
-    let variables = match env_file {
-        Some(file) => env::collect(std::slice::from_ref(file), &[])?,
-        None => env::collect(&[], &[PASSWORD.to_owned()])?,
-    };
-    if env_file.is_none() && variables.is_empty() {
-        return Err(Usage::new(format!("give --env-file, or set {PASSWORD}")));
-    }
-    // A shell would remove them, and restic by itself would then open nothing.
-    let is_quoted =
-        |value: &str| value.len() > 1 && ['"', '\''].iter().any(|it| value.starts_with(*it) && value.ends_with(*it));
-    if let Some((name, _)) = variables.iter().find(|(_, value)| env_file.is_some() && is_quoted(value)) {
-        return Err(Usage::new(format!("--env-file: the quotation marks would be part of {name}; remove them")));
-    }
-    Ok(Access::new(url.to_owned(), variables)?)
 }
 
 #[derive(Debug, Args)]
