@@ -114,6 +114,7 @@ impl Level {
     pub const HAS_SNAPSHOTS: Self = Self(6);
     pub const KNOWS_HISTORIES: Self = Self(7);
     pub const KNOWS_MOUNTS: Self = Self(7);
+    pub const GUARDS_RESTORES: Self = Self(7);
 }
 
 impl fmt::Display for Level {

@@ -184,6 +184,8 @@ impl Call {
             Call::SnapshotsSetUpSnapshots => Who::Local,
             Call::SnapshotsCreateSnapshot => Who::Local,
             Call::SnapshotsRestoreSnapshot => Who::Local,
+            Call::SnapshotsRecoverLostData => Who::Local,
+            Call::SnapshotsUndoRestore => Who::Local,
             Call::SnapshotsCheckSnapshots => Who::Local,
             Call::SnapshotsGetSnapshotProgress => Who::Local,
             Call::SnapshotsListSnapshots => Who::Local,

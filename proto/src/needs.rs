@@ -140,6 +140,7 @@ impl Call {
             | Call::ControlRemoveStack
             | Call::SnapshotsCreateSnapshot
             | Call::SnapshotsRestoreSnapshot
+            | Call::SnapshotsUndoRestore
             | Call::UploadsFindMissingBlobs
             | Call::UploadsPutBlob
             | Call::UploadsAddUpload
@@ -183,6 +184,7 @@ impl Call {
             | Call::ControlCreateAddress
             | Call::ControlRemoveAddress
             | Call::SnapshotsSetUpSnapshots
+            | Call::SnapshotsRecoverLostData
             | Call::SnapshotsCheckSnapshots
             | Call::GuestsAttach
             | Call::GuestsDetach

@@ -127,7 +127,8 @@ async fn restore_from(daemon: &Connection, a: &cluster::Restore) -> Result<(), F
     reply.summary.lines().try_for_each(out::line)?;
     let Some(manager) = reply.manager else { return out::line("The saved state is intact. Nothing was changed.") };
     out::line(format!("Cluster restored: this host ({}) is its only manager.", shoal_common::NodeId(manager.node)))?;
-    out::line("Join the other hosts now. Once none has joined for 30 s, each task gets its newest snapshot.")?;
+    out::line("Join the other hosts now. One that has survived brings its data, after 'shoal leave --force' there.")?;
+    out::line("Then run 'shoal snapshot recover': each task that still lacks its data gets its newest snapshot.")?;
     out::line("The cluster only reads its snapshots. If this is no drill, run 'shoal snapshot setup' again.")?;
     invite(&manager)
 }

@@ -60,6 +60,11 @@ pub(super) async fn run(daemon: &Connection, verb: &Service) -> Result<(), Failu
         Service::Logs(l) => logs::run(daemon, l).await,
         Service::Rm(rm) => {
             let client = &daemon.client().await?;
+            let is_named = |it: &pb::Service| {
+                let (id, name) = (shoal_common::ServiceId(it.id).to_string(), it.spec.as_ref().map(|spec| &spec.name));
+                rm.services.iter().any(|named| *named == id || Some(named) == name)
+            };
+            super::snapshot::last::before_removal(client, is_named).await;
             each(&rm.services, |service| async move {
                 client
                     .control()

@@ -1,7 +1,10 @@
 //! `snapshot …`.
 
+pub(super) mod last;
+mod recovery;
+
 use serde::Serialize;
-use shoal_client::{Client, recovery, request_id, snapshots};
+use shoal_client::{Client, request_id, snapshots};
 use shoal_docker::text::{approximately, rfc3339};
 use shoal_flags::args::snapshot::{List, Restore, Setup, Snapshot};
 use shoal_proto::pb;
@@ -30,6 +33,8 @@ pub(super) async fn run(client: &Client, verb: &Snapshot) -> Result<(), Failure>
         }
         Snapshot::Ls(a) => list(client, a).await,
         Snapshot::Restore(a) => restore(client, a).await,
+        Snapshot::Undo { slot } => recovery::undo(client, slot).await,
+        Snapshot::Recover => recovery::recover(client).await,
         Snapshot::Check => {
             let request = pb::CheckSnapshotsRequest { request_id: request_id() };
             let done = finish(client, client.snapshots().check_snapshots(request).await?).await?;
@@ -106,10 +111,6 @@ async fn restore(client: &Client, a: &Restore) -> Result<(), Failure> {
     others
         .map(|slot| format!("{slot} has the same volumes, so it restarts with this data too."))
         .try_for_each(out::line)?;
-    let (host, old) = (&done.old_host, done.replaced.join(" and "));
-    out::line(match *host == done.host {
-        true => format!("{host} keeps the old data as {old}, until 'shoal volume rm'."),
-        false => format!("If {host} still has the old data, it keeps it as {old}, until 'shoal volume rm'."),
-    })?;
-    Ok(recovery::of_slots(client, &done.restarted, |why| out::note(why)).await??)
+    out::line(recovery::old_data(&done))?;
+    recovery::wait_for_tasks(client, &done).await
 }

@@ -76,6 +76,9 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
         Stack::Rm(a) => {
             let mut removed = BTreeSet::new();
             for stack in &a.stacks {
+                let names = services(client, stack).await.unwrap_or_default();
+                let is_its = |it: &pb::Service| it.spec.as_ref().is_some_and(|spec| names.contains(&spec.name));
+                super::snapshot::last::before_removal(client, is_its).await;
                 let request = pb::RemoveStackRequest { name: stack.to_string(), request_id: request_id() };
                 let reply = client.control().remove_stack(request).await?.into_inner();
                 said(&reply.changes)?;

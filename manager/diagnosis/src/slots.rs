@@ -65,6 +65,10 @@ pub(crate) fn findings(state: &State, service: &Service, now: Timestamp, are_mos
         let finding = pb::Finding::new(code.as_str(), host, service.spec.name.as_str(), format!("{message}{others}"));
         let slot = task.and_then(|id| state.tasks.get(&id)).map(|task| task.slot_name());
         let remedy = match slot.filter(|slot| *code == Code::DataUnavailable && state.may_have_snapshots(slot)) {
+            Some(slot) if state.is_lost_with_cluster(&slot) && !state.is_loss_confirmed() => {
+                "join all hosts that are left, and their replacements. If the others are lost: shoal snapshot recover"
+                    .to_owned()
+            }
             Some(slot) => {
                 format!("make {host} and its data available again. If it is lost: shoal snapshot restore {slot}")
             }

@@ -1,5 +1,7 @@
 //! The `Snapshots` service. It logs what users ask for; the leader and the hosts do the work.
 
+mod recovery;
+
 use futures::{StreamExt as _, stream};
 use shoal_common::{
     Invalid, Level, Name,
@@ -168,6 +170,14 @@ impl snapshots_server::Snapshots for Snapshots {
         Ok(Response::new(pb::SnapshotRequest { slots, ..logged }))
     }
 
+    async fn recover_lost_data(&self, asked: Request<pb::RecoverLostDataRequest>) -> Answer<pb::SnapshotRequest> {
+        self.asking(&asked).await?.recover(asked.into_inner()).await.map(Response::new)
+    }
+
+    async fn undo_restore(&self, asked: Request<pb::UndoRestoreRequest>) -> Answer<pb::SnapshotProgress> {
+        self.asking(&asked).await?.undo(asked.into_inner()).await.map(Response::new)
+    }
+
     async fn check_snapshots(&self, asked: Request<pb::CheckSnapshotsRequest>) -> Answer<pb::SnapshotRequest> {
         let (asking, asked) = (self.asking(&asked).await?, asked.into_inner());
         let id = request(&asked.request_id, asking.caller, Call::SnapshotsCheckSnapshots, &asked).map_err(refused)?;
@@ -188,7 +198,7 @@ impl snapshots_server::Snapshots for Snapshots {
         found
             .restarted
             .retain(|slot| slot.parse().is_ok_and(|it: SlotName| state.find_service(it.service.as_str()).is_some()));
-        state.redact(found.notes.iter_mut().chain([&mut found.error]));
+        state.redact(found.notes.iter_mut().chain(&mut found.warnings).chain([&mut found.error]));
         Ok(Response::new(found))
     }
 

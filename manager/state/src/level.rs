@@ -22,7 +22,7 @@ use shoal_common::{
 };
 
 use crate::{
-    command::{Command, TaskChange, VolumesReport},
+    command::{Command, SnapshotChange, TaskChange, VolumesReport},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
@@ -40,6 +40,11 @@ impl Command {
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
             Command::ChangeRoutes { .. } => Level::HAS_ROUTES,
+            Command::ChangeSnapshots { change }
+                if matches!(**change, SnapshotChange::ConfirmLoss | SnapshotChange::Undo { .. }) =>
+            {
+                Level::GUARDS_RESTORES
+            }
             Command::ChangeSnapshots { .. } => Level::HAS_SNAPSHOTS,
             Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,

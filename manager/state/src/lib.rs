@@ -44,7 +44,7 @@ pub use rights::{HiddenNames, Object, Rights};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, Domain, Event, File, FileVersion, Floating, Former, Guest,
     Happened, Key, Network, Node, Order, Policy, Preparation, Record, Repository, RestoreRequest, Rotation, Service,
-    SlotSnapshots, Stack, State, Subject, Task, TaskSpec, UpdateStatus, Upload, User, Workload, called,
+    SlotSnapshots, Stack, State, Subject, Task, TaskSpec, Undo, UpdateStatus, Upload, User, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

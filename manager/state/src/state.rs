@@ -80,7 +80,9 @@ pub use record::Record;
 pub use route::{Attempts, Domain, Proxy};
 pub use service::{Earlier, Former, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub(crate) use silence::lease_of;
-pub use snapshot::{Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots};
+pub use snapshot::{
+    Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, Undo,
+};
 pub use task::{Task, TaskSpec};
 pub use upload::{Upload, UploadName};
 pub use user::{Key, User};

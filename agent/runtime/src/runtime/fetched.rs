@@ -72,8 +72,8 @@ impl Runtime {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => None,
                 Err(error) => return Err(Error::file("examine", dir.join(volume))(error)),
                 Ok(None) if volumes::instance_of(&dir, &volume)?.is_none() => Some(
-                    "what has its name is not the volume, as if its disk were missing; mount the disk, or remove the \
-                     stand-in with 'shoal volume rm'",
+                    "what has its name is not the volume, as if its disk were missing; mount the disk, or restore \
+                     it on another host with --to",
                 ),
                 Ok(why) => why,
             };

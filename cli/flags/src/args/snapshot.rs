@@ -20,6 +20,13 @@ pub enum Snapshot {
     Ls(List),
     /// Replace the volumes of a task by a snapshot, also if its host is lost; the old volumes are kept
     Restore(Restore),
+    /// Give a task the volumes back that its last restore has replaced; a second undo takes the first one back
+    Undo {
+        #[arg(value_name = "SERVICE[.SLOT]")]
+        slot: String,
+    },
+    /// After 'restore --from': give up the hosts that have not joined, and restore the snapshots of all their tasks
+    Recover,
     /// Check all repositories, and read the newest snapshot of each task back
     Check,
 }

@@ -9,18 +9,24 @@ use shoal_client::{
 use shoal_docker::task::row;
 use shoal_flags::args::node::Update;
 use shoal_proto::pb;
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 use tokio::time::timeout;
 
 use crate::{
-    command::volume::moving,
+    command::{snapshot::last, volume::moving},
     failure::{Exit, Failure},
     out,
     progress::and_more,
 };
 
 pub(super) struct Prepared<'a> {
+    client: &'a Client,
     drain: Drain<'a>,
+    /// The slots whose data stays on the host.
+    staying: BTreeSet<String>,
     /// The tasks of which the user knows that they stop.
     named: BTreeSet<u64>,
 }
@@ -38,6 +44,7 @@ pub(super) async fn prepare<'a>(client: &'a Client, node: &str, u: &Update) -> R
     for pb::StoppedTask { name, why, .. } in &stops {
         out::note(format!("{name} will stop: {why}"));
     }
+    let staying = left.iter().map(|claim| claim.slot.clone()).collect();
     for claim in left {
         let pb::Claim { slot, volume, host, .. } = claim;
         let advice = match (claim.is_directory(), movable.contains(volume)) {
@@ -52,7 +59,7 @@ pub(super) async fn prepare<'a>(client: &'a Client, node: &str, u: &Update) -> R
     if u.move_data {
         moving::evacuate(client, &claims).await?;
     }
-    Ok(Prepared { drain, named: stops.iter().map(|task| task.id).collect() })
+    Ok(Prepared { client, drain, staying, named: stops.iter().map(|task| task.id).collect() })
 }
 
 impl Prepared<'_> {
@@ -80,7 +87,11 @@ impl Prepared<'_> {
             Event::Recovering(why) => out::note(why),
         };
         let late = format!("the drain of {node} is not complete in time, and continues: see 'shoal node ps {node}'");
-        let ended = timeout(u.timeout.unwrap_or(Duration::MAX), self.drain.wait(progress)).await;
+        let (limit, begun) = (u.timeout.unwrap_or(Duration::MAX), Instant::now());
+        let ended = timeout(limit, self.drain.wait(progress)).await;
+        if matches!(ended, Ok(Ok(_))) {
+            last::after_drain(self.client, Vec::from_iter(self.staying), limit.saturating_sub(begun.elapsed())).await;
+        }
         let pending = ended.map_err(|_| Failure::new(Exit::NotConverged, late))??.map_err(|outage| {
             let why = Failure::from(outage);
             Failure { message: format!("{node} is drained, but a replica that it had does not serve: {why}"), ..why }

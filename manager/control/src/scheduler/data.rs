@@ -266,15 +266,14 @@ impl<'v> Data<'v> {
     fn restore_first(&self, slot: Slot) -> String {
         let name = self.name(slot);
         let snapshots = &self.state.snapshots;
-        let lost_below = snapshots.setup.as_ref().and_then(|setup| setup.lost_below);
-        let is_lost_with_cluster = self.state.snapshot_data(&name).any(|(_, data, _)| Some(data.node) < lost_below);
+        let is_lost_with_cluster = self.state.is_lost_with_cluster(&name);
         let has_failed = snapshots.slots.get(&name).is_some_and(|it| it.restore.error.is_some());
         match snapshots.order_of(&name).filter(|order| order.assigned.is_fetch()) {
             Some(_) => "a snapshot of it is being restored; ".to_owned(),
             None if !self.state.may_have_snapshots(&name) => String::new(),
             None if has_failed => format!("'shoal snapshot restore {name}' has failed, and 'shoal doctor' says why; "),
-            None if is_lost_with_cluster => {
-                "its newest snapshot is restored once no host has joined for 30 s; ".to_owned()
+            None if is_lost_with_cluster && !self.state.is_loss_confirmed() => {
+                "if it is lost, 'shoal snapshot recover' restores all tasks that wait for such hosts; ".to_owned()
             }
             None => format!("'shoal snapshot restore {name}' brings its newest snapshot back; "),
         }

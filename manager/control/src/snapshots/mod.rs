@@ -1,19 +1,19 @@
 //! Which snapshots hosts should take and fetch now ([`decide`]), and what the leader should do to the repositories
 //! ([`upkeep`]).
 
+pub mod last;
+pub mod loss;
 mod target;
 pub mod upkeep;
 
-use shoal_common::{Timestamp, data::SlotName, node::Liveness};
-use shoal_state::{Attempt, Cause, Data, Service, SlotSnapshots, SnapshotChange, State, Upkeep};
+use shoal_common::{Timestamp, data::SlotName};
+use shoal_state::{Attempt, Cause, Service, SlotSnapshots, SnapshotChange, State, Upkeep};
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::draft::due;
 
-pub use target::restore_target;
+pub use target::{check_undo, restore_target};
 
-/// After `restore --from`, volumes are fetched once no host has joined for this long. A host that has survived brings its own.
-pub const JOINS_SETTLE: Duration = Duration::from_secs(30);
 /// The longest pause between two attempts at a restore that no user has asked for.
 const RESTORE_RETRY: Duration = Duration::from_secs(300);
 
@@ -82,29 +82,9 @@ impl Slot<'_> {
 
     /// Whether the slot should get its newest snapshot now, although no user has asked for that.
     fn is_lost(&self) -> bool {
-        let is_lost = |data: &Data| self.is_lost_with_cluster(data) || self.is_lost_with_host(data);
         self.state.may_have_snapshots(self.name)
             && is_retry_due(&self.record.restore, RESTORE_RETRY, self.now) != Some(false)
-            && self.state.snapshot_data(self.name).any(|(_, data, _)| is_lost(data))
-    }
-
-    fn is_lost_with_cluster(&self, data: &Data) -> bool {
-        let lost_below = self.state.snapshots.setup.as_ref().and_then(|setup| setup.lost_below);
-        let last_join = || self.state.nodes.values().next_back().map(|node| node.joined);
-        lost_below.is_some_and(|first| data.node < first)
-            && last_join().is_some_and(|at| has_passed(at, JOINS_SETTLE, self.now))
-    }
-
-    fn is_lost_with_host(&self, data: &Data) -> bool {
-        let (state, policy) = (self.state, &self.service.spec.snapshots);
-        let node = state.nodes.get(&data.node).filter(|node| node.liveness == Liveness::Down && !node.left);
-        let Some((node, after)) = node.zip(policy.recover_after) else { return false };
-        let was_in_time =
-            |(_, ordered): &(_, Timestamp)| Some(node.liveness_since.since(*ordered)) <= policy.late_after();
-        node.silent_for >= after
-            && self.record.newest.as_ref().is_some_and(was_in_time)
-            && state.outage.filter(|at| *at >= node.liveness_since).is_none_or(|at| has_passed(at, after, self.now))
-            && !state.are_most_silent()
+            && loss::is_given_up(self.state, self.service, self.name, self.now)
     }
 
     fn take(&self) -> Option<SnapshotChange> {
@@ -131,5 +111,6 @@ impl Slot<'_> {
         let is_restored = restore.error.is_none() && restore.begun > take.begun;
         let is_old = newest.as_ref().is_none_or(|(_, ordered)| has_passed(*ordered, every, self.now));
         is_retry_due(take, every, self.now).unwrap_or(is_old || is_restored)
+            || last::awaited(self.state, self.name).is_some_and(|stopped| take.begun < stopped)
     }
 }

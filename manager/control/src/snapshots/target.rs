@@ -1,8 +1,11 @@
 //! Chooses the host on which a slot is restored.
 
-use shoal_common::{NodeId, data::SlotName};
+use shoal_common::{
+    NodeId,
+    data::{SlotName, VolumeInstances},
+};
 use shoal_state::{Node, Service, State};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     board::{Board, Replaced},
@@ -23,30 +26,23 @@ pub fn restore_target(state: &State, slot: &SlotName, named: Option<NodeId>) -> 
     if let Some(own) = own.filter(|own| named.is_none_or(|named| named == *own)) {
         return state.check_restore_target(slot, own).map(|()| own);
     }
-    let used = state.claims_of_instances(&volumes).filter(|claim| state.is_used(claim));
-    let users: BTreeMap<&SlotName, &Service> =
-        used.filter_map(|claim| Some((&claim.of, state.services.named(claim.of.service.as_str())?))).collect();
     let mut board = Board::of(state);
     for ((node, _), order) in state.snapshots.orders.iter().filter(|(_, order)| order.assigned.is_fetch()) {
         if let Some(service) = state.services.named(order.assigned.slot.service.as_str()) {
             board.place(*node, service, None);
         }
     }
-    let check = |node: &Node| {
-        for (user, service) in &users {
-            fits(&board, node, user, service).map_err(|refusal| {
-                let why = clause(refusal, Tally { nodes: 1, most_left: board.left(node, None) }, service);
-                format!("{} {why}", node.description.hostname)
-            })?;
-        }
-        state.check_restore_target(slot, node.id)
-    };
+    let check =
+        |node: &Node| takes_users(&board, node, &volumes).and_then(|()| state.check_restore_target(slot, node.id));
     if let Some(named) = named {
         return check(state.nodes.get(&named).ok_or("that host has left the cluster")?).map(|()| named);
     }
     let failed_on = state.snapshots.slots.get(slot).and_then(|record| record.failed_on);
     let mut nodes = Vec::from_iter(state.nodes.values().filter(|node| !node.left));
-    nodes.sort_by_key(|node| (!node.is_schedulable(), Some(node.id) == failed_on, board.live(node.id)));
+    // A slot that has just been restored has no task on its host yet.
+    let arriving = |node| state.claims_on(node).filter(|(_, data)| !state.is_present(data)).map(|(claim, _)| &claim.of);
+    let load = |node| board.live(node) as usize + BTreeSet::from_iter(arriving(node)).len();
+    nodes.sort_by_cached_key(|node| (!node.is_schedulable(), Some(node.id) == failed_on, load(node.id)));
     let mut first = None;
     for node in nodes {
         match check(node) {
@@ -55,6 +51,28 @@ pub fn restore_target(state: &State, slot: &SlotName, named: Option<NodeId>) -> 
         }
     }
     Err(format!("no host can take it: {}", first.unwrap_or_default()))
+}
+
+/// Checks that the slot's last restore can be undone, and that its tasks could then run. The error is a sentence.
+pub fn check_undo(state: &State, slot: &SlotName) -> Result<(), String> {
+    let (undo, back) = state.plan_undo(slot)?;
+    let moves =
+        state.claims_of_instances(&undo.claimed).filter_map(|it| it.data.as_ref()).any(|data| data.node != back);
+    state.nodes.get(&back).filter(|_| moves).map_or(Ok(()), |node| takes_users(&Board::of(state), node, &undo.claimed))
+}
+
+/// Checks that all slots which use these volumes could run on the node.
+fn takes_users(board: &Board<'_>, node: &Node, volumes: &VolumeInstances) -> Result<(), String> {
+    let state = board.state;
+    let used = state.claims_of_instances(volumes).filter(|claim| state.is_used(claim));
+    let users: BTreeMap<&SlotName, &Service> =
+        used.filter_map(|claim| Some((&claim.of, state.services.named(claim.of.service.as_str())?))).collect();
+    users.into_iter().try_for_each(|(user, service)| {
+        fits(board, node, user, service).map_err(|refusal| {
+            let why = clause(refusal, Tally { nodes: 1, most_left: board.left(node, None) }, service);
+            format!("{} {why}", node.description.hostname)
+        })
+    })
 }
 
 /// Whether the slot's next task could start on the node, once its present one has ended.

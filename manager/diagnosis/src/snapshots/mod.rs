@@ -1,6 +1,7 @@
 //! The state of the snapshots of volumes: one row for each slot, and what is wrong.
 
 pub mod progress;
+pub mod recovery;
 pub mod warnings;
 
 use shoal_common::{

@@ -1,19 +1,20 @@
 //! What has become of a user's request. It follows from the state alone, so any manager can tell, also after an election.
 
-use shoal_common::{
-    LogIndex,
-    data::SlotName,
-    snapshot::{RepositoryName, replaced_name},
-};
+use shoal_common::{LogIndex, data::SlotName, snapshot::RepositoryName};
 use shoal_proto::pb::{self, snapshot_request::Action};
 use shoal_state::{Repository, SlotSnapshots, State, Upkeep};
 use std::collections::BTreeSet;
 
-use super::warnings::REPAIR;
+use super::{recovery, warnings::REPAIR};
 
 pub fn of(state: &State, request: &pb::SnapshotRequest, slots: &[SlotName]) -> pb::SnapshotProgress {
     let (mut progress, entry) = (pb::SnapshotProgress::default(), LogIndex(request.entry));
     let done = match request.action() {
+        Action::Stop => {
+            recovery::last_snapshots(state, slots, &mut progress);
+            Ok(())
+        }
+        Action::Recover => recovery::recovered(state, (entry, slots), |slot| under_way(state, slot), &mut progress),
         _ if state.snapshots.setup.as_ref().is_none_or(|setup| setup.entry > entry) => {
             Err("snapshots have been set up again meanwhile".to_owned())
         }
@@ -95,8 +96,7 @@ fn restored(
         (None, Some(it)) if restore.begun > entry => {
             progress.snapshots.push(pb::Snapshot::new(slot, &it.snapshot));
             (progress.host, progress.old_host) = (it.host.clone(), it.old_host.clone());
-            progress.replaced =
-                it.old.iter().map(|(volume, instance)| replaced_name(volume, *instance).into()).collect();
+            recovery::note_old_data(state, &it.old, progress);
             let volumes = state.snapshot_volumes(slot);
             let users = BTreeSet::from_iter(state.claims_of_instances(&volumes).map(|claim| claim.of.to_string()));
             progress.restarted = users.into_iter().collect();
@@ -105,6 +105,9 @@ fn restored(
                     .notes
                     .push(format!("{slot}: {} puts the volumes in place, once no container has the old ones", it.host));
             }
+        }
+        (None, None) if restore.begun > entry => {
+            return Err(format!("the restore of {slot} has been undone meanwhile"));
         }
         _ => progress.notes.push(waiting(state, slot)),
     }

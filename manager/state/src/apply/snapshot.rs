@@ -1,11 +1,13 @@
 //! Requests and orders of snapshots, and the one entry in which a restore takes effect.
 
+mod last;
+mod undo;
+
 use sha2::{Digest as _, Sha256};
 use shoal_common::{
-    Invalid, LogIndex, NodeId,
+    Invalid, Level, LogIndex, NodeId,
     data::{SlotName, VolumeInstanceId},
     file::Content,
-    service::VolumeName,
     snapshot::{Access, OrderStatus, RepositoryName, Snapshot, SnapshotId, SnapshotOrder, Work},
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -14,7 +16,7 @@ use super::{Entry, not_found};
 use crate::{
     command::{Cause, Command, SnapshotChange, Upkeep},
     reply::{Outcome, Rejection, Reply},
-    state::{Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, State, Task},
+    state::{Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, State},
     table::sides,
 };
 
@@ -50,6 +52,8 @@ impl State {
                     self.snapshots.repository(&name).check_requested = entry.index;
                 }
             }
+            SnapshotChange::ConfirmLoss => self.confirm_loss(),
+            SnapshotChange::Undo { slot } => self.undo_restore(entry, slot)?,
             SnapshotChange::Take { slot } => self.order_take(entry, slot),
             SnapshotChange::Fetch { slot, node, cause } => self.order_fetch(entry, slot, *node, *cause),
             SnapshotChange::Refuse { slot, request, why } => self.refuse_request(entry, slot, *request, why),
@@ -84,10 +88,22 @@ impl State {
     fn set_up_snapshots(&mut self, entry: Entry, access: &Access, seed: &Content) {
         let Snapshots { setup: before, slots, replaced, .. } = std::mem::take(&mut self.snapshots);
         let is_same_place = before.as_ref().is_some_and(|before| before.access.url() == access.url());
+        let is_loss_confirmed = before.as_ref().is_some_and(|before| before.is_loss_confirmed);
         let (seed, lost_below) = before.map_or((seed.clone(), None), |before| (before.seed.clone(), before.lost_below));
-        let setup =
-            Setup { access: access.clone(), seed, entry: entry.index, at: entry.at, is_read_only: false, lost_below };
-        let kept = |old: &SlotSnapshots| SlotSnapshots { newest: old.newest.clone(), ..SlotSnapshots::default() };
+        let setup = Setup {
+            access: access.clone(),
+            seed,
+            entry: entry.index,
+            at: entry.at,
+            is_read_only: false,
+            lost_below,
+            is_loss_confirmed,
+        };
+        let kept = |old: &SlotSnapshots| SlotSnapshots {
+            newest: old.newest.clone(),
+            stopped: old.stopped,
+            ..SlotSnapshots::default()
+        };
         let slots = slots.iter().filter(|_| is_same_place).map(|(slot, old)| (slot.clone(), Arc::new(kept(old))));
         self.snapshots = Snapshots {
             setup: Some(setup.into()),
@@ -191,24 +207,11 @@ impl State {
     fn switch(&mut self, entry: Entry, node: NodeId, order: &Order, snapshot: &Snapshot) {
         let slot = &order.assigned.slot;
         let old_host = self.snapshot_data(slot).next().map(|(_, data, _)| data.host.clone()).unwrap_or_default();
-        for claim in Vec::from_iter(self.claims_of_instances(&order.claimed).cloned()) {
-            let service = self.services.named(claim.of.service.as_str());
-            let has_it = |task: &&Task| task.slot == claim.of.slot && task.node.is_some() && task.uses(&claim.source);
-            let tasks = service.into_iter().flat_map(|service| self.tasks_of_service(service.id)).filter(has_it);
-            for (task, is_silent) in Vec::from_iter(tasks.map(|task| (task.id, self.silent_node(task).is_some()))) {
-                self.shut_down(entry, task, &format!("its data was replaced by snapshot {}", snapshot.id));
-                if is_silent {
-                    self.orphan_task(entry, task);
-                }
-            }
-            self.change_claim(claim.id, |state, data| {
-                let new = |volume: &VolumeName| order.assigned.volumes.get(volume).copied();
-                data.instance = data.storage.volume().and_then(new).or(data.instance);
-                (data.node, data.host) = (node, state.hostname(node));
-            });
-        }
+        let why = format!("its data was replaced by snapshot {}", snapshot.id);
+        self.move_claims(entry, (&order.claimed, &order.assigned.volumes), node, &why);
         for (volume, old) in &order.claimed {
-            self.snapshots.note_replaced(*old, Replaced { volume: volume.clone(), of: slot.clone(), at: entry.at });
+            let by = order.assigned.volumes.get(volume).copied().filter(|_| self.level >= Level::GUARDS_RESTORES);
+            self.snapshots.note_replaced(*old, Replaced { volume: volume.clone(), of: slot.clone(), at: entry.at, by });
         }
         let restored =
             Restored { snapshot: snapshot.clone(), host: self.hostname(node), old_host, old: order.claimed.clone() };
@@ -222,6 +225,7 @@ impl State {
         if self.snapshots.setup.is_none() {
             return;
         }
+        self.note_stops(before, entry);
         let claims = before.claims.diff(&self.claims).flat_map(|row| sides(&row)).flatten();
         let mut slots = BTreeSet::from_iter(claims.map(|claim| claim.of.clone()));
         if !slots.is_empty()
@@ -250,7 +254,7 @@ impl State {
     pub(super) fn stop_snapshots(&mut self) {
         let Some(setup) = &mut self.snapshots.setup else { return };
         let setup = Arc::make_mut(setup);
-        (setup.is_read_only, setup.lost_below) = (true, None);
+        (setup.is_read_only, setup.lost_below, setup.is_loss_confirmed) = (true, None, false);
         self.snapshots.orders.clear();
         for (slot, old) in self.snapshots.slots.clone() {
             self.snapshots
@@ -261,6 +265,16 @@ impl State {
             let repository = self.snapshots.repository(&name);
             (repository.is_pruning, repository.check_requested) = (false, LogIndex(0));
             repository.attempts.retain(|_, attempt| attempt.error.is_none());
+        }
+    }
+
+    /// Restores that have failed before are tried again at once.
+    fn confirm_loss(&mut self) {
+        if let Some(setup) = self.snapshots.setup.as_mut().map(Arc::make_mut) {
+            setup.is_loss_confirmed = setup.lost_below.is_some();
+        }
+        for slot in self.slots_lost_with_cluster() {
+            self.snapshots.slot(&slot).restore = Default::default();
         }
     }
 

@@ -8,7 +8,7 @@ use shoal_common::{
     snapshot::{Access, OrderStatus, RepositoryName, SnapshotId},
 };
 
-/// The first four come from users, and the last from hosts. The leader proposes the others, which are skipped if what they
+/// The first six come from users, and the last from hosts. The leader proposes the others, which are skipped if what they
 /// were based on has changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -27,6 +27,12 @@ pub enum SnapshotChange {
         to: Option<NodeId>,
     },
     RequestCheck,
+    /// A user says that the hosts which have not joined since `restore --from` are lost.
+    ConfirmLoss,
+    /// A user gives the slot the volumes back that its last restore has replaced.
+    Undo {
+        slot: SlotName,
+    },
     /// Orders the slot's host to take a snapshot.
     Take {
         slot: SlotName,
@@ -72,9 +78,10 @@ impl SnapshotChange {
     pub(crate) fn services(&self) -> Vec<&Name> {
         match self {
             Self::RequestSnapshot { slots } => slots.iter().map(|slot| &slot.service).collect(),
-            Self::RequestRestore { slot, .. } => vec![&slot.service],
+            Self::RequestRestore { slot, .. } | Self::Undo { slot } => vec![&slot.service],
             Self::SetUp { .. }
             | Self::RequestCheck
+            | Self::ConfirmLoss
             | Self::Take { .. }
             | Self::Fetch { .. }
             | Self::Refuse { .. }
@@ -92,7 +99,7 @@ pub enum Cause {
     Schedule,
     /// A user has asked for it in this entry.
     Request(LogIndex),
-    /// The slot's data is out of reach, and `--recover-after` or `restore --from` asks for a restore.
+    /// The slot's data is out of reach, and `--recover-after` or `snapshot recover` asks for a restore.
     Loss,
 }
 

@@ -193,7 +193,9 @@ impl Rights<'_> {
         for name in change.services() {
             self.need(Right::Deploy, self.state.object_of_service(name.as_str()), &format_args!("service {name}"))?;
         }
-        let SnapshotChange::RequestRestore { slot, .. } = change else { return Ok(()) };
+        let (SnapshotChange::RequestRestore { slot, .. } | SnapshotChange::Undo { slot }) = change else {
+            return Ok(());
+        };
         // A later entry of the leader replaces the volumes, for all slots that use them.
         let volumes = self.state.snapshot_volumes(slot);
         for volume in volumes.keys() {

@@ -1,6 +1,8 @@
 //! What the managers know of snapshots: the open orders, and the last result for each slot and repository. Only the
 //! repositories themselves list all snapshots.
 
+mod loss;
+mod undo;
 mod volumes;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,8 @@ use crate::{
     command::{Cause, Upkeep},
     table::Table,
 };
+
+pub use undo::Undo;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -46,8 +50,11 @@ pub struct Setup {
     pub at: Timestamp,
     /// Whether the cluster was restored since. It may be a drill, so it must not change the repositories.
     pub is_read_only: bool,
-    /// After `restore --from`: the nodes with lower ids were lost, and their volumes come from snapshots.
+    /// After `restore --from`: the nodes with lower ids belong to the cluster that was lost. Their hosts may join again.
     pub lost_below: Option<NodeId>,
+    /// Whether a user has said that no more of those hosts will join, so that their volumes come from snapshots.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_loss_confirmed: bool,
 }
 
 impl Setup {
@@ -126,6 +133,9 @@ pub struct SlotSnapshots {
     /// The host on which the last restore has failed.
     pub failed_on: Option<NodeId>,
     pub restored: Option<Restored>,
+    /// The entry in which its task has ended as planned, until a later snapshot or the next task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<LogIndex>,
 }
 
 /// A restore that a user has asked for, and that is not ordered yet.
@@ -164,6 +174,9 @@ pub struct Replaced {
     pub volume: VolumeName,
     pub of: SlotName,
     pub at: Timestamp,
+    /// The instance that has taken its place, while an undo may bring this one back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<VolumeInstanceId>,
 }
 
 impl Snapshots {

@@ -1,0 +1,52 @@
+//! Notes which slots have stopped as planned, and have no snapshot of what they wrote last.
+
+use shoal_common::{
+    Level,
+    task::{DesiredState, TaskState},
+};
+use std::sync::Arc;
+
+use crate::{
+    command::Entry,
+    state::{State, Task},
+    table::{key_of, sides},
+};
+
+impl State {
+    pub(super) fn note_stops(&mut self, before: &State, entry: Entry) {
+        if self.level < Level::GUARDS_RESTORES {
+            return;
+        }
+        let is_placed = |task: &Arc<Task>| task.node.is_some() && !task.status.state.is_terminal();
+        let mut notes = Vec::new();
+        for row in before.tasks.diff(&self.tasks) {
+            let [old, Some(task)] = sides(&row) else { continue };
+            match (old.is_some_and(is_placed), is_placed(task)) {
+                (true, false) if self.is_planned_stop(task) => notes.push((task.slot_name(), Some(entry.index))),
+                (false, true) => notes.push((task.slot_name(), None)),
+                _ => {}
+            }
+        }
+        for row in before.snapshots.slots.diff(&self.snapshots.slots) {
+            let [_, Some(record)] = sides(&row) else { continue };
+            if record.take.error.is_none() && record.stopped.is_some_and(|stopped| stopped < record.take.begun) {
+                notes.push((key_of(&row).clone(), None));
+            }
+        }
+        for (slot, stopped) in notes {
+            if self.snapshots.slots.get(&slot).and_then(|record| record.stopped) != stopped {
+                self.snapshots.slot(&slot).stopped = stopped;
+            }
+        }
+    }
+
+    /// Whether a task that has just ended was asked to, and leaves volumes with a schedule behind.
+    fn is_planned_stop(&self, task: &Task) -> bool {
+        let next = self.slots.get(&(task.service, task.slot)).and_then(|id| self.tasks.get(id));
+        self.services.get(&task.service).is_some_and(|service| service.spec.snapshots.interval().is_some())
+            && task.desired == DesiredState::Shutdown
+            && task.status.state != TaskState::Orphaned
+            && next.is_none_or(|next| next.node.is_none())
+            && self.snapshot_data(&task.slot_name()).next().is_some()
+    }
+}
