@@ -9,6 +9,8 @@
 //!
 //! Once all hosts are back, each slot serves and has a fresh snapshot, and every other instance has a name of its own.
 
+mod recovery;
+
 use shoal_common::{
     NodeId, ServiceId,
     data::{Inventory, SlotName, VolumeInstanceId},
@@ -167,7 +169,7 @@ impl World {
                 self.look_after(lane, None);
             }
             self.lead();
-            for node in (1..=HOSTS).map(NodeId) {
+            for node in Vec::from_iter(self.lab.state.nodes.keys().copied()) {
                 self.work(node, None);
                 self.rename(node);
             }
@@ -194,6 +196,7 @@ impl World {
             12..=14 => (1..=HOSTS).for_each(|node| self.work(NodeId(node), error)),
             15..=16 => (1..=HOSTS).for_each(|node| self.rename(NodeId(node))),
             17 => self.wait(Duration::from_secs(2)),
+            18 if random.below(2) == 0 => self.change(SnapshotChange::Undo { slot: slot(name) }),
             _ => drop(self.lab.agents()),
         }
     }

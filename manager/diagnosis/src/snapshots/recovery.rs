@@ -51,7 +51,7 @@ pub(super) fn recovered(
 /// Says which host keeps the replaced instances. Hosts are told apart by what they report, because a name may be used again.
 pub(super) fn note_old_data(state: &State, old: &VolumeInstances, progress: &mut pb::SnapshotProgress) {
     progress.replaced = old.iter().map(|(volume, instance)| replaced_name(volume, *instance).into()).collect();
-    if let Some(node) = state.holder_of(old).and_then(|node| state.nodes.get(&node)) {
+    if let Some(node) = state.node_with(old).and_then(|node| state.nodes.get(&node)) {
         (progress.old_host, progress.has_old_data) = (node.description.hostname.clone(), state.is_up(node.id));
     }
 }

@@ -50,6 +50,7 @@ pub(super) fn run(guide: &mut Guide<'_>, prelude: &str, storage: &Storage<'_>) -
     for host in ["w1", "w2"] {
         guide.sh(host, join)?.success()?;
     }
+    guide.next("m1", &prelude)?;
     let block = guide.blocks.pop_front().context("the shop after the restore")?;
     let said =
         eventually("the shop serves", SETTLE_TIMEOUT, || guide.sh("m1", &format!("{prelude}\n{block}"))?.success())?;

@@ -34,7 +34,7 @@ impl State {
     }
 
     /// The node that reports all of these instances, under any names. One that is up comes first.
-    pub fn holder_of(&self, instances: &VolumeInstances) -> Option<NodeId> {
+    pub fn node_with(&self, instances: &VolumeInstances) -> Option<NodeId> {
         let has_all = |there: &VolumeInstances| instances.values().all(|it| there.values().any(|own| own == it));
         let holders = self.instances.iter().filter(|(_, there)| has_all(there)).map(|(node, _)| *node);
         holders.filter(|_| !instances.is_empty()).min_by_key(|node| !self.is_up(*node))
@@ -45,7 +45,7 @@ impl State {
         let undo =
             self.last_restore(slot).ok_or("its present volumes do not come from a restore that can be undone")?;
         let names = Vec::from_iter(undo.replaced.iter().map(|(volume, it)| replaced_name(volume, *it)));
-        let node = self.holder_of(&undo.replaced).ok_or_else(|| {
+        let node = self.node_with(&undo.replaced).ok_or_else(|| {
             let names = Vec::from_iter(names.iter().map(VolumeName::as_str));
             format!("no host of the cluster has {}", names.join(" and "))
         })?;

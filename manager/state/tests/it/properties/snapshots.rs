@@ -53,6 +53,8 @@ pub(super) fn change(state: &State, (a, b, n, flag): (u64, u64, u32, bool)) -> S
     match (a, n) {
         (0, 0) => set_up(b % 2),
         (0, 1..=3) => SnapshotChange::RequestCheck,
+        (0, 4) => SnapshotChange::ConfirmLoss,
+        (8, 0..=1) => SnapshotChange::Undo { slot },
         (0, _) => SnapshotChange::AnnouncePrune { repository },
         (1, _) if flag => SnapshotChange::RequestSnapshot { slots: vec![slot] },
         (1, _) => SnapshotChange::RequestRestore { slot, snapshot: None, to: Some(host) },

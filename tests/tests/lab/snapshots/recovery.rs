@@ -1,0 +1,101 @@
+//! What a restore must not give up: a running task, the writes before a stop, and the data of a host that comes late.
+
+use std::fs;
+
+use anyhow::{Context as _, ensure};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
+
+use super::{SETTLE_TIMEOUT, ask, has, sh};
+
+/// A shell drops the blank.
+const KEYS: &str = "export RESTIC_PASSWORD=a-long-random-password \n";
+/// The task writes a last mark when it is asked to stop.
+const TASK: &str = "trap 'echo stopped >/d/last; exit' TERM; while :; do usleep 100000; done";
+
+fn mark(lab: &Lab, text: &str) -> anyhow::Result<()> {
+    eventually("the task writes", SETTLE_TIMEOUT, || ask(lab, &format!("shoal exec db.1 sh -c 'echo {text} >/d/mark'")))
+        .map(drop)
+}
+
+fn finds_mark(lab: &Lab, text: &str) -> anyhow::Result<()> {
+    has(eventually("the task runs", SETTLE_TIMEOUT, || ask(lab, "shoal exec db.1 cat /d/mark"))?, text)
+}
+
+/// One file of the newest snapshot, as restic reads it after a shell has read the keys.
+fn saved(lab: &Lab, file: &str) -> anyhow::Result<String> {
+    ask(lab, &format!(". ./keys && restic --no-cache --no-lock -r repository/service-db dump latest /rows/{file}"))
+}
+
+#[test]
+fn slow_a_restore_gives_nothing_up_and_can_be_undone() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        lab.import("page")?;
+        fs::write(lab.dir("m1")?.join("keys"), KEYS)?;
+        ask(lab, "shoal snapshot setup $PWD/repository --env-file keys")?;
+        let create = "shoal service create -q --update-monitor 0s --no-resolve-image --constraint node.role==worker";
+        ask(lab, &format!("{create} --name db --snapshot-every 1h --mount src=rows,dst=/d page sh -c \"{TASK}\""))?;
+        ask(lab, &format!("{create} --name other --mount src=other,dst=/d page sh -c \"{TASK}\""))?;
+        mark(lab, "first")?;
+        ask(lab, "shoal snapshot create db")?;
+        a_mount_point_is_refused_while_its_task_runs(lab).context("a mount point")?;
+        a_restore_passes_the_command_of_another_service(lab).context("a restore and its undo")?;
+        a_drain_saves_the_last_write(lab).context("a drain")?;
+        a_host_that_comes_late_keeps_its_data(lab).context("a lost cluster")
+    })
+}
+
+fn a_mount_point_is_refused_while_its_task_runs(lab: &Lab) -> anyhow::Result<()> {
+    let volume = lab.data("w1")?.join("volumes/rows").display().to_string();
+    sh(lab, "w1", &format!("mount --bind '{volume}' '{volume}'"))?.success()?;
+    let refusal = ask(lab, "! shoal snapshot restore db");
+    sh(lab, "w1", &format!("umount '{volume}'"))?.success()?;
+    has(refusal?, "mount point")?;
+    ask(lab, "shoal exec db.1 test ! -e /d/last").map(drop)
+}
+
+fn a_restore_passes_the_command_of_another_service(lab: &Lab) -> anyhow::Result<()> {
+    ask(lab, "shoal service update -q --snapshot-every 1h --snapshot-before 'touch /d/waits; sleep 3000' other")?;
+    eventually("the command runs", SETTLE_TIMEOUT, || ask(lab, "shoal exec other.1 test -e /d/waits"))?;
+    mark(lab, "second")?;
+    has(ask(lab, "shoal snapshot restore db")?, "w1 keeps the replaced data")?;
+    finds_mark(lab, "first")?;
+    for expected in ["second", "first"] {
+        ask(lab, "shoal snapshot undo db")?;
+        finds_mark(lab, expected)?;
+    }
+    Ok(())
+}
+
+fn a_drain_saves_the_last_write(lab: &Lab) -> anyhow::Result<()> {
+    ask(lab, "shoal exec db.1 rm /d/last")?;
+    mark(lab, "third")?;
+    ask(lab, "shoal node update --availability drain w1")?;
+    has(saved(lab, "mark")?, "third")?;
+    has(saved(lab, "last")?, "stopped")?;
+    ask(lab, "shoal node update --availability active w1 && shoal service update -d --snapshot-before '' other")?;
+    eventually("the other task runs", SETTLE_TIMEOUT, || ask(lab, "shoal exec other.1 touch /d/at-the-end"))?;
+    ask(lab, "shoal service rm other")?;
+    has(ask(lab, ". ./keys && restic --no-cache --no-lock -r repository/service-other ls latest")?, "at-the-end")
+}
+
+fn a_host_that_comes_late_keeps_its_data(lab: &Lab) -> anyhow::Result<()> {
+    ask(lab, "shoal service update -q --constraint-rm node.role==worker db && shoal snapshot create db")?;
+    mark(lab, "fourth")?;
+    lab.lab(["power-off", "m1"])?.success()?;
+    fs::remove_dir_all(lab.data("m1")?)?;
+    fs::create_dir(lab.data("m1")?)?;
+    lab.lab(["start", "m1"])?.success()?;
+    let said = ask(lab, "shoal restore --from $PWD/repository --env-file keys")?;
+    ensure!(said.contains("'shoal snapshot recover'"), "{said}");
+    lab.import("page")?;
+    eventually("the remedy is named", SETTLE_TIMEOUT, || {
+        has(sh(lab, "m1", "shoal doctor")?.stdout, "snapshot recover")
+    })?;
+    ask(lab, "shoal snapshot recover")?;
+    finds_mark(lab, "third")?;
+
+    let join = said.lines().map(str::trim).find(|line| line.starts_with("shoal join")).context(said.clone())?;
+    sh(lab, "w1", &format!("shoal leave --force && {join}"))?.success()?;
+    eventually("the undo finds the old data", SETTLE_TIMEOUT, || ask(lab, "shoal snapshot undo db"))?;
+    finds_mark(lab, "fourth")
+}
