@@ -71,10 +71,14 @@ impl Runtime {
             let why = match why_fixed(&dir, &volume) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => None,
                 Err(error) => return Err(Error::file("examine", dir.join(volume))(error)),
-                Ok(None) if volumes::instance_of(&dir, &volume)?.is_none() => Some(
-                    "what has its name is not the volume, as if its disk were missing; mount the disk, or restore \
-                     it on another host with --to",
+                // The disk would hide the restored volume when it is mounted again. A link is renamed, so it hides nothing.
+                Ok(None) if !dir.join(&volume).is_symlink() && volumes::lacks_disk(&dir, &volume) => Some(
+                    "the disk that belongs on its directory is not mounted; restore it on another host with --to, or \
+                     remove that empty directory with rmdir if the disk is gone for good",
                 ),
+                Ok(None) if volumes::about(&dir, &volume)?.copy.is_none() => {
+                    Some("something has its name among the host's volumes, and has no record; move that away")
+                }
                 Ok(why) => why,
             };
             why.map_or(Ok(()), |why| Err(Error::Irreplaceable { volume, why }))
