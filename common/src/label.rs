@@ -20,8 +20,11 @@ pub const STACK: &str = "com.docker.stack.namespace";
 /// On a volume that had no name: its path in the container.
 pub const UNNAMED: &str = "shoal.volume.path";
 
-/// Users set this label on a volume, so that all services that mount it run on one host.
+/// Users set this label on a volume, so that all services that mount it run on one host. On a service, it applies to all
+/// of its volumes and local directories.
 pub const ONE_HOST: &str = "shoal.one-host";
+/// With this label, the mount of a volume creates its subpath and the mount points below it, if they are missing.
+pub const CREATE_SUBPATH: &str = "shoal.create-subpath";
 
 const RESERVED: [&str; 7] = [TASK, TASK_NAME, SERVICE, SERVICE_NAME, CONTAINER_NAME, START, USER];
 

@@ -5,7 +5,10 @@ use rustix::{
     mount::{MountPropagationFlags, mount_bind_recursive, mount_change},
 };
 use serde_json::{Value, json};
-use shoal_common::service::{Propagation, TmpfsOptions};
+use shoal_common::{
+    label::CREATE_SUBPATH,
+    service::{Propagation, TmpfsOptions},
+};
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -20,9 +23,12 @@ use crate::{
         rootfs,
     },
     devices,
-    process::failure::{Failure, os},
+    process::{
+        failure::{Failure, os},
+        user,
+    },
     socket,
-    volumes::{self, Volumes},
+    volumes::{self, Volumes, subpath},
 };
 
 /// Whether something can be mounted at this path in a container.
@@ -115,10 +121,14 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
             None => *attached.entry(name).or_insert(volumes::attach(&record.volumes_dir, name)?),
         };
         let (volumes_dir, part) = (&record.volumes_dir, &mount.volume.subpath);
+        if part.is_empty() && !mount.volume.no_copy {
+            volumes::fill(volumes_dir, name, &dir.at("rootfs"), &mount.target, mounted).map_err(filling())?;
+        }
+        if mount.volume.labels.contains_key(CREATE_SUBPATH) {
+            create_part(record, dir, &volumes_dir.join(name), mount).map_err(os("create a directory in a volume"))?;
+        }
         if !part.is_empty() {
             mount_part(&volumes_dir.join(name), part, &self::part(dir, n)).map_err(os("mount a part of a volume"))?;
-        } else if !mount.volume.no_copy {
-            volumes::fill(volumes_dir, name, &dir.at("rootfs"), &mount.target, mounted).map_err(filling())?;
         }
     }
     let own = dir.volumes();
@@ -131,6 +141,22 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
 /// The staging directory of the n-th mount. Only subpaths of volumes, and host paths with private propagation, need one.
 fn part(dir: &Dir, n: usize) -> PathBuf {
     dir.at("parts").join(n.to_string())
+}
+
+/// Creates the mount's subpath, and the mount points of the volumes below it, which a read-only mount could not get later.
+fn create_part(record: &Record, dir: &Dir, volume: &Path, mount: &Mount) -> io::Result<()> {
+    let (part, root) = (Path::new(&mount.volume.subpath), dir.at("rootfs"));
+    subpath::create(volume, part)?;
+    let is_directory = |it: &&Mount| matches!(it.source, MountSource::Volume(_)) && it.volume.subpath.is_empty();
+    for inner in record.options.mounts.iter().filter(is_directory) {
+        inner.target.strip_prefix(&mount.target).map_or(Ok(()), |below| subpath::create(volume, &part.join(below)))?;
+    }
+    if mount.read_only {
+        return Ok(());
+    }
+    let (passwd, group) = (rootfs::read_small(&root, "/etc/passwd")?, rootfs::read_small(&root, "/etc/group")?);
+    let user = user::resolve(&record.user, &passwd, &group).map_err(io::Error::other)?;
+    subpath::hand_over(volume, part, &root, &mount.target, (user.uid, user.gid))
 }
 
 /// Mounts a subpath of a volume. The container can write to the volume, and its symbolic links must not lead to other

@@ -51,6 +51,30 @@ async fn a_container_may_get_a_part_of_a_volume_and_nothing_of_its_host() {
 }
 
 #[tokio::test]
+async fn a_labelled_mount_creates_its_part_for_its_user_and_only_inside_the_volume() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let part = |subpath: &str, target| {
+        let labels = [(shoal_common::label::CREATE_SUBPATH.to_owned(), "true".to_owned())].into();
+        volume("v", target, VolumeOptions { subpath: subpath.into(), labels, ..VolumeOptions::default() })
+    };
+    let as_user = |id: &str, script: &str, mounts| {
+        let mut config = with(&host, id, script, mounts);
+        config.spec.user = Some("1000".to_owned());
+        config
+    };
+    // A reader comes first, and needs a mount point in its read-only directory.
+    let mounts =
+        vec![Mount { read_only: true, ..part("a/b", "/data") }, volume("w", "/data/w", VolumeOptions::default())];
+    assert_eq!(says(&runtime, with(&host, "t1", "ls /data", mounts)).await, ["w"]);
+    says(&runtime, as_user("t2", "echo inner > /data/file", vec![part("a/b", "/data")])).await;
+    let script = format!("/bin/busybox ln -s {} /data/out && cat /data/a/b/file", host.dir.path().display());
+    assert_eq!(says(&runtime, as_user("t3", &script, vec![part("", "/data")])).await, ["inner"]);
+    runtime.start(with(&host, "t4", "true", vec![part("out/escaped", "/data")])).await.unwrap_err();
+    assert!(!host.dir.path().join("escaped").exists());
+}
+
+#[tokio::test]
 async fn a_volume_can_be_a_file_system_of_its_own() {
     let host = Host::new();
     let runtime = host.open_with_busybox().await;
