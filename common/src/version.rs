@@ -115,6 +115,7 @@ impl Level {
     pub const KNOWS_HISTORIES: Self = Self(7);
     pub const KNOWS_MOUNTS: Self = Self(7);
     pub const GUARDS_RESTORES: Self = Self(7);
+    pub const TAKES_OVER: Self = Self(7);
 }
 
 impl fmt::Display for Level {

@@ -41,6 +41,7 @@ pub use digest::digest;
 pub use first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
+pub use state::takeover::{is_same_program, written_by_both};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, Domain, Event, File, FileVersion, Floating, Former, Guest,
     Happened, Key, Network, Node, Order, Policy, Preparation, Record, Repository, RestoreRequest, Rotation, Service,

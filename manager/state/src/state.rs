@@ -19,6 +19,7 @@ mod service;
 mod silence;
 mod snapshot;
 mod specs;
+pub(crate) mod takeover;
 mod task;
 mod upload;
 mod user;

@@ -26,6 +26,7 @@ mod shared;
 mod silence;
 mod snapshot;
 mod stack;
+mod takeover;
 mod task;
 mod update;
 mod upload;

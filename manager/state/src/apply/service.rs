@@ -48,6 +48,8 @@ impl State {
             discards_unnamed: false,
             on_network: Default::default(),
             owner: None,
+            replaces: BTreeSet::new(),
+            renamed_from: BTreeSet::new(),
         };
         self.settle_service(&mut service, &BTreeSet::new())?;
         self.services.insert(id, service);

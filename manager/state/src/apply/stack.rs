@@ -10,7 +10,7 @@ use shoal_common::{
 };
 use std::{fmt::Display, sync::Arc};
 
-use super::{Entry, not_found};
+use super::{Entry, not_found, takeover::snapshot_policy};
 use crate::{
     command::{FileSpec, StackNetwork, StackService, StackSpec},
     reply::{Did, Outcome, Rejection, Reply, StackChange},
@@ -21,11 +21,18 @@ impl State {
     /// Deploys a stack. With `prune`, the stack's objects that the spec omits are removed. Otherwise they stay in the
     /// stack.
     pub(super) fn deploy_stack(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: bool) -> Outcome {
-        self.deploy(entry, name, spec, prune.then(Stack::default).as_ref())
+        self.deploy(entry, name, spec, prune.then(Stack::default).as_ref(), false)
     }
 
     /// Deploys a stack. If `prune` is given, objects that the spec omits are removed. Objects listed in `prune` are spared.
-    pub(super) fn deploy(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: Option<&Stack>) -> Outcome {
+    pub(super) fn deploy(
+        &mut self,
+        entry: Entry,
+        name: &Name,
+        spec: &StackSpec,
+        prune: Option<&Stack>,
+        is_rollback: bool,
+    ) -> Outcome {
         let has_failed = self.deploy_has_failed(name);
         let before = self.stacks.get(name).map(|stack| Stack::clone(stack));
         if self.level >= Level::HAS_OWNERS {
@@ -45,8 +52,24 @@ impl State {
             stack.networks.insert(id);
             note("network", network.name.to_string(), did);
         }
+        let had = self.services.clone();
+        let inheritances = match before.as_ref().zip(prune).filter(|_| self.level >= Level::TAKES_OVER) {
+            Some((before, spared)) => self.make_way(entry, spec, &before.without(spared))?,
+            None => Vec::new(),
+        };
+        let replaced = before.iter().flat_map(|it| &it.services).filter(|id| !self.services.contains_key(id));
+        for old in replaced.filter_map(|id| had.get(id)) {
+            note("service", old.spec.name.to_string(), Did::Removed);
+        }
         for service in &spec.services {
-            let (id, did) = self.deploy_service(entry, service)?;
+            let inheritance = inheritances.iter().find(|it| it.heir == service.spec.name);
+            let present = had.named(service.spec.name.as_str()).or(inheritance.and_then(|it| it.renamed.as_ref()));
+            let mut wanted = service.clone();
+            if let Some(present) = present.filter(|_| self.level >= Level::TAKES_OVER) {
+                wanted.spec.snapshots = snapshot_policy(&service.spec, &present.spec, is_rollback);
+            }
+            let (id, did) = self.deploy_service(entry, &wanted)?;
+            inheritance.map_or(Ok(()), |from| self.inherit(id, from))?;
             stack.services.insert(id);
             note("service", service.spec.name.to_string(), did);
         }

@@ -27,7 +27,8 @@ impl State {
     /// task that has written to another volume at that path is replaced.
     pub(super) fn follow_mounts(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(&id).cloned() else { return };
-        let (of, Some(node)) = (task.slot_name(), task.node.filter(|_| !task.status.state.is_terminal())) else {
+        let (of, Some(node)) = (self.claiming_slot(&task), task.node.filter(|_| !task.status.state.is_terminal()))
+        else {
             return;
         };
         for mount in &task.mounts {

@@ -74,8 +74,12 @@ impl State {
             && service.is_some_and(|service| service.spec.has_single_writers())
     }
 
-    /// The task whose end the slot's next task has to wait for. It may belong to a removed service of the same name.
+    /// The task whose end the slot's next task has to wait for. It may belong to a removed service of the same name, or
+    /// to one that this service has replaced.
     pub fn predecessor(&self, service: &Service, slot: Slot) -> Option<&Task> {
+        if let Some(task) = self.replaced_task(service, slot) {
+            return Some(task);
+        }
         if self.stopping.is_empty() || self.starts_first(service, slot) {
             return None;
         }

@@ -1,0 +1,131 @@
+//! Renamed services. A stack file has no ids, so a rename is a service that goes and one that comes in the same deploy.
+
+use shoal_common::{
+    data::SlotName,
+    service::{Mode, Mount, Publish, ServiceSpec},
+    task::Slot,
+};
+
+use super::{Service, State, Task};
+
+/// A new service, and a pruned one that cannot run beside it or has data for it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Takeover<'a> {
+    pub(crate) new: &'a ServiceSpec,
+    pub(crate) old: &'a Service,
+    /// Whether neither has another such service. Only then does the new one get what the old one had.
+    pub(crate) is_rename: bool,
+}
+
+/// Why two services may be one under two names. The strongest reason comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Likeness {
+    StorageAndImage,
+    Storage,
+    Port,
+    Image,
+}
+
+impl State {
+    /// Pairs the services that a deploy creates with those that it prunes.
+    pub(crate) fn takeovers<'a>(&self, new: &[&'a ServiceSpec], pruned: &[&'a Service]) -> Vec<Takeover<'a>> {
+        let pairs = new.iter().flat_map(|new| pruned.iter().map(move |old| (*new, *old)));
+        let pairs = Vec::from_iter(pairs.filter_map(|(new, old)| Some((new, old, self.likeness(new, old)?))));
+        let takeover = |&(new, old, likeness): &(&'a ServiceSpec, &'a Service, Likeness)| {
+            let rivals = pairs.iter().filter(|it| (it.0.name == new.name || it.1.id == old.id) && it.2 <= likeness);
+            let is_rename = rivals.count() == 1 && new.job.is_some() == old.spec.job.is_some();
+            (is_rename || likeness != Likeness::Image).then_some(Takeover { new, old, is_rename })
+        };
+        pairs.iter().filter_map(takeover).collect()
+    }
+
+    fn likeness(&self, new: &ServiceSpec, old: &Service) -> Option<Likeness> {
+        let old = &old.spec;
+        if new.mode == Mode::Global || old.mode == Mode::Global {
+            return None;
+        }
+        let named = |it: &Publish| Some((it.published?, it.protocol));
+        let clash = |a: &Publish, b: &Publish| {
+            named(a).is_some() && named(a) == named(b) && a.host_ip.zip(b.host_ip).is_none_or(|(a, b)| a == b)
+        };
+        if written_by_both(new, old).is_some() {
+            Some(if is_same_program(new, old) { Likeness::StorageAndImage } else { Likeness::Storage })
+        } else if new.publish.iter().any(|a| old.publish.iter().any(|b| clash(a, b))) {
+            Some(Likeness::Port)
+        } else {
+            // Only volumes without a name are left. A service without data serves on until the new one runs.
+            let has_data = self.claims_of_service(&old.name).any(|it| it.data.is_some() && it.is_unnamed());
+            let names_storage = written(new).chain(written(old)).next().is_some();
+            (has_data && !names_storage && is_same_program(new, old)).then_some(Likeness::Image)
+        }
+    }
+
+    /// A task of a service that this one has replaced, whose end the slot's first task has to wait for.
+    pub(crate) fn replaced_task(&self, service: &Service, slot: Slot) -> Option<&Task> {
+        let mut tasks = service.replaces.iter().flat_map(|id| self.tasks_of_service(*id));
+        tasks.find(|task| {
+            let claims = self.claims_of_slot(SlotName { service: service.spec.name.clone(), slot });
+            let hosts = Vec::from_iter(claims.filter_map(|claim| Some(claim.data.as_ref()?.node)));
+            let may_meet = task.slot == slot || hosts.is_empty() || task.node.is_some_and(|it| hosts.contains(&it));
+            task.is_stopping() && may_meet
+        })
+    }
+
+    /// The slot that gets the claims of a task. After a rename, that is the slot of the new service.
+    pub(crate) fn claiming_slot(&self, task: &Task) -> SlotName {
+        let mut heirs = self.removed.get(&task.service).into_iter().flat_map(|_| self.services.values());
+        let heir = heirs.find(|it| it.renamed_from.contains(&task.service));
+        heir.map_or_else(|| task.slot_name(), |heir| SlotName { service: heir.spec.name.clone(), slot: task.slot })
+    }
+
+    /// The service that has replaced the task's own, if it needs the data on the task's host. Should that host be
+    /// silent, the task may still write there when the host returns, so it must not be given up.
+    pub fn heir_of(&self, task: &Task) -> Option<&Service> {
+        let old = self.removed.get(&task.service)?;
+        self.services.values().filter(|it| it.replaces.contains(&old.id)).find(|heir| {
+            let mut claims = self.claims_of_service(&heir.spec.name).peekable();
+            match claims.peek() {
+                None => written_by_both(&heir.spec, &old.spec).is_some(),
+                Some(_) => claims.any(|claim| claim.data.as_ref().is_some_and(|data| Some(data.node) == task.node)),
+            }
+        })
+    }
+}
+
+/// A volume or a directory to which the tasks of both specs write.
+pub fn written_by_both<'a>(a: &'a ServiceSpec, b: &ServiceSpec) -> Option<&'a str> {
+    let overlap = |a: &Mount, b: &Mount| {
+        let (a, b) = (std::path::Path::new(&a.volume.subpath), std::path::Path::new(&b.volume.subpath));
+        a.starts_with(b) || b.starts_with(a)
+    };
+    let is_shared = |(source, own): &(&str, &Mount)| written(b).any(|(it, other)| it == *source && overlap(own, other));
+    written(a).find(is_shared).map(|(source, _)| source)
+}
+
+/// The writable volumes and directories that would be the same under another name of the service.
+fn written(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &Mount)> {
+    use shoal_common::service::MountSource::{Anonymous, Bind, Sent, Template, Tmpfs, Volume};
+    spec.mounts().filter(|mount| !mount.read_only).filter_map(|mount| {
+        let source = match &mount.source {
+            Volume(name) => name.as_str(),
+            Template(name) => name,
+            // Services that share only a socket have nothing to hand over.
+            Bind(_) => mount.directory().filter(|path| !path.ends_with(".sock"))?,
+            Anonymous(_) | Sent(_) | Tmpfs => return None,
+        };
+        (!source.contains(".Service.") && !source.contains(".Task.Name")).then_some((source, mount))
+    })
+}
+
+/// Whether the images differ at most in their tags, or have the same digest: a built image has its service's name.
+pub fn is_same_program(a: &ServiceSpec, b: &ServiceSpec) -> bool {
+    fn parts(image: &str) -> (&str, Option<&str>) {
+        let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
+        (name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name), digest)
+    }
+    let ((a_name, a_digest), (b_name, b_digest)) = (parts(&a.container.image), parts(&b.container.image));
+    let are_built = a_name == a.name.as_str() && b_name == b.name.as_str();
+    a_name == b_name
+        || (a_digest.is_some() && a_digest == b_digest)
+        || (are_built && a.container.args == b.container.args)
+}
