@@ -16,6 +16,7 @@ extern crate self as shoal_control;
 
 mod board;
 pub mod certificates;
+mod consequences;
 mod draft;
 pub mod drain;
 pub mod floating;
@@ -37,6 +38,7 @@ use shoal_common::{TaskId, Timestamp, service::Placement};
 use shoal_state::{Command, Node, Service, State};
 use std::collections::BTreeMap;
 
+pub use consequences::Consequences;
 pub use draft::{BATCH_CHANGES, ENTRY_CHANGES, Reason};
 pub use keys::Keys;
 pub use leases::Leases;

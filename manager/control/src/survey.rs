@@ -181,6 +181,7 @@ impl Survey {
             }
             if let (Some(removed), None) = (old, new) {
                 self.waiting.remove(&removed.id);
+                self.dirty.extend(&removed.replaces);
                 self.delays.set(removed.id, None);
             }
         }
@@ -214,7 +215,10 @@ impl Survey {
         capacity_changed |= before.instances.diff(&state.instances).next().is_some();
         for row in before.claims.diff(&state.claims) {
             let names = sides(&row).into_iter().flatten().map(|claim| claim.of.service.as_str());
-            self.dirty.extend(names.filter_map(|name| state.find_service(name)).map(|service| service.id));
+            for service in names.filter_map(|name| state.find_service(name)) {
+                // Whether the tasks that it has replaced are waited for depends on where its data is.
+                self.dirty.extend(service.replaces.iter().chain([&service.id]));
+            }
         }
         capacity_changed |= self.follow_nodes(&before, state);
         let networks: BTreeSet<NetworkId> = before.networks.diff(&state.networks).map(|row| key(&row)).collect();

@@ -100,7 +100,16 @@ pub(super) fn awaits_end(
             && service.policy().order == UpdateOrder::StopFirst
             && matches!(task.slot, Slot::Replica(_))
     };
+    let for_heir = || {
+        let heir = &state.silent_node(task).and_then(|_| state.heir_of(task))?.spec.name;
+        Some(format!(
+            "the task may still write to the data that {heir} has taken over; if the host is lost, 'shoal snapshot restore' \
+             brings a snapshot back, and 'shoal volume abandon {heir}.{}' gives the data up",
+            task.slot
+        ))
+    };
     still_writes(task, state)
+        .or_else(for_heir)
         .or_else(|| held_by_user(service.filter(has_next)?, state.silent_node(task)?, state, now, draft))
 }
 

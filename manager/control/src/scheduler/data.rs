@@ -67,7 +67,7 @@ impl<'v> Data<'v> {
             return data;
         }
         if let Mode::Replicated { replicas: replicas @ 2.. } = service.spec.mode
-            && together::volumes(&service.spec).next().is_none()
+            && together::Group::of(service, state).is_none()
             && sharing::hosts(state, &service.spec) >= replicas as usize
         {
             let written = service.spec.mounts().filter(|mount| !mount.read_only);
@@ -103,7 +103,9 @@ impl<'v> Data<'v> {
     /// nowhere.
     pub(crate) fn hosts(&self, slot: Slot) -> Result<Option<BTreeSet<NodeId>>, String> {
         if !self.state.may_have_data(&self.service.spec) {
-            return Ok(self.unnamed.get(&slot).cloned());
+            // It may read a directory to which another service writes.
+            let tied = || together::host(self.service, self.state, false).map(|node| [node].into());
+            return Ok(self.unnamed.get(&slot).cloned().or_else(tied));
         }
         if let Some(node) = self.claimed(slot)? {
             return Ok(Some([node].into()));

@@ -8,7 +8,7 @@ pub(crate) mod sentence;
 mod sharing;
 mod spare;
 pub(crate) mod spread;
-mod together;
+pub(crate) mod together;
 pub mod uneven;
 pub(crate) mod unnamed;
 

@@ -32,7 +32,7 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
     }
     let others: Vec<&ServiceSpec> = others.filter(|other| other.keeps_data()).collect();
     for source in spec.mounts().filter(|mount| !mount.read_only).filter_map(|mount| mount.kept_source()) {
-        if ContainerSpec::is_template(source) || together::volumes(spec).any(|volume| volume == source) {
+        if ContainerSpec::is_template(source) || others.iter().copied().chain([spec]).any(|it| ties(it, source)) {
             continue;
         }
         if let Mode::Replicated { replicas } = spec.mode
@@ -56,6 +56,11 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
         }
     }
     warnings
+}
+
+/// Whether the spec keeps the tasks that mount this volume on one host, so that they share it as the user has asked.
+fn ties(spec: &ServiceSpec, volume: &str) -> bool {
+    spec.mounts().any(|mount| mount.kept_source() == Some(volume) && together::is_labelled(spec, mount))
 }
 
 /// How many hosts the service may use. One that is down counts, because it may return.

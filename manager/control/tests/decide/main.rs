@@ -21,5 +21,6 @@ mod scheduler;
 mod seeded;
 mod silence;
 mod snapshots;
+mod stacks;
 mod unnamed;
 mod update;

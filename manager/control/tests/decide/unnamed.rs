@@ -100,6 +100,37 @@ fn what_a_task_writes_as_it_ends_decides_where_the_next_one_runs() {
 }
 
 #[test]
+fn a_renamed_service_gets_the_volume_also_if_the_old_task_first_writes_as_it_ends() {
+    for is_late in [false, true] {
+        let mut lab = Lab::new(3);
+        // Without data so far, only a common volume shows that it is the same service.
+        let db = deploy(&mut lab, None, |spec| spec.container.mounts.extend(is_late.then(|| mount("book"))));
+        lab.settle();
+        let old = only(&lab, db);
+        let early = (!is_late).then(|| writes(&mut lab, old.id));
+        let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
+        let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+        let spec = Box::new(StackSpec { services, ..StackSpec::default() });
+        lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None }).unwrap();
+        lab.lead_on();
+        let volume = early.unwrap_or_else(|| {
+            let (node, volume) = (old.node.unwrap(), at().volume(&old.slot_name()));
+            let (mut volumes, mut instances) =
+                ((*lab.state.volumes[&node]).clone(), (*lab.state.instances[&node]).clone());
+            volumes.insert(volume.clone(), None);
+            instances.insert(volume.clone(), VolumeInstanceId(1));
+            let mounts =
+                [(old.id, vec![WritableMount { volume: Some(volume.clone()), ..made(Behind::Unnamed) }])].into();
+            lab.has(node, Inventory { volumes, instances, mounts, ..Inventory::default() });
+            volume
+        });
+        lab.settle_in_time();
+        let new = only(&lab, lab.state.find_service("shop_pg").unwrap().id);
+        assert_eq!((new.node, new.data.unnamed), (old.node, [(at(), volume)].into()));
+    }
+}
+
+#[test]
 fn two_tasks_never_share_a_written_volume_at_any_level() {
     for level in [Level::KNOWN, Level::HAS_SNAPSHOTS] {
         let mut lab = Lab::new(3);

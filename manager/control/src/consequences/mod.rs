@@ -1,0 +1,42 @@
+//! What a user's change does to data, found by comparing the states before and after it. So the messages do not depend
+//! on which command has made the change.
+
+mod schedules;
+mod split;
+mod writers;
+
+use shoal_common::Invalid;
+use shoal_state::{
+    Service, State,
+    table::{key_of, sides},
+};
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Consequences {
+    /// Why the change must not be made.
+    pub refusals: Vec<Invalid>,
+    pub warnings: Vec<String>,
+}
+
+impl Consequences {
+    pub fn of(before: &State, after: &State) -> Self {
+        let mut found = Self::default();
+        for row in before.services.diff(&after.services) {
+            let [old, Some(new)] = sides(&row) else { continue };
+            split::check(old, new, after, &mut found);
+            let earlier = old.or_else(|| renamed(new, before));
+            found.warnings.extend(schedules::weakened(earlier, new, before));
+        }
+        for row in before.deploys.diff(&after.deploys) {
+            let Some(name) = sides(&row)[1].map(|_| key_of(&row)) else { continue };
+            writers::check(name, before, after, &mut found);
+            found.warnings.extend(schedules::of_stack(name, before, after));
+        }
+        found
+    }
+}
+
+/// A new service under its earlier name.
+fn renamed<'s>(new: &Service, before: &'s State) -> Option<&'s Service> {
+    new.renamed_from.iter().find_map(|id| before.services.get(id))
+}

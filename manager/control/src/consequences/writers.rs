@@ -1,0 +1,70 @@
+//! What becomes of the data of services that a stack's file no longer has, when the same deploy adds others.
+
+use shoal_common::{Invalid, Level, Name, service::Mode};
+use shoal_state::{Service, State, is_same_program, written_by_both};
+use std::collections::BTreeSet;
+
+use super::Consequences;
+
+pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Consequences) {
+    let in_file = |state: &State, service: &Service| {
+        let mut wanted = state.deploys.get(stack).into_iter().flat_map(|it| &it.present.spec.services);
+        wanted.any(|it| it.spec.name == service.spec.name)
+    };
+    let added = Vec::from_iter(members(stack, after).filter(|it| !before.services.contains_key(&it.id)));
+    for old in members(stack, before).filter(|old| !in_file(after, old) && !added.is_empty()) {
+        let (name, runs_on) = (&old.spec.name, after.services.contains_key(&old.id));
+        let has_just_left = in_file(before, old);
+        for new in &added {
+            if new.replaces.contains(&old.id) {
+                found.warnings.push(taken_over(old, new, before, after));
+            }
+            let is_running = runs_on && old.spec.mode != Mode::Replicated { replicas: 0 };
+            let Some(storage) = written_by_both(&new.spec, &old.spec).filter(|_| is_running) else { continue };
+            let can_take_over =
+                after.level >= Level::TAKES_OVER && ![old, *new].iter().any(|it| it.spec.mode == Mode::Global);
+            let prune = if can_take_over { "deploy with --prune, or " } else { "" };
+            let why = format!(
+                "{} would write to {storage} beside {name}, which the file no longer has; if it replaces that service, \
+                 {prune}run 'shoal service rm {name}' first",
+                new.spec.name
+            );
+            match has_just_left && is_same_program(&new.spec, &old.spec) && old.spec.job.is_none() {
+                true => found.refusals.push(Invalid::because("service", &new.spec.name, why)),
+                false => found.warnings.push(why),
+            }
+        }
+        let is_mounted = |source: &str| {
+            let wanted = members(stack, after).filter(|it| in_file(after, it));
+            wanted.flat_map(|it| it.spec.mounts()).any(|mount| mount.claimed_source() == Some(source))
+        };
+        let left = after.claims_of_service(name).filter(|it| it.counts_for(&old.spec) && !is_mounted(&it.source));
+        let left = BTreeSet::from_iter(left.filter_map(|claim| Some(claim.data.as_ref()?.storage.described())));
+        if has_just_left && !left.is_empty() {
+            let left = Vec::from_iter(left).join(" and ");
+            found.warnings.push(format!(
+                "the file no longer has {name}, and no new service gets its {left}; 'shoal stack rollback {stack}' undoes \
+                 this deploy"
+            ));
+        }
+    }
+}
+
+fn members<'s>(stack: &Name, state: &'s State) -> impl Iterator<Item = &'s Service> + use<'s> {
+    state.stacks.get(stack).into_iter().flat_map(|it| &it.services).filter_map(|id| state.services.get(id))
+}
+
+fn taken_over(old: &Service, new: &Service, before: &State, after: &State) -> String {
+    let (old, new) = (&old.spec.name, &new.spec.name);
+    let moved =
+        after.claims_of_service(new).filter(|it| before.claims.get(&it.id).is_some_and(|it| it.of.service == *old));
+    let moved = BTreeSet::from_iter(moved.filter_map(|claim| Some(claim.data.as_ref()?.storage.described())));
+    let mut said = format!("{new} replaces {old}, and starts when that has stopped");
+    if !moved.is_empty() {
+        said += &format!("; it takes over {}", Vec::from_iter(moved).join(" and "));
+    }
+    if before.snapshots.repository_of(old).is_some() {
+        said += &format!("; the earlier snapshots keep the name {old}");
+    }
+    said
+}

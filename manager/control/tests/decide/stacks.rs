@@ -1,0 +1,269 @@
+//! What deploys do to data: services that share files, renamed services, and schedules of snapshots.
+
+use shoal_common::{
+    Level, NodeId, ServiceId,
+    data::SlotName,
+    directory::DataKind,
+    label::ONE_HOST,
+    node::Liveness,
+    service::{Mount, Protocol, Publish, PublishMode, ServiceSpec, UpdateOrder},
+    task::{Slot, TaskState},
+};
+use shoal_control::Consequences;
+use shoal_state::{Command, DataChange, StackService, StackSpec, violations};
+use std::time::Duration;
+
+use crate::{
+    data::{bind, mount},
+    lab::{Lab, spec},
+};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A service as `up` deploys it.
+fn service(name: &str, replicas: u32, mounts: Vec<Mount>) -> ServiceSpec {
+    let mut spec = spec(name, replicas);
+    spec.container.mounts = mounts;
+    spec.labels.insert(ONE_HOST.to_owned(), "true".to_owned());
+    spec
+}
+
+fn deploy(services: &[&ServiceSpec], prune: bool) -> Command {
+    let services = services.iter().map(|&spec| StackService { spec: spec.clone(), networks: vec![], after: vec![] });
+    let spec = Box::new(StackSpec { services: services.collect(), ..StackSpec::default() });
+    Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None }
+}
+
+fn rollback() -> Command {
+    Command::RollBackStack { name: "shop".parse().unwrap() }
+}
+
+/// Proposes the command as the API does. Returns the warnings, or the refusal.
+fn change(lab: &mut Lab, command: Command) -> Result<String, String> {
+    let before = lab.state.clone();
+    lab.propose(command).map_err(|why| why.to_string())?;
+    assert_eq!(violations(&lab.state), [""; 0]);
+    let Consequences { refusals, warnings } = Consequences::of(&before, &lab.state);
+    let Some(refusal) = refusals.first() else { return Ok(warnings.join("\n")) };
+    lab.state = before;
+    Err(refusal.reason.clone())
+}
+
+fn up(lab: &mut Lab, services: &[&ServiceSpec]) -> String {
+    let said = change(lab, deploy(services, true)).unwrap();
+    lab.settle_in_time();
+    said
+}
+
+fn id(lab: &Lab, name: &str) -> ServiceId {
+    lab.state.find_service(name).unwrap().id
+}
+
+fn hosts(lab: &Lab, name: &str) -> Vec<u64> {
+    lab.where_live(id(lab, name)).into_iter().map(|(_, node)| node).collect()
+}
+
+fn on(node: u64, mut spec: ServiceSpec) -> ServiceSpec {
+    spec.placement.constraints = vec![format!("node.id==node-{node}").parse().unwrap()];
+    spec
+}
+
+#[track_caller]
+fn has(text: &str, part: &str) {
+    assert!(text.contains(part), "expected {part:?} in {text:?}");
+}
+
+#[test]
+fn replicas_and_a_later_reader_run_where_the_volume_is() {
+    let mut lab = Lab::new(3);
+    let mut db = on(3, service("shop_db", 1, vec![mount("tables")]));
+    db.labels.clear();
+    let web = service("shop_web", 3, vec![mount("uploads")]);
+    up(&mut lab, &[&db, &web]);
+    assert!(hosts(&lab, "shop_web").iter().all(|it| *it != 0 && *it == hosts(&lab, "shop_web")[0]));
+    let task = lab.in_slot(id(&lab, "shop_db"), 1).id;
+    let copy = service("shop_copy", 2, vec![Mount { read_only: true, ..mount("tables") }]);
+    assert_eq!(up(&mut lab, &[&db, &web, &copy]), "");
+    assert_eq!((hosts(&lab, "shop_copy"), lab.in_slot(id(&lab, "shop_db"), 1).id), (vec![3, 3], task));
+}
+
+#[test]
+fn services_that_share_nothing_are_spread() {
+    let mut lab = Lab::new(2);
+    up(&mut lab, &[&service("shop_a", 1, vec![mount("a")]), &service("shop_b", 1, vec![mount("b")])]);
+    assert_ne!(hosts(&lab, "shop_a"), hosts(&lab, "shop_b"));
+}
+
+#[test]
+fn a_directory_ties_its_readers_only_if_it_is_local() {
+    for kind in [DataKind::Local, DataKind::Shared] {
+        let mut lab = Lab::new(3);
+        for (node, path) in (1..=3).flat_map(|node| ["/srv/assets", "/srv/assets/css"].map(|path| (node, path))) {
+            lab.has_path(node, path, Some(kind));
+        }
+        let reader = service("shop_web", 2, vec![Mount { read_only: true, ..bind("/srv/assets/css", None) }]);
+        up(&mut lab, &[&reader, &service("shop_app", 1, vec![bind("/srv/assets", None)])]);
+        let app = hosts(&lab, "shop_app")[0];
+        assert_eq!(app != 0 && hosts(&lab, "shop_web") == [app, app], kind == DataKind::Local);
+    }
+}
+
+#[test]
+fn sharing_that_no_host_can_give_is_refused_with_its_remedy() {
+    let mut lab = Lab::new(2);
+    let (db, app) = (service("shop_db", 1, vec![mount("tables")]), service("shop_app", 1, vec![mount("photos")]));
+    up(&mut lab, &[&on(1, db.clone()), &on(2, app.clone())]);
+    let mut crowded = service("shop_copy", 2, vec![mount("new")]);
+    crowded.placement.max_replicas_per_node = 1;
+    for (copy, remedy) in [
+        (service("shop_copy", 1, vec![mount("tables"), mount("photos")]), "run 'shoal volume move photos --to host-1'"),
+        (on(2, service("shop_copy", 1, vec![mount("tables")])), "run 'shoal volume move tables --to host-2'"),
+        (crowded, "max_replicas_per_node"),
+    ] {
+        has(&change(&mut lab, deploy(&[&db, &app, &copy], false)).unwrap_err(), remedy);
+    }
+}
+
+#[test]
+fn replicas_that_are_deployed_apart_stay_and_get_no_reader() {
+    let mut lab = Lab::new(2);
+    let mut web = service("shop_web", 2, vec![mount("uploads")]);
+    web.labels.clear();
+    up(&mut lab, &[&web]);
+    let copy = service("shop_copy", 1, vec![mount("uploads")]);
+    has(&change(&mut lab, deploy(&[&web, &copy], false)).unwrap_err(), "each volume uploads has its own files");
+    // A rename leaves each slot its own copy.
+    let before = hosts(&lab, "shop_web");
+    up(&mut lab, &[&service("shop_site", 2, vec![mount("uploads")])]);
+    assert_eq!((hosts(&lab, "shop_site"), before[0] != before[1]), (before, true));
+}
+
+fn database(name: &str) -> ServiceSpec {
+    let mut spec = service(name, 1, vec![mount("book")]);
+    spec.update.order = UpdateOrder::StartFirst;
+    let port = |published, target| Publish {
+        published,
+        target,
+        protocol: Protocol::Tcp,
+        mode: PublishMode::Ingress,
+        host_ip: None,
+    };
+    spec.publish = vec![port(Some(5432), 5432), port(None, 9187)];
+    spec
+}
+
+/// The task of the first slot has no host, and says this.
+#[track_caller]
+fn waits(lab: &Lab, name: &str, why: &str) {
+    let task = lab.in_slot(id(lab, name), 1);
+    assert_eq!(task.node, None);
+    has(&task.status.message, why);
+}
+
+#[test]
+fn a_renamed_service_takes_over_and_so_does_its_rollback() {
+    let mut lab = Lab::new(3);
+    let mut old = database("shop_db");
+    old.snapshots.every = Some(HOUR);
+    let first = lab.create("first", 0, |spec| spec.publish = old.publish[1..].to_vec());
+    up(&mut lab, &[&old]);
+    // The lowest free port is now another one than that of the database.
+    lab.propose(Command::RemoveService { service: first }).unwrap();
+    let had = |lab: &Lab, name: &str| {
+        let service = lab.service(id(lab, name));
+        let data = Vec::from_iter(lab.state.claims_of_service(&service.spec.name).map(|it| it.data.clone()));
+        (data, service.ingress.clone(), service.spec.snapshots.clone())
+    };
+    let (before, host) = (had(&lab, "shop_db"), hosts(&lab, "shop_db"));
+    for (command, name) in [(deploy(&[&database("shop_pg")], true), "shop_pg"), (rollback(), "shop_db")] {
+        has(&change(&mut lab, command).unwrap(), "it takes over volume book");
+        assert_eq!((had(&lab, name), lab.state.services.len(), lab.state.claims.len()), (before.clone(), 1, 1));
+        lab.lead_on();
+        waits(&lab, name, "waits for the end of");
+        lab.settle_in_time();
+        assert_eq!((hosts(&lab, name), lab.running(id(&lab, name)).len()), (host.clone(), 1));
+    }
+}
+
+#[test]
+fn a_renamed_service_waits_for_the_task_on_a_silent_host_until_its_data_is_given_up() {
+    for returns in [true, false] {
+        let mut lab = Lab::new(3);
+        up(&mut lab, &[&on(2, database("shop_db"))]);
+        let old = lab.in_slot(id(&lab, "shop_db"), 1).id;
+        lab.liveness(2, Liveness::Down);
+        up(&mut lab, &[&database("shop_pg")]);
+        up(&mut lab, &[&database("shop_main")]);
+        waits(&lab, "shop_main", "'shoal volume abandon shop_main.1'");
+        if returns {
+            lab.liveness(2, Liveness::Ready);
+            lab.lead_on();
+            waits(&lab, "shop_main", &format!("waits for the end of {old}"));
+            lab.report(old, TaskState::Shutdown);
+        } else {
+            let slot = SlotName { service: "shop_main".parse().unwrap(), slot: Slot::Replica(1) };
+            lab.propose(Command::ChangeData { change: DataChange::Abandon { slot, volume: None } }).unwrap();
+        }
+        lab.settle_in_time();
+        assert_eq!(lab.running(id(&lab, "shop_main"))[0].node == Some(NodeId(2)), returns);
+    }
+}
+
+#[test]
+fn no_deploy_adds_a_second_writer_in_silence() {
+    let mut lab = Lab::new(1);
+    let writer = |name| service(name, 1, vec![mount("book")]);
+    up(&mut lab, &[&writer("shop_db")]);
+    has(&change(&mut lab, deploy(&[&writer("shop_pg")], false)).unwrap_err(), "deploy with --prune");
+    let level = std::mem::replace(&mut lab.state.level, Level::HAS_SNAPSHOTS);
+    has(&change(&mut lab, deploy(&[&writer("shop_pg")], true)).unwrap_err(), "run 'shoal service rm shop_db' first");
+    lab.state.level = level;
+    // Neither of two new services is the clear successor, but both wait for the old writer.
+    let said = change(&mut lab, deploy(&[&writer("shop_a"), &writer("shop_b")], true)).unwrap();
+    assert!(said.contains("shop_b replaces shop_db") && !said.contains("takes over"), "{said}");
+    lab.lead_on();
+    ["shop_a", "shop_b"].into_iter().for_each(|name| waits(&lab, name, "waits for the end of"));
+    lab.settle_in_time();
+    let mut other = writer("shop_other");
+    other.container.image = "other".to_owned();
+    has(&change(&mut lab, deploy(&[&other], false)).unwrap(), "shop_other would write to book beside shop_a");
+}
+
+#[test]
+fn a_renamed_service_without_data_or_ports_serves_until_the_new_one_runs() {
+    let mut lab = Lab::new(1);
+    up(&mut lab, &[&spec("shop_web", 1)]);
+    assert_eq!(change(&mut lab, deploy(&[&spec("shop_site", 1)], true)).unwrap(), "");
+    assert_eq!(lab.running(id(&lab, "shop_web")).len(), 1);
+}
+
+#[test]
+fn a_schedule_is_kept_or_its_loss_is_named() {
+    let mut lab = Lab::new(1);
+    let db = |every: Option<u32>, keep_days: Option<u32>| {
+        let mut spec = service("shop_db", 1, vec![mount("book")]);
+        (spec.snapshots.every, spec.snapshots.keep) = (every.map(|it| HOUR * it), keep_days.map(|it| HOUR * 24 * it));
+        spec
+    };
+    let policy = |lab: &Lab| lab.service(id(lab, "shop_db")).spec.snapshots.clone();
+    let long = db(Some(1), Some(365));
+    up(&mut lab, &[&db(Some(1), Some(2))]);
+    assert_eq!(up(&mut lab, &[&long]), "");
+    for command in [rollback(), deploy(&[&db(None, None)], true)] {
+        has(&change(&mut lab, command).unwrap(), "shop_db keeps its snapshots (every 1h, kept for 365d)");
+        assert_eq!(policy(&lab), long.snapshots);
+    }
+    for (weaker, said) in [
+        (db(Some(1), None), "kept for 14d instead of for 365d"),
+        (db(Some(6), Some(365)), "every 6h instead of every 1h"),
+        (db(Some(0), None), "no longer gets a snapshot every 1h"),
+        (spec("shop_web", 1), "shop_db is removed, so its volumes get no more snapshots"),
+    ] {
+        up(&mut lab, &[&long]);
+        has(&up(&mut lab, &[&weaker]), said);
+    }
+    // Below level 7, a deploy takes the file's policy.
+    up(&mut lab, &[&long]);
+    lab.state.level = Level::HAS_SNAPSHOTS;
+    has(&change(&mut lab, deploy(&[&db(None, None)], true)).unwrap(), "no longer gets a snapshot");
+}
