@@ -4,6 +4,7 @@ mod address;
 mod backup;
 mod caller;
 mod cluster;
+mod consequences;
 mod data;
 pub mod diagnosis;
 mod file;

@@ -9,7 +9,7 @@ use shoal_state::{Command, Rejection, Reply, Service, State};
 
 use super::{
     caller::{Caller, CallerState},
-    find, limits, placement, view, volume,
+    consequences, find, limits, placement, view, volume,
     write::{request, reused, write, write_on},
 };
 use crate::{Manager, refusal::Refusal, schedule};
@@ -25,8 +25,12 @@ pub(super) async fn create(
     let request = request(&asked.request_id, caller, Call::ControlCreateService, &asked)?;
     let make = |state: &CallerState| {
         let spec = Box::new(spec(state, asked.spec.clone(), manager.node, None)?);
-        let warnings = warnings(state, &spec, None);
-        Ok((Command::CreateService { spec }, warnings))
+        let (mut warnings, has_mounts) = (warnings(state, &spec, None), spec.mounts().next().is_some());
+        let command = Command::CreateService { spec };
+        if has_mounts {
+            warnings.extend(consequences::check(state, caller, &command)?);
+        }
+        Ok((command, warnings))
     };
     let (Reply::Service(id, version), warnings) =
         write_on(manager, caller, request, Some(caller.read_here(manager)), 1, make).await?
@@ -51,8 +55,13 @@ pub(super) async fn update(
         if rollback && asked.revision == 0 {
             check_rollback(service, &spec)?;
         }
-        let warnings = warnings(state, &spec, Some(&service.spec));
-        Ok((Command::UpdateService { service: service.id, version, spec, rollback }, warnings))
+        let mut warnings = warnings(state, &spec, Some(&service.spec));
+        let command = Command::UpdateService { service: service.id, version, spec, rollback };
+        warnings.extend(match rollback {
+            true => consequences::warnings(state, caller, &command),
+            false => consequences::check(state, caller, &command)?,
+        });
+        Ok((command, warnings))
     };
     let tries = if asked.version == 0 { ANY_VERSION_TRIES } else { 1 };
     let (Reply::Service(id, version), warnings) =
@@ -186,6 +195,7 @@ pub(super) fn accepted(
     limits::check_size(state, &spec, before)?;
     schedule::check(&spec)?;
     volume::check(state, &spec, before)?;
+    consequences::check_subpaths(state, &spec)?;
     placement::check(state, &spec, before)?;
     check_spare_capacity(state, &spec)?;
     Ok(spec)

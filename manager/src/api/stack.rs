@@ -19,7 +19,7 @@ use std::cell::RefCell;
 
 use super::{
     caller::{Caller, CallerState},
-    find, limits, placement,
+    consequences, find, limits, placement,
     plan::{changes, plan},
     service, volume,
     write::{request, reused, write},
@@ -37,6 +37,7 @@ pub(super) async fn deploy(
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
     // Below this level, all stacks keep their volumes without a name.
     let unnamed = asked.unnamed_volumes().filter(|_| state.level >= shoal_common::Level::KNOWS_MOUNTS);
+    let needed = asked.needed_volumes.clone();
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
@@ -45,7 +46,7 @@ pub(super) async fn deploy(
     let of_names = shoal_diagnosis::names::of_stack(state.whole(), state.rights(), &name, &spec);
     let of_snapshots = own().flat_map(|spec| shoal_diagnosis::snapshots::warnings::of_service(state.whole(), spec));
     let discarding = own().filter(|_| unnamed == Some(shoal_common::unnamed::UnnamedVolumes::Discard));
-    let warnings = shared
+    let mut warnings: Vec<String> = shared
         .chain(discarding.flat_map(|spec| shoal_diagnosis::mounts::of_discarding(&state, spec)))
         .chain(own().filter_map(DockerSocket::note))
         .chain(of_snapshots)
@@ -53,6 +54,8 @@ pub(super) async fn deploy(
         .chain(of_names)
         .collect();
     let command = Command::DeployStack { name, spec, prune, unnamed };
+    consequences::need_volumes(manager, caller, &command, &needed).await?;
+    warnings.extend(consequences::check(&state, caller, &command)?);
     if dry_run || !expected.is_empty() {
         let planned = plan(&state, caller, command.clone(), clock::now())?;
         if dry_run {
@@ -92,8 +95,9 @@ pub(super) async fn roll_back(
             until: until.to_string(),
         }));
     }
+    let warnings = consequences::warnings(&state, caller, &command);
     let reply = write(manager, caller, request, command).await?;
-    Ok(pb::StackReply { dependencies, ..changes(reply).ok_or_else(|| reused(request))? })
+    Ok(pb::StackReply { dependencies, warnings, ..changes(reply).ok_or_else(|| reused(request))? })
 }
 
 pub(super) async fn remove(

@@ -1,0 +1,78 @@
+//! Tries a change on a copy of the state, to refuse it or to warn of what it does to data.
+
+use shoal_common::{
+    Invalid, Level,
+    label::CREATE_SUBPATH,
+    service::{ServiceSpec, VolumeName},
+};
+use shoal_control::Consequences;
+use shoal_rt::clock;
+use shoal_state::{Command, State};
+use std::time::Duration;
+
+use super::{
+    caller::{Caller, CallerState},
+    plan::try_for,
+};
+use crate::{Manager, refusal::Refusal};
+
+/// How long a host may take to report a volume that a user has just created.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The warnings for a command, or why it is refused.
+pub(super) fn check(state: &CallerState, caller: Caller, command: &Command) -> Result<Vec<String>, Refusal> {
+    let Consequences { mut refusals, warnings } = of(state, caller, command);
+    match refusals.is_empty() {
+        true => Ok(warnings),
+        false => Err(refusals.swap_remove(0).into()),
+    }
+}
+
+/// For a rollback, which is never refused for its consequences: the user may have no other way back.
+pub(super) fn warnings(state: &CallerState, caller: Caller, command: &Command) -> Vec<String> {
+    let Consequences { refusals, warnings } = of(state, caller, command);
+    refusals.into_iter().map(|it| it.reason).chain(warnings).collect()
+}
+
+/// A command that is rejected has none. It gets its answer, and its record in the audit, from the log.
+fn of(state: &CallerState, caller: Caller, command: &Command) -> Consequences {
+    let Ok((after, _)) = try_for(state, caller, command.clone(), clock::now()) else { return Consequences::default() };
+    let mut found = Consequences::of(state.whole(), &after);
+    state.redact(found.refusals.iter_mut().map(|it| &mut it.reason).chain(&mut found.warnings));
+    found
+}
+
+/// Refuses a deploy that needs a volume which no host has. A volume that a slot has claimed counts: that slot waits.
+pub(super) async fn need_volumes(
+    manager: &Manager,
+    caller: Caller,
+    command: &Command,
+    names: &[String],
+) -> Result<(), Refusal> {
+    let names: Vec<VolumeName> = names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
+    let missing = |state: &State| {
+        let is_claimed = |name: &VolumeName| state.claims.values().any(|claim| claim.source == name.as_str());
+        names.iter().find(|name| !state.volumes.values().any(|has| has.contains_key(*name)) && !is_claimed(name))
+    };
+    let state = caller.read_here(manager);
+    // A caller who may not mount the volume must not learn whether it exists.
+    if missing(state.whole()).is_none() || try_for(&state, caller, command.clone(), clock::now()).is_err() {
+        return Ok(());
+    }
+    let mut states = manager.consensus.state();
+    let is_reported = async { states.wait_for(|state| missing(state).is_none()).await.is_ok() };
+    let _ = tokio::time::timeout(REPORT_TIMEOUT, is_reported).await;
+    let Some(name) = missing(caller.read_here(manager).whole()) else { return Ok(()) };
+    let why = format!(
+        "the file calls it external, and no host has it; create it with 'shoal volume create {name}' or 'shoal volume \
+         import', or remove 'external: true'"
+    );
+    Err(Invalid::because("volume", name, why).into())
+}
+
+/// Hosts of an earlier release would fail each task whose subpath does not exist yet.
+pub(super) fn check_subpaths(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
+    let mut created = spec.mounts().filter(|it| it.volume.labels.contains_key(CREATE_SUBPATH));
+    let Some(mount) = created.next().filter(|_| state.level < Level::TAKES_OVER) else { return Ok(()) };
+    Err(Invalid::because("mount", &mount.target, "nested directories need feature level 7; upgrade all hosts first"))
+}
