@@ -210,7 +210,8 @@ codes! {
         "'shoal snapshot create NAME' takes one now, or says why it cannot";
     NoSnapshots: Warning,
         "The cluster has a repository for snapshots, and a service with data has no schedule.",
-        "shoal service update --snapshot-every 1h NAME; or give 0 if the data may be lost";
+        "'x-shoal-snapshots: {every: 1h}' in its stack's file, or 'shoal service update --snapshot-every 1h NAME'; give 0 if \
+         the data may be lost";
     DataLeftOut: Warning,
         "A service with a schedule of snapshots writes to a path that they do not include, and that is lost with its host.",
         "mount a named volume there; or mount a directory read-only, or with bind-data=none if its data may be lost";

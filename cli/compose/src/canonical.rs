@@ -13,6 +13,8 @@ use crate::{
 
 /// Marks a bind mount whose source is a path of the machine that reads the file. No file has such a key by accident.
 pub(crate) const LOCAL: &str = "x-shoal local";
+/// The value of [`LOCAL`] for a path that starts at the home directory.
+pub(crate) const HOME: &str = "~";
 
 /// The directory against which a file's relative paths are resolved.
 #[derive(Debug, Clone)]
@@ -231,9 +233,10 @@ impl Canonical<'_> {
             if node.get("type").and_then(Node::as_text) == Some("bind")
                 && let Some(source) = node.get("source").and_then(Node::as_text)
             {
+                let start = if source == "~" || source.starts_with("~/") { HOME } else { "." };
                 let (is_local, source) = (!source.starts_with('/'), self.directory.resolve(source));
                 if self.is_up && is_local {
-                    *node.slot(LOCAL) = Node::text("true", &at);
+                    *node.slot(LOCAL) = Node::text(start, &at);
                 }
                 *node.slot("source") = Node::text(source, &at);
             }

@@ -41,6 +41,8 @@ keys! {
         pub build: Option<Spanned<Build>> as "x-shoal build",
         /// The targets of the bind mounts that the file gives with a relative path. Only in the dialect of `shoal up`.
         pub local_targets: Vec<String> as "x-shoal local targets",
+        /// Those of them whose source begins with `~`.
+        pub home_targets: Vec<String> as "x-shoal home targets",
         /// Replaces the image's command, also if it is empty.
         pub command: Option<Vec<String>>,
         pub entrypoint: Option<Vec<String>>,

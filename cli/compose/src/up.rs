@@ -2,7 +2,7 @@
 
 use crate::{
     Surroundings,
-    canonical::LOCAL,
+    canonical::{HOME, LOCAL},
     normal,
     sources::Loader,
     tree::{Map, Node, Value},
@@ -11,6 +11,7 @@ use crate::{
 /// The keys under which the model finds what the table of keys does not have.
 const BUILD: &str = "x-shoal build";
 const LOCAL_TARGETS: &str = "x-shoal local targets";
+const HOME_TARGETS: &str = "x-shoal home targets";
 
 const BUILD_KEYS: [&str; 6] = ["context", "dockerfile", "args", "target", "secrets", "ssh"];
 /// These make a build faster, and do not change its result.
@@ -99,8 +100,13 @@ fn build(service: &mut Node, image: &str, directory: &str, loader: &mut Loader<'
 
 fn local_targets(service: &mut Node) {
     let mounts = service.keys().get_mut("volumes").into_iter().flat_map(Node::items);
-    let targets: Vec<Node> = mounts.filter_map(|mount| mount.take(LOCAL).and(mount.get("target").cloned())).collect();
-    service.slot(LOCAL_TARGETS).items().extend(targets);
+    let local = Vec::from_iter(mounts.filter_map(|mount| mount.take(LOCAL).zip(mount.get("target").cloned())));
+    for (start, target) in local {
+        if start.as_text() == Some(HOME) {
+            service.slot(HOME_TARGETS).items().push(target.clone());
+        }
+        service.slot(LOCAL_TARGETS).items().push(target);
+    }
 }
 
 #[cfg(test)]

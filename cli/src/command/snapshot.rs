@@ -65,7 +65,8 @@ async fn set_up(client: &Client, a: &Setup) -> Result<(), Failure> {
     finish(client, request).await?;
     out::line(format!("The state of the cluster is saved at {access}, and stays up to date there."))?;
     out::line("Keep the URL, the password and the keys outside the cluster: nothing can be restored without them.")?;
-    out::line("To give the volumes of a service snapshots: shoal service update --snapshot-every 1h SERVICE")
+    out::line("To give the volumes of a service snapshots: shoal service update --snapshot-every 1h SERVICE")?;
+    out::line("For a service of a stack, write into its file: x-shoal-snapshots: {every: 1h}")
 }
 
 fn age(time_ms: u64) -> String {

@@ -160,3 +160,60 @@ fn a_release_sends_one_layer_and_a_failed_build_nothing(project: &Project<'_>) -
     ensure!(state()? == before);
     Ok(())
 }
+
+/// The words in capitals are replaced.
+const SHARING: &str = r#"
+x-usual: &usual {image: page, stop_grace_period: 1s, command: idle}
+services:
+  DATABASE:
+    <<: *usual
+    command: [sh, -c, 'while :; do hostname >> /d/writers; sleep 0.1; done']
+    volumes: ["~/tables:/d"]
+    ports: ["8080:80"]
+    deploy: {placement: {constraints: [PLACE]}}
+  app:
+    <<: *usual
+    user: "1000"
+    command: [sh, -c, 'touch /d/$$(hostname) && exec idle']
+    hostname: "app{{.Task.Slot}}"
+    volumes: ["./data/uploads:/d"]
+    deploy: {replicas: 2}
+  all: {<<: *usual, volumes: ["./data:/all"], deploy: {placement: {constraints: [node.hostname == m1]}}}
+  copy: {<<: *usual, volumes: ["~/tables:/a:ro", "./data:/b:ro"], profiles: [copy]}
+  audit: {<<: *usual, volumes: ["ledger:/l"], profiles: [audit]}
+volumes: {ledger: {external: true}}
+"#;
+
+#[test]
+fn one_directory_stays_one_for_replicas_readers_checkouts_and_a_renamed_service() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        lab.import("page")?;
+        let home = lab.dir("m1")?;
+        let up = |checkout: &str, database: &str, place: &str, flags: &str| {
+            let project = Project { lab, dir: home.join(checkout) };
+            let file = SHARING.replace("DATABASE", database).replace("PLACE", place);
+            project.write("compose.yaml", &file)?;
+            project.sh(&format!("HOME='{}' shoal up --resolve-image never {flags}", home.display()))
+        };
+        let sees = |task: &str, line: &str, expected: &str| {
+            eventually(line, SETTLE_TIMEOUT, || {
+                let seen = lab.shoal("m1", ["exec", task, "sh", "-c", line])?.success()?;
+                ensure!(Vec::from_iter(seen.split_whitespace()).join(" ") == expected, "{seen}");
+                Ok(())
+            })
+        };
+        up("shop", "db", "node.hostname == w1", "")?.success()?;
+        sees("shop_all.1", "ls /all/uploads", "app1 app2")?;
+        has(&up("shop", "db", "", "--profile audit")?.failure(2)?, "no host has it")?;
+        has(&up("shop", "db", "", "--profile copy")?.failure(2)?, "'shoal volume move shop_dir-home-tables --to m1'")?;
+
+        has(&up("src/shop", "pg", "", "")?.failure(2)?, "deploy with --prune")?;
+        has(&up("src/shop", "pg", "", "--prune 2>&1")?.success()?, "takes over volume shop_dir-home-tables")?;
+        sees("shop_pg.1", "uniq /d/writers | wc -l", "2")?;
+
+        lab.shoal("m1", ["volume", "move", "shop_dir-home-tables", "--to", "m1"])?.success()?;
+        let said = up("shop", "pg", "", "--profile copy")?.success()?;
+        ensure!(!said.contains("changed"), "{said}");
+        sees("shop_copy.1", "ls /a; ls /b/uploads", "writers app1 app2")
+    })
+}

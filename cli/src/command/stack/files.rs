@@ -17,7 +17,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::request::{Content, deployment};
+use super::request::{Content, Draft, deployment, draft};
 use crate::{failure::Failure, out};
 
 /// The file beside a stack file that sets variables for it.
@@ -96,8 +96,12 @@ impl StackFiles {
         Path::new(&self.around.directory)
     }
 
+    pub(super) fn home(&self) -> Option<&Path> {
+        self.around.environment.get("HOME").map(Path::new)
+    }
+
     /// Loads a project that has its own name. As in Compose, secrets and configs that no service has are left out.
-    pub(super) fn project(&self) -> Result<(Loaded, Stack, pb::DeployStackRequest), Failure> {
+    pub(super) fn project(&self) -> Result<(Loaded, Stack, Draft), Failure> {
         let loaded = shoal_compose::load(&self.sources, &self.around, &read).map_err(failed)?;
         let name = loaded.project.name.as_ref().map_or("", |name| name.as_str());
         name.parse::<Name>()
@@ -106,9 +110,12 @@ impl StackFiles {
         let shoal_compose::Project { services, secrets, configs, .. } = &mut stack.project;
         secrets.retain(|name, _| services.values().any(|service| service.uses_secret(name)));
         configs.retain(|name, _| services.values().flat_map(|it| &it.configs).any(|it| it.source.value == *name));
-        let (request, notes) = deployment(&loaded, &stack, &|file| self.content(file)).map_err(failed)?;
-        self.note(&[&loaded.notes[..], &stack.notes, &notes].concat())?;
-        Ok((loaded, stack, request))
+        let draft = draft(&stack, &|file| self.content(file));
+        if !draft.wrong.is_empty() {
+            return Err(failed(draft.wrong));
+        }
+        self.note(&[&loaded.notes[..], &stack.notes, &draft.notes].concat())?;
+        Ok((loaded, stack, draft))
     }
 
     /// Returns a warning for each bind mount from the stack's directory or the user's home. `./site` and `~/site` have
@@ -167,7 +174,7 @@ fn read(path: &str) -> io::Result<Vec<u8>> {
 }
 
 /// Prints the notes first, so that the word "error" stands before an error.
-fn failed(diagnostics: Vec<Diagnostic>) -> Failure {
+pub(super) fn failed(diagnostics: Vec<Diagnostic>) -> Failure {
     let (notes, errors): (Vec<_>, Vec<_>) = diagnostics.into_iter().partition(|one| one.severity == Severity::Note);
     notes.iter().for_each(|note| out::note(note.to_string()));
     failure(&errors)

@@ -2,20 +2,57 @@
 
 use shoal_common::{Invalid, NodeId, file::FileKind, limits::CHANGE_MAX_BYTES, policy::PolicyMode, service::Milestone};
 use shoal_compose::{self as compose, Diagnostic, Loaded, Network, Position, Severity, Spanned};
-use shoal_flags::{network::options, secret, service::checked, units::KeyValue};
+use shoal_flags::{
+    network::options,
+    secret,
+    service::{Spec, checked},
+    units::KeyValue,
+};
 use shoal_proto::{convert, pb};
 use std::collections::BTreeMap;
 
 /// Reads the content of a secret or config.
 pub(super) type Content<'a> = dyn Fn(&Spanned<compose::Payload>) -> Result<Vec<u8>, Diagnostic> + 'a;
 
-/// Builds the request, and also returns notes on what works differently than the file says. External objects exist
-/// already, so the request has only their names.
+/// A request whose services are not checked yet, because `up` first rewrites their mounts.
+pub(super) struct Draft {
+    request: pb::DeployStackRequest,
+    pub(super) specs: Vec<Spec>,
+    /// What works differently than the file says.
+    pub(super) notes: Vec<Diagnostic>,
+    pub(super) wrong: Vec<Diagnostic>,
+}
+
+impl Draft {
+    pub(super) fn checked(
+        mut self,
+        loaded: &Loaded,
+        stack: &compose::Stack,
+    ) -> Result<pb::DeployStackRequest, Vec<Diagnostic>> {
+        for spec in self.specs {
+            let service = &stack.project.services[spec.name.as_str()];
+            match checked(spec) {
+                Ok(spec) => self.request.services.push(spec.into()),
+                Err(invalid) => self.wrong.push(loaded.refusal(service, invalid)),
+            }
+        }
+        if self.wrong.is_empty() { Ok(self.request) } else { Err(self.wrong) }
+    }
+}
+
+/// Builds the request, and also returns notes on what works differently than the file says.
 pub(super) fn deployment(
     loaded: &Loaded,
     stack: &compose::Stack,
     content: &Content<'_>,
 ) -> Result<(pb::DeployStackRequest, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let mut draft = draft(stack, content);
+    let notes = std::mem::take(&mut draft.notes);
+    Ok((draft.checked(loaded, stack)?, notes))
+}
+
+/// External objects exist already, so the request has only their names.
+pub(super) fn draft(stack: &compose::Stack, content: &Content<'_>) -> Draft {
     let (project, mut wrong, mut notes) = (&stack.project, Vec::new(), Vec::new());
     let mut request =
         pb::DeployStackRequest { name: stack.name.clone(), revision: shoal_proto::SPEC_REVISION, ..Default::default() };
@@ -68,22 +105,22 @@ pub(super) fn deployment(
             }
         }
     }
+    let mut specs = Vec::new();
     for (name, service) in &project.services {
         request.dependencies.extend(service.depends_on.iter().map(|(on, dependency)| pb::Dependency {
             service: name.clone(),
             on: on.clone(),
             until: until(dependency.condition).to_string(),
         }));
-        let spec = stack.spec(name, service).and_then(|(spec, said)| {
-            notes.extend(said);
-            checked(spec).map_err(|invalid| loaded.refusal(service, invalid))
-        });
-        match spec {
-            Ok(spec) => request.services.push(spec.into()),
+        match stack.spec(name, service) {
+            Ok((spec, said)) => {
+                notes.extend(said);
+                specs.push(spec);
+            }
             Err(why) => wrong.push(why),
         }
     }
-    if wrong.is_empty() { Ok((request, notes)) } else { Err(wrong) }
+    Draft { request, specs, notes, wrong }
 }
 
 fn until(condition: compose::Condition) -> Milestone {

@@ -5,7 +5,10 @@
 mod build;
 mod find;
 mod hosts;
+mod layout;
 mod mounts;
+mod names;
+mod together;
 
 use shoal_client::{
     Client,
@@ -23,7 +26,7 @@ use std::{collections::BTreeSet, process::ExitCode};
 
 use super::{
     deploy::{carry_out, diff, of_dry_run, pin},
-    files::StackFiles,
+    files::{StackFiles, failed},
 };
 use crate::{
     command::{builder::Builder, route, upload::send},
@@ -33,7 +36,9 @@ use crate::{
 };
 use build::Build;
 use hosts::Hosts;
+use layout::Deployed;
 use mounts::Packed;
+use names::Names;
 
 /// All that is known before anything is built.
 struct Prepared {
@@ -107,13 +112,18 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let compose_file = if a.file.is_empty() { find::files()? } else { a.file.clone() };
     let files = Files { compose_file, env_file: a.env_file.clone(), profile: a.profile.clone(), strict: false };
     let files = StackFiles::read_as(&files, Dialect::Up { name: a.project_name.as_ref().map(ToString::to_string) })?;
-    let (loaded, stack, request) = files.project()?;
-    let (client, mut request) =
-        (daemon.client().await?, pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), ..request });
+    let (loaded, stack, mut draft) = files.project()?;
+    let client = daemon.client().await?;
     let hosts = Hosts::list(&client).await?;
     let present = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
-    let packed = mounts::settle(&mut request, &stack, files.directory(), &present).await?;
-    mounts::keep_together(&mut request);
+    let claims = client.control().list_claims(pb::ListClaimsRequest::default()).await?.into_inner().claims;
+    let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
+    let packed = mounts::settle(&mut draft.specs, &stack, &names, &deployed).await?;
+    together::label(&mut draft.specs, &deployed);
+    out::warnings(&together::copies(&draft.specs, &deployed));
+    let needed_volumes = mounts::external(&draft.specs, &stack);
+    let request = draft.checked(&loaded, &stack).map_err(failed)?;
+    let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
     hosts.encrypt(&client, &mut request).await?;
     let builds = Build::all(&stack, &loaded.project, &request, &hosts)?;
     if a.resolve_image != "never" {

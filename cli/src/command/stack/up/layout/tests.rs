@@ -1,0 +1,213 @@
+use shoal_common::label::ONE_HOST;
+use shoal_compose::{Dialect, Source, Surroundings};
+
+use super::{
+    super::{mounts::locals, together},
+    *,
+};
+use crate::command::stack::request::draft;
+
+/// A machine with a checkout, and the cluster that it deploys to.
+struct Project {
+    directory: &'static str,
+    /// What the checkout has, by the end of the path.
+    has: Vec<(&'static str, Found)>,
+    cluster: Deployed,
+    notes: String,
+}
+
+impl Project {
+    fn new() -> Self {
+        Self { directory: "/home/ana/shop", has: Vec::new(), cluster: Deployed::default(), notes: String::new() }
+    }
+
+    /// Deploys services, each given as its name and its keys. Returns the mounts as `SERVICE TARGET=SOURCE/SUBPATH`.
+    fn up(&mut self, services: &[(&str, &str)]) -> Result<Vec<String>, String> {
+        let lines = services.iter().map(|(name, keys)| format!("  {name}: {{image: i, {keys}}}\n"));
+        let text = format!("volumes: {{a: , b: }}\nservices:\n{}", String::from_iter(lines));
+        let around = Surroundings {
+            directory: self.directory.to_owned(),
+            environment: [("HOME".to_owned(), "/home/ana".to_owned())].into(),
+            dialect: Dialect::Up { name: None },
+            ..Default::default()
+        };
+        let read = |_: &str| Err(std::io::ErrorKind::NotFound.into());
+        let loaded = shoal_compose::load(&[Source { name: "f".to_owned(), text }], &around, &read).unwrap();
+        let stack = loaded.project.clone().in_stack("shop").unwrap();
+        let mut draft = draft(&stack, &|_| Ok(Vec::new()));
+        let names = Names::new("shop", Path::new(self.directory), Some(Path::new("/home/ana")));
+        let find = |path: &Path| Ok(self.has.iter().find(|it| path.ends_with(it.0)).map_or(Found::Nothing, |it| it.1));
+        let locals = locals(&draft.specs, &stack, &names, &find).unwrap();
+        let mut layout = Layout::plan(&locals, &names, &self.cluster).map_err(|wrong| wrong.join("\n"))?;
+        layout.apply(&mut draft.specs).unwrap();
+        self.notes = layout.notes.join("\n");
+        together::label(&mut draft.specs, &self.cluster);
+        let specs = draft.specs.clone();
+        draft.checked(&loaded, &stack).map_err(|wrong| wrong[0].to_string())?;
+        let shown = |spec: &Spec, mount: &Mount| {
+            let source = Path::new(mount.kept_source().unwrap_or("sent")).join(&mount.volume.subpath);
+            format!("{} {}={}", spec.name, mount.target, source.display())
+                .replace("shop_", "")
+                .trim_end_matches('/')
+                .to_owned()
+        };
+        let mounts = specs.iter().flat_map(|spec| spec.mounts().map(|mount| shown(spec, mount))).collect();
+        self.cluster.specs = specs;
+        Ok(mounts)
+    }
+
+    /// Deploys a service as release 580a2f86 did, with this volume at `/d`.
+    fn deployed_earlier(&mut self, service: &str, volume: &str, replicas: u32) {
+        let mut spec =
+            Spec::new(format!("shop_{service}").parse().unwrap(), "i".to_owned(), Mode::Replicated { replicas }, false);
+        let mut mount = Mount::new(MountSource::Volume(format!("shop_{volume}").parse().unwrap()), "/d");
+        mount.volume.labels.insert(NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+        spec.container.mounts.push(mount);
+        self.cluster.specs.push(spec);
+    }
+
+    /// As after `stack rm`.
+    fn remove_services(&mut self) {
+        for spec in std::mem::take(&mut self.cluster.specs) {
+            let claim = |volume: &str| pb::Claim { volume: volume.to_owned(), ..Default::default() };
+            self.cluster.claims.extend(spec.mounts().filter_map(Mount::kept_source).map(claim));
+        }
+    }
+
+    fn mounts(&self, service: usize) -> Vec<Mount> {
+        self.cluster.specs[service].container.mounts.clone()
+    }
+
+    fn labelled(&self) -> Vec<&str> {
+        self.cluster.specs.iter().filter(|it| it.labels.contains_key(ONE_HOST)).map(|it| it.name.as_str()).collect()
+    }
+}
+
+const APP: (&str, &str) = ("app", "volumes: ['./data/uploads:/d']");
+const COPY: (&str, &str) = ("copy", "volumes: ['./data:/d']");
+const READER: (&str, &str) = ("copy", "volumes: ['./data:/d:ro']");
+
+#[test]
+fn no_data_is_replaced_by_files_and_no_files_are_hidden_by_a_volume() {
+    for found in [Found::Nothing, Found::EmptyDirectory, Found::Directory, Found::File] {
+        for (service, is_written) in [(READER, false), (COPY, true)] {
+            let mut project = Project { has: vec![("data", found)], ..Project::new() };
+            let first = project.up(&[service]);
+            let has_files = matches!(found, Found::Directory | Found::File);
+            assert_eq!(first == Ok(vec!["copy /d=dir-data".to_owned()]), is_written && !has_files, "{found:?}");
+            assert_eq!(first.is_err(), found == if is_written { Found::Directory } else { Found::Nothing });
+            project.deployed_earlier("other", "dir-data", 1);
+            assert_eq!(project.up(&[service]).unwrap(), ["copy /d=dir-data"]);
+        }
+    }
+}
+
+#[test]
+fn an_inner_path_lies_in_the_outer_volume_also_when_the_file_no_longer_has_that() {
+    let mut project = Project::new();
+    assert_eq!(project.up(&[APP, COPY]).unwrap(), ["app /d=dir-data/uploads", "copy /d=dir-data"]);
+    let app = project.mounts(0);
+    assert!(app[0].volume.labels.contains_key(CREATE_SUBPATH));
+    project.has = vec![("uploads", Found::Directory)];
+    project.up(&[APP]).unwrap();
+    assert_eq!(project.mounts(0), app);
+    project.has.clear();
+    project.remove_services();
+    assert_eq!(project.up(&[APP]).unwrap(), ["app /d=dir-data/uploads"]);
+}
+
+#[test]
+fn an_outer_path_that_comes_later_shows_the_inner_volume_and_restarts_nothing() {
+    for (outer, source) in [(COPY, "dir-data"), (READER, "sent")] {
+        let mut project = Project::new();
+        project.up(&[APP]).unwrap();
+        let app = project.mounts(0);
+        for _ in 0..2 {
+            let mounts = project.up(&[APP, outer]).unwrap();
+            assert_eq!(
+                mounts,
+                ["app /d=dir-data-uploads", &format!("copy /d={source}"), "copy /d/uploads=dir-data-uploads"]
+            );
+            assert_eq!((project.mounts(0), project.mounts(1)[1].read_only), (app.clone(), outer == READER));
+        }
+        assert_eq!(project.notes, "");
+    }
+}
+
+#[test]
+fn a_container_that_mounts_the_inner_path_itself_gets_it_once() {
+    let mut project = Project { has: vec![("site", Found::Directory)], ..Project::new() };
+    let mounts = project.up(&[("web", "volumes: ['./site:/www:ro', './site/cache:/www/cache']")]).unwrap();
+    assert_eq!(mounts, ["web /www=sent", "web /www/cache=dir-site-cache"]);
+}
+
+#[test]
+fn nested_volumes_that_are_deployed_apart_stay_so_with_a_warning() {
+    let mut project = Project::new();
+    project.deployed_earlier("app", "dir-data-uploads", 1);
+    project.deployed_earlier("copy", "dir-data", 1);
+    let before = [project.mounts(0), project.mounts(1)];
+    project.up(&[APP, COPY]).unwrap();
+    assert_eq!(([project.mounts(0), project.mounts(1)], project.labelled()), (before, vec![]));
+    assert!(project.notes.contains("warning: shop_copy does not find the files of ./data/uploads in ./data"));
+    // Their data is found again after `stack rm`.
+    project.remove_services();
+    assert_eq!(project.up(&[APP, COPY]).unwrap()[0], "app /d=dir-data-uploads");
+}
+
+#[test]
+fn a_path_of_the_home_directory_is_one_volume_from_every_checkout() {
+    let db = [("db", "volumes: ['~/pg:/d']")];
+    for earlier in [None, Some("dir-up-pg"), Some("dir-up-up-pg"), Some("dir-up-up-home-bob-pg"), Some("dir-pg")] {
+        let mut project = Project::new();
+        project.deployed_earlier("other", "dir-up-cache", 1);
+        earlier.into_iter().for_each(|volume| project.deployed_earlier("db", volume, 1));
+        for directory in ["/home/ana/src/shop", "/home/ana/shop", "/ci/shop"] {
+            project.directory = directory;
+            assert_eq!(project.up(&db).unwrap(), [format!("db /d={}", earlier.unwrap_or("dir-home-pg"))]);
+            assert_eq!(project.notes.contains("warning"), earlier.is_some());
+        }
+    }
+    let mut project = Project { directory: "/ci/shop", ..Project::new() };
+    project.deployed_earlier("db", "dir-up-pg", 1);
+    project.deployed_earlier("old", "dir-up-up-pg", 1);
+    project.remove_services();
+    assert!(project.up(&db).unwrap_err().contains("any of the volumes shop_dir-up-pg, shop_dir-up-up-pg"));
+}
+
+#[test]
+fn the_keys_of_snapshots_are_checked_after_the_paths_have_become_volumes() {
+    let keys = "volumes: ['./data:/d', 'a:/a'], x-shoal-snapshots: {every: 1h, recover-after: 5m}";
+    Project::new().up(&[("db", keys)]).unwrap();
+    assert!(Project::new().up(&[("db", &keys.replace("./", "/srv/"))]).unwrap_err().contains("recover-after"));
+}
+
+#[test]
+fn services_with_shared_files_ask_for_one_host_unless_they_are_deployed_apart() {
+    let mut project = Project::new();
+    project.deployed_earlier("grown", "dir-grown", 1);
+    project.deployed_earlier("spread", "dir-spread", 2);
+    project
+        .up(&[
+            ("config", "volumes: ['/srv/config:/c:ro']"),
+            ("global", "volumes: ['a:/a'], deploy: {mode: global}"),
+            ("grown", "volumes: ['./grown:/d'], deploy: {replicas: 2}"),
+            ("reader", "volumes: ['/srv/assets/css:/c:ro']"),
+            ("spread", "volumes: ['./spread:/d'], deploy: {replicas: 3}"),
+            ("writer", "volumes: ['/srv/assets:/a']"),
+        ])
+        .unwrap();
+    assert_eq!(project.labelled(), ["shop_grown", "shop_reader", "shop_writer"]);
+    let claim = |(slot, host): (u32, &str)| pb::Claim {
+        slot: format!("shop_spread.{slot}"),
+        volume: "shop_dir-spread".to_owned(),
+        host: host.to_owned(),
+        ..Default::default()
+    };
+    project.cluster.claims = [(1, "w1"), (2, "w2"), (4, "w3")].map(claim).into();
+    let warnings = together::copies(&project.cluster.specs, &project.cluster);
+    assert!(
+        warnings.len() == 1 && warnings[0].starts_with("w1 and w2 each have their own shop_dir-spread"),
+        "{warnings:?}"
+    );
+}

@@ -1,0 +1,82 @@
+//! In Compose, all containers that mount a volume or a directory see the same files. In a cluster they need one host for
+//! that, which the label [`ONE_HOST`] asks the managers for.
+
+use shoal_common::{
+    label::ONE_HOST,
+    service::{ContainerSpec, Mode, Mount, MountSource},
+};
+use shoal_flags::service::Spec;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use super::layout::{Deployed, is_same};
+
+/// Labels the services that have volumes, or directories to which one of them writes. No label restarts a service, and none
+/// moves tasks that are deployed apart.
+pub(super) fn label(specs: &mut [Spec], deployed: &Deployed) {
+    let given = specs.to_vec();
+    let written = Vec::from_iter(given.iter().flat_map(Spec::mounts).filter_map(Mount::directory).map(Path::new));
+    let shared = |spec: &Spec| {
+        let is_written = |path: &Path| written.iter().any(|it| it.starts_with(path) || path.starts_with(it));
+        let paths = spec.mounts().filter_map(Mount::host_source).filter(|path| is_written(Path::new(path)));
+        let sources = spec.mounts().filter_map(Mount::kept_source).chain(paths);
+        BTreeSet::from_iter(sources.filter(|it| !ContainerSpec::is_template(it)).map(str::to_owned))
+    };
+    for spec in specs {
+        let (before, sources) = (deployed.service(spec), shared(spec));
+        let stays_apart = before.filter(|it| !it.labels.contains_key(ONE_HOST)).is_some_and(|before| {
+            let had = shared(before);
+            !had.is_empty() && (replicas(before) > 1 || (had == sources && replicas(spec) <= 1))
+        });
+        if spec.mode != Mode::Global && !sources.is_empty() && !stays_apart {
+            spec.labels.insert(ONE_HOST.to_owned(), "true".to_owned());
+        }
+        // Managers below feature level 7 know the label only on a mount.
+        for mount in spec
+            .container
+            .mounts
+            .iter_mut()
+            .filter(|it| matches!(it.source, MountSource::Volume(_) | MountSource::Template(_)))
+        {
+            let users = given.iter().filter(|other| other.mounts().any(|it| it.source == mount.source));
+            let is_shared = mount.kept_source().is_some_and(|it| sources.contains(it))
+                && mount.volume.backing.is_none()
+                && users.count() > 1;
+            let had = before.and_then(|before| before.mounts().find(|it| is_same(it, mount)));
+            if had.map_or(is_shared, |had| had.volume.labels.contains_key(ONE_HOST)) {
+                mount.volume.labels.entry(ONE_HOST.to_owned()).or_insert_with(|| "true".to_owned());
+            }
+        }
+    }
+}
+
+/// Warns of each volume or directory of which the project's tasks have separate copies on several hosts.
+pub(super) fn copies(specs: &[Spec], deployed: &Deployed) -> Vec<String> {
+    let mut hosts: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for claim in &deployed.claims {
+        let Some((service, Ok(slot))) = claim.slot.rsplit_once('.').map(|(name, slot)| (name, slot.parse::<u32>()))
+        else {
+            continue;
+        };
+        let spec = specs.iter().find(|spec| spec.name.as_str() == service && slot <= replicas(spec));
+        if spec.is_some_and(|spec| spec.mounts().any(|mount| mount.claimed_source() == Some(&claim.volume))) {
+            hosts.entry(&claim.volume).or_default().insert(&claim.host);
+        }
+    }
+    let warning = |(source, hosts): (&str, BTreeSet<&str>)| {
+        let hosts = Vec::from_iter(hosts).join(" and ");
+        format!(
+            "{hosts} each have their own {source}, so its tasks do not see the same files; this stays as it was deployed"
+        )
+    };
+    hosts.into_iter().filter(|(_, hosts)| hosts.len() > 1).map(warning).collect()
+}
+
+fn replicas(spec: &Spec) -> u32 {
+    match spec.mode {
+        Mode::Replicated { replicas } => replicas,
+        Mode::Global => 0,
+    }
+}
