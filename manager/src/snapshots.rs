@@ -3,15 +3,18 @@
 //! The cluster's repository has two of restic's hosts. The one with the cluster's id has the file of `shoal backup`, and
 //! the other has the layers of uploaded images.
 
+mod reader;
+
 use shoal_common::{
-    chain,
-    snapshot::{Access, Listed, PASSWORD, RepositoryName},
+    Level, chain,
+    service::SnapshotPolicy,
+    snapshot::{Access, Listed, Listing, PASSWORD, RepositoryName},
 };
-use shoal_control::snapshots::upkeep::retention;
+use shoal_control::snapshots::{catalog::Catalog, protection, prune, succession};
 use shoal_restic::{Directory, Repository, Restic};
 use shoal_rt::clock;
-use shoal_state::{State, Upkeep};
-use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
+use shoal_state::{SnapshotChange, State, Upkeep};
+use std::{fs, io, path::Path, sync::Arc, time::Duration};
 use tokio::task::spawn_blocking;
 
 use crate::{
@@ -19,6 +22,10 @@ use crate::{
     membership::backup::{self, Backup},
 };
 
+pub(crate) use reader::Reader;
+
+/// For this long all saved states are kept, and then one of each hour.
+const ALL_STATES_FOR: Duration = Duration::from_secs(24 * 3600);
 const STATE_FILE: &str = "cluster.backup";
 const IMAGES_SUFFIX: &str = ".images";
 /// How many saved states a restore tries, from the newest on.
@@ -37,25 +44,65 @@ pub(crate) fn cluster_of(listed: &Listed) -> &str {
 }
 
 impl Storage {
-    /// Runs one step for the leader.
-    pub(crate) async fn run(&self, state: Arc<State>, name: &RepositoryName, step: Upkeep) -> Result<(), String> {
-        let setup = state.snapshots.setup.clone().ok_or("the cluster has no repository")?;
-        let repository = self.restic.repository(setup.access.of(name));
-        let retention = retention(&state, name);
-        if step == Upkeep::Save {
-            return self.save(&repository, state).await;
-        }
-        // These steps may take hours, and a state that is kept makes `apply` copy the rows that it changes.
-        drop(state);
-        let done = match (step, name, retention) {
-            (Upkeep::Create, RepositoryName::Service(service), _) => {
-                self.create(&repository, setup.access_for_hosts(service)).await
+    /// Runs one step for the leader. `found` gets what else the log has to know, also if the step fails.
+    pub(crate) async fn run(
+        &self,
+        state: Arc<State>,
+        (name, step): (&RepositoryName, Upkeep),
+        found: &mut Vec<SnapshotChange>,
+    ) -> Result<(), String> {
+        let (reader, text) = (Reader::new(&self.restic, &state)?, |error: shoal_restic::Error| error.to_string());
+        let repository = reader.repository(name);
+        // Some steps may take hours, and a state that is kept makes `apply` copy the rows that it changes.
+        match (step, name) {
+            (Upkeep::Save, _) => self.save(&repository, state).await,
+            (Upkeep::Create, RepositoryName::Cluster) => Ok(()),
+            (Upkeep::Create, RepositoryName::Service(service)) => {
+                let for_hosts = state.snapshots.setup.as_ref().map(|setup| setup.access_for_hosts(service));
+                self.create(&repository, for_hosts.ok_or("the cluster has no repository")?).await.map_err(text)?;
+                let has_some =
+                    state.snapshots.slots.iter().any(|(slot, it)| slot.service == *service && it.newest.is_some());
+                if has_some && state.level >= Level::KNOWS_HISTORIES {
+                    found.extend(protection::missing(&state, service, &repository.list().await.map_err(text)?));
+                }
+                Ok(())
             }
-            (Upkeep::Prune, _, Some((all, hourly))) => repository.prune(all, hourly).await,
-            (Upkeep::Check, ..) => read_newest(&repository).await,
-            (Upkeep::Create | Upkeep::Prune | Upkeep::Save, ..) => Ok(()),
-        };
-        done.map_err(|error| error.to_string())
+            (Upkeep::Prune, RepositoryName::Cluster) => {
+                drop(state);
+                repository.prune(ALL_STATES_FOR, SnapshotPolicy::DEFAULT_KEEP).await.map_err(text)
+            }
+            (Upkeep::Prune, RepositoryName::Service(service)) => {
+                let listing = repository.list().await.map_err(text)?;
+                let expired = prune::expired(&state, service, &listing, clock::now());
+                drop(state);
+                repository.delete(&expired).await.map_err(text)
+            }
+            (Upkeep::Check, _) => {
+                let (listing, mut parts) = (repository.list().await.map_err(text)?, Vec::new());
+                if let (RepositoryName::Service(service), true) = (name, state.level >= Level::KNOWS_HISTORIES) {
+                    // Without a schedule nothing would replace them, so their loss has to stay a finding.
+                    if state.services.named(service.as_str()).is_some_and(|it| it.spec.snapshots.interval().is_some()) {
+                        found.extend(protection::missing(&state, service, &listing));
+                    }
+                    let mut catalog =
+                        Catalog { listings: [(service.clone(), listing.clone())].into(), ..Catalog::default() };
+                    parts =
+                        reader.decide(&mut catalog, |catalog| protection::dry_run(&state, service, catalog)).await?;
+                }
+                drop(state);
+                reader.check(name, &listing, &parts).await
+            }
+        }
+    }
+
+    /// The change to propose if a later cluster has taken the repositories over.
+    pub(crate) async fn find_take_over(&self, state: &State) -> Result<Option<SnapshotChange>, String> {
+        if state.level < Level::KNOWS_HISTORIES || state.snapshots.writable().is_none() {
+            return Ok(None);
+        }
+        let saved = Reader::new(&self.restic, state)?.repository(&RepositoryName::Cluster).list().await;
+        let is_taken_over = succession::is_taken_over(state, &saved.map_err(|error| error.to_string())?);
+        Ok(is_taken_over.then_some(SnapshotChange::NoteTakeOver { begun: state.applied }))
     }
 
     /// A leader that has died may have done any part of this.
@@ -72,10 +119,12 @@ impl Storage {
     async fn save(&self, repository: &Repository, state: Arc<State>) -> Result<(), String> {
         repository.open().await.map_err(|error| error.to_string())?;
         let id = state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default();
+        let tags = succession::tags(&state).encode();
         let images = match state.uploads.is_empty() || !self.blobs.dir().exists() {
             true => Ok(()),
             false => {
-                let from = Directory { path: self.blobs.dir(), excluded: &["*.part", "*.sent"], lock: None, tags: &[] };
+                let from =
+                    Directory { path: self.blobs.dir(), excluded: &["*.part", "*.sent"], lock: None, tags: &tags };
                 repository.back_up(&format!("{id}{IMAGES_SUFFIX}"), clock::now(), from, |_, _| {}).await.map(drop)
             }
         };
@@ -84,14 +133,16 @@ impl Storage {
             backup::write(&state, clock::now(), &mut bytes).map(|()| bytes)
         });
         let bytes = encoded.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())?;
-        repository.back_up_bytes(&id, &[], STATE_FILE, &bytes).await.map_err(|error| error.to_string())?;
+        repository.back_up_bytes(&id, &tags, STATE_FILE, &bytes).await.map_err(|error| error.to_string())?;
         images.map_err(|error| format!("cannot save the uploaded images: {error}"))
     }
 
     /// Reads the newest saved state that is whole. `warnings` gets a sentence for each newer one that is not.
     pub async fn read_state(&self, root: &Access, warnings: &mut Vec<String>) -> Result<Backup, String> {
         let repository = self.restic.repository(root.of(&RepositoryName::Cluster));
-        let all = repository.list().await.map_err(|error| error.to_string())?.snapshots;
+        let Listing { snapshots: all, unreadable } = repository.list().await.map_err(|error| error.to_string())?;
+        warnings
+            .extend(unreadable.iter().map(|id| format!("snapshot {id} cannot be read, and may have a newer state")));
         for Listed { snapshot, .. } in all.iter().rev().filter(|it| it.host == cluster_of(it)).take(STATES_TRIED) {
             // Only a damaged state is skipped. After a failure of the network, the next attempt must get the newest.
             let bytes = repository
@@ -130,16 +181,6 @@ impl Storage {
         let moved = moved.await.map_err(io::Error::other).flatten();
         restored.map_err(|error| error.to_string()).and(moved.map_err(failed))
     }
-}
-
-/// Checks the repository, and reads the newest snapshot of each of restic's hosts.
-async fn read_newest(repository: &Repository) -> Result<(), shoal_restic::Error> {
-    let all = repository.list().await?.snapshots;
-    repository.check().await?;
-    for snapshot in BTreeMap::from_iter(all.into_iter().map(|it| (it.host, it.snapshot))).values() {
-        repository.read_back(&snapshot.id).await?;
-    }
-    Ok(())
 }
 
 fn move_files(from: &Path, to: &Path) -> io::Result<()> {

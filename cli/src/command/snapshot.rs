@@ -38,7 +38,7 @@ pub(super) async fn run(client: &Client, verb: &Snapshot) -> Result<(), Failure>
         Snapshot::Check => {
             let request = pb::CheckSnapshotsRequest { request_id: request_id() };
             let done = finish(client, client.snapshots().check_snapshots(request).await?).await?;
-            done.checked.iter().try_for_each(|name| out::line(format!("{name}: its newest snapshots can be read")))
+            done.checked.iter().try_for_each(|name| out::line(format!("{name}: its newest snapshots can be restored")))
         }
     }
 }
@@ -55,7 +55,7 @@ async fn set_up(client: &Client, a: &Setup) -> Result<(), Failure> {
         repository::open(repository::readings(&a.url, a.env_file.as_ref())?, |access, must_exist| {
             let request = pb::SetUpSnapshotsRequest {
                 access: Some(access.into()),
-                take_over: false,
+                take_over: a.take_over,
                 request_id: request_id(),
                 must_exist,
             };
@@ -73,6 +73,11 @@ fn age(time_ms: u64) -> String {
     approximately(Duration::from_millis(now().0.saturating_sub(time_ms))).to_lowercase()
 }
 
+/// Each volume of a snapshot, with the first digits of its history.
+fn history(snapshot: &pb::Snapshot) -> String {
+    Vec::from_iter(snapshot.volumes.iter().map(|it| format!("{}:{:.6}", it.name, it.history))).join(" ")
+}
+
 async fn list(client: &Client, a: &List) -> Result<(), Failure> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -81,15 +86,22 @@ async fn list(client: &Client, a: &List) -> Result<(), Failure> {
         id: &'a str,
         task: &'a str,
         time: String,
+        history: String,
     }
     let request = pb::ListSnapshotsRequest { service: a.service.clone().unwrap_or_default() };
     let pb::ListSnapshotsReply { snapshots, errors } = client.snapshots().list_snapshots(request).await?.into_inner();
-    let rows = Vec::from_iter(snapshots.iter().map(|it| Row { id: &it.id, task: &it.slot, time: rfc3339(it.time_ms) }));
+    let rows = Vec::from_iter(snapshots.iter().map(|it| Row {
+        id: &it.id,
+        task: &it.slot,
+        time: rfc3339(it.time_ms),
+        history: history(it),
+    }));
     if a.listing.quiet {
         rows.iter().try_for_each(|row| out::line(row.id))?;
     } else if errors.is_empty() || !rows.is_empty() {
-        let cells = |it: &pb::Snapshot| vec![it.id.clone(), it.slot.clone(), rfc3339(it.time_ms), age(it.time_ms)];
-        let table = || out::table(&["ID", "TASK", "TIME", "AGE"], snapshots.iter().map(cells).collect());
+        let cells =
+            |it: &pb::Snapshot| vec![it.id.clone(), it.slot.clone(), rfc3339(it.time_ms), age(it.time_ms), history(it)];
+        let table = || out::table(&["ID", "TASK", "TIME", "AGE", "HISTORY"], snapshots.iter().map(cells).collect());
         show::rows(a.listing.format.as_ref(), "ID", &rows, table)?;
     }
     report_all(errors.into_iter().map(|why| Failure::new(Exit::General, why)).collect())
@@ -99,7 +111,7 @@ async fn restore(client: &Client, a: &Restore) -> Result<(), Failure> {
     let request = pb::RestoreSnapshotRequest {
         slot: a.slot.clone(),
         snapshot: a.snapshot.as_ref().map(ToString::to_string).unwrap_or_default(),
-        from: String::new(),
+        from: a.from.clone().unwrap_or_default(),
         to: a.to.clone().unwrap_or_default(),
         request_id: request_id(),
     };

@@ -20,6 +20,7 @@ pub(super) async fn run(client: &Client, a: &Status) -> Result<(), Failure> {
     let overview = client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await?.into_inner();
     show::one(a.format.as_ref(), &overview, || {
         findings(&overview)?;
+        without_backup(&overview.without_backup)?;
         if !overview.has_quorum {
             out::line("Without a quorum, the tables show the last state that the managers have agreed on.")?;
         }
@@ -58,6 +59,15 @@ fn findings(overview: &pb::Overview) -> Result<(), Failure> {
         1..=MAX_FINDINGS => "'shoal doctor' has the remedies.".to_owned(),
         all => format!("'shoal doctor' has all {all} findings, and the remedies."),
     })
+}
+
+fn without_backup(services: &[String]) -> Result<(), Failure> {
+    if services.is_empty() {
+        return Ok(());
+    }
+    let (named, more) = services.split_at(services.len().min(MAX_ROWS));
+    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+    out::wrapped("", &format!("The data of {}{more} has no backup: see 'shoal help snapshot setup'.", named.join(", ")))
 }
 
 fn hosts(overview: &pb::Overview) -> Vec<Row> {

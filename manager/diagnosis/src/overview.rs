@@ -132,6 +132,7 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
         networks: networks.into_values().map(network).collect(),
         addresses: floating::addresses(state, rights),
         routes: crate::routes::summaries(state, rights),
+        without_backup: crate::snapshots::without_backup(state, rights),
         snapshots: crate::snapshots::summaries(state, rights),
         tasks: if all_tasks <= MAX_ROWS { rows.collect() } else { Vec::new() },
         all_tasks: count(all_tasks),

@@ -7,10 +7,14 @@ use shoal_common::{
     Invalid, Level, Name,
     data::SlotName,
     file::Content,
-    snapshot::{Access, RepositoryName},
+    snapshot::{Access, Listing, RepositoryName, SnapshotId},
     user::Right,
 };
-use shoal_control::snapshots::restore_target;
+use shoal_control::snapshots::{
+    catalog::Catalog,
+    choice::{self, Choice, Occasion},
+    restore_target, succession,
+};
 use shoal_diagnosis::snapshots::{progress, warnings};
 use shoal_proto::{
     Call, MAX_MESSAGE_BYTES,
@@ -18,7 +22,7 @@ use shoal_proto::{
 };
 use shoal_restic::Restic;
 use shoal_rt::Boxed;
-use shoal_state::{Object, Rejection, Reply, RequestId, SnapshotChange};
+use shoal_state::{Object, Rejection, Reply, RequestId, SnapshotChange, SnapshotOwner};
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -28,7 +32,12 @@ use super::{
     find,
     write::{request, reused, write},
 };
-use crate::{Manager, refusal::Refusal, refused, snapshots::cluster_of};
+use crate::{
+    Manager,
+    refusal::Refusal,
+    refused,
+    snapshots::{Reader, cluster_of},
+};
 
 /// How many repositories one listing reads at a time. Each restic takes a core, and 60 MB to derive its key.
 const LISTED_AT_ONCE: usize = 4;
@@ -61,26 +70,61 @@ impl Snapshots {
         Ok(Asking { state: caller.read(&manager).await?, manager, caller })
     }
 
-    /// Fails unless this manager can use the location, and no other cluster does.
-    async fn prepare(&self, access: &Access, cluster: &str) -> Result<(), Status> {
+    /// Fails unless this manager can use the location, and no other cluster does. Returns its saved states.
+    async fn prepare(&self, access: &Access, cluster: &str) -> Result<Listing, Status> {
         let repository = self.restic.repository(access.of(&RepositoryName::Cluster));
         let unusable = |error| Status::failed_precondition(format!("cannot use {access}: {error}"));
         repository.create().await.map_err(unusable)?;
-        match repository.list().await.map_err(unusable)?.snapshots.iter().map(cluster_of).find(|id| *id != cluster) {
-            None => Ok(()),
-            Some(other) => Err(Status::failed_precondition(format!(
+        let saved = repository.list().await.map_err(unusable)?;
+        if let Some(other) = saved.snapshots.iter().map(cluster_of).find(|id| *id != cluster) {
+            return Err(Status::failed_precondition(format!(
                 "{access} has the snapshots of another cluster ({other}): choose another location, or bring that cluster \
                  back with 'shoal restore --from'"
-            ))),
+            )));
         }
+        Ok(saved)
     }
 
-    async fn list(&self, root: &Access, service: Name) -> Result<Vec<pb::Snapshot>, String> {
+    /// The snapshots of a service that the caller may see. Nothing tells a team of another team's repository.
+    async fn list(&self, reader: &Reader, state: &CallerState, service: Name) -> (Name, Result<Listing, String>) {
         let _turn = self.listings.acquire().await;
-        let listed = self.restic.repository(root.of(&RepositoryName::Service(service.clone()))).list().await;
-        let mut listed = listed.map_err(|error| format!("cannot list the snapshots of {service}: {error}"))?.snapshots;
-        listed.sort_by_cached_key(|it| it.host.parse::<SlotName>().ok());
-        Ok(listed.iter().map(Into::into).collect())
+        let (mut listing, whole) = (reader.list(&service).await, state.whole());
+        let sees = |owner: SnapshotOwner| state.rights().sees(whole.object_of_snapshots(&owner));
+        if let Ok(listing) = &mut listing {
+            listing.snapshots.retain(|it| sees(whole.snapshot_owner(&service, it)));
+        }
+        let is_foreign = !sees(SnapshotOwner::Service(service.clone()));
+        if is_foreign && !listing.as_ref().is_ok_and(|it| !it.snapshots.is_empty()) {
+            listing = Ok(Listing::default());
+        }
+        (service, listing)
+    }
+
+    /// What a user's restore takes from which snapshot.
+    async fn choose(
+        &self,
+        state: &CallerState,
+        slot: &SlotName,
+        (snapshot, from): (Option<&SnapshotId>, Option<&(Name, Option<SlotName>)>),
+    ) -> Result<Choice, String> {
+        let (reader, mut catalog) = (Reader::new(&self.restic, state.whole())?, Catalog::default());
+        if let Some((service, _)) = from {
+            let (service, listing) = self.list(&reader, state, service.clone()).await;
+            catalog.listings.insert(service, listing?);
+        }
+        let from = from.map(|(service, slot)| (service, slot.as_ref()));
+        let occasion = Occasion::Request(choice::Request { rights: state.rights(), snapshot, from });
+        let _turn = self.listings.acquire().await;
+        reader.decide(&mut catalog, |catalog| choice::choose(state.whole(), slot, occasion, catalog)).await
+    }
+}
+
+/// Reads `SERVICE[.SLOT]`. The service may have been removed.
+fn source(state: &CallerState, named: &str) -> Result<(Name, Option<SlotName>), Invalid> {
+    match (state.find_service(named), named.parse::<SlotName>()) {
+        (Some(service), _) => Ok((service.spec.name.clone(), None)),
+        (None, Ok(slot)) => Ok((slot.service.clone(), Some(slot))),
+        (None, Err(_)) => Ok((named.parse()?, None)),
     }
 }
 
@@ -125,9 +169,13 @@ impl snapshots_server::Snapshots for Snapshots {
             let opened = self.restic.repository(access.of(&RepositoryName::Cluster)).open().await;
             opened.map_err(|error| Status::failed_precondition(format!("cannot use {access}: {error}")))?;
         }
-        self.prepare(&access, &cluster).await?;
-        let warnings = warnings::of_setup(&facts).into_iter().chain(warnings::of_move(&facts.state, &access)).collect();
-        let change = SnapshotChange::SetUp { access, seed: Content(rand::random::<[u8; 32]>().into()) };
+        let saved = self.prepare(&access, &cluster).await?;
+        let location = succession::judge_setup(asking.state.whole(), &access, &saved, asked.take_over);
+        let location = location.map_err(Status::failed_precondition)?;
+        let location = location.filter(|_| asking.state.level >= Level::KNOWS_HISTORIES);
+        let moved = warnings::of_move(&facts.state, &access).filter(|_| location.is_none());
+        let warnings = warnings::of_setup(&facts).into_iter().chain(moved).collect();
+        let change = SnapshotChange::SetUp { access, seed: Content(rand::random::<[u8; 32]>().into()), location };
         let logged = asking.log(id, Action::SetUp, change).await?;
         Ok(Response::new(pb::SnapshotRequest { warnings, ..logged }))
     }
@@ -165,9 +213,28 @@ impl snapshots_server::Snapshots for Snapshots {
             asking.state.redact([&mut why]);
             return Err(Status::failed_precondition(format!("cannot restore {slot}: {why}")));
         }
+        let from = (!asked.from.is_empty()).then(|| source(&asking.state, &asked.from)).transpose().map_err(refused)?;
+        let (plan, mut warnings) = match asking.state.level >= Level::KNOWS_HISTORIES {
+            true => match self.choose(&asking.state, &slot, (snapshot.as_ref(), from.as_ref())).await {
+                Ok(Choice { plan, notes }) => (Some(plan), notes),
+                Err(mut why) => {
+                    asking.state.redact([&mut why]);
+                    let why = format!("cannot restore {slot}, and its data is unchanged: {why}");
+                    return Err(Status::failed_precondition(why));
+                }
+            },
+            false if from.is_none() => (None, Vec::new()),
+            false => {
+                return Err(Status::failed_precondition(
+                    "--from needs this version of Shoal on all hosts: see 'shoal node ls'",
+                ));
+            }
+        };
+        asking.state.redact(&mut warnings);
         let slots = vec![slot.to_string()];
-        let logged = asking.log(id, Action::Restore, SnapshotChange::RequestRestore { slot, snapshot, to }).await?;
-        Ok(Response::new(pb::SnapshotRequest { slots, ..logged }))
+        let logged =
+            asking.log(id, Action::Restore, SnapshotChange::RequestRestore { slot, snapshot, to, plan }).await?;
+        Ok(Response::new(pb::SnapshotRequest { slots, warnings, ..logged }))
     }
 
     async fn recover_lost_data(&self, asked: Request<pb::RecoverLostDataRequest>) -> Answer<pb::SnapshotRequest> {
@@ -204,24 +271,37 @@ impl snapshots_server::Snapshots for Snapshots {
 
     async fn list_snapshots(&self, asked: Request<pb::ListSnapshotsRequest>) -> Answer<pb::ListSnapshotsReply> {
         let (Asking { state, .. }, named) = (self.asking(&asked).await?, asked.into_inner().service);
-        let snapshots = state.whole().snapshots.clone();
-        let root = &snapshots.setup.as_ref().ok_or(Rejection::SnapshotsNotSetUp).map_err(refused)?.access;
-        let exists = |name: &Name| snapshots.repository_of(name).is_some_and(|it| it.created().is_some());
-        let services: Vec<Name> = match (state.find_service(&named), named.parse()) {
-            _ if named.is_empty() => state.services.values().map(|it| it.spec.name.clone()).filter(exists).collect(),
-            (Some(service), _) => Some(service.spec.name.clone()).filter(exists).into_iter().collect(),
-            // The repository of a removed service stays. Nobody knows any more which team had it.
-            (None, Ok(removed)) if state.rights().sees(Object::All) => vec![removed],
-            (None, _) => return Err(refused(find::unknown("service", &named))),
+        state.whole().snapshots.setup.as_ref().ok_or(Rejection::SnapshotsNotSetUp).map_err(refused)?;
+        let reader = Reader::new(&self.restic, state.whole()).map_err(Status::failed_precondition)?;
+        let (found, unknown) = (state.find_service(&named), || refused(find::unknown("service", &named)));
+        let may_have_some = |name: &Name| {
+            state.whole().snapshots.repository_of(name).is_some()
+                || state.whole().claims_of_service(name).next().is_some()
         };
-        drop(state);
+        let services: Vec<Name> = match found {
+            _ if named.is_empty() => {
+                state.services.values().map(|it| it.spec.name.clone()).filter(may_have_some).collect()
+            }
+            Some(service) => vec![service.spec.name.clone()],
+            // The repository of a removed service stays.
+            None => vec![named.parse().map_err(|_| unknown())?],
+        };
         let mut reply = pb::ListSnapshotsReply::default();
-        let mut lists = stream::iter(services).map(|service| self.list(root, service)).buffered(LISTED_AT_ONCE);
-        while let Some(list) = lists.next().await {
-            match list {
-                Ok(listed) => reply.snapshots.extend(listed),
+        let mut lists = stream::iter(services).map(|it| self.list(&reader, &state, it)).buffered(LISTED_AT_ONCE);
+        while let Some((service, listing)) = lists.next().await {
+            match listing {
+                Ok(Listing { mut snapshots, unreadable }) => {
+                    snapshots.sort_by_cached_key(|it| it.host.parse::<SlotName>().ok());
+                    reply.snapshots.extend(snapshots.iter().map(Into::into));
+                    reply
+                        .errors
+                        .extend(unreadable.iter().map(|id| format!("snapshot {id} of {service} cannot be read")));
+                }
                 Err(why) => reply.errors.push(why),
             }
+        }
+        if found.is_none() && !named.is_empty() && reply.snapshots.is_empty() && reply.errors.is_empty() {
+            return Err(unknown());
         }
         Ok(Response::new(reply))
     }

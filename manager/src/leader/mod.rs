@@ -55,7 +55,7 @@ pub async fn run(manager: Manager, heard: Heard, storage: Storage, tasks: Tasks)
             begin(&duties, "leader: certificates", certificates::run(manager.clone()));
             begin(&duties, "leader: orders of certificates", orders::run(manager.clone()));
             begin(&duties, "leader: times of renewals", orders::reschedule(manager.clone()));
-            begin(&duties, "leader: orders of snapshots", snapshots::order(manager.clone()));
+            begin(&duties, "leader: orders of snapshots", snapshots::order(manager.clone(), storage.clone()));
             for lane in [Lane::Cluster, Lane::NewServices, Lane::Services] {
                 begin(&duties, "leader: repositories", snapshots::look_after(manager.clone(), storage.clone(), lane));
             }

@@ -11,7 +11,9 @@ use shoal_common::{
 use std::{fmt::Display, sync::Arc};
 
 use crate::{
-    command::{CaStep, Command, DataChange, Entry, RouteChange, SnapshotChange, TaskChange, UploadChange, UserChange},
+    command::{
+        CaStep, Command, DataChange, Entry, Location, RouteChange, SnapshotChange, TaskChange, UploadChange, UserChange,
+    },
     reply::{Outcome, Rejection},
     state::{Record, State},
 };
@@ -100,8 +102,15 @@ impl State {
             }
             Command::ChangeSnapshots { change } => {
                 return match &**change {
+                    SnapshotChange::SetUp { access, location: Some(Location::TakenOver), .. } => {
+                        Some(("SetUpSnapshots", format!("{access}, taken over")))
+                    }
                     SnapshotChange::SetUp { access, .. } => Some(("SetUpSnapshots", access.to_string())),
                     SnapshotChange::RequestSnapshot { slots } => Some(("CreateSnapshot", listed(slots))),
+                    SnapshotChange::RequestRestore { slot, plan: Some(plan), .. } => {
+                        let parts = Vec::from_iter(plan.parts.iter().map(|it| format!("{} of {}", it.snapshot.id, it.service)));
+                        Some(("RestoreSnapshot", format!("{slot} {}", parts.join(", "))))
+                    }
                     SnapshotChange::RequestRestore { slot, snapshot, .. } => {
                         Some(("RestoreSnapshot", format!("{slot} {}", snapshot.as_ref().map_or("newest", |id| id.as_str()))))
                     }

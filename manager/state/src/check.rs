@@ -51,6 +51,10 @@ fn snapshots(state: &State, found: &mut Vec<String>) {
     for slot in snapshots.slots.keys().filter(|slot| state.services.named(slot.service.as_str()).is_none()) {
         found.push(format!("{slot} has a record of snapshots, and its service does not exist"));
     }
+    let is_unused = |it| state.claims_of_instance(it).next().is_none() && !snapshots.replaced.contains_key(&it);
+    for instance in snapshots.histories.keys().filter(|it| is_unused(**it)) {
+        found.push(format!("instance {instance} has a history, and is neither claimed nor replaced"));
+    }
     if snapshots.writable().is_none() && snapshots.orders.values().any(|order| !order.assigned.is_fetch()) {
         found.push("a snapshot is ordered in a cluster that may not write".to_owned());
     }

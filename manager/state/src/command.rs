@@ -41,7 +41,7 @@ pub use data::DataChange;
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
 pub use route::{AcmeAccount, Certificate, CertificateSource, RouteChange};
 pub use settings::{ClusterSettings, Encryption};
-pub use snapshot::{Cause, SnapshotChange, Upkeep};
+pub use snapshot::{Cause, Location, SnapshotChange, Upkeep};
 pub use upload::UploadChange;
 pub use user::UserChange;
 

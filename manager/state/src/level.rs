@@ -22,7 +22,7 @@ use shoal_common::{
 };
 
 use crate::{
-    command::{Command, SnapshotChange, TaskChange, VolumesReport},
+    command::{Command, TaskChange, VolumesReport},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
@@ -40,12 +40,7 @@ impl Command {
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
             Command::ChangeRoutes { .. } => Level::HAS_ROUTES,
-            Command::ChangeSnapshots { change }
-                if matches!(**change, SnapshotChange::ConfirmLoss | SnapshotChange::Undo { .. }) =>
-            {
-                Level::GUARDS_RESTORES
-            }
-            Command::ChangeSnapshots { .. } => Level::HAS_SNAPSHOTS,
+            Command::ChangeSnapshots { change } => change.level(),
             Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }

@@ -199,8 +199,8 @@ pub enum Rejection {
     #[error("the cluster has no repository for snapshots: an admin has to run 'shoal snapshot setup' first")]
     SnapshotsNotSetUp,
     #[error(
-        "this cluster was restored, so it only reads its snapshots; if it replaces the original for good, run 'shoal \
-         snapshot setup' again"
+        "this cluster only reads its snapshots, because it was restored or another has taken them over; 'shoal doctor' \
+         has the remedy"
     )]
     SnapshotsReadOnly,
     #[error("{slot} is being restored already")]

@@ -22,7 +22,7 @@ use std::{net::IpAddr, sync::LazyLock};
 
 use crate::{
     reply::Rejection,
-    state::{Container, Network, Service, State, Task, User},
+    state::{Container, Network, Service, SnapshotOwner, State, Task, User},
 };
 
 pub use redact::HiddenNames;
@@ -106,6 +106,15 @@ impl State {
     /// The service with this name, which may not exist.
     pub fn object_of_service<'a>(&'a self, name: &'a str) -> Object<'a> {
         self.services.named(name).map_or(Object::Named(name), Object::from)
+    }
+
+    /// Nobody knows any more which team had a removed service.
+    pub fn object_of_snapshots<'a>(&'a self, owner: &'a SnapshotOwner) -> Object<'a> {
+        match owner {
+            SnapshotOwner::Stack(stack) => Object::Stack(stack.as_str()),
+            SnapshotOwner::Service(name) => self.services.named(name.as_str()).map_or(Object::All, Object::from),
+            SnapshotOwner::Cluster => Object::All,
+        }
     }
 
     pub fn rights(&self, principal: Principal) -> Rights<'_> {

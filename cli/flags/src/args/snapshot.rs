@@ -27,7 +27,7 @@ pub enum Snapshot {
     },
     /// After 'restore --from': give up the hosts that have not joined, and restore the snapshots of all their tasks
     Recover,
-    /// Check all repositories, and read the newest snapshot of each task back
+    /// Check all repositories, and try the restore of each task without changing anything
     Check,
 }
 
@@ -38,6 +38,9 @@ pub struct Setup {
     /// A file with RESTIC_PASSWORD and the keys of the storage, as NAME=VALUE (default: only this command's RESTIC_PASSWORD)
     #[arg(long, value_name = "FILE")]
     pub env_file: Option<PathBuf>,
+    /// In a restored cluster: replace the original for good, which then takes no more snapshots
+    #[arg(long)]
+    pub take_over: bool,
 }
 
 #[derive(Debug, Args)]
@@ -52,9 +55,12 @@ pub struct List {
 pub struct Restore {
     #[arg(value_name = "SERVICE[.SLOT]")]
     pub slot: String,
-    /// An ID from 'shoal snapshot ls' (default: the newest)
+    /// An ID from 'shoal snapshot ls' (default: the newest of each volume's data)
     #[arg(long, value_name = "ID")]
     pub snapshot: Option<SnapshotId>,
+    /// The service whose snapshot it is, also a removed one (default: the task's own)
+    #[arg(long, value_name = "SERVICE[.SLOT]")]
+    pub from: Option<String>,
     /// The host that gets the data (default: the task's own if it is up, and otherwise one that fits)
     #[arg(long, value_name = "NODE")]
     pub to: Option<String>,

@@ -1,8 +1,13 @@
 //! Which snapshots hosts should take and fetch now ([`decide`]), and what the leader should do to the repositories
 //! ([`upkeep`]).
 
+pub mod catalog;
+pub mod choice;
 pub mod last;
 pub mod loss;
+pub mod protection;
+pub mod prune;
+pub mod succession;
 mod target;
 pub mod upkeep;
 
@@ -17,7 +22,8 @@ pub use target::{check_undo, restore_target};
 /// The longest pause between two attempts at a restore that no user has asked for.
 const RESTORE_RETRY: Duration = Duration::from_secs(300);
 
-/// The changes to propose. At most one is a fetch, because the next choice of a host depends on it.
+/// The changes to propose. At most one is a fetch, because the next choice of a host depends on it. From level 7 on, the
+/// leader adds its [choice](choice::choose) to the fetch for a loss.
 pub fn decide(state: &State, now: Timestamp) -> Vec<SnapshotChange> {
     let (snapshots, mut changes, none) = (&state.snapshots, Vec::new(), SlotSnapshots::default());
     if snapshots.setup.is_none() {
@@ -65,17 +71,17 @@ impl Slot<'_> {
         let is_wanted = self.record.restore_request.is_some() || self.is_lost();
         let volumes = is_wanted.then(|| state.snapshot_volumes(self.name))?;
         let is_fetched = |user| state.snapshots.order_of(user).is_some_and(|order| order.assigned.is_fetch());
-        if !state.snapshots.may_fetch(&self.name.service)
-            || state.claims_of_instances(&volumes).any(|it| is_fetched(&it.of))
-        {
+        let plan = self.record.restore_request.as_ref().and_then(|request| request.plan.as_ref());
+        if !state.may_restore(self.name, plan) || state.claims_of_instances(&volumes).any(|it| is_fetched(&it.of)) {
             return None;
         }
         let Some(request) = &self.record.restore_request else {
             let node = restore_target(state, self.name, None).ok()?;
-            return Some(SnapshotChange::Fetch { slot: slot(), node, cause: Cause::Loss });
+            return Some(SnapshotChange::Fetch { slot: slot(), node, cause: Cause::Loss, plan: None });
         };
-        Some(match restore_target(state, self.name, request.to) {
-            Ok(node) => SnapshotChange::Fetch { slot: slot(), node, cause: Cause::Request(request.entry) },
+        let fits = |node| plan.map_or(Ok(()), |plan| state.check_plan(self.name, plan, node)).map(|()| node);
+        Some(match restore_target(state, self.name, request.to).and_then(fits) {
+            Ok(node) => SnapshotChange::Fetch { slot: slot(), node, cause: Cause::Request(request.entry), plan: None },
             Err(why) => SnapshotChange::Refuse { slot: slot(), request: request.entry, why },
         })
     }
@@ -84,7 +90,14 @@ impl Slot<'_> {
     fn is_lost(&self) -> bool {
         self.state.may_have_snapshots(self.name)
             && is_retry_due(&self.record.restore, RESTORE_RETRY, self.now) != Some(false)
+            && self.writes_lost_volume()
             && loss::is_given_up(self.state, self.service, self.name, self.now)
+    }
+
+    /// A volume that the slot only reads is left to its writer.
+    fn writes_lost_volume(&self) -> bool {
+        let lost = self.state.snapshot_data(self.name).filter(|(_, data, _)| !self.state.is_up(data.node));
+        lost.filter_map(|(_, data, _)| data.instance).any(|it| self.state.other_writer(self.name, it).is_none())
     }
 
     fn take(&self) -> Option<SnapshotChange> {
@@ -105,12 +118,19 @@ impl Slot<'_> {
     }
 
     fn is_scheduled(&self) -> bool {
-        let SlotSnapshots { newest, take, restore, .. } = self.record;
+        let SlotSnapshots { newest, take, restore, saved, .. } = self.record;
         let Some(every) = self.service.spec.snapshots.interval() else { return false };
         // After a restore of an older snapshot, the newest one has the data that the user has just discarded.
         let is_restored = restore.error.is_none() && restore.begun > take.begun;
         let is_old = newest.as_ref().is_none_or(|(_, ordered)| has_passed(*ordered, every, self.now));
-        is_retry_due(take, every, self.now).unwrap_or(is_old || is_restored)
+        let has_other_volumes = || match saved {
+            Some(saved) => saved.instances != self.state.snapshot_volumes(self.name),
+            None => !self.state.unsaved_volumes(self.name).is_empty(),
+        };
+        // A setup may have brought the keys that the last attempt lacked.
+        let is_set_up_since = self.state.snapshots.writable().is_some_and(|setup| setup.entry > take.begun);
+        let is_retry_due = is_retry_due(take, every, self.now).map(|is_due| is_due || is_set_up_since);
+        is_retry_due.unwrap_or_else(|| is_old || is_restored || has_other_volumes())
             || last::awaited(self.state, self.name).is_some_and(|stopped| take.begun < stopped)
     }
 }

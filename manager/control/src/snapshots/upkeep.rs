@@ -1,6 +1,6 @@
 //! What the leader does to the repositories itself: it creates, prunes and checks them, and saves the cluster's state.
 
-use shoal_common::{Name, Timestamp, service::SnapshotPolicy, snapshot::RepositoryName};
+use shoal_common::{Name, Timestamp, snapshot::RepositoryName};
 use shoal_state::{Repository, State, Upkeep};
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ pub fn next(state: &State, lane: Lane, now: Timestamp) -> Option<Duty> {
         Lane::Cluster | Lane::Services => {}
     }
     let is_in_lane = |name: &RepositoryName| (*name == RepositoryName::Cluster) == (lane == Lane::Cluster);
-    let own = || state.snapshots.repositories.iter().filter(|(name, it)| is_in_lane(name) && it.created().is_some());
+    let is_there = |it: &Repository| it.created().is_some() && state.snapshots.is_prepared(it);
+    let own = || state.snapshots.repositories.iter().filter(|(name, it)| is_in_lane(name) && is_there(it));
     // An announced prune holds snapshots back, so nothing else may come before it.
     if let Some((name, _)) = own().find(|(_, it)| it.is_pruning) {
         let waits = matches!(name, RepositoryName::Service(service) if state.snapshots.has_orders(service));
@@ -49,19 +50,13 @@ pub fn next(state: &State, lane: Lane, now: Timestamp) -> Option<Duty> {
         if is_requested || is_due(Upkeep::Check, CHECK_EVERY) {
             return Some(Duty::Run(name.clone(), Upkeep::Check));
         }
-        (retention(state, name).is_some() && is_due(Upkeep::Prune, PRUNE_EVERY))
-            .then(|| Duty::AnnouncePrune(name.clone()))
+        (may_expire(state, name) && is_due(Upkeep::Prune, PRUNE_EVERY)).then(|| Duty::AnnouncePrune(name.clone()))
     })
 }
 
-/// For how long all snapshots of a repository are kept, and for how long one of each hour. `None`: all stay.
-pub fn retention(state: &State, repository: &RepositoryName) -> Option<(Duration, Duration)> {
-    match repository {
-        RepositoryName::Cluster => Some((HOUR * 24, SnapshotPolicy::DEFAULT_KEEP)),
-        RepositoryName::Service(name) => {
-            state.services.named(name.as_str())?.spec.snapshots.retention().map(|keep| (keep, keep))
-        }
-    }
+fn may_expire(state: &State, repository: &RepositoryName) -> bool {
+    let RepositoryName::Service(name) = repository else { return true };
+    state.services.named(name.as_str()).is_some_and(|service| service.spec.snapshots.retention().is_some())
 }
 
 fn is_due(repository: &Repository, step: Upkeep, every: Duration, now: Timestamp) -> bool {
@@ -78,16 +73,22 @@ fn is_save_due(state: &State, now: Timestamp) -> bool {
     snapshots.awaited > last.begun || is_retry_due(last, SHORT_RETRY, now).unwrap_or(has_passed(last.ended, pause, now))
 }
 
-/// A repository is created only once. If it is missing later, that is a failure, and not a reason for an empty one.
+/// A repository is created only once after each setup. If it is missing later, that is a failure, and not a reason for an empty one.
 fn creation(state: &State, now: Timestamp) -> Option<Duty> {
     let snapshots = state.snapshots.writable().map(|_| &state.snapshots)?;
     let scheduled =
         state.services.values().filter(|it| it.spec.snapshots.interval().is_some()).map(|it| (&it.spec.name, None));
     let known = snapshots.slots.iter().filter(|(_, it)| it.requested.is_some() || it.newest.is_some());
     let is_due = |(service, request): &(&Name, _)| {
-        let Some(attempt) = snapshots.repository_of(service).map(|it| it.attempt(Upkeep::Create)) else { return true };
+        let repository = snapshots.repository_of(service).filter(|it| snapshots.is_prepared(it));
+        let Some(attempt) = repository.map(|it| it.attempt(Upkeep::Create)) else { return true };
         is_retry_due(attempt, SHORT_RETRY, now).is_some_and(|is_due| is_due || *request > Some(attempt.begun))
     };
-    let (service, _) = known.map(|(slot, it)| (&slot.service, it.requested)).chain(scheduled).find(is_due)?;
+    let earlier = snapshots.repositories.iter().filter_map(|(name, it)| match name {
+        RepositoryName::Service(service) if it.created().is_some() => Some((service, None)),
+        RepositoryName::Service(_) | RepositoryName::Cluster => None,
+    });
+    let mut wanted = known.map(|(slot, it)| (&slot.service, it.requested)).chain(scheduled).chain(earlier);
+    let (service, _) = wanted.find(is_due)?;
     Some(Duty::Run(RepositoryName::Service(service.clone()), Upkeep::Create))
 }

@@ -76,7 +76,7 @@ impl World {
         let mut world =
             Self { lab, leases: Leases::default(), content, fetched: BTreeMap::new(), done: Vec::new(), restores: 0 };
         let access = Access::new("/backup".to_owned(), [(PASSWORD.to_owned(), "x".repeat(16))].into()).unwrap();
-        world.change(SnapshotChange::SetUp { access, seed: Content(vec![1]) });
+        world.change(SnapshotChange::SetUp { access, seed: Content(vec![1]), location: None });
         world.wait(Duration::from_secs(2));
         world
     }
@@ -186,7 +186,7 @@ impl World {
             3 => self.change(SnapshotChange::RequestSnapshot { slots: vec![slot(name)] }),
             4 => {
                 let to = (random.below(2) == 0).then_some(node);
-                self.change(SnapshotChange::RequestRestore { slot: slot(name), snapshot: None, to });
+                self.change(SnapshotChange::RequestRestore { slot: slot(name), snapshot: None, to, plan: None });
             }
             5 => self.lab.update(self.id(name), |spec| spec.forced += 1),
             6 if random.below(4) == 0 => self.lab.pass(DAY),

@@ -10,6 +10,7 @@ use shoal_common::{
     finding::Code,
     snapshot::{RepositoryName, is_replaced},
 };
+use shoal_control::snapshots::protection::{Gap, gap};
 use shoal_proto::pb;
 use shoal_state::{Object, Repository, Rights, Service, State, Upkeep};
 use std::time::Duration;
@@ -29,6 +30,8 @@ pub fn summaries(state: &State, rights: Rights<'_>) -> Vec<pb::SnapshotSummary> 
         state.snapshot_slots(service).into_iter().map(move |slot| {
             let newest =
                 state.snapshots.slots.get(&slot).and_then(|it| it.newest.as_ref()).map(|(snapshot, _)| snapshot);
+            // That of an earlier history says nothing of this data.
+            let newest = newest.filter(|_| state.unsaved_volumes(&slot).len() < state.snapshot_volumes(&slot).len());
             pb::SnapshotSummary {
                 service: slot.service.to_string(),
                 slot: slot.slot.to_string(),
@@ -44,6 +47,17 @@ pub fn summaries(state: &State, rights: Rights<'_>) -> Vec<pb::SnapshotSummary> 
         })
     });
     rows.collect()
+}
+
+/// Before the setup, the services with data that the caller may see. This is no finding, because many clusters have other
+/// backups.
+pub(crate) fn without_backup(state: &State, rights: Rights<'_>) -> Vec<String> {
+    let has_data = |it: &Service| {
+        state.claims_of_service(&it.spec.name).any(|claim| claim.data.is_some() && claim.counts_for(&it.spec))
+    };
+    let services =
+        state.services.values().filter(|it| state.snapshots.setup.is_none() && has_data(it) && rights.sees(*it));
+    services.filter(|it| it.spec.snapshots.every != Some(Duration::ZERO)).map(|it| it.spec.name.to_string()).collect()
 }
 
 fn volumes(state: &State, slot: &SlotName) -> Vec<String> {
@@ -88,7 +102,10 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
         };
         return services.filter(|it| it.spec.snapshots.interval().is_some()).map(finding).collect();
     };
-    if setup.is_read_only {
+    if setup.is_taken_over {
+        let message = "a cluster that was restored from this one has taken its snapshots over, so this one takes none";
+        add(Code::SnapshotsTakenOver, "", "", message.to_owned());
+    } else if setup.is_read_only {
         add(Code::SnapshotsReadOnly, "", "", "the cluster was restored, and takes no snapshots".to_owned());
     }
     for service in services {
@@ -113,7 +130,16 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
                     (Code::SnapshotLate, format!("its newest snapshot is {} minutes old", age.as_secs() / 60))
                 }
                 (None, None) if is_late => (Code::SnapshotLate, "it has no snapshot yet".to_owned()),
-                (None, _) => continue,
+                (None, _) if policy.interval().is_none() || setup.is_read_only => continue,
+                (None, _) => match gap(state, &slot) {
+                    Some(Gap::Unsaved(volumes)) => (Code::NotRestorable, format!("no snapshot has {volumes} yet")),
+                    // The reason may name the services of other teams.
+                    Some(Gap::NoHost(why)) if rights.sees(Object::All) => {
+                        (Code::NotRestorable, format!("if its host is lost, {why}"))
+                    }
+                    Some(Gap::NoHost(_)) => (Code::NotRestorable, "no other host could take it".to_owned()),
+                    None => continue,
+                },
             };
             add(code, &host(state, &slot), name, format!("{slot} ({}): {what}", volumes(state, &slot).join(", ")));
         }

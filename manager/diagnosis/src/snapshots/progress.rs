@@ -118,11 +118,16 @@ fn checked(state: &State, entry: LogIndex, progress: &mut pb::SnapshotProgress) 
     let (requested, mut failed) = (|it: &Repository| it.check_requested >= entry && it.created().is_some(), Vec::new());
     for (name, repository) in state.snapshots.repositories.iter().filter(|(_, it)| requested(it)) {
         let check = repository.attempt(Upkeep::Check);
+        let unsaved = unsaved(state, name);
         match &check.error {
-            _ if check.begun < entry => {
+            _ if check.begun < repository.check_requested || unsaved.iter().any(|slot| is_coming(state, slot)) => {
                 progress.notes.extend(progress.notes.is_empty().then(|| format!("checking repository {name}")))
             }
             Some(why) => failed.push(format!("the check of repository {name} has failed: {why}")),
+            None if !unsaved.is_empty() => {
+                failed.extend(unsaved.iter().map(|it| format!("{it} has no snapshot of its data")))
+            }
+            None if is_empty(state, name) => {}
             None => progress.checked.push(name.to_string()),
         }
     }
@@ -134,4 +139,24 @@ fn checked(state: &State, entry: LogIndex, progress: &mut pb::SnapshotProgress) 
             progress.checked.len()
         )),
     }
+}
+
+/// The slots with a schedule that have a volume in no snapshot.
+fn unsaved(state: &State, repository: &RepositoryName) -> Vec<SlotName> {
+    let RepositoryName::Service(name) = repository else { return Vec::new() };
+    let service = state.services.named(name.as_str()).filter(|it| it.spec.snapshots.interval().is_some());
+    let slots = service.into_iter().flat_map(|service| state.snapshot_slots(service));
+    slots.filter(|slot| !state.unsaved_volumes(slot).is_empty()).collect()
+}
+
+/// Whether the slot's schedule is about to take a snapshot.
+fn is_coming(state: &State, slot: &SlotName) -> bool {
+    let has_failed = state.snapshots.slots.get(slot).is_some_and(|record| record.take.error.is_some());
+    let may_take = state.snapshots.may_take(&slot.service) && state.snapshot_source(slot).is_ok();
+    state.snapshots.order_of(slot).is_some() || (may_take && !has_failed)
+}
+
+fn is_empty(state: &State, repository: &RepositoryName) -> bool {
+    let RepositoryName::Service(name) = repository else { return false };
+    !state.snapshots.slots.iter().any(|(slot, record)| slot.service == *name && record.newest.is_some())
 }

@@ -40,13 +40,13 @@ pub(super) fn any(dice: &mut Dice, state: &State, node: NodeId) -> Command {
     };
     let request = state.snapshots.slots.get(slot).and_then(|it| it.restore_request.as_ref());
     let change = match (request, slot.clone()) {
-        (Some(request), slot) => SnapshotChange::Fetch { slot, node, cause: Cause::Request(request.entry) },
+        (Some(request), slot) => SnapshotChange::Fetch { slot, node, cause: Cause::Request(request.entry), plan: None },
         (None, slot) if !state.snapshots.may_take(&slot.service) => {
             let repository = RepositoryName::Service(slot.service);
             SnapshotChange::Finish { repository, step: Upkeep::Create, begun: state.applied, error: None }
         }
         (None, slot) if dice.below(2) == 0 => SnapshotChange::Take { slot },
-        (None, slot) => SnapshotChange::RequestRestore { slot, snapshot: None, to: None },
+        (None, slot) => SnapshotChange::RequestRestore { slot, snapshot: None, to: None, plan: None },
     };
     change.into()
 }

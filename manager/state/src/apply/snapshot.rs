@@ -1,6 +1,8 @@
 //! Requests and orders of snapshots, and the one entry in which a restore takes effect.
 
+mod history;
 mod last;
+mod location;
 mod undo;
 
 use sha2::{Digest as _, Sha256};
@@ -8,15 +10,17 @@ use shoal_common::{
     Invalid, Level, LogIndex, NodeId,
     data::{SlotName, VolumeInstanceId},
     file::Content,
-    snapshot::{Access, OrderStatus, RepositoryName, Snapshot, SnapshotId, SnapshotOrder, Work},
+    snapshot::{Access, OrderStatus, RepositoryName, Snapshot, SnapshotOrder, Work},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Entry, not_found};
 use crate::{
-    command::{Cause, Command, SnapshotChange, Upkeep},
+    command::{Cause, Command, Location, SnapshotChange, Upkeep},
     reply::{Outcome, Rejection, Reply},
-    state::{Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, State},
+    state::{
+        Order, Replaced, Repository, RestorePlan, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, State,
+    },
     table::sides,
 };
 
@@ -28,7 +32,14 @@ impl State {
             (_, None) => return Err(Rejection::SnapshotsNotSetUp),
         };
         match change {
-            SnapshotChange::SetUp { access, seed } => self.set_up_snapshots(entry, access, seed),
+            SnapshotChange::SetUp { access, seed, location } => {
+                if !self.keep_location(entry, access, *location) {
+                    self.set_up_snapshots(entry, access, seed);
+                }
+                if let (Some(Location::TakenOver), Some(setup)) = (location, &mut self.snapshots.setup) {
+                    Arc::make_mut(setup).took_over = Some(entry.index);
+                }
+            }
             SnapshotChange::RequestSnapshot { slots } => {
                 self.snapshots.writable().ok_or(Rejection::SnapshotsReadOnly)?;
                 for slot in slots {
@@ -36,7 +47,7 @@ impl State {
                     self.snapshots.slot(slot).requested = Some(entry.index);
                 }
             }
-            SnapshotChange::RequestRestore { slot, snapshot, to } => {
+            SnapshotChange::RequestRestore { slot, snapshot, to, plan } => {
                 self.need_snapshot_volumes(slot)?;
                 let is_requested = |order: &Order| order.assigned.is_fetch() && order.cause != Cause::Loss;
                 if self.snapshots.order_of(slot).is_some_and(is_requested)
@@ -44,7 +55,8 @@ impl State {
                 {
                     return Err(Rejection::RestoreUnderWay { slot: slot.to_string() });
                 }
-                let request = RestoreRequest { entry: entry.index, snapshot: snapshot.clone(), to: *to };
+                let request =
+                    RestoreRequest { entry: entry.index, snapshot: snapshot.clone(), to: *to, plan: plan.clone() };
                 self.snapshots.slot(slot).restore_request = Some(request);
             }
             SnapshotChange::RequestCheck => {
@@ -55,7 +67,17 @@ impl State {
             SnapshotChange::ConfirmLoss => self.confirm_loss(),
             SnapshotChange::Undo { slot } => self.undo_restore(entry, slot)?,
             SnapshotChange::Take { slot } => self.order_take(entry, slot),
-            SnapshotChange::Fetch { slot, node, cause } => self.order_fetch(entry, slot, *node, *cause),
+            SnapshotChange::Fetch { slot, node, cause, plan } => {
+                self.order_fetch(entry, slot, *node, *cause, plan.as_ref())
+            }
+            SnapshotChange::FailRestore { slot, why } => {
+                let is_idle = |it: &Arc<SlotSnapshots>| it.order.is_none() && it.restore_request.is_none();
+                if self.need_snapshot_volumes(slot).is_ok() && self.snapshots.slots.get(slot).is_none_or(is_idle) {
+                    self.snapshots.slot(slot).restore.end(entry.index, entry.at, Some(why.clone()));
+                }
+            }
+            SnapshotChange::NoteMissing { slot, snapshot } => self.note_missing(entry, slot, snapshot),
+            SnapshotChange::NoteTakeOver { begun } => self.note_take_over(entry, *begun),
             SnapshotChange::Refuse { slot, request, why } => self.refuse_request(entry, slot, *request, why),
             SnapshotChange::Cancel { node, order, why } => {
                 let key = (*node, *order);
@@ -86,9 +108,10 @@ impl State {
 
     /// Each service's repository is opened or created again, so a setup also repairs one that was deleted.
     fn set_up_snapshots(&mut self, entry: Entry, access: &Access, seed: &Content) {
-        let Snapshots { setup: before, slots, replaced, .. } = std::mem::take(&mut self.snapshots);
+        let Snapshots { setup: before, slots, replaced, histories, .. } = std::mem::take(&mut self.snapshots);
         let is_same_place = before.as_ref().is_some_and(|before| before.access.url() == access.url());
         let is_loss_confirmed = before.as_ref().is_some_and(|before| before.is_loss_confirmed);
+        let took_over = before.as_ref().and_then(|before| before.took_over);
         let (seed, lost_below) = before.map_or((seed.clone(), None), |before| (before.seed.clone(), before.lost_below));
         let setup = Setup {
             access: access.clone(),
@@ -96,6 +119,8 @@ impl State {
             entry: entry.index,
             at: entry.at,
             is_read_only: false,
+            took_over,
+            is_taken_over: false,
             lost_below,
             is_loss_confirmed,
         };
@@ -109,6 +134,7 @@ impl State {
             setup: Some(setup.into()),
             slots: slots.collect(),
             replaced,
+            histories,
             awaited: entry.index,
             ..Snapshots::default()
         };
@@ -134,19 +160,22 @@ impl State {
         let service = self.services.named(slot.service.as_str()).filter(|_| is_free);
         let Some((service, node)) = service.zip(self.snapshot_source(slot).ok()) else { return };
         let (work, claimed) = (
-            Work::Take { before: service.spec.snapshots.before.clone(), tags: Vec::new() },
+            Work::Take { before: service.spec.snapshots.before.clone(), tags: self.snapshot_tags(slot, entry.index) },
             self.snapshot_volumes(slot),
         );
         let cause = self.snapshots.slot(slot).requested.take().map_or(Cause::Schedule, Cause::Request);
         let assigned = SnapshotOrder { number: entry.index, slot: slot.clone(), volumes: claimed.clone(), work };
-        self.snapshots.open(node, Order { assigned, claimed, cause, since: entry.at, progress: String::new() });
+        self.snapshots
+            .open(node, Order { assigned, claimed, cause, since: entry.at, progress: String::new(), plan: None });
     }
 
-    fn order_fetch(&mut self, entry: Entry, slot: &SlotName, node: NodeId, cause: Cause) {
+    fn order_fetch(&mut self, entry: Entry, slot: &SlotName, node: NodeId, cause: Cause, plan: Option<&RestorePlan>) {
         let request = self.snapshots.slots.get(slot).and_then(|it| it.restore_request.as_ref());
-        let snapshot: Option<SnapshotId> = match (cause, request) {
-            (Cause::Request(asked), Some(request)) if request.entry == asked => request.snapshot.clone(),
-            (Cause::Loss, None) => None,
+        let (snapshot, plan) = match (cause, request) {
+            (Cause::Request(asked), Some(request)) if request.entry == asked => {
+                (request.snapshot.clone(), request.plan.clone())
+            }
+            (Cause::Loss, None) => (None, plan.cloned()),
             (Cause::Schedule | Cause::Request(_) | Cause::Loss, _) => return,
         };
         let claimed = self.snapshot_volumes(slot);
@@ -154,21 +183,22 @@ impl State {
         let is_fetched = |user: &SlotName| self.snapshots.order_of(user).is_some_and(|it| it.assigned.is_fetch());
         let is_free = self.snapshots.order_of(slot).is_none()
             && !self.claims_of_instances(&claimed).any(|claim| is_fetched(&claim.of))
-            && self.snapshots.may_fetch(&slot.service);
+            && self.snapshots.may_fetch(&slot.service)
+            && plan
+                .as_ref()
+                .is_none_or(|it| self.may_restore(slot, Some(it)) && self.check_plan(slot, it, node).is_ok());
         let fits =
             !claimed.is_empty() && self.nodes.contains_key(&node) && self.check_restore_target(slot, node).is_ok();
         let Some(service) = self.services.named(slot.service.as_str()).filter(|_| is_free && fits) else { return };
         let labels = self.snapshot_data(slot).map(|(volume, _, claim)| (volume.clone(), self.claim_labels(claim)));
-        let work = Work::Fetch {
-            snapshot,
-            images: service.spec.images().cloned().collect(),
-            labels: labels.collect(),
-            parts: Vec::new(),
-        };
-        let volumes = claimed.iter().map(|(volume, old)| (volume.clone(), next_instance(entry, *old))).collect();
+        let parts = plan.as_ref().map(|plan| plan.parts.clone()).unwrap_or_default();
+        let work =
+            Work::Fetch { snapshot, images: service.spec.images().cloned().collect(), labels: labels.collect(), parts };
+        let replaced = plan.as_ref().map_or_else(|| claimed.clone(), RestorePlan::replaced);
+        let volumes = replaced.iter().map(|(volume, old)| (volume.clone(), next_instance(entry, *old))).collect();
         let assigned = SnapshotOrder { number: entry.index, slot: slot.clone(), volumes, work };
         self.snapshots.slot(slot).restore_request = None;
-        self.snapshots.open(node, Order { assigned, claimed, cause, since: entry.at, progress: String::new() });
+        self.snapshots.open(node, Order { assigned, claimed, cause, since: entry.at, progress: String::new(), plan });
     }
 
     fn refuse_request(&mut self, entry: Entry, slot: &SlotName, request: LogIndex, why: &str) {
@@ -205,8 +235,13 @@ impl State {
     /// Moves all claims to the fetched instances, and ends the tasks that have the old ones. The next task starts only
     /// when its host reports the new instances under their names, so no instance ever has two writers.
     fn switch(&mut self, entry: Entry, node: NodeId, order: &Order, snapshot: &Snapshot) {
+        self.continue_histories(entry, order);
+        let order = &Order { claimed: order.replaced(), ..order.clone() };
         let slot = &order.assigned.slot;
-        let old_host = self.snapshot_data(slot).next().map(|(_, data, _)| data.host.clone()).unwrap_or_default();
+        let old_host = self
+            .claims_of_instances(&order.claimed)
+            .find_map(|it| Some(it.data.as_ref()?.host.clone()))
+            .unwrap_or_default();
         let why = format!("its data was replaced by snapshot {}", snapshot.id);
         self.move_claims(entry, (&order.claimed, &order.assigned.volumes), node, &why);
         for (volume, old) in &order.claimed {
@@ -226,6 +261,7 @@ impl State {
             return;
         }
         self.note_stops(before, entry);
+        self.settle_histories(before);
         let claims = before.claims.diff(&self.claims).flat_map(|row| sides(&row)).flatten();
         let mut slots = BTreeSet::from_iter(claims.map(|claim| claim.of.clone()));
         if !slots.is_empty()
@@ -255,16 +291,19 @@ impl State {
         let Some(setup) = &mut self.snapshots.setup else { return };
         let setup = Arc::make_mut(setup);
         (setup.is_read_only, setup.lost_below, setup.is_loss_confirmed) = (true, None, false);
+        setup.is_taken_over = false;
         self.snapshots.orders.clear();
         for (slot, old) in self.snapshots.slots.clone() {
-            self.snapshots
-                .slots
-                .insert(slot, SlotSnapshots { newest: old.newest.clone(), ..SlotSnapshots::default() }.into());
+            self.snapshots.slots.insert(
+                slot,
+                SlotSnapshots { newest: old.newest.clone(), saved: old.saved.clone(), ..SlotSnapshots::default() }
+                    .into(),
+            );
         }
         for name in Vec::from_iter(self.snapshots.repositories.keys().cloned()) {
             let repository = self.snapshots.repository(&name);
             (repository.is_pruning, repository.check_requested) = (false, LogIndex(0));
-            repository.attempts.retain(|_, attempt| attempt.error.is_none());
+            repository.attempts.retain(|step, attempt| *step == Upkeep::Check || attempt.error.is_none());
         }
     }
 
@@ -323,7 +362,9 @@ impl Snapshots {
     fn note_taken(&mut self, entry: Entry, order: &Order, snapshot: &Snapshot) {
         let record = self.slot(&order.assigned.slot);
         record.take.end(order.assigned.number, entry.at, None);
-        if record.newest.replace((snapshot.clone(), order.since)).is_none() {
+        let earlier = std::mem::replace(&mut record.saved, history::saved_by(order));
+        let has_other_data = earlier.map(|it| it.histories).as_ref() != record.saved.as_ref().map(|it| &it.histories);
+        if record.newest.replace((snapshot.clone(), order.since)).is_none() || has_other_data {
             self.repository(&RepositoryName::Service(order.assigned.slot.service.clone())).check_requested =
                 entry.index;
             self.changed = entry.index;

@@ -2,11 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    LogIndex, Name, NodeId,
+    Level, LogIndex, Name, NodeId,
     data::SlotName,
     file::Content,
     snapshot::{Access, OrderStatus, RepositoryName, SnapshotId},
 };
+
+use crate::state::RestorePlan;
 
 /// The first six come from users, and the last from hosts. The leader proposes the others, which are skipped if what they
 /// were based on has changed.
@@ -17,6 +19,8 @@ pub enum SnapshotChange {
     SetUp {
         access: Access,
         seed: Content,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        location: Option<Location>,
     },
     RequestSnapshot {
         slots: Vec<SlotName>,
@@ -25,6 +29,9 @@ pub enum SnapshotChange {
         slot: SlotName,
         snapshot: Option<SnapshotId>,
         to: Option<NodeId>,
+        /// `None`: the host chooses the snapshot, as below level 7.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        plan: Option<RestorePlan>,
     },
     RequestCheck,
     /// A user says that the hosts which have not joined since `restore --from` are lost.
@@ -42,6 +49,23 @@ pub enum SnapshotChange {
         slot: SlotName,
         node: NodeId,
         cause: Cause,
+        /// Only for a loss. A user's request has its own.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        plan: Option<RestorePlan>,
+    },
+    /// The leader has found nothing to restore for a slot whose data is lost.
+    FailRestore {
+        slot: SlotName,
+        why: String,
+    },
+    /// The repository has no snapshot of the slot any more, not even this newest one.
+    NoteMissing {
+        slot: SlotName,
+        snapshot: SnapshotId,
+    },
+    /// In the state after the entry `begun`, the leader has found that a later cluster has taken the repositories over.
+    NoteTakeOver {
+        begun: LogIndex,
     },
     /// Ends a request that cannot be met.
     Refuse {
@@ -74,6 +98,20 @@ pub enum SnapshotChange {
 }
 
 impl SnapshotChange {
+    /// The lowest level at which all managers understand this change.
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::SetUp { location: Some(_), .. }
+            | Self::RequestRestore { plan: Some(_), .. }
+            | Self::Fetch { plan: Some(_), .. }
+            | Self::FailRestore { .. }
+            | Self::NoteMissing { .. }
+            | Self::NoteTakeOver { .. } => Level::KNOWS_HISTORIES,
+            Self::ConfirmLoss | Self::Undo { .. } => Level::GUARDS_RESTORES,
+            _ => Level::HAS_SNAPSHOTS,
+        }
+    }
+
     /// The services whose slots a user's request names.
     pub(crate) fn services(&self) -> Vec<&Name> {
         match self {
@@ -84,6 +122,9 @@ impl SnapshotChange {
             | Self::ConfirmLoss
             | Self::Take { .. }
             | Self::Fetch { .. }
+            | Self::FailRestore { .. }
+            | Self::NoteMissing { .. }
+            | Self::NoteTakeOver { .. }
             | Self::Refuse { .. }
             | Self::Cancel { .. }
             | Self::AnnouncePrune { .. }
@@ -91,6 +132,15 @@ impl SnapshotChange {
             | Self::Report { .. } => Vec::new(),
         }
     }
+}
+
+/// What a setup has found at its location.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Location {
+    /// The repositories that the cluster uses already, perhaps under another URL.
+    Same,
+    /// Those of the cluster that this one was restored from. The user has asked to take them over.
+    TakenOver,
 }
 
 /// Why a host has an order.

@@ -197,7 +197,13 @@ impl Rights<'_> {
             return Ok(());
         };
         // A later entry of the leader replaces the volumes, for all slots that use them.
-        let volumes = self.state.snapshot_volumes(slot);
+        let mut volumes = self.state.snapshot_volumes(slot);
+        if let SnapshotChange::RequestRestore { plan: Some(plan), .. } = change {
+            for owner in &plan.owners {
+                self.need(Right::Deploy, self.state.object_of_snapshots(owner), &"a snapshot of other data")?;
+            }
+            volumes.retain(|name, _| plan.volumes.contains_key(name));
+        }
         for volume in volumes.keys() {
             self.need(Right::Deploy, Object::Volume(volume.as_str()), &format_args!("volume {volume}"))?;
         }

@@ -1,7 +1,9 @@
 //! What the managers know of snapshots: the open orders, and the last result for each slot and repository. Only the
 //! repositories themselves list all snapshots.
 
+mod history;
 mod loss;
+mod plan;
 mod undo;
 mod volumes;
 
@@ -21,6 +23,8 @@ use crate::{
     table::Table,
 };
 
+pub use history::{Saved, SnapshotOwner, VolumeHistory};
+pub use plan::{PlannedVolume, RestorePlan};
 pub use undo::Undo;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -38,6 +42,9 @@ pub struct Snapshots {
     pub changed: LogIndex,
     /// The last entry after which a user waits for the state to be saved.
     pub awaited: LogIndex,
+    /// Of the claimed and the replaced instances that did not begin their history ([`State::history_of`](super::State::history_of)).
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub histories: Table<VolumeInstanceId, VolumeHistory>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +62,12 @@ pub struct Setup {
     /// Whether a user has said that no more of those hosts will join, so that their volumes come from snapshots.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_loss_confirmed: bool,
+    /// The entry in which this cluster, or one that it was restored from, has taken the repositories over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub took_over: Option<LogIndex>,
+    /// Whether it only reads because a later cluster has taken them over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_taken_over: bool,
 }
 
 impl Setup {
@@ -136,6 +149,9 @@ pub struct SlotSnapshots {
     /// The entry in which its task has ended as planned, until a later snapshot or the next task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<LogIndex>,
+    /// What the newest snapshot has. `None` if that has no tags.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved: Option<Saved>,
 }
 
 /// A restore that a user has asked for, and that is not ordered yet.
@@ -145,6 +161,8 @@ pub struct RestoreRequest {
     pub entry: LogIndex,
     pub snapshot: Option<SnapshotId>,
     pub to: Option<NodeId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<RestorePlan>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,6 +184,15 @@ pub struct Order {
     pub since: Timestamp,
     /// It is empty until the work has taken a while.
     pub progress: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<RestorePlan>,
+}
+
+impl Order {
+    /// The instances that a fetch replaces.
+    pub(crate) fn replaced(&self) -> VolumeInstances {
+        self.plan.as_ref().map_or_else(|| self.claimed.clone(), RestorePlan::replaced)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,13 +232,18 @@ impl Snapshots {
     }
 
     pub fn has_orders(&self, service: &Name) -> bool {
-        self.orders.values().any(|order| order.assigned.slot.service == *service)
+        self.orders.values().any(|order| order.assigned.uses(service))
     }
 
     /// Whether a snapshot of this service may be ordered now.
     pub fn may_take(&self, service: &Name) -> bool {
-        self.writable().is_some()
-            && self.repository_of(service).is_some_and(|it| it.created().is_some() && !it.is_pruning)
+        let is_open = |it: &Repository| self.is_prepared(it) && it.attempt(Upkeep::Create).error.is_none();
+        self.writable().is_some() && self.repository_of(service).is_some_and(|it| is_open(it) && !it.is_pruning)
+    }
+
+    /// Whether the leader has tried to open or create the repository since the last setup, or need not.
+    pub fn is_prepared(&self, repository: &Repository) -> bool {
+        self.writable().is_none_or(|setup| repository.attempt(Upkeep::Create).begun >= setup.entry)
     }
 
     /// Whether a restore may be ordered now. A prune that still waits for other orders does not delay it.

@@ -34,7 +34,7 @@ impl World {
     }
 
     fn restore(&mut self, service: &str) {
-        self.change(SnapshotChange::RequestRestore { slot: slot(service), snapshot: None, to: None });
+        self.change(SnapshotChange::RequestRestore { slot: slot(service), snapshot: None, to: None, plan: None });
         self.wait(MOMENT);
     }
 

@@ -205,7 +205,7 @@ impl Teams {
         upload(&stage, &blobs).await;
         // No repository of a service exists, so no call of hers runs restic.
         let access = Access::new("/nonexistent".into(), [(PASSWORD.into(), CANARY.repeat(3))].into()).unwrap();
-        stage.propose(SnapshotChange::SetUp { access, seed: Content(vec![1]) }.into()).await;
+        stage.propose(SnapshotChange::SetUp { access, seed: Content(vec![1]), location: None }.into()).await;
         let diagnosis = || api::diagnosis::Diagnosis::new(handle.clone());
         let routes = Routes::new(api::service(handle.clone()))
             .add_service(api::snapshots::service(diagnosis(), Restic::new(dir.path())))

@@ -1,7 +1,7 @@
 //! Which volumes a snapshot of a slot has, where it can be taken and restored, and what follows for each host.
 
 use shoal_common::{
-    NodeId,
+    Name, NodeId,
     data::{SlotName, VolumeInstanceId, VolumeInstances},
     node::Liveness,
     service::VolumeName,
@@ -46,10 +46,13 @@ impl State {
 
     /// Whether the slot may have snapshots. After a restore of the cluster, its repository may have more than is known here.
     pub fn may_have_snapshots(&self, slot: &SlotName) -> bool {
-        let has_schedule =
-            self.services.named(slot.service.as_str()).is_some_and(|it| it.spec.snapshots.interval().is_some());
+        let has_any = |service: &Name| {
+            self.services.named(service.as_str()).is_some_and(|it| it.spec.snapshots.interval().is_some())
+                || self.snapshots.repository_of(service).is_some_and(|it| it.created().is_some())
+        };
         self.snapshots.setup.is_some()
-            && (has_schedule || self.snapshots.repository_of(&slot.service).is_some_and(|it| it.created().is_some()))
+            && (self.snapshots.slots.get(slot).is_some_and(|record| record.newest.is_some())
+                || self.services_sharing(slot).iter().any(has_any))
     }
 
     pub fn is_up(&self, node: NodeId) -> bool {
@@ -146,10 +149,12 @@ impl State {
         if !order.assigned.is_fetch() {
             return None;
         }
-        if order.cause == Cause::Loss && self.snapshot_data(slot).all(|(_, data, _)| self.is_available(data)) {
+        let mut fetched = self.snapshot_data(slot).filter(|(volume, ..)| order.assigned.volumes.contains_key(*volume));
+        if order.cause == Cause::Loss && fetched.all(|(_, data, _)| self.is_available(data)) {
             return Some("its host has returned".to_owned());
         }
-        self.check_restore_target(slot, node).err()
+        let of_plan = || self.check_plan(slot, order.plan.as_ref()?, node).err();
+        self.check_restore_target(slot, node).err().or_else(of_plan)
     }
 
     pub(crate) fn snapshot_assignment(&self, node: NodeId) -> SnapshotAssignment {

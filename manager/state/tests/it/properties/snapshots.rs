@@ -14,7 +14,7 @@ use crate::world::service;
 
 pub(super) fn set_up(place: u64) -> SnapshotChange {
     let access = Access::new(format!("/backup{place}"), [(PASSWORD.to_owned(), "x".repeat(16))].into()).unwrap();
-    SnapshotChange::SetUp { access, seed: Content(vec![1]) }
+    SnapshotChange::SetUp { access, seed: Content(vec![1]), location: None }
 }
 
 /// Two of these services share a volume.
@@ -53,17 +53,22 @@ pub(super) fn change(state: &State, (a, b, n, flag): (u64, u64, u32, bool)) -> S
     match (a, n) {
         (0, 0) => set_up(b % 2),
         (0, 1..=3) => SnapshotChange::RequestCheck,
+        (0, 4) if b % 4 == 0 => SnapshotChange::NoteTakeOver { begun: state.applied },
+        (0, 4) if flag && b % 4 == 2 => SnapshotChange::FailRestore { slot, why },
+        (0, 4) if b % 4 == 1 => SnapshotChange::NoteMissing { slot, snapshot: snapshot.id },
         (0, 4) => SnapshotChange::ConfirmLoss,
         (8, 0..=1) => SnapshotChange::Undo { slot },
         (0, _) => SnapshotChange::AnnouncePrune { repository },
         (1, _) if flag => SnapshotChange::RequestSnapshot { slots: vec![slot] },
-        (1, _) => SnapshotChange::RequestRestore { slot, snapshot: None, to: Some(host) },
+        (1, _) => SnapshotChange::RequestRestore { slot, snapshot: None, to: Some(host), plan: None },
         (2 | 3, _) => {
             let step = [Upkeep::Create, Upkeep::Create, Upkeep::Prune, Upkeep::Check][n as usize % 4];
             SnapshotChange::Finish { repository, step, begun: state.applied, error: (n == 0).then_some(why) }
         }
         (4 | 5, _) => SnapshotChange::Take { slot },
-        (6 | 7, _) => SnapshotChange::Fetch { slot, node: host, cause: request.map_or(Cause::Loss, Cause::Request) },
+        (6 | 7, _) => {
+            SnapshotChange::Fetch { slot, node: host, cause: request.map_or(Cause::Loss, Cause::Request), plan: None }
+        }
         (8, _) if flag => SnapshotChange::Cancel { node, order, why },
         (8, _) => SnapshotChange::Refuse { slot, request: request.unwrap_or_default(), why },
         (_, 0) => SnapshotChange::Report { node, order, status: OrderStatus::Failed(why) },

@@ -1,0 +1,66 @@
+//! Whether a slot would survive the loss of its host: what the log says of that, and the dry run of its restore.
+
+use shoal_common::{
+    Name,
+    data::SlotName,
+    node::Liveness,
+    snapshot::{Listing, Part},
+};
+use shoal_state::{SnapshotChange, State};
+
+use super::{
+    catalog::{Catalog, Undecided},
+    choice::{Occasion, choose},
+    target::restore_target,
+};
+
+/// Why a slot with a schedule could not be restored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Gap {
+    /// The names of the volumes that its newest snapshot lacks.
+    Unsaved(String),
+    /// No other host could take it, for this reason.
+    NoHost(String),
+}
+
+/// What the log alone can tell. A cluster of one host, and a global service, have no other host by design.
+pub fn gap(state: &State, slot: &SlotName) -> Option<Gap> {
+    let unsaved = Vec::from_iter(state.unsaved_volumes(slot).into_iter().map(String::from));
+    if !unsaved.is_empty() {
+        return Some(Gap::Unsaved(unsaved.join(", ")));
+    }
+    let own = state.snapshot_source(slot).ok().filter(|_| state.nodes.len() > 1 && !slot.is_global())?;
+    let mut after = state.clone();
+    after.nodes.get_mut(&own)?.liveness = Liveness::Down;
+    restore_target(&after, slot, None).err().map(Gap::NoHost)
+}
+
+/// What the restores of all slots of the service would read. It is refused if one of them would be.
+pub fn dry_run(state: &State, service: &Name, catalog: &Catalog) -> Result<Vec<Part>, Undecided> {
+    let mut parts = Vec::new();
+    for slot in state.services.named(service.as_str()).into_iter().flat_map(|it| state.snapshot_slots(it)) {
+        // Its first snapshot asks for another check.
+        if state.unsaved_volumes(&slot).len() == state.snapshot_volumes(&slot).len() {
+            continue;
+        }
+        let refused = |why| Undecided::Refused(format!("{slot} could not be restored: {why}"));
+        match choose(state, &slot, Occasion::Check, catalog) {
+            Ok(choice) => parts.extend(choice.plan.parts),
+            Err(Undecided::Refused(why)) => return Err(refused(why)),
+            Err(lacking) => return Err(lacking),
+        }
+        restore_target(state, &slot, None).map_err(refused)?;
+    }
+    Ok(parts)
+}
+
+/// Notes the slots of which the log knows a snapshot, and the repository none. `state` must be older than the listing.
+pub fn missing(state: &State, service: &Name, listing: &Listing) -> Vec<SnapshotChange> {
+    let has_none = |slot: &SlotName| {
+        let host = slot.to_string();
+        listing.unreadable.is_empty() && listing.snapshots.iter().all(|it| it.host != host)
+    };
+    let slots = state.snapshots.slots.iter().filter(|(slot, _)| slot.service == *service && has_none(slot));
+    let known = slots.filter_map(|(slot, record)| Some((slot.clone(), record.newest.as_ref()?.0.id.clone())));
+    known.map(|(slot, snapshot)| SnapshotChange::NoteMissing { slot, snapshot }).collect()
+}
