@@ -1,6 +1,7 @@
 //! Snapshots of a service that keeps an invariant across two volumes, with the real restic.
 
 mod faults;
+mod histories;
 mod recovery;
 
 use std::{fs, time::Duration};

@@ -19,7 +19,12 @@ pub(super) fn any(dice: &mut Dice, state: &State, node: NodeId) -> Command {
     let volume: VolumeName = VOLUME.parse().expect("this is a name");
     if state.snapshots.setup.is_none() {
         let access = Access::new("/backup".to_owned(), [(PASSWORD.to_owned(), "x".repeat(16))].into());
-        return SnapshotChange::SetUp { access: access.expect("this is a location"), seed: Content(vec![1]) }.into();
+        return SnapshotChange::SetUp {
+            access: access.expect("this is a location"),
+            seed: Content(vec![1]),
+            location: None,
+        }
+        .into();
     }
     if let Some(&(node, order)) = state.snapshots.orders.keys().next() {
         let taken =

@@ -1,0 +1,311 @@
+//! Single stories of snapshots: each has once restored the wrong data, or none.
+
+use shoal_common::{
+    Level, LogIndex, NodeId,
+    data::{VolumeInstanceId, VolumeInstances},
+    file::Content,
+    node::{Availability, Liveness},
+    snapshot::{Listed, Listing, RepositoryName},
+    user::{Actor, Origin, Principal},
+};
+use shoal_control::snapshots::{protection, prune, succession};
+use shoal_state::{
+    Command, DataChange, Founder, Location, Proposal, SnapshotChange, StackService, StackSpec, State, Upkeep,
+    UserChange,
+};
+use std::time::Duration;
+
+use super::world::{DAY, MINUTE, World, access, mount, slot};
+use crate::lab::{Lab, description, spec};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn with_db(every: Option<Duration>) -> World {
+    let mut world = World::new(Lab::new(3));
+    world.create("db", &["rows:/data"], every);
+    world.write("db");
+    world
+}
+
+fn versions(world: &World, service: &str) -> Vec<u64> {
+    world.contents(service).values().map(|it| it.version).collect()
+}
+
+fn lose_host_of(world: &mut World, service: &str) {
+    world.lab.liveness(world.host_of(service).unwrap().0, Liveness::Down);
+}
+
+/// What `restore --from` makes of a state that was saved earlier.
+fn restored(world: &World, saved: &State) -> World {
+    let founder = Founder::Newcomer { description: Box::new(description(9)), availability: Availability::Active };
+    let (mut state, node) = saved.clone().in_next_epoch(world.lab.now, &founder).unwrap();
+    state.recover_from(access("/backup"), node);
+    let mut next = world.fork();
+    next.lab.state = state;
+    next.lab.ready();
+    next
+}
+
+#[test]
+fn a_new_volume_makes_no_earlier_snapshot_useless() {
+    let mut world = with_db(None);
+    let (saved, _) = (versions(&world, "db"), world.save("db"));
+    world.lab.update(world.id("db"), |spec| spec.container.mounts.push(mount("cache:/c")));
+    world.wait(5);
+    world.write("db");
+    let cache = versions(&world, "db")[0];
+    let said = world.restore("db", None, None).unwrap();
+    assert!(said.contains("lacks volume cache, so that stays"), "{said}");
+    assert_eq!(versions(&world, "db"), [cache, saved[0]]);
+    assert_eq!(world.lab.running(world.id("db")).len(), 1);
+
+    lose_host_of(&mut world, "db");
+    let said = world.restore("db", None, None).unwrap();
+    assert!(said.contains("shoal volume abandon db.1 cache"), "{said}");
+    world.lab.pass(10 * MINUTE);
+    world.wait(3);
+    let change = DataChange::Abandon { slot: slot("db"), volume: "cache".parse().ok() };
+    world.lab.propose(Command::ChangeData { change: change.into() }).unwrap();
+    world.wait(5);
+    assert_eq!(versions(&world, "db"), [0, saved[0]]);
+}
+
+#[test]
+fn a_shared_volume_comes_back_once_from_the_newest_snapshot_of_any_slot() {
+    let mut world = World::new(Lab::new(3));
+    world.create("shop", &["files:/files", "carts:/carts"], None);
+    world.create("admin", &["files:/files"], None);
+    world.write("shop");
+    let (carts, _) = (versions(&world, "shop")[0], world.save("shop"));
+    world.write("admin");
+    let (files, _) = (versions(&world, "admin")[0], world.save("admin"));
+    lose_host_of(&mut world, "shop");
+
+    let mut in_one = world.fork();
+    in_one.restore("shop", None, None).unwrap();
+    assert_eq!(versions(&in_one, "shop"), [carts, files]);
+
+    world.restore("admin", None, None).unwrap();
+    world.write("admin");
+    let written = versions(&world, "admin")[0];
+    world.restore("shop", None, None).unwrap();
+    assert!(written > files && versions(&world, "shop") == [carts, written]);
+}
+
+#[test]
+fn an_empty_start_begins_a_history_that_neither_wins_nor_outlasts_the_old_one() {
+    let mut world = with_db(Some(HOUR));
+    let (saved, good) = (world.contents("db"), world.save("db"));
+    world.remove("db");
+    let mut by_hand = world.fork();
+    world.create("db", &["rows:/data"], Some(HOUR));
+    for _ in 0..3 {
+        world.lab.pass(2 * DAY);
+        world.wait(6);
+    }
+    assert!(world.stored.len() < 5, "nothing was pruned");
+    let why = world.restore("db", None, None).unwrap_err();
+    assert!(why.contains("several histories") && why.contains(good.as_str()), "{why}");
+    world.restore("db", Some(&good), None).unwrap();
+    assert_eq!(world.contents("db"), saved);
+    world.restore("db", None, None).unwrap();
+    assert_eq!(world.contents("db"), saved);
+
+    by_hand.create("db", &["rows:/data"], None);
+    by_hand.restore("db", None, None).unwrap();
+    assert_eq!(by_hand.contents("db"), saved);
+}
+
+#[test]
+fn a_move_keeps_the_history() {
+    let mut world = with_db(None);
+    world.save("db");
+    let (from, old) = (world.host_of("db").unwrap(), world.state().snapshot_volumes(&slot("db")));
+    let (to, instances) =
+        (NodeId(from.0 % 3 + 1), VolumeInstances::from_iter(old.keys().map(|it| (it.clone(), VolumeInstanceId(7)))));
+    let lease =
+        DataChange::Lease { token: 1, node: from, volumes: old.keys().cloned().collect(), renews: false, to: None };
+    for change in [lease, DataChange::Move { token: 1, from, to, instances: instances.clone() }] {
+        world.lab.propose(Command::ChangeData { change: change.into() }).unwrap();
+    }
+    world.report(to, instances, []);
+    assert_eq!(world.state().history_of(VolumeInstanceId(7)).id, (*old.values().next().unwrap()).into());
+    assert!(world.state().unsaved_volumes(&slot("db")).is_empty());
+}
+
+#[test]
+fn a_newest_snapshot_that_is_damaged_or_gone_is_not_skipped() {
+    let mut world = with_db(None);
+    let (older, newest) = (world.save("db"), world.save("db"));
+    world.stored[1].is_damaged = true;
+    let mut elsewhere = restored(&world, world.state());
+    for why in [world.restore("db", None, None).unwrap_err(), elsewhere.restore("db", None, None).unwrap_err()] {
+        assert!(why.contains(newest.as_str()), "{why}");
+    }
+    world.stored.pop();
+    assert!(world.restore("db", None, None).unwrap_err().contains(newest.as_str()));
+    world.restore("db", Some(&older), None).unwrap();
+}
+
+#[test]
+fn production_goes_into_staging_by_the_path_and_begins_a_history_there() {
+    let mut world = with_db(None);
+    world.create("staging", &["copy:/data", "other:/other"], None);
+    let (saved, id) = (versions(&world, "db")[0], world.save("db"));
+    assert!(world.restore("staging", Some(&id), None).unwrap_err().contains("--from"));
+    world.restore("staging", None, Some("db")).unwrap();
+    assert_eq!(versions(&world, "staging"), [saved, 0]);
+    let history =
+        |name| world.state().history_of(*world.state().snapshot_volumes(&slot(name)).values().next().unwrap()).id;
+    assert_ne!(history("db"), history("staging"));
+
+    world.remove("db");
+    world.write("staging");
+    world.restore("staging", Some(&id), Some("db")).unwrap();
+    assert_eq!(versions(&world, "staging")[0], saved);
+}
+
+#[test]
+fn snapshots_without_tags_stay_with_the_data_that_had_them() {
+    let mut lab = Lab::new(3);
+    lab.state.level = Level::HAS_SNAPSHOTS;
+    let mut world = World::new(lab);
+    world.create("db", &["rows:/data"], None);
+    world.skew = 2 * HOUR;
+    world.save("db");
+    world.write("db");
+    let (saved, untagged) = (versions(&world, "db"), world.save("db"));
+    assert!(world.stored.iter().all(|it| it.listed.tags.is_none()));
+    world.lab.propose(Command::RaiseLevel { level: Level::KNOWN }).unwrap();
+    world.write("db");
+    let mut recreated = world.fork();
+    world.restore("db", None, None).unwrap();
+    assert_eq!(versions(&world, "db"), saved);
+    world.create("staging", &["copy:/data"], None);
+    world.restore("staging", Some(&untagged), Some("db")).unwrap();
+    assert_eq!(versions(&world, "staging"), saved);
+
+    recreated.remove("db");
+    recreated.create("db", &["rows:/data"], Some(HOUR));
+    assert!(recreated.restore("db", None, None).unwrap_err().contains("several histories"));
+}
+
+#[test]
+fn a_clock_that_is_far_ahead_expires_nothing() {
+    let mut world = with_db(None);
+    world.save("db");
+    world.skew = 400 * DAY;
+    world.save("db");
+    let (name, now) = (slot("db").service, world.lab.now);
+    assert!(prune::expired(world.state(), &name, &world.listing(&name), now).is_empty());
+    assert_eq!(prune::expired(world.state(), &name, &world.listing(&name), now + 2 * DAY).len(), 1);
+}
+
+#[test]
+fn a_restored_cluster_gets_what_was_saved_after_its_state_but_not_after_its_restore() {
+    let mut old = with_db(None);
+    old.save("db");
+    let state = old.state().clone();
+    old.write("db");
+    let (last, _) = (versions(&old, "db"), old.save("db"));
+    let mut new = restored(&old, &state);
+    new.restore("db", None, None).unwrap();
+    assert_eq!(versions(&new, "db"), last);
+
+    old.write("db");
+    old.save("db");
+    new.stored = old.stored.clone();
+    new.restore("db", None, None).unwrap();
+    assert_eq!(versions(&new, "db"), last);
+}
+
+#[test]
+fn only_a_take_over_ends_the_snapshots_of_the_original() {
+    let mut old = with_db(Some(MINUTE));
+    let mut saved = Listing::default();
+    let mut save = |world: &World| {
+        saved.snapshots.push(Listed { tags: Some(succession::tags(world.state())), ..world.stored[0].listed.clone() });
+        saved.clone()
+    };
+    let (place, first) = (access("/backup"), save(&old));
+    let mut new = restored(&old, old.state());
+    assert_eq!(
+        succession::judge_setup(old.state(), &access("/spelled/otherwise"), &first, false),
+        Ok(Some(Location::Same))
+    );
+    assert!(succession::judge_setup(new.state(), &place, &first, false).unwrap_err().contains("--take-over"));
+    assert_eq!(succession::judge_setup(new.state(), &access("/drill"), &Listing::default(), false), Ok(None));
+    let mut drill = new.fork();
+    drill.change(SnapshotChange::SetUp { access: access("/drill"), seed: Content(vec![]), location: None });
+    assert!(succession::judge_setup(drill.state(), &place, &first, false).is_err());
+
+    let location = succession::judge_setup(new.state(), &place, &first, true).unwrap();
+    new.change(SnapshotChange::SetUp { access: place.clone(), seed: Content(vec![]), location });
+    let second = save(&new);
+    assert!(!succession::is_taken_over(old.state(), &first) && !succession::is_taken_over(new.state(), &second));
+    assert!(succession::is_taken_over(old.state(), &second));
+    old.change(SnapshotChange::NoteTakeOver { begun: old.state().applied });
+    let count = old.stored.len();
+    old.lab.pass(3 * DAY);
+    old.wait(5);
+    assert_eq!((old.stored.len(), old.lab.running(old.id("db")).len()), (count, 1));
+    assert!([false, true].iter().all(|asks| succession::judge_setup(old.state(), &place, &second, *asks).is_err()));
+    assert_eq!(succession::judge_setup(new.state(), &place, &second, false), Ok(Some(Location::Same)));
+}
+
+#[test]
+fn a_second_setup_forgets_nothing_and_fills_an_empty_repository() {
+    let mut world = with_db(Some(DAY));
+    let repository = RepositoryName::Service(slot("db").service);
+    let check = |world: &World| world.state().snapshots.repositories[&repository].attempt(Upkeep::Check).clone();
+    world.stored.clear();
+    world.change(SnapshotChange::RequestCheck);
+    world.wait(1);
+    assert!(check(&world).error.unwrap().contains("db.1 could not be restored"));
+    world.set_up();
+    assert!(check(&world).error.is_some() && world.state().may_have_snapshots(&slot("db")));
+    world.wait(4);
+    assert!(world.stored.len() == 1 && check(&world).error.is_none());
+    assert!(check(&world).begun > world.stored[0].listed.index(), "the new snapshot is not checked");
+    assert_eq!(protection::gap(world.state(), &slot("db")), None);
+}
+
+#[test]
+fn a_snapshot_belongs_to_the_stack_that_had_its_service() {
+    let mut world = World::new(Lab::new(2));
+    let [eu, shop] = ["shop_eu", "shop"].map(|team| {
+        let change = UserChange::Create {
+            name: team.parse().unwrap(),
+            grants: [format!("deploy:{team}").parse().unwrap()].into(),
+        };
+        world.lab.propose(Command::ChangeUser { change }).unwrap();
+        Principal::User(world.state().find_user(team).unwrap().id)
+    });
+    let deploy = |world: &mut World, stack: &str, volume: &str| {
+        let mut spec = spec("shop_eu_db", 1);
+        spec.container.mounts.push(mount(&format!("{volume}:/data")));
+        let services = vec![StackService { spec, networks: vec![], after: vec![] }];
+        let spec = Box::new(StackSpec { services, ..StackSpec::default() });
+        world.lab.propose(Command::DeployStack { name: stack.parse().unwrap(), spec, prune: false }).unwrap();
+        world.wait(4);
+    };
+    deploy(&mut world, "shop_eu", "shop_eu_rows");
+    let id = world.save("shop_eu_db");
+    world.remove("shop_eu_db");
+    world.lab.propose(Command::RemoveStack { name: "shop_eu".parse().unwrap() }).unwrap();
+    let mut own = world.fork();
+    deploy(&mut own, "shop_eu", "shop_eu_rows");
+    assert!(own.choose(eu, "shop_eu_db", None, None).is_ok());
+
+    deploy(&mut world, "shop", "shop_rows");
+    for (snapshot, from) in [(None, None), (Some(&id), None), (None, Some("shop_eu_db"))] {
+        assert!(world.choose(shop, "shop_eu_db", snapshot, from).unwrap_err().contains("has no snapshot"));
+    }
+    // The log judges the owner again, whoever has made the plan.
+    let plan = Some(world.choose(Principal::Root, "shop_eu_db", Some(&id), None).unwrap().plan);
+    let command = SnapshotChange::RequestRestore { slot: slot("shop_eu_db"), snapshot: None, to: None, plan }.into();
+    let by = Some(Actor { principal: shop, node: NodeId(1), origin: Origin::Host });
+    let (next, at) = (LogIndex(world.state().applied.0 + 1), world.lab.now);
+    let why = world.lab.state.apply(next, &Proposal { by, at, request: None, command }).unwrap_err().to_string();
+    assert!(why.contains("a snapshot of other data"), "{why}");
+}

@@ -1,0 +1,66 @@
+//! Which snapshot a restore gets, and which cluster may write. The judges are a mark in a file, and restic.
+
+use std::fs;
+
+use anyhow::{Context as _, ensure};
+use shoal_tests::{Lab, Shape, Storage, eventually, in_lab};
+
+use super::{SETTLE_TIMEOUT, ask, finds, has, sh};
+
+fn create(lab: &Lab, service: &str, volume: &str) -> anyhow::Result<()> {
+    let options = "-q --update-monitor 0s --stop-grace-period 1s --constraint node.role==manager";
+    ask(lab, &format!("shoal service create {options} --name {service} --mount src={volume},dst=/d page sleep 9999"))?;
+    eventually("it claims its volume", SETTLE_TIMEOUT, || has(ask(lab, "shoal volume claims")?, volume))
+}
+
+/// Writes a mark, and returns the id of a snapshot of it.
+fn save(lab: &Lab, mark: &str) -> anyhow::Result<String> {
+    ask(lab, &format!("shoal exec db.1 sh -c 'echo {mark} >/d/mark' && shoal snapshot create db"))?;
+    Ok(ask(lab, "shoal snapshot ls -q db")?.lines().last().context("a snapshot")?.to_owned())
+}
+
+fn mark(lab: &Lab, service: &str) -> anyhow::Result<String> {
+    ask(lab, &format!("shoal exec {service}.1 cat /d/mark"))
+}
+
+#[test]
+fn slow_a_restore_gets_the_right_history_and_only_one_cluster_writes() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        let storage = Storage::new(lab, false)?;
+        let place = format!("{} --env-file keys", storage.url());
+        lab.import("page")?;
+        fs::write(lab.dir("m1")?.join("keys"), Storage::VARIABLES)?;
+        create(lab, "db", "rows")?;
+        has(ask(lab, "shoal status")?, "The data of db has no backup")?;
+        ask(lab, &format!("shoal snapshot setup {place}"))?;
+        let good = save(lab, "good")?;
+
+        ask(lab, "shoal service rm db")?;
+        eventually("the volume is gone", SETTLE_TIMEOUT, || ask(lab, "shoal volume rm rows"))?;
+        create(lab, "staging", "copy")?;
+        ask(lab, "shoal snapshot restore staging --from db")?;
+        has(mark(lab, "staging")?, "good")?;
+
+        create(lab, "db", "rows")?;
+        save(lab, "empty")?;
+        has(ask(lab, "! shoal snapshot restore db")?, &good)?;
+        ask(lab, &format!("shoal snapshot restore db --snapshot {good}"))?;
+        has(mark(lab, "db")?, "good")?;
+        save(lab, "later")?;
+        has(ask(lab, "shoal snapshot check")?, "service-db")?;
+
+        sh(lab, "w1", &format!("shoal leave --force && shoal restore --from {place}"))?.success()?;
+        has(sh(lab, "w1", &format!("! shoal snapshot setup {place} 2>&1"))?.success()?, "--take-over")?;
+        save(lab, "during-the-drill")?;
+        sh(lab, "w1", &format!("shoal snapshot setup {place} --take-over"))?.success()?;
+        eventually("the original stops", SETTLE_TIMEOUT, || {
+            has(ask(lab, "! shoal snapshot create db")?, "only reads")
+        })?;
+        finds(lab, "SnapshotsTakenOver")?;
+        let files = || ask(lab, &format!("ls {}/*/snapshots/* | grep /service-", storage.url()));
+        let before = files()?;
+        ask(lab, &format!("! shoal snapshot setup {place} --take-over && ! shoal snapshot create db"))?;
+        ensure!(files()? == before);
+        has(mark(lab, "db")?, "during-the-drill")
+    })
+}
