@@ -286,7 +286,15 @@ fn a_snapshot_belongs_to_the_stack_that_had_its_service() {
         spec.container.mounts.push(mount(&format!("{volume}:/data")));
         let services = vec![StackService { spec, networks: vec![], after: vec![] }];
         let spec = Box::new(StackSpec { services, ..StackSpec::default() });
-        world.lab.propose(Command::DeployStack { name: stack.parse().unwrap(), spec, prune: false }).unwrap();
+        world
+            .lab
+            .propose(Command::DeployStack {
+                name: stack.parse().unwrap(),
+                spec,
+                prune: false,
+                unnamed: Default::default(),
+            })
+            .unwrap();
         world.wait(4);
     };
     deploy(&mut world, "shop_eu", "shop_eu_rows");

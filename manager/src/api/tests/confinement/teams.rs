@@ -203,7 +203,7 @@ impl Teams {
         let dir = tempfile::tempdir().unwrap();
         let blobs = Blobs::new(dir.path().to_owned(), 1 << 20);
         upload(&stage, &blobs).await;
-        // No repository of a service exists, so no call of hers runs restic.
+        // No repository exists, so restic fails at once.
         let access = Access::new("/nonexistent".into(), [(PASSWORD.into(), CANARY.repeat(3))].into()).unwrap();
         stage.propose(SnapshotChange::SetUp { access, seed: Content(vec![1]), location: None }.into()).await;
         let diagnosis = || api::diagnosis::Diagnosis::new(handle.clone());
