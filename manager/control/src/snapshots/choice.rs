@@ -235,7 +235,7 @@ impl<'a> Chooser<'a> {
     /// The newest snapshot of the volume's own history. Fails if a newer one may be missing or damaged.
     fn newest_of(&mut self, volume: &Volume<'_>) -> Result<Option<Found<'a>>, Undecided> {
         let (state, history, epoch) = (self.state, volume.history, self.state.applied.epoch());
-        let users = BTreeSet::from_iter(state.claims_of_instance(volume.instance).map(|claim| &claim.of));
+        let users = state.slots_of_history(volume.instance);
         let known = |user: &'a SlotName| {
             let record = state.snapshots.slots.get(user).filter(|_| state.has_saved(user, history))?;
             Some((user, &record.newest.as_ref()?.0.id, record.saved.as_ref().map_or(LogIndex(0), |it| it.index)))
@@ -357,7 +357,7 @@ impl<'a> Chooser<'a> {
     fn planned(&self, volume: &Volume<'_>, found: &Found<'_>) -> PlannedVolume {
         let (state, present, listed) = (self.state, volume.history, found.stored.listed);
         let is_by = |slot: &SlotName| slot.service == *found.stored.service && listed.host == slot.to_string();
-        let is_by_user = state.claims_of_instance(volume.instance).any(|claim| is_by(&claim.of));
+        let is_by_user = state.slots_of_history(volume.instance).into_iter().any(is_by);
         let is_claimed = |id| {
             state.claims.values().filter_map(|it| it.data.as_ref()?.instance).any(|it| state.history_of(it).id == id)
         };

@@ -108,7 +108,8 @@ impl State {
 
     /// Each service's repository is opened or created again, so a setup also repairs one that was deleted.
     fn set_up_snapshots(&mut self, entry: Entry, access: &Access, seed: &Content) {
-        let Snapshots { setup: before, slots, replaced, histories, .. } = std::mem::take(&mut self.snapshots);
+        let Snapshots { setup: before, slots, replaced, histories, former_slots, .. } =
+            std::mem::take(&mut self.snapshots);
         let is_same_place = before.as_ref().is_some_and(|before| before.access.url() == access.url());
         let is_loss_confirmed = before.as_ref().is_some_and(|before| before.is_loss_confirmed);
         let took_over = before.as_ref().and_then(|before| before.took_over);
@@ -135,6 +136,7 @@ impl State {
             slots: slots.collect(),
             replaced,
             histories,
+            former_slots,
             awaited: entry.index,
             ..Snapshots::default()
         };

@@ -14,7 +14,7 @@ use shoal_common::{
     data::{SlotName, VolumeInstanceId, VolumeInstances},
     file::Content,
     service::VolumeName,
-    snapshot::{Access, RepositoryName, Snapshot, SnapshotId, SnapshotOrder},
+    snapshot::{Access, HistoryId, RepositoryName, Snapshot, SnapshotId, SnapshotOrder},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -45,6 +45,9 @@ pub struct Snapshots {
     /// Of the claimed and the replaced instances that did not begin their history ([`State::history_of`](super::State::history_of)).
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub histories: Table<VolumeInstanceId, VolumeHistory>,
+    /// The slots that had a history before their service was renamed, the latest last. Their repositories have its snapshots.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub former_slots: Table<HistoryId, Vec<SlotName>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

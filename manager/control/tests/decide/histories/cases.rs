@@ -317,3 +317,27 @@ fn a_snapshot_belongs_to_the_stack_that_had_its_service() {
     let why = world.lab.state.apply(next, &Proposal { by, at, request: None, command }).unwrap_err().to_string();
     assert!(why.contains("a snapshot of other data"), "{why}");
 }
+
+#[test]
+fn a_renamed_service_finds_the_snapshots_of_its_earlier_name() {
+    let mut world = World::new(Lab::new(2));
+    let deploy = |world: &mut World, name: &str| {
+        let mut spec = spec(name, 1);
+        spec.container.mounts.push(mount("shop_rows:/data"));
+        let services = vec![StackService { spec, networks: vec![], after: vec![] }];
+        let spec = Box::new(StackSpec { services, ..StackSpec::default() });
+        world
+            .lab
+            .propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None })
+            .unwrap();
+        world.wait(6);
+    };
+    deploy(&mut world, "shop_db");
+    world.write("shop_db");
+    let (saved, _) = (world.contents("shop_db"), world.save("shop_db"));
+    deploy(&mut world, "shop_postgres");
+    world.write("shop_postgres");
+    assert_ne!(world.contents("shop_postgres"), saved);
+    world.restore("shop_postgres", None, None).unwrap();
+    assert_eq!(world.contents("shop_postgres"), saved);
+}

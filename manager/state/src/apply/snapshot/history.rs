@@ -12,6 +12,9 @@ use crate::{
     table::{key_of, sides},
 };
 
+/// How many earlier names of a slot a restore searches. Older ones need `--from`.
+const FORMER_SLOTS_MAX: usize = 4;
+
 fn instance(claim: &Claim) -> Option<VolumeInstanceId> {
     claim.data.as_ref()?.instance
 }
@@ -56,11 +59,24 @@ impl State {
             if let Some(new) = is.and_then(instance).filter(|new| is_moved && *new != old) {
                 self.snapshots.histories.insert(new, before.history_of(old));
             }
+            if is.is_some_and(|is| is.of != was.of) {
+                let history = self.history_of(old);
+                self.snapshots.histories.insert(old, history);
+                let former = self.snapshots.former_slots.entry(history.id).or_default();
+                former.retain(|slot| *slot != was.of);
+                former.push(was.of.clone());
+                former.drain(..former.len().saturating_sub(FORMER_SLOTS_MAX));
+            }
             released.push(old);
         }
         for old in released {
-            if self.claims_of_instance(old).next().is_none() && !self.snapshots.replaced.contains_key(&old) {
-                self.snapshots.histories.remove(&old);
+            if self.claims_of_instance(old).next().is_none()
+                && !self.snapshots.replaced.contains_key(&old)
+                && let Some(ended) = self.snapshots.histories.remove(&old)
+                && self.snapshots.former_slots.contains_key(&ended.id)
+                && self.snapshots.histories.values().all(|history| history.id != ended.id)
+            {
+                self.snapshots.former_slots.remove(&ended.id);
             }
         }
     }

@@ -70,6 +70,12 @@ impl State {
         self.claims.with(ClaimKey::Instance(instance))
     }
 
+    /// The slots that may have taken snapshots of this instance's data, also under an earlier name.
+    pub fn slots_of_history(&self, instance: VolumeInstanceId) -> BTreeSet<&SlotName> {
+        let former = self.snapshots.former_slots.get(&self.history_of(instance).id).into_iter().flatten();
+        self.claims_of_instance(instance).map(|claim| &claim.of).chain(former).collect()
+    }
+
     /// Another slot that writes to this instance, if `slot` only reads it.
     pub fn other_writer(&self, slot: &SlotName, instance: VolumeInstanceId) -> Option<&SlotName> {
         let writes = |claim: &&Claim| {

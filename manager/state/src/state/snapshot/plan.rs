@@ -55,8 +55,7 @@ impl State {
 
     /// The services whose repositories may have snapshots of the slot's volumes. Some may have been removed.
     pub fn services_sharing(&self, slot: &SlotName) -> BTreeSet<Name> {
-        let volumes = self.snapshot_volumes(slot);
-        let users = self.claims_of_instances(&volumes).map(|claim| &claim.of);
+        let users = self.snapshot_volumes(slot).into_values().flat_map(|instance| self.slots_of_history(instance));
         users.chain([slot]).map(|user| user.service.clone()).collect()
     }
 

@@ -50,8 +50,10 @@ impl State {
             self.services.named(service.as_str()).is_some_and(|it| it.spec.snapshots.interval().is_some())
                 || self.snapshots.repository_of(service).is_some_and(|it| it.created().is_some())
         };
+        let was_renamed = |instance| self.snapshots.former_slots.contains_key(&self.history_of(instance).id);
         self.snapshots.setup.is_some()
             && (self.snapshots.slots.get(slot).is_some_and(|record| record.newest.is_some())
+                || self.snapshot_volumes(slot).into_values().any(was_renamed)
                 || self.services_sharing(slot).iter().any(has_any))
     }
 
