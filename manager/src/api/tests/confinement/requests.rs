@@ -153,7 +153,7 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ("SnapshotRequest.entry", 100, "999"),
     ("SnapshotRequest.slots", 90, "shop_web.1 shop_web.1 bank_db.1"),
     ("RestoreSnapshotRequest.slot", 100, "shop_web.1 shop_web bank_db.1 bank_db ID"),
-    ("UndoRestoreRequest.slot", 100, "shop_web.1 shop_web bank_db.1 bank_db ID"),
+    ("UndoRestoreRequest.slot", 100, "shop_restored.1 shop_restored shop_web bank_db.1 bank_db ID"),
     ("RestoreSnapshotRequest.from", 30, "shop_web bank_db.1 bank_db ID"),
     ("ListSnapshotsRequest.service", 50, SERVICES),
     ("TraceRequest.from", 100, "shop_web shop_web shop_job bank_web node:m1 ID"),

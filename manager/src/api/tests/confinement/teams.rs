@@ -7,12 +7,12 @@ use futures::FutureExt as _;
 use http_body::Body as _;
 use prost::{Message, bytes::Bytes};
 use shoal_common::{
-    Invalid, Level, NodeId,
+    Invalid, Level, NodeId, Timestamp,
     data::VolumeInstanceId,
     file::Content,
     node::NodeDescription,
     service::{Backing, MountSource},
-    snapshot::{Access, PASSWORD},
+    snapshot::{Access, OrderStatus, PASSWORD, Snapshot},
     upload::{Blob, Digest, Variant},
     user::KeyDigest,
 };
@@ -23,7 +23,7 @@ use shoal_proto::{
 };
 use shoal_restic::Restic;
 use shoal_rt::{Peer, UserPeer, middleware::Wrapped};
-use shoal_state::{Command, SnapshotChange, State, TaskChange, UploadChange, UserChange, VolumesReport};
+use shoal_state::{Cause, Command, Reply, SnapshotChange, State, TaskChange, UploadChange, UserChange, VolumesReport};
 use std::{collections::BTreeMap, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -41,6 +41,8 @@ pub(super) const CANARY: &str = "c4nary";
 pub(super) const ADDRESS: &str = "192.0.2.50";
 /// A volume that the stack `c4nary` has created, and whose name ana's grant covers.
 pub(super) const LEDGER: &str = "shopping-ledger";
+/// A service of hers, and its volume.
+const RESTORED: &str = "shop_restored";
 /// A volume that root has created with options that show a directory of the host.
 pub(super) const BOUND: &str = "shop_files";
 pub(super) const PRIVATE_IMAGE: &str = "registry.test/bank/app:1";
@@ -124,6 +126,7 @@ fn stacks() -> [pb::DeployStackRequest; 4] {
     let bind = pb::Mount { r#type: "bind".into(), source: "/etc".into(), target: "/host".into(), ..Default::default() };
     let shop = vec![
         service("shop_web", &["shop_net", "apps_net"], |it| it.mounts.push(volume("shop", "shop_data"))),
+        service(RESTORED, &[], |it| it.mounts.push(volume("shop", RESTORED))),
         service("shop_agent", &[], |it| (it.mounts, it.files) = (vec![bind], vec![config("shop_script")])),
     ];
     let mut bank = vec![
@@ -164,6 +167,19 @@ async fn upload(stage: &Stage, blobs: &Blobs) {
         let change = UploadChange::Add { name, is_unnamed: false, stack: None, variants, holders };
         stage.propose(Command::ChangeUploads { change }).await;
     }
+}
+
+/// Gives her a restore that she can undo.
+async fn restore(stage: &Stage, node: NodeId) {
+    let log = async |change: SnapshotChange| match stage.propose(change.into()).await {
+        Reply::Logged(entry) => entry,
+        other => panic!("{other:?}"),
+    };
+    let slot = || format!("{RESTORED}.1").parse().unwrap();
+    let request = log(SnapshotChange::RequestRestore { slot: slot(), snapshot: None, to: None, plan: None }).await;
+    let order = log(SnapshotChange::Fetch { slot: slot(), node, cause: Cause::Request(request), plan: None }).await;
+    let snapshot = Snapshot { id: "0123abcd".parse().unwrap(), time: Timestamp(1), pause: Duration::ZERO };
+    log(SnapshotChange::Report { node, order, status: OrderStatus::Done(snapshot) }).await;
 }
 
 impl Teams {
@@ -222,10 +238,16 @@ impl Teams {
         let (stage, node) = (&self.stage, NodeId(1));
         let bound = Backing { kind: "none".into(), device: "/etc".into(), options: String::new() };
         let nas = Backing { kind: "nfs".into(), device: ":/c4nary".into(), options: String::new() };
-        let volumes =
-            [(BOUND, Some(bound)), ("bank_nas", Some(nas)), ("bank_data", None), ("shop_data", None), (LEDGER, None)];
+        let volumes = [
+            (BOUND, Some(bound)),
+            ("bank_nas", Some(nas)),
+            ("bank_data", None),
+            ("shop_data", None),
+            (LEDGER, None),
+            (RESTORED, None),
+        ];
         let volumes = volumes.map(|(name, backing)| (name.parse().unwrap(), backing)).into();
-        let instances = ["bank_data", "shop_data", LEDGER].into_iter().zip(1..);
+        let instances = ["bank_data", "shop_data", LEDGER, RESTORED].into_iter().zip(1..);
         let instances = instances.map(|(name, id)| (name.parse().unwrap(), VolumeInstanceId(id))).collect();
         let report =
             VolumesReport { node, volumes, instances, removed: Default::default(), mounts: Default::default() };
@@ -244,6 +266,7 @@ impl Teams {
             written.insert(task.0, vec![pb::TaskLogsReply { line: line.into(), ..Default::default() }]);
         }
         stage.show_own(written);
+        restore(stage, node).await;
         for (name, network) in [("shop_job", "shop_net"), ("bank_job", "bank_net"), ("c4nary_job", "shop_net")] {
             let networks = vec![pb::Attachment { network: network.into(), ..Default::default() }];
             let spec = pb::RunSpec {
