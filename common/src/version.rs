@@ -113,6 +113,7 @@ impl Level {
     pub const HAS_ROUTES: Self = Self(6);
     pub const HAS_SNAPSHOTS: Self = Self(6);
     pub const KNOWS_HISTORIES: Self = Self(7);
+    pub const KEEPS_OWNERS: Self = Self(7);
     pub const KNOWS_MOUNTS: Self = Self(7);
     pub const GUARDS_RESTORES: Self = Self(7);
     pub const TAKES_OVER: Self = Self(7);

@@ -14,7 +14,7 @@ mod specs;
 mod stacks;
 
 use shoal_common::{
-    Level, ServiceId,
+    Level, Name, Reference, ServiceId, Timestamp,
     file::{FileKind, FileName},
     user::{Access, Grant, Principal, Right, Stacks},
 };
@@ -25,6 +25,7 @@ use crate::{
     state::{Container, Network, Service, SnapshotOwner, State, Task, User},
 };
 
+pub(crate) use images::of_stack;
 pub use redact::HiddenNames;
 
 static EMPTY: LazyLock<State> = LazyLock::new(State::default);
@@ -40,6 +41,8 @@ pub enum Object<'a> {
     Network(&'a Network),
     File(&'a (FileKind, FileName)),
     Volume(&'a str),
+    /// An upload whose name is `STACK_…`, which may not exist.
+    Upload(&'a Reference),
     /// A floating address.
     Address(IpAddr),
     /// A standalone container, or something that does not exist.
@@ -53,6 +56,7 @@ impl<'a> Object<'a> {
             Self::Stack(name) | Self::Service(_, name) | Self::Volume(name) | Self::Named(name) => Some(name),
             Self::Network(network) => Some(network.name().as_str()),
             Self::File((_, name)) => Some(name.as_str()),
+            Self::Upload(image) => image.short_name(),
         }
     }
 }
@@ -103,9 +107,14 @@ impl Holder<'_> {
 }
 
 impl State {
-    /// The service with this name, which may not exist.
+    /// The service with this name, which may not exist. A removed service keeps the name while it has claims.
     pub fn object_of_service<'a>(&'a self, name: &'a str) -> Object<'a> {
-        self.services.named(name).map_or(Object::Named(name), Object::from)
+        let former = || {
+            let known: Name = name.parse().ok()?;
+            self.claims_of_service(&known).next()?;
+            self.former_services_of(&known).next().map(|(id, _)| Object::Service(id, name))
+        };
+        self.services.named(name).map(Object::from).or_else(former).unwrap_or(Object::Named(name))
     }
 
     /// Nobody knows any more which team had a removed service.
@@ -161,6 +170,15 @@ impl<'a> Rights<'a> {
         self.has(Right::View, object) || self.has(Right::Use, object)
     }
 
+    /// Since when the caller may see all services that have had this one's name. What was recorded under the name before
+    /// that may be another team's.
+    pub fn sees_name_since(self, service: &Service) -> Timestamp {
+        let name = &service.spec.name;
+        let former = self.state.former_services_of(name);
+        let seen = former.take_while(|(id, _)| self.sees(Object::Service(*id, name.as_str())));
+        seen.last().map_or(service.created, |(_, first)| first.created)
+    }
+
     /// Checks a right. The rejection names the missing grant, and `what` it is needed for.
     pub fn need(self, right: Right, object: Object<'_>, what: &dyn std::fmt::Display) -> Result<(), Rejection> {
         if self.has(right, object) {
@@ -184,6 +202,11 @@ impl<'a> Rights<'a> {
     /// Whether the rules of level 6 apply. Below it, every manager has to judge as the release before did.
     fn confines(self) -> bool {
         self.state.level >= Level::CONFINES_TEAMS
+    }
+
+    /// Whether the rules of level 7 apply.
+    fn keeps_owners(self) -> bool {
+        self.state.level >= Level::KEEPS_OWNERS
     }
 
     fn has_grant(self, right: Right, fits: impl Fn(&Stacks) -> bool) -> bool {

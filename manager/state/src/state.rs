@@ -74,7 +74,7 @@ pub use history::{Event, Happened, Subject, Workload};
 pub use network::{Network, NetworkKey};
 pub use node::{Node, NodeKey};
 pub use owner::Shared;
-pub(crate) use owner::labelled_stack;
+pub(crate) use owner::{FormerService, UploadOwner, labelled_stack};
 pub use preparation::Preparation;
 pub use reach::{Floating, Policy};
 pub use record::Record;
@@ -157,6 +157,12 @@ pub struct State {
     /// The stacks that own volumes and floating addresses. Empty before level 6.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub owners: Table<Shared, BTreeSet<Name>>,
+    /// The owners of removed services. Empty before level 7.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub(crate) former_services: Table<(Name, ServiceId), Arc<FormerService>>,
+    /// The owners of uploads, by their keys in `uploads`. An upload without a row goes by its name. Empty before level 7.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub(crate) upload_owners: Table<Reference, Arc<UploadOwner>>,
     /// The stacks for which the cluster's logins may be used.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub login_grants: Index<(Repositories, Stacks)>,

@@ -12,6 +12,7 @@ mod lease;
 pub(crate) mod member;
 mod network;
 mod node;
+mod outlive;
 mod owner;
 mod ports;
 mod preparation;
@@ -68,6 +69,7 @@ impl State {
             self.remove_leaving(entry);
             self.settle_route_ports(&before, entry);
             self.settle_owners(&before, proposal.by.map(|by| before.rights(by.principal)));
+            self.keep_owners(&before, entry);
             self.settle_snapshots(&before, entry, record.as_ref().map(|_| &proposal.command));
             self.note_changes(&before, index);
             self.note_events(&before, entry, record.clone());
@@ -95,11 +97,12 @@ impl State {
         if self.level >= Level::CONFINES_TEAMS {
             rights.map_or(Ok(()), |rights| rights.permit_effect(self, entry.at))?;
             self.own_defined_volumes(before, &proposal.command, rights)?;
+            self.check_reused_names(before)?;
             // What Shoal does by itself, such as a rollback, is never refused.
             rights.map_or(Ok(()), |_| self.check_quotas(before))?;
         }
         // This comes after the rights, because its refusals tell of the routes of others.
-        self.settle_names(before, entry, &proposal.command)?;
+        self.settle_names(before, entry, &proposal.command, rights)?;
         Ok(reply)
     }
 

@@ -62,12 +62,13 @@ impl State {
     }
 
     /// Whether the volume is on some host, or may get there.
-    fn has_volume(&self, name: &VolumeName) -> bool {
+    pub(super) fn has_volume(&self, name: &VolumeName) -> bool {
         let is_it = |mount: &Mount| volume_of(mount) == Some(name);
         self.services.values().chain(self.removed.values().map(AsRef::as_ref)).any(|service| mounts(service, name))
             || self.containers.values().any(|container| container.spec.container.mounts.iter().any(is_it))
             || self.volumes.values().any(|volumes| volumes.contains_key(name))
             || self.claims.values().any(|claim| claimed_volume(claim) == Some(name))
+            || self.may_return_as_replaced(name)
     }
 
     /// Brings the records up to date after an entry. `caller` is the user who has requested it.
@@ -103,7 +104,7 @@ impl State {
     }
 
     /// The services whose owner may differ from that in `before`.
-    fn with_other_owner(&self, before: &State) -> BTreeSet<ServiceId> {
+    pub(super) fn with_other_owner(&self, before: &State) -> BTreeSet<ServiceId> {
         if before.users.diff(&self.users).next().is_some() {
             return self.services.keys().copied().collect();
         }
@@ -254,6 +255,6 @@ fn mounts(service: &Service, name: &VolumeName) -> bool {
     service.all_specs().flat_map(|spec| spec.mounts()).any(|mount| volume_of(mount) == Some(name))
 }
 
-fn claimed_volume(claim: &Claim) -> Option<&VolumeName> {
+pub(super) fn claimed_volume(claim: &Claim) -> Option<&VolumeName> {
     claim.data.as_ref()?.storage.volume()
 }

@@ -2,12 +2,13 @@
 //! forget them.
 
 use shoal_common::{
-    Invalid, NodeId, ServiceId, TaskId,
+    Invalid, Level, NodeId, ServiceId, TaskId,
     file::FileKind,
     network::Driver,
     route::{self, HostName, Route, TASK_PORTS},
     service::ServiceSpec,
     text::cut,
+    user::Right,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +19,7 @@ use super::{Entry, not_found};
 use crate::{
     command::{Command, RouteChange},
     reply::{Outcome, Rejection, Reply},
+    rights::{Object, Rights},
     state::{Attempts, Domain, Service, State, Task},
     table::{key, sides},
 };
@@ -136,7 +138,13 @@ impl State {
 
     /// Checks the routes after a whole command, so that one deploy can move a route between services. Then gives each new
     /// name its row.
-    pub(super) fn settle_names(&mut self, before: &State, entry: Entry, command: &Command) -> Result<(), Rejection> {
+    pub(super) fn settle_names(
+        &mut self,
+        before: &State,
+        entry: Entry,
+        command: &Command,
+        caller: Option<Rights<'_>>,
+    ) -> Result<(), Rejection> {
         let has_other_routes = |[old, new]: [Option<&Service>; 2]| routes_of(old) != routes_of(new);
         let changed = before.services.diff(&self.services).filter(|row| has_other_routes(sides(row)));
         let mut changed: BTreeSet<ServiceId> = changed.map(|row| key(&row)).collect();
@@ -157,7 +165,7 @@ impl State {
                 self.check_routes(before, service.id, &service.spec)?;
             }
             for route in service.spec.routes.iter().filter(|route| !self.domains.contains_key(&route.host)) {
-                let stacks = self.stacks_of(service.into()).into_iter().flat_map(str::parse).collect();
+                let stacks = self.names_of_stacks(service.into());
                 new.entry(route.host.clone()).or_insert(Domain { stacks, ..Domain::default() });
             }
         }
@@ -168,8 +176,54 @@ impl State {
             return Err(Invalid::because("route", host, reason).into());
         }
         self.domains.extend(new.into_iter().map(|(host, domain)| (host, Arc::new(domain))));
+        if is_refusable && self.level >= Level::KEEPS_OWNERS && caller.is_none_or(|caller| !caller.is_confined()) {
+            self.pass_routed_names(before);
+        }
         self.note_unused_names(before, entry);
         Ok(())
+    }
+
+    /// Passes on the names whose routes an admin has changed in a service that stays. The removal of a service passes
+    /// nothing on, because its stack may be deployed again.
+    fn pass_routed_names(&mut self, before: &State) {
+        let mut hosts = BTreeSet::new();
+        for row in before.services.diff(&self.services) {
+            let sides @ [_, Some(_)] = sides(&row) else { continue };
+            let [old, new] = sides.map(routes_of);
+            let changed = old.iter().filter(|it| !new.contains(it)).chain(new.iter().filter(|it| !old.contains(it)));
+            hosts.extend(changed.map(|route| route.host.clone()));
+        }
+        for host in &hosts {
+            if let Some(stacks) = self.heir_of(host).map(|heir| self.names_of_stacks(heir.into())) {
+                self.change_domain(host, |domain| domain.stacks = stacks);
+            }
+        }
+    }
+
+    /// Passes on the names that admins have moved to other stacks, when the cluster reaches level 7. A stack whose users
+    /// all have `use:` for the owner may be only a guest on the name, and gets nothing.
+    pub(super) fn adopt_names(&mut self) {
+        for (host, domain) in &self.domains.clone() {
+            let is_guest = |heir: &&Service| {
+                let mut owners = domain.stacks.iter().map(|stack| Object::Stack(stack.as_str()));
+                let has_team = heir.owner.as_ref().is_some_and(|owner| owner.is_team);
+                has_team && owners.any(|owner| !self.has_user_without((*heir).into(), Right::Use, owner))
+            };
+            let heir = self.heir_of(host).filter(|heir| !is_guest(heir));
+            if let Some(stacks) = heir.map(|heir| self.names_of_stacks(heir.into())) {
+                self.change_domain(host, |domain| domain.stacks = stacks);
+            }
+        }
+    }
+
+    /// A service of the only stack that routes this name, unless that stack is its owner.
+    fn heir_of(&self, host: &HostName) -> Option<&Service> {
+        let owners = &self.domains.get(host)?.stacks;
+        let mut routing = self.routes().filter(|(_, route)| route.host == *host).map(|(service, _)| service);
+        let first = routing.next()?;
+        let stacks = self.stacks_of(first.into());
+        let is_owner = owners.iter().any(|owner| stacks.contains(&owner.as_str()));
+        (!is_owner && routing.all(|other| self.stacks_of(other.into()).first() == stacks.first())).then_some(first)
     }
 
     fn note_unused_names(&mut self, before: &State, entry: Entry) {

@@ -100,6 +100,8 @@ impl<'a> Rights<'a> {
             last_subnet_v6: _,
             // `apply` writes these after it has judged the command.
             applied: _,
+            former_services: _,
+            upload_owners: _,
             audit: _,
             changes: _,
             visible: _,
@@ -227,8 +229,9 @@ impl Effect<'_> {
         let had: Vec<&ServiceSpec> = old.into_iter().flat_map(Service::all_specs).collect();
         let is_new = |name: &(NetworkId, &str)| had.iter().all(|had| !names_of_service(had).any(|had| had == *name));
         names_of_service(spec).filter(is_new).try_for_each(|(network, name)| self.is.may_name(network, name))?;
-        let is_new = |route: &&Route| old.is_none_or(|old| !old.spec.routes.contains(route));
-        spec.routes.iter().filter(is_new).try_for_each(|route| self.was.may_route(&route.host))?;
+        let is_judged =
+            |route: &&Route| self.was.keeps_owners() || old.is_none_or(|old| !old.spec.routes.contains(route));
+        spec.routes.iter().filter(is_judged).try_for_each(|route| self.was.may_route(&route.host))?;
         spec.images().try_for_each(|image| self.was.may_pull(image))
     }
 

@@ -39,6 +39,10 @@ impl Rights<'_> {
                 self.need(Right::Deploy, object, &format_args!("service {}", task.service_name))?;
                 let sidecars = task.spec.sidecars.iter().map(|sidecar| &sidecar.container);
                 sidecars.chain([&*task.spec.container]).try_for_each(|spec| self.may_have(object, spec, true))?;
+                if let Some(service) = self.state.services.get(&task.service).filter(|_| self.keeps_owners()) {
+                    service.spec.routes.iter().try_for_each(|route| self.may_route(&route.host))?;
+                    service.spec.publish.iter().try_for_each(|port| self.may_bind(port.host_ip))?;
+                }
                 task.networks.iter().try_for_each(|attachment| self.may_join(attachment.network))
             }
             (None, None) => self.need(Right::Admin, Object::All, &id),
@@ -89,7 +93,7 @@ impl Rights<'_> {
         self.need(Right::Deploy, object, &format_args!("service {name}"))?;
         let sidecars = sidecars.iter().map(|Sidecar { container, name: _, resources: _ }| container);
         [container].into_iter().chain(sidecars).try_for_each(|container| self.may_have(object, container, true))?;
-        // The effect of a command shows which routes are new.
+        // The effect of a command judges the names of routes.
         for Route { certificate, host: _, path: _, port: _, is_h2c: _, weight: _ } in routes {
             if let Some(name) = certificate {
                 self.need(Right::Use, Object::File(&(FileKind::Secret, name.clone())), &format_args!("secret {name}"))?;
@@ -168,7 +172,7 @@ impl Rights<'_> {
         self.need(Right::Deploy, Object::Named(&name), &format_args!("the DNS name {name}"))
     }
 
-    /// A name, with all its paths, belongs to the stack that has routed it first.
+    /// A name, with all its paths, belongs to the stack that has routed it first, or to which an admin has passed it.
     pub(super) fn may_route(self, host: &HostName) -> Checked {
         let Some(domain) = self.state.domains.get(host) else { return Ok(()) };
         let stacks = || domain.stacks.iter().map(|stack| Object::Stack(stack.as_str()));
@@ -243,6 +247,9 @@ impl Rights<'_> {
         for (right, what) in privileges(spec, self.confines()) {
             self.need(right, object, &what)?;
         }
+        if self.keeps_owners() {
+            self.may_read_image(&spec.image)?;
+        }
         for FileMount { kind, name, version: _, target: _, uid: _, gid: _, mode: _, on_change: _ } in &spec.files {
             self.need(Right::Use, Object::File(&(*kind, name.clone())), &format_args!("{kind} {name}"))?;
         }
@@ -314,8 +321,8 @@ fn privileges(spec: &ContainerSpec, judges_ulimits: bool) -> impl Iterator<Item 
         mounts: _,
         files: _,
         labels: _,
-        // These options affect only the container itself.
         image: _,
+        // These options affect only the container itself.
         entrypoint: _,
         args: _,
         env: _,

@@ -1,10 +1,11 @@
 //! Places each object in a stack:
 //!
 //! - What a stack has created belongs to that stack. The state records it.
+//! - What outlives a service keeps the stack that it had. The state records that too.
 //! - Anything else goes by its name, as Compose writes it: `shop_data` belongs to `shop`. If several stacks fit
 //!   (`shop`, `shop_eu`), the longest one takes it from the shorter ones, while it exists or has left volumes.
 
-use shoal_common::{Name, file::FileKind, owner::Owner, user::Right};
+use shoal_common::{Name, ServiceId, file::FileKind, owner::Owner, user::Right};
 
 use super::{Holder, Object, Rights};
 use crate::state::{Shared, Stack, State};
@@ -20,16 +21,34 @@ impl State {
         match object {
             Object::All | Object::File((FileKind::Login, _)) => Vec::new(),
             Object::Stack(name) => vec![name],
-            Object::Service(id, name) => member(&|stack| stack.services.contains(&id), name),
+            Object::Service(id, name) => {
+                self.stacks_of_former(id, name).unwrap_or_else(|| member(&|stack| stack.services.contains(&id), name))
+            }
             Object::Network(network) => member(&|stack| stack.networks.contains(&network.id), network.name().as_str()),
             Object::File(key) => member(&|stack| stack.files.contains(key), key.1.as_str()),
             Object::Volume(name) => {
                 let owners = name.parse().ok().map(Shared::Volume).and_then(recorded);
                 owners.unwrap_or_else(|| self.stacks_by_name(name))
             }
+            Object::Upload(image) => match self.key_of_upload(image).and_then(|key| self.upload_owners.get(&key)) {
+                Some(owner) => owner.stacks.iter().map(Name::as_str).collect(),
+                None => self.stacks_by_name(image.short_name().unwrap_or_default()),
+            },
             Object::Address(address) => recorded(Shared::Address(address)).unwrap_or_default(),
             Object::Named(name) => self.stacks_by_name(name),
         }
+    }
+
+    /// [`Self::stacks_of`], as the state records them.
+    pub(crate) fn names_of_stacks(&self, object: Object<'_>) -> Vec<Name> {
+        self.stacks_of(object).into_iter().flat_map(str::parse).collect()
+    }
+
+    fn stacks_of_former(&self, id: ServiceId, name: &str) -> Option<Vec<&str>> {
+        if self.services.contains_key(&id) {
+            return None;
+        }
+        Some(self.former_services.get(&(name.parse().ok()?, id))?.stacks.iter().map(Name::as_str).collect())
     }
 
     fn stacks_by_name<'n>(&self, name: &'n str) -> Vec<&'n str> {
@@ -66,9 +85,13 @@ impl State {
         self.confined_users().any(|user| user.has(Right::Deploy, Object::Stack(stack)))
     }
 
+    /// Whether some user may change `object`, and lacks this right to `other`.
+    pub(crate) fn has_user_without(&self, object: Object<'_>, right: Right, other: Object<'_>) -> bool {
+        self.confined_users().any(|user| user.has(Right::Deploy, object) && !user.has(right, other))
+    }
+
     /// Whether some user may change the object, and has no right to what the stack keeps.
     pub(crate) fn has_outsider(&self, object: Object<'_>, stack: &Name) -> bool {
-        let stack = Object::Stack(stack.as_str());
-        self.confined_users().any(|user| user.has(Right::Deploy, object) && !user.has(Right::Use, stack))
+        self.has_user_without(object, Right::Use, Object::Stack(stack.as_str()))
     }
 }

@@ -1,7 +1,7 @@
 //! The things that all stacks can name, and whose owners are recorded.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{Name, name::Labels, owner::Owner, service::VolumeName};
+use shoal_common::{Name, ServiceId, Timestamp, name::Labels, owner::Owner, service::VolumeName, upload::Digest};
 use std::net::IpAddr;
 
 use super::{State, Task};
@@ -14,6 +14,28 @@ pub enum Shared {
     Address(IpAddr),
 }
 
+/// A removed service. Its claims, tasks, events and access log outlive it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FormerService {
+    /// A grant for any of them is enough.
+    pub(crate) stacks: Vec<Name>,
+    pub(crate) created: Timestamp,
+    pub(crate) removed: Timestamp,
+}
+
+/// The owner of an upload. The row outlives the upload, because hosts keep their copies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct UploadOwner {
+    /// A grant for any of them is enough.
+    pub(crate) stacks: Vec<Name>,
+    /// The IDs that the image has on hosts: one for each platform.
+    pub(crate) ids: Vec<Digest>,
+    /// When the managers forgot the upload.
+    pub(crate) forgotten: Option<Timestamp>,
+}
+
 const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 /// The stack that Docker's clients name in the labels of an object.
@@ -22,6 +44,15 @@ pub(crate) fn labelled_stack(labels: &Labels) -> Option<Name> {
 }
 
 impl State {
+    /// The removed services of this name, the newest first.
+    pub(crate) fn former_services_of(
+        &self,
+        name: &Name,
+    ) -> impl Iterator<Item = (ServiceId, &FormerService)> + use<'_> {
+        let all = self.former_services.range((name.clone(), ServiceId(0))..=(name.clone(), ServiceId(u64::MAX)));
+        all.rev().map(|((_, id), former)| (*id, &**former))
+    }
+
     /// The owner of the task's service, for as long as the task may run.
     pub fn owner_of_task(&self, task: &Task) -> Option<&Owner> {
         let removed = || self.removed.get(&task.service).map(AsRef::as_ref);

@@ -41,7 +41,7 @@ impl Proxy {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Domain {
-    /// The stacks of the service that routed it first. A grant for any of them is enough.
+    /// The stacks of the service that routed it first, or to which an admin has passed it. A grant for any of them is enough.
     pub stacks: Vec<Name>,
     /// Set while it has no route.
     pub unused_since: Option<Timestamp>,

@@ -47,6 +47,11 @@ impl Upload {
         }
     }
 
+    /// The IDs that the image has on hosts: one for each platform.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = Digest> {
+        self.variants.iter().map(|variant| variant.config.digest)
+    }
+
     pub fn blobs(&self) -> impl Iterator<Item = &Blob> {
         self.variants.iter().flat_map(Variant::blobs)
     }
@@ -55,11 +60,16 @@ impl Upload {
 impl State {
     /// The upload that a name or a digest stands for, with its key in [`State::uploads`].
     pub fn find_upload(&self, image: &Reference) -> Option<(&Reference, &Arc<Upload>)> {
+        self.uploads.get_key_value(&self.key_of_upload(image)?)
+    }
+
+    /// The key that a name or a digest stands for, whether or not the managers still have that upload.
+    pub(crate) fn key_of_upload(&self, image: &Reference) -> Option<Reference> {
         let digest = match image.digest() {
             Some(digest) => digest.parse().ok()?,
             None => self.upload_names.get(image)?.digest,
         };
-        self.uploads.get_key_value(&image.with_digest(digest))
+        Some(image.with_digest(digest))
     }
 
     pub fn names_of_upload<'s>(&'s self, key: &'s Reference) -> impl Iterator<Item = &'s Reference> {

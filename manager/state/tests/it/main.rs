@@ -10,6 +10,7 @@ mod guests;
 mod history;
 mod leases;
 mod level;
+mod outlive;
 mod pods;
 mod ports;
 mod projection;
