@@ -43,18 +43,22 @@ async fn list(client: &Client) -> Result<Vec<pb::RouteSummary>, Failure> {
 }
 
 fn print(routes: &[pb::RouteSummary]) -> Result<(), Failure> {
+    let header = ["ROUTE", "SERVICE", "PORT", "SHARE", "TASKS", "CERTIFICATE", "OWNER"];
+    let columns = header.len() - usize::from(routes.iter().all(|it| it.owner.is_empty()));
     let cells = routes.iter().map(|it| {
         let port = if it.protocol == "http" { it.port.to_string() } else { format!("{}/{}", it.port, it.protocol) };
-        vec![
+        let cells = [
             it.route.clone(),
             it.service.clone(),
             port,
             format!("{}%", it.weight),
             it.tasks.to_string(),
             certificate(it),
-        ]
+            it.owner.clone(),
+        ];
+        cells.into_iter().take(columns).collect()
     });
-    out::table(&["ROUTE", "SERVICE", "PORT", "SHARE", "TASKS", "CERTIFICATE"], cells.collect())?;
+    out::table(&header[..columns], cells.collect())?;
     for (name, problem) in problems(routes) {
         out::line("")?;
         out::wrapped(&format!("{name}: "), &problem)?;

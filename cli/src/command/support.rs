@@ -44,7 +44,8 @@ pub(super) async fn run(client: &Client, a: &Support) -> Result<(), Failure> {
     out::row(format!("Wrote {path}."))?;
     out::wrapped(
         "",
-        "It has names, addresses and the reasons of failures, which may quote a health check. Read it before you pass it on.",
+        "It has names, addresses and the reasons of failures, which may quote the output of a health check or of a command \
+         before a snapshot. Read it before you pass it on.",
     )
 }
 

@@ -2,7 +2,7 @@
 
 use shoal_common::{Timestamp, finding::Code, route::HostName};
 use shoal_proto::pb;
-use shoal_state::{Attempts, CertificateSource, Domain, Rights, State};
+use shoal_state::{Attempts, CertificateSource, Domain, Object, Rights, State};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -27,7 +27,9 @@ pub fn summaries(state: &State, rights: Rights<'_>) -> Vec<pb::RouteSummary> {
             let Some((domain, wanted)) = state.domains.get(&route.host).zip(sources.get(&route.host)) else { continue };
             let (certificate, attempts) = (domain.certificate(), domain.attempts_at(wanted));
             let is_ordered = matches!(wanted, CertificateSource::Acme(_));
+            let owner = domain.stacks.iter().find(|stack| rights.knows_of(Object::Stack(stack.as_str())));
             rows.push(pb::RouteSummary {
+                owner: owner.filter(|_| !state.users.is_empty()).map(ToString::to_string).unwrap_or_default(),
                 route: route.address(),
                 service: service.spec.name.to_string(),
                 port: route.port.into(),

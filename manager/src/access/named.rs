@@ -13,8 +13,12 @@ use super::body::{first_message, replace_first_message};
 pub(super) enum Named {
     /// The rights do not depend on the request.
     Nothing,
-    /// The call names these images. They matter only for the audit.
-    Images(Vec<String>),
+    /// The call names this. It matters only for the audit.
+    Target(String),
+    /// The caller reads the files of these images. With `name`, it gives them that name.
+    Copied { images: Vec<String>, name: Option<String> },
+    /// The caller looks at this image.
+    Image(String),
     /// The caller asks a registry for this image.
     Pulled(String),
     /// The caller reads or writes the data of this volume.
@@ -33,7 +37,7 @@ pub(super) enum Named {
 
 impl Named {
     pub(super) async fn read(call: Call, request: &mut http::Request<Body>) -> Result<Self, Status> {
-        let names_images = matches!(
+        let has_names = matches!(
             call,
             Call::LocalNodePullImage
                 | Call::LocalNodePinImage
@@ -41,8 +45,12 @@ impl Named {
                 | Call::NodeDiskRemoveImage
                 | Call::NodeDiskTagImage
                 | Call::NodeDiskSaveImages
+                | Call::NodeContainersInspectImage
+                | Call::LocalNodeGetPullProgress
+                | Call::SnapshotsCreateSnapshot
+                | Call::SnapshotsRestoreSnapshot
         );
-        if !names_images && !matches!(call.needs(), Needs::Named(_)) {
+        if !has_names && !matches!(call.needs(), Needs::Named(_)) {
             return Ok(Self::Nothing);
         }
         Self::decode(call, &first_message(request.body_mut()).await?)
@@ -58,10 +66,19 @@ impl Named {
             Call::LocalNodePullImage => Self::Pulled(read::<pb::PullImageRequest>(bytes)?.reference),
             Call::LocalNodePinImage => Self::Pulled(read::<pb::PinImageRequest>(bytes)?.reference),
             Call::LocalNodeRemoveImage | Call::NodeDiskRemoveImage => {
-                Self::Images(vec![read::<pb::RemoveImageRequest>(bytes)?.reference])
+                Self::Target(read::<pb::RemoveImageRequest>(bytes)?.reference)
             }
-            Call::NodeDiskTagImage => read(bytes).map(|r: pb::TagImageRequest| Self::Images(vec![r.image, r.name]))?,
-            Call::NodeDiskSaveImages => Self::Images(read::<pb::SaveImagesRequest>(bytes)?.images),
+            Call::NodeDiskTagImage => {
+                read(bytes).map(|r: pb::TagImageRequest| Self::Copied { images: vec![r.image], name: Some(r.name) })?
+            }
+            Call::NodeDiskSaveImages => {
+                Self::Copied { images: read::<pb::SaveImagesRequest>(bytes)?.images, name: None }
+            }
+            Call::NodeContainersInspectImage => Self::Image(read::<pb::InspectImageRequest>(bytes)?.reference),
+            Call::LocalNodeGetPullProgress => Self::Image(read::<pb::PullImageRequest>(bytes)?.reference),
+
+            Call::SnapshotsCreateSnapshot => Self::Target(read::<pb::CreateSnapshotRequest>(bytes)?.service),
+            Call::SnapshotsRestoreSnapshot => Self::Target(read::<pb::RestoreSnapshotRequest>(bytes)?.slot),
 
             Call::HostControlAwaitContainer => Self::Inspected(vec![read::<pb::AwaitContainerRequest>(bytes)?.id]),
             Call::NodeContainersStats => Self::Inspected(read::<pb::StatsRequest>(bytes)?.containers),
@@ -112,7 +129,9 @@ impl Named {
 
     pub(super) fn permit(&self, state: &State, rights: Rights<'_>) -> Result<(), Rejection> {
         match self {
-            Self::Nothing | Self::Images(_) => Ok(()),
+            Self::Nothing | Self::Target(_) => Ok(()),
+            Self::Copied { images, .. } => images.iter().try_for_each(|image| rights.may_read_image(image)),
+            Self::Image(image) => rights.may_inspect_image(image),
             Self::Pulled(image) => rights.may_pull(image),
             Self::Opened(name) => rights.may_open(Right::Deploy, name, Object::Volume(name)),
             // A container that has just been removed belongs to no stack any more, and reveals nothing.
@@ -146,11 +165,12 @@ impl Named {
         match self {
             Self::Nothing => String::new(),
             Self::Network(id) => NetworkId(*id).to_string(),
-            Self::Pulled(name) | Self::Opened(name) => name.clone(),
+            Self::Target(name) | Self::Image(name) | Self::Pulled(name) | Self::Opened(name) => name.clone(),
             Self::Inspected(containers) => containers.first().map(name).unwrap_or_default(),
             Self::One(_, container) => name(container),
             Self::Entered { container, detail, .. } => format!("{} {detail}", name(container)).trim_end().to_owned(),
-            Self::Images(names) | Self::Volumes { names, .. } => names.join(" "),
+            Self::Copied { images, name } => Vec::from_iter(images.iter().chain(name).cloned()).join(" "),
+            Self::Volumes { names, .. } => names.join(" "),
         }
     }
 }
@@ -164,6 +184,16 @@ pub(super) async fn hide_volumes(answer: &mut Body, state: &State, rights: Right
             // The name of a task begins with that of its service.
             volume.users.retain(|user| rights.sees(state.object_of_service(user.split('.').next().unwrap_or(user))));
         }
+        Ok(reply.encode_to_vec())
+    })
+    .await
+}
+
+/// Removes the copies of other stacks' uploads from a host's answer to `ListImages`.
+pub(super) async fn hide_images(answer: &mut Body, rights: Rights<'_>) -> Result<(), Status> {
+    replace_first_message(answer, |bytes| {
+        let mut reply = pb::ListImagesReply::decode(bytes).map_err(|e| Status::internal(e.to_string()))?;
+        reply.images.retain(|image| image.references.iter().all(|name| rights.knows_image(name)));
         Ok(reply.encode_to_vec())
     })
     .await

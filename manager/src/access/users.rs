@@ -26,7 +26,7 @@ use tonic::{Code, Status, transport::server::UdsConnectInfo};
 
 use super::{
     body::{READ_TIMEOUT, too_slow, with_deadline},
-    named::{Named, hide_volumes},
+    named::{Named, hide_images, hide_volumes},
 };
 use crate::{Manager, ManagerHandle, audit, refusal::Denial, refused};
 
@@ -99,9 +99,13 @@ impl Gate {
     /// Removes from an answer what the user may not see, because a host lists all that it has.
     async fn narrow(&self, call: Call, principal: Principal, mut response: Response) -> Result<Response, Status> {
         let is_refusal = Status::from_header_map(response.headers()).is_some();
-        if call == Call::NodeContainersListVolumes && self.socket.is_none() && !is_refusal {
+        let lists_images = matches!(call, Call::LocalNodeListImages | Call::NodeDiskListImages);
+        if (lists_images || call == Call::NodeContainersListVolumes) && self.socket.is_none() && !is_refusal {
             let state = self.handle.manager()?.consensus.state().borrow().clone();
-            hide_volumes(response.body_mut(), &state, state.rights(principal)).await?;
+            match lists_images {
+                true => hide_images(response.body_mut(), state.rights(principal)).await?,
+                false => hide_volumes(response.body_mut(), &state, state.rights(principal)).await?,
+            }
         }
         Ok(response)
     }
@@ -144,9 +148,14 @@ impl Gate {
         attempt.calling = Some(calling);
         authenticate(&state, &user, call)?;
         let rights = state.rights(principal);
-        permit(rights, call).map_err(refused)?;
+        let permitted = permit(rights, call).map_err(refused);
+        // These requests are read even for a refusal, so that its record has a target. None of them is a stream.
+        if !matches!(call.needs(), Needs::Somewhere(_)) {
+            permitted.clone()?;
+        }
         let named = timeout(READ_TIMEOUT, Named::read(call, request)).await.map_err(|_| too_slow())??;
         attempt.target = named.target(&state);
+        permitted?;
         named.permit(&state, rights).map_err(refused)?;
         if !rights.has(Right::Images, Object::All) {
             request.extensions_mut().insert(KeepsImages);

@@ -1,11 +1,15 @@
 //! Lists routes, and selects the lines of their access logs.
 
+use futures::{StreamExt as _, TryStreamExt as _, future::ready};
+use serde::Deserialize;
 use shoal_common::{
+    ServiceId, Timestamp,
     route::{is_below, split_address},
     user::Right,
 };
 use shoal_proto::pb;
-use shoal_state::Object;
+use shoal_state::{Object, State};
+use std::collections::BTreeMap;
 
 use super::{caller::Caller, find, logs};
 use crate::{Manager, refusal::Refusal};
@@ -36,12 +40,41 @@ pub(super) async fn logs(
         let (host, path) = address.ok_or_else(|| find::unknown("route or service", &asked.route))?;
         filter.route = format!("{host}{path}");
     }
-    if filter.services.is_empty() && !state.rights().has(Right::View, Object::All) {
+    if state.rights().has(Right::View, Object::All) {
+        return logs::of_proxies(manager, state.whole(), &asked, filter);
+    }
+    if filter.services.is_empty() {
         filter.services = state.services.values().map(|it| it.spec.name.to_string()).collect();
         // An empty list would select the lines of all services.
         if filter.services.is_empty() {
             return Ok(Box::pin(futures::stream::empty()));
         }
     }
-    logs::of_proxies(manager, state.whole(), &asked, filter)
+    let since =
+        state.services.values().map(|it| (it.spec.name.to_string(), (it.id, state.rights().sees_name_since(it))));
+    let (own, states) = (OwnLines { caller, since: since.collect() }, manager.consensus.state());
+    let lines = logs::of_proxies(manager, state.whole(), &asked, filter)?;
+    Ok(lines.try_filter(move |reply| ready(!reply.gap.is_empty() || own.has(&states.borrow(), &reply.line))).boxed())
+}
+
+/// The lines that a user of some stacks may read. A line has only the name of its service, and another team may have had
+/// that name before, or may get it while the user follows the log.
+struct OwnLines {
+    caller: Caller,
+    /// The user's services when the call began, and since when their names are the user's.
+    since: BTreeMap<String, (ServiceId, Timestamp)>,
+}
+
+impl OwnLines {
+    fn has(&self, state: &State, line: &[u8]) -> bool {
+        #[derive(Deserialize)]
+        struct Line {
+            time_ms: u64,
+            service: String,
+        }
+        let Ok(Line { time_ms, service: name }) = serde_json::from_slice(line) else { return false };
+        let Some((id, since)) = self.since.get(&name) else { return false };
+        let present = state.services.named(&name).map_or(Object::Service(*id, &name), Object::from);
+        time_ms >= since.0 && state.rights(self.caller.actor.principal).sees(present)
+    }
 }
