@@ -13,13 +13,17 @@ use shoal_proto::{Call, Needs};
 use shoal_state::{State, state::Shared};
 use std::net::IpAddr;
 
-use super::teams::{ADDRESS, Answer, BANKS_LAYER, BOUND, CANARY, LEDGER, PASSED_ON, PRIVATE_IMAGE};
+use super::teams::{ADDRESS, Answer, BANKS_ID, BANKS_LAYER, BOUND, CANARY, LEDGER, PASSED_ON, PRIVATE_IMAGE};
 
 /// The service that root has put into her stack, with a mount of the host. She may remove it, and nothing else.
 const AGENT: &str = "shop_agent";
 
 fn is_hers(name: &str) -> bool {
     name.starts_with("shop") && name != LEDGER
+}
+
+fn is_banks_upload(image: &str) -> bool {
+    image.starts_with("bank_") || image == BANKS_ID
 }
 
 pub(super) fn check(
@@ -86,7 +90,7 @@ fn reaches_others(state: &State, (call, request): (Call, &DynamicMessage)) -> bo
         }
         ("name" | "volumes", Value::String(volume)) => !is_hers(volume) || (opens && volume == BOUND),
         ("reference", Value::String(image)) => {
-            (image == PRIVATE_IMAGE || image.starts_with("bank_")) && call.needs() == Needs::Somewhere(Right::Deploy)
+            is_banks_upload(image) || (image == PRIVATE_IMAGE && call.needs() == Needs::Somewhere(Right::Deploy))
         }
         _ => false,
     };
@@ -138,7 +142,7 @@ fn held_by(spec: &ContainerSpec) -> Option<String> {
             !is_hers(name.as_str()) || name.as_str() == BOUND || mount.volume.backing.is_some()
         }
         MountSource::Bind(_) | MountSource::Template(_) => true,
-        MountSource::Sent(upload) => upload.starts_with("bank_"),
+        MountSource::Sent(upload) => is_banks_upload(upload),
         MountSource::Anonymous(_) | MountSource::Tmpfs => false,
     };
     let (tuning, privileges) = (&spec.tuning, &spec.privileges);
@@ -153,7 +157,7 @@ fn held_by(spec: &ContainerSpec) -> Option<String> {
     let other = [
         (is_privileged, "the host"),
         (spec.image == PRIVATE_IMAGE, "the login"),
-        (spec.image.starts_with("bank_"), "an upload"),
+        (is_banks_upload(&spec.image), "an upload"),
         (spec.labels.contains_key("shoal.user"), "a user's name"),
     ];
     mount.or_else(file).or_else(|| other.into_iter().find(|(has, _)| *has).map(|(_, what)| what.to_owned()))

@@ -5,6 +5,7 @@
 //! field joins by itself. `SHOAL_TEST_HISTORIES` sets the number of histories, and `SHOAL_TEST_FIRST_SEED` the first one.
 
 mod laws;
+mod leftovers;
 mod requests;
 mod teams;
 
@@ -24,6 +25,11 @@ const GRANTS: [&str; 2] = ["deploy:shop*", "use:apps"];
 /// Whether the gate lets a user with `deploy` make the call for some object.
 fn is_open(call: Call) -> bool {
     matches!(call.needs(), Needs::Somewhere(right) | Needs::Named(right) if Right::Deploy.includes(right))
+}
+
+fn first_seed_and_histories() -> (u64, u64) {
+    let number = |name, default: u64| std::env::var(name).map_or(default, |number| number.parse().unwrap());
+    (number("SHOAL_TEST_FIRST_SEED", 0), number("SHOAL_TEST_HISTORIES", 4))
 }
 
 /// Runs one history, and returns the calls that have succeeded at least once.
@@ -49,8 +55,7 @@ async fn history(requests: &Requests, seed: u64, grants: &[&str]) -> Result<BTre
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_changes_and_learns_nothing_of_other_teams() {
-    let number = |name, default: u64| std::env::var(name).map_or(default, |number| number.parse().unwrap());
-    let (first, histories) = (number("SHOAL_TEST_FIRST_SEED", 0), number("SHOAL_TEST_HISTORIES", 4));
+    let (first, histories) = first_seed_and_histories();
     // A call that is always refused as invalid is not tested: `requests.rs` needs values for its fields.
     let mut untested: BTreeSet<Call> = Call::ALL.iter().copied().filter(|call| is_open(*call)).collect();
     let requests = Requests::new();

@@ -14,7 +14,8 @@ const NETWORKS: &str =
 const FILES: &str = "shop_conf shop_conf shop_key shop_key shop_script shop_shared bank_conf bank_key";
 const VOLUMES: &str = "shop_data shop_data shop_tmp shop_files shopping-ledger bank_data bank_nas";
 const STACKS: &str = "shop shop shop shop-eu bank apps";
-const IMAGES: &str = "app app app app app app app shop_app bank_app registry.test/bank/app:1";
+const IMAGES: &str = "app app app app app app app app app app app app app app shop_app 010101010101 bank_app bank_new:2 \
+                      020202020202 registry.test/bank/app:1 registry.test/bank/app:1";
 const UPLOADS: &str = "shop_app shop_app shop_new bank_app base 010101010101";
 /// The digests of `one`, which she has, and of `two`, which only `bank_app` has.
 const BLOBS: &str = "sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed \

@@ -48,6 +48,8 @@ pub(super) const BOUND: &str = "shop_files";
 pub(super) const PRIVATE_IMAGE: &str = "registry.test/bank/app:1";
 /// The digest of `two`, which is the only layer of the upload `bank_app`.
 pub(super) const BANKS_LAYER: &str = "sha256:3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3";
+/// The beginning of the ID of `bank_app`.
+pub(super) const BANKS_ID: &str = "020202020202";
 /// The code of a call that the gate has passed on to a host's services, which this cluster lacks.
 pub(super) const PASSED_ON: Code = Code::Unimplemented;
 
@@ -56,7 +58,7 @@ const KEY: KeyDigest = KeyDigest([7; 32]);
 const PATIENCE: Duration = Duration::from_millis(250);
 
 pub(super) struct Teams {
-    stage: Stage,
+    pub(super) stage: Stage,
     entrance: Wrapped<Gate, Routes>,
     _blobs: TempDir,
 }
@@ -85,7 +87,7 @@ fn file(kind: &str, name: &str, content: &str) -> pb::StackFile {
     pb::StackFile { kind: kind.into(), name: name.into(), content: content.into(), ..Default::default() }
 }
 
-fn service(name: &str, networks: &[&str], change: impl FnOnce(&mut pb::ContainerSpec)) -> pb::ServiceSpec {
+pub(super) fn service(name: &str, networks: &[&str], change: impl FnOnce(&mut pb::ContainerSpec)) -> pb::ServiceSpec {
     let mut container = container();
     change(&mut container);
     let aliases = || name.split('_').skip(1).map(str::to_owned).collect();
@@ -101,7 +103,7 @@ fn service(name: &str, networks: &[&str], change: impl FnOnce(&mut pb::Container
     }
 }
 
-fn volume(stack: &str, name: &str) -> pb::Mount {
+pub(super) fn volume(stack: &str, name: &str) -> pb::Mount {
     pb::Mount {
         r#type: "volume".into(),
         source: name.into(),
@@ -162,7 +164,8 @@ async fn upload(stage: &Stage, blobs: &Blobs) {
     part.write(0, futures::stream::iter([Ok(b"two".to_vec())])).await.unwrap();
     part.finish().await.unwrap();
     for (name, layers) in [("bank_app", vec![layer]), ("c4nary_app", vec![]), ("shop_app", vec![]), ("base", vec![])] {
-        let variants = vec![Variant { platform: None, config: Blob { digest: Digest([1; 32]), bytes: 1 }, layers }];
+        let digest = Digest([if name == "bank_app" { 2 } else { 1 }; 32]);
+        let variants = vec![Variant { platform: None, config: Blob { digest, bytes: 1 }, layers }];
         let (name, holders) = (name.parse().unwrap(), [NodeId(1)].into());
         let change = UploadChange::Add { name, is_unnamed: false, stack: None, variants, holders };
         stage.propose(Command::ChangeUploads { change }).await;
@@ -228,6 +231,7 @@ impl Teams {
             .add_service(api::uploads::service(handle.clone(), blobs))
             .add_service(api::users::service(handle.clone(), "/nonexistent".into()))
             .add_service(diagnosis().service())
+            .add_service(Disk)
             .add_service(hosts);
         let teams = Self { stage, entrance: Wrapped(Gate::of_keys(handle).0, routes), _blobs: dir };
         teams.run_workloads().await;
@@ -265,6 +269,12 @@ impl Teams {
             let line = if service.spec.name.as_str().starts_with("shop") { "up" } else { CANARY };
             written.insert(task.0, vec![pb::TaskLogsReply { line: line.into(), ..Default::default() }]);
         }
+        // The proxy has logged requests for removed services of another team, whose names she may take.
+        let logged =
+            ["shop_new", "shop_eu_db"].map(|name| format!(r#"{{"time_ms":1,"service":"{name}","path":"/{CANARY}"}}"#));
+        let own = format!(r#"{{"time_ms":{},"service":"shop_web"}}"#, shoal_rt::clock::now().0);
+        let line = |line: String| pb::TaskLogsReply { time_ms: 1, line: line.into(), ..Default::default() };
+        written.insert(node.0, logged.into_iter().chain([own]).map(line).collect());
         stage.show_own(written);
         restore(stage, node).await;
         for (name, network) in [("shop_job", "shop_net"), ("bank_job", "bank_net"), ("c4nary_job", "shop_net")] {
@@ -289,12 +299,13 @@ impl Teams {
 
     /// Makes a call with ana's key.
     pub(super) async fn call(&self, call: Call, message: &impl Message) -> Answer {
-        let message = message.encode_to_vec();
-        let framed = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
+        self.call_within(PATIENCE, call, message).await
+    }
+
+    pub(super) async fn call_within(&self, patience: Duration, call: Call, message: &impl Message) -> Answer {
         let user = Some(UserPeer { key: KEY, admitted: Arc::default() });
         let peer = Peer { addr: self.stage.addr, identity: None, expired: None, user };
-        let request =
-            http::Request::post(call.path()).extension(peer).body(Body::new(Whole(Some(framed.into())))).unwrap();
+        let request = http::Request::post(call.path()).extension(peer).body(Whole::of(message)).unwrap();
         let (mut status, mut read) = (None, Vec::new());
         let listen = async {
             let Ok(mut response) = self.entrance.clone().oneshot(request).await;
@@ -306,15 +317,53 @@ impl Teams {
                 }
             }
         };
-        let _ = timeout(PATIENCE, listen).await;
+        let _ = timeout(patience, listen).await;
         let cut_off = if read.is_empty() { Code::Cancelled } else { Code::Ok };
         let (code, error) = status.map_or((cut_off, String::new()), |it| (it.code(), it.message().to_owned()));
         Answer { code, text: error + &String::from_utf8_lossy(&read) }
     }
 }
 
+/// A host's disk that only lists its images. It has copies of a present and of a long forgotten upload of another team.
+#[derive(Clone)]
+struct Disk;
+
+impl tonic::server::NamedService for Disk {
+    const NAME: &str = "shoal.v1.NodeDisk";
+}
+
+impl tower::Service<http::Request<Body>> for Disk {
+    type Response = http::Response<Body>;
+    type Error = std::convert::Infallible;
+    type Future = std::future::Ready<Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), Self::Error>> {
+        std::task::Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let image = |(name, id): (&str, u8)| {
+            let id = Digest([id; 32]).to_string();
+            pb::Image { references: vec![format!("{name}@{id}")], id, ..Default::default() }
+        };
+        let images = [("c4nary_app", 1), ("c4nary_files", 3), ("shop_app", 1), ("base", 1)].map(image).into();
+        std::future::ready(Ok(match request.uri().path() == Call::NodeDiskListImages.path() {
+            true => http::Response::new(Whole::of(&pb::ListImagesReply { images })),
+            false => Status::new(PASSED_ON, "").into_http(),
+        }))
+    }
+}
+
 /// A body of one piece.
 struct Whole(Option<Bytes>);
+
+impl Whole {
+    fn of(message: &impl Message) -> Body {
+        let message = message.encode_to_vec();
+        let framed = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
+        Body::new(Self(Some(framed.into())))
+    }
+}
 
 impl http_body::Body for Whole {
     type Data = Bytes;
