@@ -30,7 +30,8 @@ impl State {
             let [None, Some(new)] = sides(&row) else { continue };
             let name = &new.spec.name;
             let Some((former, _)) = self.former_services_of(name).next() else { continue };
-            let claimed = self.claims_of_service(name).find(|claim| claim.data.is_some());
+            // A renamed service has brought its own claims under this name by now.
+            let claimed = before.claims_of_service(name).find(|claim| claim.data.is_some());
             let holder = match claimed {
                 Some(Claim { of, .. }) => format!(
                     "the claim of another team's removed service on its data ('shoal volume abandon {of}' ends it)"

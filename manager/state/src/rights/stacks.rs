@@ -85,6 +85,13 @@ impl State {
         self.confined_users().any(|user| user.has(Right::Deploy, Object::Stack(stack)))
     }
 
+    /// The stack of the first removed service of this name that is known, if another team has the name now.
+    pub(crate) fn first_owner_of(&self, name: &Name) -> Option<Name> {
+        let (present, (id, first)) = self.services.named(name.as_str()).zip(self.former_services_of(name).last())?;
+        let is_foreign = self.has_user_without(present.into(), Right::Deploy, Object::Service(id, name.as_str()));
+        first.stacks.first().filter(|_| is_foreign).cloned()
+    }
+
     /// Whether some user may change `object`, and lacks this right to `other`.
     pub(crate) fn has_user_without(&self, object: Object<'_>, right: Right, other: Object<'_>) -> bool {
         self.confined_users().any(|user| user.has(Right::Deploy, object) && !user.has(right, other))

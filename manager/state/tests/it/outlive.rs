@@ -6,6 +6,7 @@ use shoal_common::{
     node::NodeDescription,
     route::HostName,
     service::{Mode, Mount, MountSource, ServiceSpec},
+    snapshot::{Listed, Snapshot},
     task::TaskState,
     upload::{Blob, Digest, Variant},
     user::{Principal, Right},
@@ -351,6 +352,26 @@ fn a_team_sees_the_past_of_a_name_back_to_the_last_service_of_another_team() {
     let rights = w.state.rights(ana);
     assert_eq!(Vec::from_iter(services.iter().map(|service| rights.sees(service))), [true, false, true, true]);
     assert_eq!(rights.sees_name_since(&services[3]), services[2].created);
+}
+
+#[test]
+fn a_snapshot_without_tags_does_not_pass_to_another_team_with_the_name_of_its_service() {
+    let snapshot = Snapshot { id: "0123abcd".parse().unwrap(), time: Timestamp(1), pause: Default::default() };
+    let listed = Listed { host: "shop_eu_db.1".into(), snapshot, long_id: String::new(), tags: None };
+    for stack in ["shop", "shop_eu"] {
+        let mut w = World::at_level(Level::KEEPS_OWNERS);
+        let (ana, eve) = (w.user("ana", &["deploy:shop"]), w.user("eve", &["deploy:shop_eu"]));
+        w.apply(deploy("shop_eu", service("shop_eu_db", 1, &[]))).unwrap();
+        w.apply(remove("shop_eu")).unwrap();
+        w.remove_another_stack();
+        w.apply(deploy(stack, service("shop_eu_db", 1, &[]))).unwrap();
+        let owner = w.state.snapshot_owner(&"shop_eu_db".parse().unwrap(), &listed);
+        assert_eq!(
+            [ana, eve].map(|user| w.state.rights(user).sees(w.state.object_of_snapshots(&owner))),
+            [false, true],
+            "{stack}"
+        );
+    }
 }
 
 #[test]

@@ -106,7 +106,9 @@ impl State {
     /// The owner of a snapshot in the repository of `service`. It is the stack in its tag, unless the service still has
     /// this very data: then the snapshots have changed hands with the service.
     pub fn snapshot_owner(&self, service: &Name, listed: &Listed) -> SnapshotOwner {
-        let Some(tags) = &listed.tags else { return SnapshotOwner::Service(service.clone()) };
+        let Some(tags) = &listed.tags else {
+            return self.first_owner_of(service).map_or(SnapshotOwner::Service(service.clone()), SnapshotOwner::Stack);
+        };
         let present = listed.host.parse().ok().filter(|slot: &SlotName| slot.service == *service);
         let present = present.map(|slot| self.snapshot_volumes(&slot)).unwrap_or_default();
         let is_present = |id| present.values().any(|instance| self.history_of(*instance).id == id);
