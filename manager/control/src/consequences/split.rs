@@ -24,7 +24,7 @@ pub(super) fn check(old: Option<&Service>, new: &Service, after: &State, found: 
     };
     let added = Vec::from_iter(local_mounts(spec, after).filter(is_new));
     let shared = Vec::from_iter(added.iter().copied().filter(is_shared));
-    let is_scaled_up = old.is_some_and(|old| replicas(&old.spec) <= 1) && replicas(spec) > 1;
+    let is_scaled_up = old.is_some_and(|old| replicas(&old.spec) == 1) && replicas(spec) > 1;
     if shared.is_empty() && !is_scaled_up {
         return;
     }

@@ -132,9 +132,11 @@ fn replicas_that_are_deployed_apart_stay_and_get_no_reader() {
     up(&mut lab, &[&web]);
     let copy = service("shop_copy", 1, vec![mount("uploads")]);
     has(&change(&mut lab, deploy(&[&web, &copy], false)).unwrap_err(), "each volume uploads has its own files");
-    // A rename leaves each slot its own copy.
+    // A rename, and a pause at no replicas, leave each slot its own copy.
     let before = hosts(&lab, "shop_web");
-    up(&mut lab, &[&service("shop_site", 2, vec![mount("uploads")])]);
+    for replicas in [2, 0, 2] {
+        up(&mut lab, &[&service("shop_site", replicas, vec![mount("uploads")])]);
+    }
     assert_eq!((hosts(&lab, "shop_site"), before[0] != before[1]), (before, true));
 }
 
