@@ -207,7 +207,7 @@ fn one_directory_stays_one_for_replicas_readers_checkouts_and_a_renamed_service(
         has(&up("shop", "db", "", "--profile audit")?.failure(2)?, "no host has it")?;
         has(&up("shop", "db", "", "--profile copy")?.failure(2)?, "'shoal volume move shop_dir-home-tables --to m1'")?;
 
-        has(&up("src/shop", "pg", "", "")?.failure(2)?, "deploy with --prune")?;
+        has(&up("src/shop", "pg", "", "")?.failure(4)?, "in use by service shop_db")?;
         has(&up("src/shop", "pg", "", "--prune 2>&1")?.success()?, "takes over volume shop_dir-home-tables")?;
         sees("shop_pg.1", "uniq /d/writers | wc -l", "2")?;
 
