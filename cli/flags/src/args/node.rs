@@ -60,7 +60,8 @@ pub struct Update {
     /// Role: worker or manager
     #[arg(long)]
     pub role: Option<Role>,
-    /// With --availability drain: wait until all tasks have left the host, and the moved replicas serve again
+    /// With --availability drain: wait until all tasks have left the host, the moved replicas serve again, and
+    /// the last snapshots are taken
     #[arg(long)]
     pub wait: bool,
     /// With --wait: stop waiting after this time; the drain itself continues

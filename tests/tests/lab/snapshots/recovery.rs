@@ -69,7 +69,7 @@ fn a_restore_passes_the_command_of_another_service(lab: &Lab) -> anyhow::Result<
 fn a_drain_saves_the_last_write(lab: &Lab) -> anyhow::Result<()> {
     ask(lab, "shoal exec db.1 rm /d/last")?;
     mark(lab, "third")?;
-    ask(lab, "shoal node update --availability drain w1")?;
+    ask(lab, "shoal node update --availability drain --wait w1")?;
     has(saved(lab, "mark")?, "third")?;
     has(saved(lab, "last")?, "stopped")?;
     ask(lab, "shoal node update --availability active w1 && shoal service update -d --snapshot-before '' other")?;
