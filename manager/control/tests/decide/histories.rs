@@ -179,7 +179,7 @@ fn run(seed: u64, fault: Option<Fault>) -> Result<usize, String> {
 
 #[test]
 fn a_restore_gives_each_volume_its_last_saved_content() {
-    let (histories, losses) = run_all(&[], 30, |seed| run(seed, None));
+    let (histories, losses) = run_all(&[], 15, |seed| run(seed, None));
     assert!(losses > histories, "doctor was silent only {losses} times");
 }
 

@@ -49,9 +49,13 @@ fn slow_a_restore_gets_the_right_history_and_only_one_cluster_writes() -> anyhow
         save(lab, "later")?;
         has(ask(lab, "shoal snapshot check")?, "service-db")?;
 
-        sh(lab, "w1", &format!("shoal leave --force && shoal restore --from {place}"))?.success()?;
+        sh(lab, "w1", "shoal leave --force")?.success()?;
+        lab.lab(["kill", "m1"])?.success()?;
+        sh(lab, "w1", &format!("shoal restore --from {place}"))?.success()?;
+        lab.lab(["start", "m1"])?.success()?;
+        eventually("the original is back", SETTLE_TIMEOUT, || mark(lab, "db"))?;
         has(sh(lab, "w1", &format!("! shoal snapshot setup {place} 2>&1"))?.success()?, "--take-over")?;
-        save(lab, "during-the-drill")?;
+        eventually("the original saves on", SETTLE_TIMEOUT, || save(lab, "during-the-drill"))?;
         sh(lab, "w1", &format!("shoal snapshot setup {place} --take-over"))?.success()?;
         eventually("the original stops", SETTLE_TIMEOUT, || {
             has(ask(lab, "! shoal snapshot create db")?, "only reads")

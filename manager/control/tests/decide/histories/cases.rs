@@ -169,6 +169,7 @@ fn production_goes_into_staging_by_the_path_and_begins_a_history_there() {
 fn snapshots_without_tags_stay_with_the_data_that_had_them() {
     let mut lab = Lab::new(3);
     lab.state.level = Level::HAS_SNAPSHOTS;
+    lab.describe(3, |host| host.level = Level::HAS_SNAPSHOTS);
     let mut world = World::new(lab);
     world.create("db", &["rows:/data"], None);
     world.skew = 2 * HOUR;
@@ -176,7 +177,9 @@ fn snapshots_without_tags_stay_with_the_data_that_had_them() {
     world.write("db");
     let (saved, untagged) = (versions(&world, "db"), world.save("db"));
     assert!(world.stored.iter().all(|it| it.listed.tags.is_none()));
-    world.lab.propose(Command::RaiseLevel { level: Level::KNOWN }).unwrap();
+    world.lab.describe(3, |host| host.level = Level::KNOWN);
+    world.wait(2);
+    assert_eq!(world.state().level, Level::KNOWN);
     world.write("db");
     let mut recreated = world.fork();
     world.restore("db", None, None).unwrap();
