@@ -311,6 +311,7 @@ impl<'a> Chooser<'a> {
 
     fn finish(mut self, volumes: &[Volume<'_>], chosen: &Chosen<'_>) -> Result<Choice, Undecided> {
         let (state, slot, mut plan) = (self.state, self.slot, RestorePlan::default());
+        let is_mixed = BTreeSet::from_iter(chosen.values().map(|it| &it.stored.listed.snapshot.id)).len() > 1;
         for volume in volumes {
             let name = &volume.name;
             let Some(found) = chosen.get(name) else {
@@ -344,7 +345,7 @@ impl<'a> Chooser<'a> {
             if planned.continues != Some(volume.history.id) {
                 plan.owners.insert(state.snapshot_owner(service, listed));
             }
-            if listed.host != slot.to_string() || found.name != *name {
+            if is_mixed || listed.host != slot.to_string() || found.name != *name {
                 let (id, host) = (&listed.snapshot.id, &listed.host);
                 self.notes.push(format!("volume {name} gets volume {} of {host}, from snapshot {id}", found.name));
             }
