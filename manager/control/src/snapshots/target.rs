@@ -39,9 +39,7 @@ pub fn restore_target(state: &State, slot: &SlotName, named: Option<NodeId>) -> 
     }
     let failed_on = state.snapshots.slots.get(slot).and_then(|record| record.failed_on);
     let mut nodes = Vec::from_iter(state.nodes.values().filter(|node| !node.left));
-    // A slot that has just been restored has no task on its host yet.
-    let arriving = |node| state.claims_on(node).filter(|(_, data)| !state.is_present(data)).map(|(claim, _)| &claim.of);
-    let load = |node| board.live(node) as usize + BTreeSet::from_iter(arriving(node)).len();
+    let load = |node| board.live(node) as usize + count_waiting(state, node);
     nodes.sort_by_cached_key(|node| (!node.is_schedulable(), Some(node.id) == failed_on, load(node.id)));
     let mut first = None;
     for node in nodes {
@@ -51,6 +49,16 @@ pub fn restore_target(state: &State, slot: &SlotName, named: Option<NodeId>) -> 
         }
     }
     Err(format!("no host can take it: {}", first.unwrap_or_default()))
+}
+
+/// How many slots have their data on the node, and no task there. One that has just been restored is about to get one.
+fn count_waiting(state: &State, node: NodeId) -> usize {
+    let used = state.claims_on(node).filter(|(claim, _)| state.is_used(claim));
+    let mut slots: BTreeSet<&SlotName> = used.map(|(claim, _)| &claim.of).collect();
+    for task in state.tasks_of_node(node).filter(|task| task.is_live()) {
+        slots.remove(&task.slot_name());
+    }
+    slots.len()
 }
 
 /// Checks that the slot's last restore can be undone, and that its tasks could then run. The error is a sentence.
