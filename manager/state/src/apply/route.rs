@@ -194,7 +194,7 @@ impl State {
             hosts.extend(changed.map(|route| route.host.clone()));
         }
         for host in &hosts {
-            if let Some(stacks) = self.heir_of(host).map(|heir| self.names_of_stacks(heir.into())) {
+            if let Some(stacks) = self.heir_of_name(host).map(|heir| self.names_of_stacks(heir.into())) {
                 self.change_domain(host, |domain| domain.stacks = stacks);
             }
         }
@@ -209,7 +209,7 @@ impl State {
                 let has_team = heir.owner.as_ref().is_some_and(|owner| owner.is_team);
                 has_team && owners.any(|owner| !self.has_user_without((*heir).into(), Right::Use, owner))
             };
-            let heir = self.heir_of(host).filter(|heir| !is_guest(heir));
+            let heir = self.heir_of_name(host).filter(|heir| !is_guest(heir));
             if let Some(stacks) = heir.map(|heir| self.names_of_stacks(heir.into())) {
                 self.change_domain(host, |domain| domain.stacks = stacks);
             }
@@ -217,7 +217,7 @@ impl State {
     }
 
     /// A service of the only stack that routes this name, unless that stack is its owner.
-    fn heir_of(&self, host: &HostName) -> Option<&Service> {
+    fn heir_of_name(&self, host: &HostName) -> Option<&Service> {
         let owners = &self.domains.get(host)?.stacks;
         let mut routing = self.routes().filter(|(_, route)| route.host == *host).map(|(service, _)| service);
         let first = routing.next()?;
