@@ -129,7 +129,9 @@ async fn restore_from(daemon: &Connection, a: &cluster::Restore) -> Result<(), F
     out::line(format!("Cluster restored: this host ({}) is its only manager.", shoal_common::NodeId(manager.node)))?;
     out::line("Join the other hosts now. One that has survived brings its data, after 'shoal leave --force' there.")?;
     out::line("Then run 'shoal snapshot recover': each task that still lacks its data gets its newest snapshot.")?;
-    out::line("The cluster only reads its snapshots. If this is no drill, run 'shoal snapshot setup' again.")?;
+    out::line(
+        "The cluster only reads its snapshots. If this is no drill, run 'shoal snapshot setup' with --take-over.",
+    )?;
     invite(&manager)
 }
 
