@@ -65,7 +65,7 @@ fn a_new_volume_makes_no_earlier_snapshot_useless() {
     world.lab.pass(10 * MINUTE);
     world.wait(3);
     let change = DataChange::Abandon { slot: slot("db"), volume: "cache".parse().ok() };
-    world.lab.propose(Command::ChangeData { change: change.into() }).unwrap();
+    world.lab.propose(Command::ChangeData { change }).unwrap();
     world.wait(5);
     assert_eq!(versions(&world, "db"), [0, saved[0]]);
 }
@@ -126,7 +126,7 @@ fn a_move_keeps_the_history() {
     let lease =
         DataChange::Lease { token: 1, node: from, volumes: old.keys().cloned().collect(), renews: false, to: None };
     for change in [lease, DataChange::Move { token: 1, from, to, instances: instances.clone() }] {
-        world.lab.propose(Command::ChangeData { change: change.into() }).unwrap();
+        world.lab.propose(Command::ChangeData { change }).unwrap();
     }
     world.report(to, instances, []);
     assert_eq!(world.state().history_of(VolumeInstanceId(7)).id, (*old.values().next().unwrap()).into());

@@ -49,6 +49,9 @@ fn of_others(state: &State) -> [String; 13] {
     fn listed<T: std::fmt::Debug>(rows: impl Iterator<Item = T>) -> String {
         format!("{:?}", rows.collect::<Vec<_>>())
     }
+    // The first encrypted network, whoever creates it, gives the tunnels their first keys.
+    let mut cluster = state.cluster.clone();
+    cluster.iter_mut().filter(|it| it.keys.turn.0 == 1).for_each(|it| it.keys = Default::default());
     let networks = state.networks.values().filter(|it| !is_hers(it.name().as_str()));
     let is_recorded_for_her = |shared: &Shared| matches!(shared, Shared::Volume(name) if is_hers(name.as_str()));
     [
@@ -63,7 +66,7 @@ fn of_others(state: &State) -> [String; 13] {
         listed(state.owners.iter().filter(|(shared, _)| !is_recorded_for_her(shared))),
         listed(state.uploads.iter().filter(|(key, _)| !is_hers(&key.to_string()))),
         listed(state.upload_names.iter().filter(|(name, _)| !is_hers(&name.to_string()))),
-        format!("{:?}", (&state.cluster, &state.nodes, &state.users, &state.keys, &state.volumes)),
+        format!("{:?}", (cluster, &state.nodes, &state.users, &state.keys, &state.volumes)),
         format!(
             "{:?}",
             (&state.floating, &state.quotas, &state.login_grants, &state.registries, &state.proxy.settings)
