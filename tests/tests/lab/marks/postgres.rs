@@ -11,7 +11,7 @@ use super::{SETTLE_TIMEOUT, SHAPE, destroy, sh};
 const DATABASES: [(&str, u16, &str); 3] = [
     ("bare", 5001, ""),
     ("above", 5002, "'rows:/var/lib/postgresql'"),
-    ("relative", 5003, "'./data:/var/lib/postgresql/data'"),
+    ("relative", 5003, "'./pg:/var/lib/postgresql/data'"),
 ];
 
 const CLIENT: &str = "import sys, psycopg2
