@@ -58,6 +58,7 @@ mod snapshots;
 mod store;
 mod surroundings;
 mod tasks;
+mod unnamed;
 mod uploads;
 mod usage;
 mod volumes;

@@ -37,7 +37,7 @@ impl Host {
                 tracing::warn!(container = c.id, %error, "cannot stop a container; killing it");
             }
             let failed = |why: String| format!("container {}: {why}", c.id);
-            crate::tasks::keep_written(&self.0.runtime, &c.id).await.map_err(failed)?;
+            crate::unnamed::keep_written(&self.0.runtime, &c.id).await.map_err(failed)?;
             self.0.runtime.remove(&c.id).await.map_err(|e| failed(e.to_string()))
         });
         failures.extend(join_all(removals).await.into_iter().filter_map(Result::err));

@@ -5,7 +5,7 @@ use shoal_runtime::{ContainerConfig, ContainerState, Runtime};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
-use super::{activity::Activity, assigned::Assigned, mounts::SlotVolumes};
+use super::{activity::Activity, assigned::Assigned, mounts::slot_volumes};
 use crate::{
     containers::{self, task_of},
     paths::MountTable,
@@ -89,7 +89,7 @@ async fn give_unnamed(
     assignment: &Assignment,
 ) -> Result<Option<String>, String> {
     let Some((of_slot, task)) =
-        SlotVolumes::of(runtime, assignment, id).zip(assignment.tasks.get(&task_of(assignment, id)))
+        slot_volumes(runtime, assignment, id).zip(assignment.tasks.get(&task_of(assignment, id)))
     else {
         return Ok(None);
     };
@@ -107,7 +107,7 @@ async fn give_unnamed(
     });
     earlier.sort_unstable();
     for (other, has_ended) in earlier.into_iter().rev() {
-        match SlotVolumes::of(runtime, assignment, other) {
+        match slot_volumes(runtime, assignment, other) {
             Some(of_slot) if has_ended => drop(of_slot.keep_written(runtime, other).await?),
             Some(_) if !shall_run(other) => {
                 return Ok(Some(format!("waiting for {other} to end, which has its volumes")));

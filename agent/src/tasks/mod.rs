@@ -61,7 +61,7 @@ use assigned::Assigned;
 pub(crate) use health::run_command;
 use health::{HealthMonitor, Probed};
 use life::{Checks, Life, Steady};
-pub(crate) use mounts::{MadeMounts, keep_written};
+pub(crate) use mounts::MadeMounts;
 pub(crate) use names::{HOST, Names, Serving};
 use preparations::Preparations;
 pub(crate) use resume::BlockedTasks;

@@ -7,12 +7,9 @@
 use shoal_common::{
     Name, WorkloadId,
     assignment::{Assignment, TaskAssignment},
-    chain,
     container::Kind,
     data::SlotName,
     directory::is_of_system,
-    label,
-    name::Labels,
     service::{ContainerSpec, VolumeName},
     unnamed::{self, TaskPath},
     writable::{Behind, WritableMount},
@@ -25,6 +22,7 @@ use super::assigned::Assigned;
 use crate::{
     containers::{self, task_of},
     paths::MountTable,
+    unnamed::{ALL_PATHS, SlotVolumes},
 };
 
 /// The first and the longest pause between two examinations of an unchanged volume. What a program first writes within
@@ -32,8 +30,6 @@ use crate::{
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 /// A pause is at least this many times as long as the examination, which reads the times of all files.
 const PAUSE_FACTOR: u32 = 200;
-
-const ALL_PATHS: &str = "*";
 
 /// The writable mounts of each container of a task. Sidecars have entries of their own.
 pub(crate) type MadeMounts = BTreeMap<WorkloadId, Vec<WritableMount>>;
@@ -89,64 +85,13 @@ impl Examined {
     }
 }
 
-/// The volumes without a name of a container, which belong to its slot.
-#[derive(Debug, Clone)]
-pub(super) struct SlotVolumes {
-    slot: SlotName,
-    sidecar: Option<Name>,
-    labels: Labels,
-    disposable: Vec<TaskPath>,
-}
-
-impl SlotVolumes {
-    /// `None` if the container's volumes end with it. A task that is no longer assigned is judged by its container: the
-    /// managers may have given it up while its host was cut off.
-    pub(super) fn of(runtime: &Runtime, assignment: &Assignment, id: WorkloadId) -> Option<Self> {
-        let Some(assigned) = Assigned::find(assignment, id) else {
-            let labels = runtime.labels(&containers::id(id), Labels::clone)?;
-            let disposable = labels.get(label::DISPOSABLE).map_or("", String::as_str);
-            let keeps = labels.contains_key(label::STACK) && disposable != ALL_PATHS;
-            let disposable = disposable.lines().flat_map(str::parse).collect();
-            let slot = labels.get(label::TASK_NAME).filter(|_| keeps)?.parse().ok()?;
-            return Some(Self { slot, sidecar: None, labels, disposable });
-        };
-        let task = assignment.tasks.get(&task_of(assignment, id)).filter(|task| keeps_unnamed(task))?;
-        let slot = SlotName { service: task.service_name.clone(), slot: task.slot };
-        let (labels, disposable) = (task.container.labels.clone(), disposable(assigned.spec()).collect());
-        Some(Self { slot, sidecar: sidecar_name(assignment, id), labels, disposable })
-    }
-
-    /// The path with the usual name of the slot's volume there, unless the path is disposable.
-    pub(super) fn volume_at(&self, path: &Path) -> Option<(TaskPath, VolumeName)> {
-        let at = TaskPath::new(self.sidecar.clone(), path.to_str()?);
-        let is_kept = !at.is_scratch() && !self.disposable.iter().any(|it| it.path() == at.path());
-        is_kept.then(|| (at.clone(), at.volume(&self.slot)))
-    }
-
-    pub(super) fn slot(&self) -> &SlotName {
-        &self.slot
-    }
-
-    /// Gives the container's volumes that have been written to a name. Returns whether an unchanged one is left.
-    pub(super) async fn keep_written(&self, runtime: &Runtime, id: WorkloadId) -> Result<bool, String> {
-        let container = containers::id(id);
-        for (path, _) in runtime.writable_mounts(&container).unnamed {
-            let Some((at, name)) = self.volume_at(&path) else { continue };
-            // Another task of the slot may have been first.
-            let names = [name.to_string(), format!("{name}.{id}")];
-            let kept = runtime.keep_if_written(&container, &path, names, at.labels(&self.labels)).await;
-            kept.map_err(|error| format!("cannot keep what it has written to {at}: {}", chain(&error)))?;
-        }
-        let mut unnamed = runtime.writable_mounts(&container).unnamed.into_iter();
-        Ok(unnamed.any(|(path, volume)| volume.is_none() && self.volume_at(&path).is_some()))
-    }
-}
-
-/// Keeps what an ended container has written to the volumes of its slot, on a host that has no assignment any more.
-pub(crate) async fn keep_written(runtime: &Runtime, container: &str) -> Result<(), String> {
-    let Ok(id) = container.parse() else { return Ok(()) };
-    let Some(volumes) = SlotVolumes::of(runtime, &Assignment::default(), id) else { return Ok(()) };
-    volumes.keep_written(runtime, id).await.map(drop)
+/// `None` if the container's volumes without a name end with it.
+pub(super) fn slot_volumes(runtime: &Runtime, assignment: &Assignment, id: WorkloadId) -> Option<SlotVolumes> {
+    let Some(assigned) = Assigned::find(assignment, id) else { return SlotVolumes::by_labels(runtime, id) };
+    let task = assignment.tasks.get(&task_of(assignment, id)).filter(|task| keeps_unnamed(task))?;
+    let slot = SlotName { service: task.service_name.clone(), slot: task.slot };
+    let (labels, disposable) = (task.container.labels.clone(), disposable(assigned.spec()).collect());
+    Some(SlotVolumes::new(slot, sidecar_name(assignment, id), labels, disposable))
 }
 
 fn keeps_unnamed(task: &TaskAssignment) -> bool {
@@ -160,7 +105,7 @@ fn disposable(spec: &ContainerSpec) -> impl Iterator<Item = TaskPath> {
     anonymous.map(|mount| TaskPath::new(None, &mount.target)).filter(|at| !at.is_kept_in(spec))
 }
 
-/// The value of [`label::DISPOSABLE`] for a task's container, if it needs one.
+/// The value of [`shoal_common::label::DISPOSABLE`] for a task's container, if it needs one.
 pub(super) fn disposable_label(task: &TaskAssignment) -> Option<String> {
     let paths = || Vec::from_iter(disposable(&task.container).map(String::from)).join("\n");
     let value = if task.data.discards_unnamed { ALL_PATHS.to_owned() } else { paths() };

@@ -21,7 +21,7 @@ use super::{
     assigned::Assigned,
     config::{self, HostFiles},
     disks, links,
-    mounts::{self, SlotVolumes, Stage},
+    mounts::{self, Stage},
     names::Serving,
     step::Unstarted,
     template, volumes,
@@ -235,7 +235,7 @@ impl Tasks {
             life.examined.note(stage, Ok(None));
             return false;
         }
-        let (of_slot, assignment) = (SlotVolumes::of(&runtime, assignment, id), self.assignment.borrow().clone());
+        let (of_slot, assignment) = (mounts::slot_volumes(&runtime, assignment, id), self.assignment.borrow().clone());
         let examined = async move {
             let is_unchanged = match of_slot {
                 Some(of_slot) => of_slot.keep_written(&runtime, id).await?,

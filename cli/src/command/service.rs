@@ -95,8 +95,18 @@ async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
     }
     out::line(ServiceId(r.id).to_string())?;
     let waited = wait_for(client, &name, r.id, r.version, &c.wait).await;
-    super::stack::note_paths(client, vec![name]).await;
+    note_paths(client, vec![name]).await;
     waited
+}
+
+/// Says what becomes of the paths that these services write to without having named a volume. The managers of an earlier
+/// release cannot tell, and the deploy has succeeded all the same.
+pub(super) async fn note_paths(client: &Client, services: Vec<String>) {
+    if !services.is_empty()
+        && let Ok(reply) = client.control().list_mounts(pb::ListMountsRequest { services }).await
+    {
+        reply.into_inner().notes.into_iter().for_each(out::note);
+    }
 }
 
 fn or_without_digest(failure: Failure) -> Failure {

@@ -8,7 +8,6 @@ mod quota;
 mod request;
 mod up;
 
-pub(super) use data::note_paths;
 pub(super) use files::findings;
 use shoal_client::{Client, request_id, wait::tasks_ended};
 use shoal_common::Name;

@@ -45,13 +45,3 @@ pub(super) async fn ls(client: &Client, services: Vec<String>, listing: &Listing
     let head = ["TASK", "PATH", "NODE", "KIND", "SOURCE", "DATA", "LAST SNAPSHOT"];
     show::rows(listing.format.as_ref(), "TASK", &rows, || out::table(&head, mounts.iter().map(cells).collect()))
 }
-
-/// Says what becomes of the paths that these services write to without having named a volume. The managers of an earlier
-/// release cannot tell, and the deploy has succeeded all the same.
-pub(in crate::command) async fn note_paths(client: &Client, services: Vec<String>) {
-    if !services.is_empty()
-        && let Ok(reply) = client.control().list_mounts(pb::ListMountsRequest { services }).await
-    {
-        reply.into_inner().notes.into_iter().for_each(out::note);
-    }
-}

@@ -16,7 +16,7 @@ use std::{
 
 use super::plan;
 use crate::{
-    command::{clear_ports, pinned, report_all},
+    command::{clear_ports, pinned, report_all, service::note_paths},
     failure::{Exit, Failure},
     out,
     progress::follow::{follow, follow_kept},
@@ -119,7 +119,7 @@ pub(super) async fn converge(
     clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
     let names = in_order(&changed | &kept, &dependencies);
     if wait.detach || names.is_empty() {
-        super::note_paths(client, Vec::from_iter(changed)).await;
+        note_paths(client, Vec::from_iter(changed)).await;
         return Ok(());
     }
     let found = client
@@ -142,7 +142,7 @@ pub(super) async fn converge(
             failures.push(failure);
         }
     }
-    super::note_paths(client, Vec::from_iter(changed)).await;
+    note_paths(client, Vec::from_iter(changed)).await;
     report_all(failures)
 }
 

@@ -116,7 +116,7 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let client = daemon.client().await?;
     let hosts = Hosts::list(&client).await?;
     let present = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
-    let claims = client.control().list_claims(pb::ListClaimsRequest::default()).await?.into_inner().claims;
+    let claims = shoal_client::volumes::claims(&client, "").await?;
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
     let packed = mounts::settle(&mut draft.specs, &stack, &names, &deployed).await?;
     together::label(&mut draft.specs, &deployed);

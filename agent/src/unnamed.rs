@@ -1,0 +1,70 @@
+//! The volumes without a name that a slot keeps, for the tasks and for a host that leaves its cluster.
+
+use shoal_common::{
+    Name, WorkloadId, chain, data::SlotName, label, name::Labels, service::VolumeName, unnamed::TaskPath,
+};
+use shoal_runtime::Runtime;
+use std::path::Path;
+
+use crate::containers;
+
+/// The value of [`label::DISPOSABLE`] for a container that keeps none.
+pub(crate) const ALL_PATHS: &str = "*";
+
+/// The volumes without a name of a container, which belong to its slot.
+#[derive(Debug, Clone)]
+pub(crate) struct SlotVolumes {
+    slot: SlotName,
+    sidecar: Option<Name>,
+    labels: Labels,
+    disposable: Vec<TaskPath>,
+}
+
+impl SlotVolumes {
+    pub(crate) fn new(slot: SlotName, sidecar: Option<Name>, labels: Labels, disposable: Vec<TaskPath>) -> Self {
+        Self { slot, sidecar, labels, disposable }
+    }
+
+    /// Judges a container whose task is no longer assigned: the managers may have given it up while its host was cut off.
+    /// `None` if its volumes end with it.
+    pub(crate) fn by_labels(runtime: &Runtime, id: WorkloadId) -> Option<Self> {
+        let labels = runtime.labels(&containers::id(id), Labels::clone)?;
+        let disposable = labels.get(label::DISPOSABLE).map_or("", String::as_str);
+        let keeps = labels.contains_key(label::STACK) && disposable != ALL_PATHS;
+        let disposable = disposable.lines().flat_map(str::parse).collect();
+        let slot = labels.get(label::TASK_NAME).filter(|_| keeps)?.parse().ok()?;
+        Some(Self { slot, sidecar: None, labels, disposable })
+    }
+
+    /// The path with the usual name of the slot's volume there, unless the path is disposable.
+    pub(crate) fn volume_at(&self, path: &Path) -> Option<(TaskPath, VolumeName)> {
+        let at = TaskPath::new(self.sidecar.clone(), path.to_str()?);
+        let is_kept = !at.is_scratch() && !self.disposable.iter().any(|it| it.path() == at.path());
+        is_kept.then(|| (at.clone(), at.volume(&self.slot)))
+    }
+
+    pub(crate) fn slot(&self) -> &SlotName {
+        &self.slot
+    }
+
+    /// Gives the container's volumes that have been written to a name. Returns whether an unchanged one is left.
+    pub(crate) async fn keep_written(&self, runtime: &Runtime, id: WorkloadId) -> Result<bool, String> {
+        let container = containers::id(id);
+        for (path, _) in runtime.writable_mounts(&container).unnamed {
+            let Some((at, name)) = self.volume_at(&path) else { continue };
+            // Another task of the slot may have been first.
+            let names = [name.to_string(), format!("{name}.{id}")];
+            let kept = runtime.keep_if_written(&container, &path, names, at.labels(&self.labels)).await;
+            kept.map_err(|error| format!("cannot keep what it has written to {at}: {}", chain(&error)))?;
+        }
+        let mut unnamed = runtime.writable_mounts(&container).unnamed.into_iter();
+        Ok(unnamed.any(|(path, volume)| volume.is_none() && self.volume_at(&path).is_some()))
+    }
+}
+
+/// Keeps what an ended container has written to the volumes of its slot, on a host that has no assignment any more.
+pub(crate) async fn keep_written(runtime: &Runtime, container: &str) -> Result<(), String> {
+    let Ok(id) = container.parse() else { return Ok(()) };
+    let Some(volumes) = SlotVolumes::by_labels(runtime, id) else { return Ok(()) };
+    volumes.keep_written(runtime, id).await.map(drop)
+}
