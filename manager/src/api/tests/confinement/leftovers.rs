@@ -214,6 +214,10 @@ impl History {
     /// The managers forget the unused uploads of the other stack. Hosts would still have their copies.
     async fn forget_uploads(&self) -> bool {
         let (stage, before) = (&self.teams.stage, self.teams.state().await);
+        // Ended tasks hold on to their images.
+        let ended = before.tasks.values().filter(|task| task.status.state.is_terminal());
+        let changes = ended.map(|task| TaskChange::Forget { task: task.id }).collect();
+        stage.propose(Command::Orchestrate { changes }).await;
         let names = before.upload_names.keys().filter(|name| name.to_string().starts_with(STACK)).cloned().collect();
         stage.propose(Command::ChangeUploads { change: UploadChange::Remove { names } }).await;
         let now = clock::now();

@@ -48,7 +48,10 @@ async fn history(requests: &Requests, seed: u64, grants: &[&str]) -> Result<BTre
         let answer = teams.call(call, &request).await;
         let broken = laws::check(&first, &*teams.state().await, (call, &request), &answer);
         broken.map_err(|law| format!("seed {seed}, step {step}: {law}\n{call:?} {request}\n{answer:?}"))?;
-        succeeded.extend([Code::Ok, teams::PASSED_ON].contains(&answer.code).then_some(call));
+        // The stage has no repository, so a restore ends when it has passed the checks and lists the snapshots.
+        let has_passed =
+            [Code::Ok, teams::PASSED_ON].contains(&answer.code) || answer.text.contains("its data is unchanged");
+        succeeded.extend(has_passed.then_some(call));
     }
     Ok(succeeded)
 }
