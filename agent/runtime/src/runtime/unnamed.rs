@@ -5,11 +5,11 @@
 
 use shoal_common::name::Labels;
 use std::{
-    fs,
+    fs, io,
     os::unix::fs::{MetadataExt as _, symlink},
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use super::{Busy, Runtime, blocking, volumes::may_write};
@@ -120,7 +120,7 @@ impl Runtime {
 
 fn is_written(record: &Record, dir: &Dir, own: &Path, at: &Path) -> bool {
     // The supervisor writes this file after it has filled the volumes, and before it starts the program.
-    let until = match fs::metadata(dir.at("config.json")).and_then(|it| it.modified()) {
+    let until = match first_written(&dir.at("config.json")) {
         Ok(time) => time,
         Err(_) if dir.started().is_ok_and(|started| started.is_none()) => return false,
         Err(_) => UNIX_EPOCH,
@@ -131,4 +131,26 @@ fn is_written(record: &Record, dir: &Dir, own: &Path, at: &Path) -> bool {
     let created = Vec::from_iter(below.filter(|path| *path != Path::new("")).map(Path::to_owned));
     let from = UNIX_EPOCH + Duration::from_millis(record.created_at_ms);
     volumes::is_written(own, Filled { from, until }, &created)
+}
+
+/// Each start of a container writes its configuration again, and only the first has filled the volumes. This fails on a file
+/// system without birth times. A copy of the file has a later birth, and may have kept its mtime.
+fn first_written(file: &Path) -> io::Result<SystemTime> {
+    let inode = fs::metadata(file)?;
+    Ok(inode.created()?.min(inode.modified()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_does_not_move_the_end_of_the_filling() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("config.json");
+        let start = || fs::write(&config, "{}").and_then(|()| config.metadata()?.modified()).unwrap();
+        let first = start();
+        while start() == first {}
+        assert!(first_written(&config).unwrap_or(UNIX_EPOCH) <= first);
+    }
 }
