@@ -93,6 +93,14 @@ async fn give_unnamed(
     else {
         return Ok(None);
     };
+    // The slot keeps its data also if neither the new image nor the spec declares the path.
+    for at in task.data.unnamed.keys() {
+        let (path, options) = (PathBuf::from(at.path()), &mut config.options);
+        let is_mounted = options.mounts.iter().map(|it| &it.target).chain(&options.own_volumes).any(|it| *it == path);
+        if !is_mounted && of_slot.volume_at(&path).is_some_and(|(own, _)| own == *at) {
+            options.own_volumes.extend([path]);
+        }
+    }
     let paths = runtime.unnamed_paths(config).map_err(|error| chain(&error))?;
     let paths = Vec::from_iter(paths.into_iter().filter_map(|path| Some((of_slot.volume_at(&path)?, path))));
     if paths.is_empty() {

@@ -234,9 +234,11 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
         shoal_tests::image::write(&lab.dir("m1")?.join("box.tar"))?;
         let read = |path: &str| sh(lab, "m1", &format!("shoal exec shop_app.1 sh -c 'cat {path} 2>/dev/null; true'"));
         for release in 1..=3 {
+            // The last image no longer declares where the data is.
+            let declares = if release < 3 { "-c 'VOLUME /state'" } else { "" };
             let image = format!(
                 "touch /run/file; mkdir -p code; echo {release} >code/version; cp box.tar app.tar; tar -rf app.tar code; \
-                 shoal image import -c 'VOLUME /code' -c 'VOLUME /state' app.tar app:{release}"
+                 shoal image import -c 'VOLUME /code' {declares} app.tar app:{release}"
             );
             lab.hosts().try_for_each(|host| sh(lab, host, &image).map(drop))?;
             sh(lab, "m1", &format!("RELEASE={release} shoal up -p shop --resolve-image never"))?;
@@ -259,7 +261,7 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
             ensure!(read("/state/log")?.is_empty());
             Ok(())
         })?;
-        let said = sh(lab, "m1", "shoal service create --name own --update-monitor 0s --no-resolve-image app:3 idle")?;
+        let said = sh(lab, "m1", "shoal service create --name own --update-monitor 0s --no-resolve-image app:2 idle")?;
         ensure!(said.contains("own loses what it writes to /code, /state"), "{said}");
         Ok(())
     })
