@@ -47,6 +47,7 @@ async fn finish(client: &Client, request: Response<pb::SnapshotRequest>) -> Resu
     let (request, begun) = (request.into_inner(), Instant::now());
     out::warnings(&request.warnings);
     let done = snapshots::wait(client, &request, || begun.elapsed() >= QUIET, |step| out::note(step)).await?;
+    out::warnings(&done.warnings);
     if done.error.is_empty() { Ok(done) } else { Err(Failure::new(Exit::General, done.error)) }
 }
 

@@ -28,7 +28,10 @@ fn reported<'a>(
 /// The rows of `stack data`. Claims stand in for the mounts of a slot whose tasks are forgotten, or no longer mount them.
 pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
     let snapshot_ms = |slot: &SlotName, source: Option<&str>| {
-        let has_it = state.snapshot_data(slot).any(|(.., claim)| Some(claim.source.as_str()) == source);
+        let unsaved = state.unsaved_volumes(slot);
+        let has_it = state
+            .snapshot_data(slot)
+            .any(|(volume, _, claim)| Some(claim.source.as_str()) == source && !unsaved.contains(volume));
         let newest = state.snapshots.slots.get(slot).filter(|_| has_it).and_then(|it| it.newest.as_ref());
         newest.map_or(0, |(snapshot, _)| snapshot.time.0)
     };

@@ -145,7 +145,8 @@ impl Asking {
         let all = state.whole().snapshot_slots(service).into_iter();
         let slots = Vec::from_iter(all.filter(|it| slot.as_ref().is_none_or(|slot| slot == it)));
         if slots.is_empty() {
-            let why = "no such task has run with a named volume on its host's own disk; see 'shoal volume claims'";
+            let why = "no such task has run with a named volume on its host's own disk, or written to one without a name; \
+                       see 'shoal volume claims'";
             return Err(Invalid::because("service", named, why).into());
         }
         Ok(slots)

@@ -215,8 +215,15 @@ impl<'a> Chooser<'a> {
                 }
             }
             has_other_history |= !others.is_empty();
+            let has_own = own.is_some();
             match &Vec::from_iter(own.into_iter().chain(others))[..] {
                 [] => {}
+                [only] if !has_own && only.name != volume.name => {
+                    return refused(format!(
+                        "volume {} has no snapshot; '--snapshot {}' replaces it by that of volume {}, which was at its path",
+                        volume.name, only.stored.listed.snapshot.id, only.name
+                    ));
+                }
                 [only] => drop(chosen.insert(volume.name.clone(), only.clone())),
                 several => return refused(ask(&format!("volume {}", volume.name), several.iter().map(|it| it.stored))),
             }

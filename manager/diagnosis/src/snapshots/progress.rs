@@ -128,7 +128,10 @@ fn checked(state: &State, entry: LogIndex, progress: &mut pb::SnapshotProgress) 
                 failed.extend(unsaved.iter().map(|it| format!("{it} has no snapshot of its data")))
             }
             None if is_empty(state, name) => {}
-            None => progress.checked.push(name.to_string()),
+            None => {
+                progress.warnings.extend(not_in_newest(state, name));
+                progress.checked.push(name.to_string());
+            }
         }
     }
     match failed.is_empty() || !progress.notes.is_empty() {
@@ -147,6 +150,19 @@ fn unsaved(state: &State, repository: &RepositoryName) -> Vec<SlotName> {
     let service = state.services.named(name.as_str()).filter(|it| it.spec.snapshots.interval().is_some());
     let slots = service.into_iter().flat_map(|service| state.snapshot_slots(service));
     slots.filter(|slot| !state.unsaved_volumes(slot).is_empty()).collect()
+}
+
+/// Names the present volumes that no snapshot has. Without a schedule, they do not fail a check.
+fn not_in_newest(state: &State, repository: &RepositoryName) -> Vec<String> {
+    let RepositoryName::Service(name) = repository else { return Vec::new() };
+    let slots = state.services.named(name.as_str()).into_iter().flat_map(|service| state.snapshot_slots(service));
+    let of_slot = |slot: SlotName| {
+        let volumes = state.unsaved_volumes(&slot).into_iter();
+        volumes.map(move |it| {
+            format!("no snapshot of {slot} has the data of volume {it}; 'shoal snapshot create' takes one")
+        })
+    };
+    slots.flat_map(of_slot).collect()
 }
 
 /// Whether the slot's schedule is about to take a snapshot.

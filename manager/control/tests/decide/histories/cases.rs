@@ -117,6 +117,19 @@ fn an_empty_start_begins_a_history_that_neither_wins_nor_outlasts_the_old_one() 
 }
 
 #[test]
+fn another_volume_that_was_at_the_same_path_is_restored_only_by_its_id() {
+    let mut world = with_db(None);
+    let (saved, id) = (versions(&world, "db"), world.save("db"));
+    world.lab.update(world.id("db"), |spec| spec.container.mounts = vec![mount("other:/data")]);
+    world.wait(5);
+    world.write("db");
+    let (live, why) = (versions(&world, "db"), world.restore("db", None, None).unwrap_err());
+    assert!(why.contains(id.as_str()) && versions(&world, "db") == live, "{why}");
+    world.restore("db", Some(&id), None).unwrap();
+    assert_eq!(versions(&world, "db"), saved);
+}
+
+#[test]
 fn a_move_keeps_the_history() {
     let mut world = with_db(None);
     world.save("db");
