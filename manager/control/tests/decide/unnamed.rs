@@ -131,6 +131,22 @@ fn a_renamed_service_gets_the_volume_also_if_the_old_task_first_writes_as_it_end
 }
 
 #[test]
+fn a_new_service_with_another_command_gets_no_data_of_a_pruned_one() {
+    let mut lab = Lab::new(3);
+    let db = deploy(&mut lab, None, |_| {});
+    lab.settle();
+    let old = only(&lab, db);
+    writes(&mut lab, old.id);
+    let mut spec = ServiceSpec { name: "shop_scratch".parse().unwrap(), ..lab.service(db).spec.clone() };
+    spec.container.args = vec!["scratch".to_owned()];
+    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+    let spec = Box::new(StackSpec { services, ..StackSpec::default() });
+    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None }).unwrap();
+    lab.settle_in_time();
+    assert!(only(&lab, lab.state.find_service("shop_scratch").unwrap().id).data.unnamed.is_empty());
+}
+
+#[test]
 fn two_tasks_never_share_a_written_volume_at_any_level() {
     for level in [Level::KNOWN, Level::HAS_SNAPSHOTS] {
         let mut lab = Lab::new(3);

@@ -33,7 +33,10 @@ impl State {
         let pairs = Vec::from_iter(pairs.filter_map(|(new, old)| Some((new, old, self.likeness(new, old)?))));
         let takeover = |&(new, old, likeness): &(&'a ServiceSpec, &'a Service, Likeness)| {
             let rivals = pairs.iter().filter(|it| (it.0.name == new.name || it.1.id == old.id) && it.2 <= likeness);
-            let is_rename = rivals.count() == 1 && new.job.is_some() == old.spec.job.is_some();
+            // Another program may get a port, and has no use for the data.
+            let is_rename = rivals.count() == 1
+                && new.job.is_some() == old.spec.job.is_some()
+                && (likeness != Likeness::Port || is_same_program(new, &old.spec));
             (is_rename || likeness != Likeness::Image).then_some(Takeover { new, old, is_rename })
         };
         pairs.iter().filter_map(takeover).collect()
@@ -56,7 +59,9 @@ impl State {
             // Only volumes without a name are left. A service without data serves on until the new one runs.
             let has_data = self.claims_of_service(&old.name).any(|it| it.data.is_some() && it.is_unnamed());
             let names_storage = written(new).chain(written(old)).next().is_some();
-            (has_data && !names_storage && is_same_program(new, old)).then_some(Likeness::Image)
+            let (a, b) = (&new.container, &old.container);
+            let is_same = has_same_image(new, old) && (&a.entrypoint, &a.args) == (&b.entrypoint, &b.args);
+            (has_data && !names_storage && is_same).then_some(Likeness::Image)
         }
     }
 
@@ -117,15 +122,20 @@ fn written(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &Mount)> {
     })
 }
 
-/// Whether the images differ at most in their tags, or have the same digest: a built image has its service's name.
+/// Whether both have the same image, or may have been built from the same source. That alone shows no rename.
 pub fn is_same_program(a: &ServiceSpec, b: &ServiceSpec) -> bool {
-    fn parts(image: &str) -> (&str, Option<&str>) {
-        let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
-        (name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name), digest)
-    }
-    let ((a_name, a_digest), (b_name, b_digest)) = (parts(&a.container.image), parts(&b.container.image));
-    let are_built = a_name == a.name.as_str() && b_name == b.name.as_str();
-    a_name == b_name
-        || (a_digest.is_some() && a_digest == b_digest)
-        || (are_built && a.container.args == b.container.args)
+    let is_built = |spec: &ServiceSpec| name_and_digest(spec).0 == spec.name.as_str();
+    has_same_image(a, b) || (is_built(a) && is_built(b) && a.container.args == b.container.args)
+}
+
+/// Whether the images differ at most in their tags, or have the same digest: a built image has its service's name.
+fn has_same_image(a: &ServiceSpec, b: &ServiceSpec) -> bool {
+    let ((a_name, a_digest), (b_name, b_digest)) = (name_and_digest(a), name_and_digest(b));
+    a_name == b_name || (a_digest.is_some() && a_digest == b_digest)
+}
+
+fn name_and_digest(spec: &ServiceSpec) -> (&str, Option<&str>) {
+    let image = spec.container.image.as_str();
+    let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
+    (name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name), digest)
 }
