@@ -10,7 +10,7 @@ use shoal_common::{
     container::Kind,
     data::SlotName,
     directory::is_of_system,
-    service::{ContainerSpec, VolumeName},
+    service::ContainerSpec,
     unnamed::{self, TaskPath},
     writable::{Behind, WritableMount},
 };
