@@ -85,7 +85,8 @@ impl Runtime {
         let Some(entry) = containers.get_mut(id).filter(|entry| entry.busy == Busy::No && own.exists()) else {
             return Ok(());
         };
-        let mut record = Record::clone(entry.whole()?);
+        // The data directory may have been moved since the container's last start.
+        let mut record = Record { volumes_dir: self.volumes_dir(), ..Record::clone(entry.whole()?) };
         self.with_volumes(|known| {
             let free = names.iter().find(|name| !record.volumes_dir.join(name).exists());
             let name = free.ok_or_else(|| Error::VolumeExists(names[1].clone()))?;
