@@ -52,7 +52,7 @@ impl<'a> Shop<'a> {
         let service = |(name, port, mounts): &(&str, u16, &str)| {
             format!(
                 "  {name}: {{image: 'postgres:17', environment: [POSTGRES_PASSWORD=p, R={release}], ports: ['{port}:5432'], \
-                 volumes: [{mounts}], healthcheck: {{test: pg_isready, interval: 1s, start_period: 2m}}, restart: always, \
+                 volumes: [{mounts}], restart: always, \
                  deploy: {{update_config: {{monitor: 0s}}}}, {keys}}}\n"
             )
         };
