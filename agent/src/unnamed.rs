@@ -1,7 +1,14 @@
 //! The volumes without a name that a slot keeps, for the tasks and for a host that leaves its cluster.
 
 use shoal_common::{
-    Name, WorkloadId, chain, data::SlotName, label, name::Labels, service::VolumeName, unnamed::TaskPath,
+    Name, WorkloadId,
+    assignment::TaskAssignment,
+    chain,
+    data::SlotName,
+    label,
+    name::Labels,
+    service::{ContainerSpec, MountSource, VolumeName},
+    unnamed::{TaskPath, is_kept_by_default},
 };
 use shoal_runtime::Runtime;
 use std::path::Path;
@@ -9,7 +16,7 @@ use std::path::Path;
 use crate::containers;
 
 /// The value of [`label::DISPOSABLE`] for a container that keeps none.
-pub(crate) const ALL_PATHS: &str = "*";
+const ALL_PATHS: &str = "*";
 
 /// The volumes without a name of a container, which belong to its slot.
 #[derive(Debug, Clone)]
@@ -67,4 +74,17 @@ pub(crate) async fn keep_written(runtime: &Runtime, container: &str) -> Result<(
     let Ok(id) = container.parse() else { return Ok(()) };
     let Some(volumes) = SlotVolumes::by_labels(runtime, id) else { return Ok(()) };
     volumes.keep_written(runtime, id).await.map(drop)
+}
+
+/// The paths at which the spec has a volume without a name that is not kept.
+pub(crate) fn disposable(spec: &ContainerSpec) -> impl Iterator<Item = TaskPath> {
+    let anonymous = spec.mounts.iter().filter(|it| matches!(it.source, MountSource::Anonymous(_)));
+    anonymous.map(|mount| TaskPath::new(None, &mount.target)).filter(|at| !at.is_kept_in(spec))
+}
+
+/// The value of [`label::DISPOSABLE`] for a task's container, if it needs one.
+pub(crate) fn disposable_label(task: &TaskAssignment) -> Option<String> {
+    let paths = || Vec::from_iter(disposable(&task.container).map(String::from)).join("\n");
+    let value = if task.data.discards_unnamed { ALL_PATHS.to_owned() } else { paths() };
+    Some(value).filter(|value| !value.is_empty() && is_kept_by_default(&task.container))
 }

@@ -1,9 +1,11 @@
 //! The volumes of this host, and who uses them.
 
 use shoal_common::{
+    WorkloadId,
     assignment::Assignment,
     container::Wanted,
-    data::{Inventory, VolumeInstanceId},
+    data::VolumeInstanceId,
+    inventory::Inventory,
     label,
     name::Labels,
     service::{Backing, ContainerSpec, MountSource, VolumeName},
@@ -11,13 +13,22 @@ use shoal_common::{
 };
 use shoal_proto::pb;
 use shoal_runtime::{ContainerState, Error, Export, Volume, Volumes};
-use std::{cmp::Reverse, collections::BTreeSet, io::Write, sync::Arc, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    io::Write,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
 
-use crate::{Host, containers::task_of, tasks::MadeMounts};
+use crate::{Host, containers::task_of};
+
+/// The writable mounts of each container of a task. Sidecars have entries of their own.
+pub(crate) type MadeMounts = BTreeMap<WorkloadId, Vec<WritableMount>>;
 
 /// The label of a volume that its user has not named.
 pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";

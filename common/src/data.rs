@@ -7,12 +7,7 @@ use std::{
     str::FromStr,
 };
 
-use crate::{
-    Invalid, Name,
-    service::{HostVolumes, VolumeName},
-    task::Slot,
-    writable::HostMounts,
-};
+use crate::{Invalid, Name, service::VolumeName, task::Slot};
 
 /// The id of a volume instance. The host that creates the volume picks it at random and stores it beside the volume, so
 /// it outlives the host's membership.
@@ -88,24 +83,6 @@ pub type VolumeInstances = BTreeMap<VolumeName, VolumeInstanceId>;
 
 /// The volumes of a host that hold the data of services, each with the slots that use it.
 pub type Claimed = BTreeMap<VolumeName, BTreeSet<SlotName>>;
-
-/// All that a host reports about its volumes.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Inventory {
-    pub volumes: HostVolumes,
-    pub instances: VolumeInstances,
-    /// The instances that users removed recently. An instance that is missing and not listed here was lost.
-    pub removed: BTreeSet<VolumeInstanceId>,
-    /// The writable mounts of the tasks that have started, and have any.
-    pub mounts: HostMounts,
-}
-
-impl Inventory {
-    /// How many volumes of one host the managers track. A report must fit into one log entry.
-    pub const VOLUMES_MAX: usize = 1_000;
-    /// How many removals a host remembers. Managers usually learn of each within a second.
-    pub const REMOVED_MAX: usize = 1_000;
-}
 
 /// A slot, identified by the name of its service, such as `db.1`. It stays the same if the service is removed and
 /// created again.

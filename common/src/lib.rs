@@ -20,6 +20,7 @@ pub mod guest;
 pub mod health;
 pub mod id;
 mod invalid;
+pub mod inventory;
 pub mod label;
 pub mod limits;
 pub mod mesh;

@@ -11,7 +11,7 @@ use crate::{
     data::SlotName,
     label,
     name::Labels,
-    service::{ContainerSpec, MountSource, VolumeName},
+    service::{ContainerSpec, MountSource, ServiceSpec, Sidecar, VolumeName},
     task::Slot,
 };
 
@@ -154,6 +154,21 @@ impl TryFrom<String> for TaskPath {
 impl From<TaskPath> for String {
     fn from(path: TaskPath) -> Self {
         path.to_string()
+    }
+}
+
+impl Sidecar {
+    /// Among a task's own container and its sidecars, the one that has this path.
+    pub fn container_of<'a>(own: &'a ContainerSpec, sidecars: &'a [Self], at: &TaskPath) -> Option<&'a ContainerSpec> {
+        let Some(name) = &at.sidecar else { return Some(own) };
+        sidecars.iter().find(|sidecar| sidecar.name == *name).map(|sidecar| &sidecar.container)
+    }
+}
+
+impl<N> ServiceSpec<N> {
+    /// The container of a task that has this path.
+    pub fn container_of(&self, at: &TaskPath) -> Option<&ContainerSpec> {
+        Sidecar::container_of(&self.container, &self.sidecars, at)
     }
 }
 

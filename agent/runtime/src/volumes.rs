@@ -12,7 +12,8 @@ mod written;
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    data::{Inventory, VolumeInstanceId},
+    data::VolumeInstanceId,
+    inventory::Inventory,
     name::Labels,
     service::{Backing, VolumeName, VolumeOptions},
 };

@@ -89,7 +89,7 @@ pub(crate) struct Session {
     /// The client of this session's manager, for other parts of the agent that need to call it.
     pub(crate) manager: watch::Sender<ManagerClient>,
     pub(crate) volumes: watch::Receiver<Arc<Volumes>>,
-    pub(crate) mounts: watch::Receiver<crate::tasks::MadeMounts>,
+    pub(crate) mounts: watch::Receiver<crate::volumes::MadeMounts>,
     pub(crate) removed_instances: watch::Receiver<Vec<shoal_common::data::VolumeInstanceId>>,
     /// This receiver never reads, so each session's clone of it begins with a change.
     pub(crate) paths: watch::Receiver<HostPaths>,

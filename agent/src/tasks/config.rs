@@ -202,7 +202,7 @@ fn labels(id: WorkloadId, task: &TaskAssignment) -> Labels {
         (label::SERVICE.to_owned(), task.service.to_string()),
         (label::SERVICE_NAME.to_owned(), task.service_name.to_string()),
     ]);
-    labels.extend(super::mounts::disposable_label(task).map(|paths| (label::DISPOSABLE.to_owned(), paths)));
+    labels.extend(crate::unnamed::disposable_label(task).map(|paths| (label::DISPOSABLE.to_owned(), paths)));
     labels
 }
 

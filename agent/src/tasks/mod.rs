@@ -56,12 +56,12 @@ use crate::{
     network::progress::Converged,
     pulls::Pulls,
     session::{SessionState, departures::Departures, report::Reports},
+    volumes::MadeMounts,
 };
 use assigned::Assigned;
 pub(crate) use health::run_command;
 use health::{HealthMonitor, Probed};
 use life::{Checks, Life, Steady};
-pub(crate) use mounts::MadeMounts;
 pub(crate) use names::{HOST, Names, Serving};
 use preparations::Preparations;
 pub(crate) use resume::BlockedTasks;

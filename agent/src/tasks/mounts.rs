@@ -10,19 +10,18 @@ use shoal_common::{
     container::Kind,
     data::SlotName,
     directory::is_of_system,
-    service::ContainerSpec,
     unnamed::{self, TaskPath},
     writable::{Behind, WritableMount},
 };
 use shoal_runtime::{ContainerState, MountSource, Runtime, Volumes, WritableMounts};
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 use tokio::{task::spawn_blocking, time::Instant};
 
 use super::assigned::Assigned;
 use crate::{
     containers::{self, task_of},
     paths::MountTable,
-    unnamed::{ALL_PATHS, SlotVolumes},
+    unnamed::{SlotVolumes, disposable},
 };
 
 /// The first and the longest pause between two examinations of an unchanged volume. What a program first writes within
@@ -30,9 +29,6 @@ use crate::{
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 /// A pause is at least this many times as long as the examination, which reads the times of all files.
 const PAUSE_FACTOR: u32 = 200;
-
-/// The writable mounts of each container of a task. Sidecars have entries of their own.
-pub(crate) type MadeMounts = BTreeMap<WorkloadId, Vec<WritableMount>>;
 
 /// An examination is valid as long as this stays the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,20 +92,6 @@ pub(super) fn slot_volumes(runtime: &Runtime, assignment: &Assignment, id: Workl
 
 fn keeps_unnamed(task: &TaskAssignment) -> bool {
     !task.data.discards_unnamed && unnamed::is_kept_by_default(&task.container)
-}
-
-/// The paths at which the spec has a volume without a name that is not kept.
-fn disposable(spec: &ContainerSpec) -> impl Iterator<Item = TaskPath> {
-    let anonymous =
-        spec.mounts.iter().filter(|it| matches!(it.source, shoal_common::service::MountSource::Anonymous(_)));
-    anonymous.map(|mount| TaskPath::new(None, &mount.target)).filter(|at| !at.is_kept_in(spec))
-}
-
-/// The value of [`shoal_common::label::DISPOSABLE`] for a task's container, if it needs one.
-pub(super) fn disposable_label(task: &TaskAssignment) -> Option<String> {
-    let paths = || Vec::from_iter(disposable(&task.container).map(String::from)).join("\n");
-    let value = if task.data.discards_unnamed { ALL_PATHS.to_owned() } else { paths() };
-    Some(value).filter(|value| !value.is_empty() && unnamed::is_kept_by_default(&task.container))
 }
 
 fn sidecar_name(assignment: &Assignment, id: WorkloadId) -> Option<Name> {

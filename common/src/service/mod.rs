@@ -142,11 +142,6 @@ impl<N> ServiceSpec<N> {
         self.containers().flat_map(|container| &container.mounts)
     }
 
-    /// The container of a task that has this path.
-    pub fn container_of(&self, at: &crate::unnamed::TaskPath) -> Option<&ContainerSpec> {
-        Sidecar::container_of(&self.container, &self.sidecars, at)
-    }
-
     /// Whether a replacement task may have to get the same volumes or directories as the task before it.
     pub fn keeps_data(&self) -> bool {
         self.mounts().any(|mount| mount.claimed_source().is_some())

@@ -14,15 +14,3 @@ pub struct Sidecar {
     pub container: ContainerSpec,
     pub resources: Resources,
 }
-
-impl Sidecar {
-    /// Among a task's own container and its sidecars, the one that has this path.
-    pub fn container_of<'a>(
-        own: &'a ContainerSpec,
-        sidecars: &'a [Self],
-        at: &crate::unnamed::TaskPath,
-    ) -> Option<&'a ContainerSpec> {
-        let Some(name) = &at.sidecar else { return Some(own) };
-        sidecars.iter().find(|sidecar| sidecar.name == *name).map(|sidecar| &sidecar.container)
-    }
-}

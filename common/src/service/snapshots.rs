@@ -86,7 +86,7 @@ impl<N> ServiceSpec<N> {
             return Err(Invalid::new("snapshot-before", crate::text::cut(command.clone(), 100), expected));
         }
         // In a stack, the data may lie in a volume that the image declares.
-        let may_have_volume = crate::unnamed::is_kept_by_default(&self.container)
+        let may_have_volume = self.container.labels.contains_key(crate::label::STACK)
             || self.mounts().any(|mount| mount.snapshot_source().is_some());
         if let Some(every) = policy.interval().filter(|_| !may_have_volume) {
             let why = "snapshots include only named volumes on a host's own disk, and the service mounts none; mount \

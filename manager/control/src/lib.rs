@@ -33,6 +33,7 @@ mod scheduler;
 mod slots;
 pub mod snapshots;
 mod survey;
+mod unnamed;
 
 use shoal_common::{TaskId, Timestamp, service::Placement};
 use shoal_state::{Command, Node, Service, State};

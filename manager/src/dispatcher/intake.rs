@@ -1,7 +1,7 @@
 //! Limits the status reports of a node. It may report only on its own workloads, with a limited number of rows, and one
 //! message at a time.
 
-use shoal_common::{Level, NodeId, data::Inventory, directory::HostPaths, task::TaskStatus};
+use shoal_common::{Level, NodeId, directory::HostPaths, inventory::Inventory, task::TaskStatus};
 use shoal_proto::{
     convert::{self, RunReport},
     pb,

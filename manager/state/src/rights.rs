@@ -21,8 +21,9 @@ use shoal_common::{
 use std::{net::IpAddr, sync::LazyLock};
 
 use crate::{
+    command::SnapshotOwner,
     reply::Rejection,
-    state::{Container, Network, Service, SnapshotOwner, State, Task, User},
+    state::{Container, Network, Service, State, Task, User},
 };
 
 pub(crate) use images::of_stack;

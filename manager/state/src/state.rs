@@ -82,8 +82,8 @@ pub use route::{Attempts, Domain, Proxy};
 pub use service::{Earlier, Former, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub(crate) use silence::lease_of;
 pub use snapshot::{
-    Attempt, Order, PlannedVolume, Replaced, Repository, RestorePlan, RestoreRequest, Restored, Saved, Setup,
-    SlotSnapshots, SnapshotOwner, Snapshots, Undo, VolumeHistory,
+    Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Saved, Setup, SlotSnapshots, Snapshots, Undo,
+    VolumeHistory,
 };
 pub use task::{Task, TaskSpec};
 pub use upload::{Upload, UploadName};

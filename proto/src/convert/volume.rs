@@ -3,7 +3,8 @@
 use crate::pb;
 use shoal_common::{
     Invalid,
-    data::{Claimed, Inventory, VolumeInstanceId, VolumeInstances},
+    data::{Claimed, VolumeInstanceId, VolumeInstances},
+    inventory::Inventory,
     service::{Backing, VolumeName},
 };
 use std::collections::BTreeMap;

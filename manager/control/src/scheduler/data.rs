@@ -22,7 +22,7 @@ use shoal_template::{Budget, Template};
 use super::{
     filter::Refusal,
     sentence::{Tally, clause},
-    sharing, together, unnamed,
+    sharing, together,
 };
 use crate::{board::Board, history::SlotHistory};
 
@@ -54,8 +54,16 @@ impl<'v> Data<'v> {
         let volumes = volumes(service, Slot::Replica(1));
         let is_per_slot = volumes != self::volumes(service, Slot::Replica(2));
         let (homes, free, resting, apart) = Default::default();
-        let mut data =
-            Self { service, state, is_per_slot, homes, free, resting, apart, unnamed: unnamed::hosts(service, state) };
+        let mut data = Self {
+            service,
+            state,
+            is_per_slot,
+            homes,
+            free,
+            resting,
+            apart,
+            unnamed: crate::unnamed::hosts(service, state),
+        };
         if !state.may_have_data(&service.spec) {
             return data;
         }

@@ -10,7 +10,6 @@ mod spare;
 pub(crate) mod spread;
 pub(crate) mod together;
 pub mod uneven;
-pub(crate) mod unnamed;
 
 pub(crate) use data::Data;
 pub use sharing::sharing;

@@ -11,7 +11,8 @@ use std::{
 
 use shoal_common::{
     NodeId, ServiceId,
-    data::{Inventory, SlotName, VolumeInstanceId, VolumeInstances},
+    data::{SlotName, VolumeInstanceId, VolumeInstances},
+    inventory::Inventory,
     node::{Availability, Liveness},
     service::{Mode, MountSource, VolumeName},
     task::{DesiredState, TaskState},

@@ -327,7 +327,7 @@ fn a_volume_that_was_removed_while_its_host_was_away_is_not_waited_for() {
     lab.settle();
     assert!(waits(&lab, db).contains("has to join again"));
     let again = lab.add_node(9);
-    lab.has(again, shoal_common::data::Inventory { removed, ..Default::default() });
+    lab.has(again, shoal_common::inventory::Inventory { removed, ..Default::default() });
     lab.settle();
     assert_eq!(node(&lab, db), 1);
 }

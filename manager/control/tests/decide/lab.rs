@@ -6,8 +6,9 @@ use std::{cell::RefCell, time::Duration};
 
 use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp,
-    data::{Inventory, VolumeInstanceId},
+    data::VolumeInstanceId,
     directory::{DataKind, HostPath},
+    inventory::Inventory,
     name::Labels,
     network::{Driver, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},

@@ -13,8 +13,9 @@ mod recovery;
 
 use shoal_common::{
     NodeId, ServiceId,
-    data::{Inventory, SlotName, VolumeInstanceId},
+    data::{SlotName, VolumeInstanceId},
     file::Content,
+    inventory::Inventory,
     node::Liveness,
     service::{Mount, MountSource, UpdateOrder, VolumeName},
     snapshot::{Access, OrderStatus, PASSWORD, RepositoryName, Snapshot, SnapshotAssignment, is_replaced},

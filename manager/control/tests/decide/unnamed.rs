@@ -2,8 +2,9 @@
 
 use shoal_common::{
     Level, NodeId, ServiceId, TaskId,
-    data::{Inventory, VolumeInstanceId},
+    data::VolumeInstanceId,
     directory::DataKind,
+    inventory::Inventory,
     label,
     node::{Availability, Liveness},
     service::{Backing, ServiceSpec, UpdateOrder, VolumeName},

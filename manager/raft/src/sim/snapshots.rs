@@ -2,8 +2,9 @@
 
 use shoal_common::{
     NodeId, Timestamp,
-    data::{Inventory, VolumeInstanceId},
+    data::VolumeInstanceId,
     file::Content,
+    inventory::Inventory,
     service::VolumeName,
     snapshot::{Access, OrderStatus, PASSWORD, RepositoryName, Snapshot},
 };

@@ -16,11 +16,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Entry, not_found};
 use crate::{
-    command::{Cause, Command, Location, SnapshotChange, Upkeep},
+    command::{Cause, Command, Location, RestorePlan, SnapshotChange, Upkeep},
     reply::{Outcome, Rejection, Reply},
-    state::{
-        Order, Replaced, Repository, RestorePlan, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, State,
-    },
+    state::{Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, State},
     table::sides,
 };
 

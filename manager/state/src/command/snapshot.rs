@@ -8,7 +8,7 @@ use shoal_common::{
     snapshot::{Access, OrderStatus, RepositoryName, SnapshotId},
 };
 
-use crate::state::RestorePlan;
+use super::RestorePlan;
 
 /// The first six come from users, and the last from hosts. The leader proposes the others, which are skipped if what they
 /// were based on has changed.

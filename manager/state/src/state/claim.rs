@@ -5,8 +5,9 @@
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     Level, Name, NodeId, Timestamp,
-    data::{Claimed, Inventory, SlotName, Storage, VolumeInstanceId, VolumeInstances},
+    data::{Claimed, SlotName, Storage, VolumeInstanceId, VolumeInstances},
     directory::DataKind,
+    inventory::Inventory,
     name::Labels,
     service::{Mount, ServiceSpec, VolumeName},
     unnamed::TaskPath,

@@ -19,12 +19,11 @@ use shoal_common::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
-    command::{Cause, Upkeep},
+    command::{Cause, RestorePlan, Upkeep},
     table::Table,
 };
 
-pub use history::{Saved, SnapshotOwner, VolumeHistory};
-pub use plan::{PlannedVolume, RestorePlan};
+pub use history::{Saved, VolumeHistory};
 pub use undo::Undo;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -19,7 +19,8 @@ use crate::{
         restart::{self, Replace},
         silence,
     },
-    scheduler::{Wish, unnamed::starts_first},
+    scheduler::Wish,
+    unnamed::starts_first,
 };
 
 /// A host that returns reports its ended tasks before its first heartbeat. Their slots wait this long for the heartbeat,

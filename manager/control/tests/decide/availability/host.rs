@@ -7,8 +7,9 @@ use std::{
 
 use shoal_common::{
     LogIndex, NodeId, TaskId,
-    data::{Inventory, VolumeInstanceId},
+    data::VolumeInstanceId,
     directory::{DataKind, HostPath, HostPaths},
+    inventory::Inventory,
     node::Liveness,
     preparation::PreparationStatus,
     task::{DesiredState, TaskState},

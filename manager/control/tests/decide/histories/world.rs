@@ -2,8 +2,9 @@
 
 use shoal_common::{
     LogIndex, Name, NodeId, ServiceId, Timestamp,
-    data::{Inventory, SlotName, VolumeInstanceId, VolumeInstances},
+    data::{SlotName, VolumeInstanceId, VolumeInstances},
     file::Content as Seed,
+    inventory::Inventory,
     node::Liveness,
     service::{Mount, MountSource, UpdateOrder, VolumeName},
     snapshot::{Access, Listed, Listing, OrderStatus, PASSWORD, RepositoryName, Snapshot, SnapshotId, Tags, Work},

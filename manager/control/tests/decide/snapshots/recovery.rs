@@ -2,7 +2,7 @@
 
 use shoal_common::{
     NodeId,
-    data::Inventory,
+    inventory::Inventory,
     node::{Availability, Liveness},
 };
 use shoal_control::{

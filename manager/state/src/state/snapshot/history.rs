@@ -9,7 +9,10 @@ use shoal_common::{
 };
 use std::collections::BTreeSet;
 
-use crate::state::{Claim, ClaimKey, State};
+use crate::{
+    command::SnapshotOwner,
+    state::{Claim, ClaimKey, State},
+};
 
 /// Where the data of a volume instance comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,16 +32,6 @@ pub struct Saved {
     pub index: LogIndex,
     pub instances: VolumeInstances,
     pub histories: BTreeSet<HistoryId>,
-}
-
-/// Who may list and restore a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum SnapshotOwner {
-    Stack(Name),
-    /// Whoever has this service now.
-    Service(Name),
-    /// Only those who have the right for all stacks.
-    Cluster,
 }
 
 impl State {

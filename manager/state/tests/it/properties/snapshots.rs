@@ -2,8 +2,9 @@
 
 use shoal_common::{
     LogIndex, NodeId, Timestamp,
-    data::{Inventory, SlotName, VolumeInstanceId},
+    data::{SlotName, VolumeInstanceId},
     file::Content,
+    inventory::Inventory,
     service::{Mount, MountSource},
     snapshot::{Access, OrderStatus, PASSWORD, RepositoryName, Snapshot},
 };

@@ -7,7 +7,7 @@ use shoal_common::{NodeId, service::VolumeName, task::Slot, unnamed::replica_of}
 use shoal_state::{Service, State};
 
 /// For each replica, the hosts that have such a volume of it.
-pub(super) fn hosts(service: &Service, state: &State) -> BTreeMap<Slot, BTreeSet<NodeId>> {
+pub(crate) fn hosts(service: &Service, state: &State) -> BTreeMap<Slot, BTreeSet<NodeId>> {
     let mut hosts: BTreeMap<Slot, BTreeSet<NodeId>> = BTreeMap::new();
     for node in state.volumes.keys().filter(|_| service.keeps_unnamed()) {
         for slot in slots_on(*node, service, state) {
