@@ -54,6 +54,10 @@ fn record<'s>(state: &'s State, slot: &SlotName) -> Result<&'s SlotSnapshots, St
 fn saved(state: &State, progress: &mut pb::SnapshotProgress) -> Result<(), String> {
     let last = state.snapshots.repositories.get(&RepositoryName::Cluster).map(|it| it.attempt(Upkeep::Save));
     match last.filter(|last| last.begun >= state.snapshots.awaited) {
+        // Another cluster has taken the repositories over meanwhile.
+        None if state.snapshots.writable().is_none() => {
+            return Err(shoal_state::Rejection::SnapshotsReadOnly.to_string());
+        }
         None => progress.notes.push("saving the state of the cluster".to_owned()),
         Some(last) => {
             last.error.as_ref().map_or(Ok(()), |why| Err(format!("cannot save the state of the cluster: {why}")))?
