@@ -40,11 +40,17 @@ impl<'a> Shop<'a> {
         fs::write(home.join("keys"), Storage::VARIABLES)?;
         let images = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/tutorial-images.sh");
         let builder = "SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$PWD/storage.conf";
-        sh(lab, "m1", &format!("export {builder}; {images} && shoal image upload postgres:17"))?;
-        sh(lab, "m1", "shoal node update --availability pause m1 && shoal node update --availability pause w2")?;
+        let shoal = program.display();
+        let set = |availability: &str| {
+            let line =
+                format!("for it in m1 w2; do '{shoal}' node update --availability {availability} $it || exit; done");
+            sh(lab, "m1", &line)
+        };
+        sh(lab, "m1", &format!("export {builder}; {images} && '{shoal}' image upload postgres:17"))?;
+        set("pause")?;
         shop.up(program, 1, "")?;
         shop.ask("create table book as select generate_series(1, 1000); select count(*) from book")?;
-        sh(lab, "m1", "shoal node update --availability active m1 && shoal node update --availability active w2")?;
+        set("active")?;
         Ok(shop)
     }
 
@@ -108,7 +114,7 @@ fn a_database_without_a_volume_that_the_last_release_has_deployed_keeps_its_rows
             if host == "w1" {
                 // w2 still holds the level back.
                 eventually("a replacement", SETTLE_TIMEOUT, || {
-                    sh(&lab, "m1", "shoal service update --force shop_bare")
+                    sh(&lab, "m1", &format!("'{}' service update --force shop_bare", new.display()))
                 })?;
                 shop.ask("select count(*) from book").context("during the upgrade")?;
             }
