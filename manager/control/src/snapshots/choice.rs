@@ -18,7 +18,7 @@ use super::catalog::{Catalog, Found, Stored, Undecided};
 /// How many snapshots a message offers.
 const OFFERED_MAX: usize = 5;
 
-/// Who asks for a choice.
+/// The reason for a choice.
 #[derive(Debug, Clone, Copy)]
 pub enum Occasion<'a> {
     Request(Request<'a>),

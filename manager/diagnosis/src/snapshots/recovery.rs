@@ -1,4 +1,4 @@
-//! What users are told of the recovery of a lost cluster's data, of an undo, and of the last snapshots after a stop.
+//! Messages on the recovery of a lost cluster's data, an undo, and the last snapshots after a stop.
 
 use shoal_common::{
     LogIndex,

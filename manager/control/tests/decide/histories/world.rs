@@ -244,7 +244,7 @@ impl World {
         self.change(SnapshotChange::RequestRestore { slot: slot(service), snapshot: None, to: None, plan });
     }
 
-    /// Returns what the user is told.
+    /// Returns the messages for the user.
     pub(super) fn restore(
         &mut self,
         service: &str,
