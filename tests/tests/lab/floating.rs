@@ -72,7 +72,9 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         held_by(lab, &["w1"])?;
 
         // Its daemon replaces a failover agent that has ended.
-        let agent = failover_agents(lab, "w2")?;
+        let agent = eventually("the standby has a failover agent", SETTLE_TIMEOUT, || {
+            Some(failover_agents(lab, "w2")?).filter(|pid| !pid.is_empty()).context("it has none")
+        })?;
         lab.exec("w2", ["sh", "-c", &format!("kill -9 {agent}")])?.success()?;
         shoal(lab, "node update --availability drain w1")?;
         served_by(lab, "w2")?;
