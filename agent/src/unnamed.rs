@@ -10,8 +10,8 @@ use shoal_common::{
     service::{ContainerSpec, MountSource, VolumeName},
     unnamed::{TaskPath, is_kept_by_default},
 };
-use shoal_runtime::Runtime;
-use std::path::Path;
+use shoal_runtime::{Keep, Runtime};
+use std::{collections::BTreeSet, path::Path};
 
 use crate::containers;
 
@@ -25,11 +25,19 @@ pub(crate) struct SlotVolumes {
     sidecar: Option<Name>,
     labels: Labels,
     disposable: Vec<TaskPath>,
+    to_restore: BTreeSet<TaskPath>,
 }
 
 impl SlotVolumes {
-    pub(crate) fn new(slot: SlotName, sidecar: Option<Name>, labels: Labels, disposable: Vec<TaskPath>) -> Self {
-        Self { slot, sidecar, labels, disposable }
+    /// `spec` is that of the task's own container, or of this sidecar.
+    pub(crate) fn of(task: &TaskAssignment, sidecar: Option<Name>, spec: &ContainerSpec) -> Self {
+        Self {
+            slot: SlotName { service: task.service_name.clone(), slot: task.slot },
+            sidecar,
+            labels: task.container.labels.clone(),
+            disposable: disposable(spec).collect(),
+            to_restore: task.data.to_restore.clone(),
+        }
     }
 
     /// Judges a container whose task is no longer assigned: the managers may have given it up while its host was cut off.
@@ -40,7 +48,7 @@ impl SlotVolumes {
         let keeps = labels.contains_key(label::STACK) && disposable != ALL_PATHS;
         let disposable = disposable.lines().flat_map(str::parse).collect();
         let slot = labels.get(label::TASK_NAME).filter(|_| keeps)?.parse().ok()?;
-        Some(Self { slot, sidecar: None, labels, disposable })
+        Some(Self { slot, sidecar: None, labels, disposable, to_restore: BTreeSet::new() })
     }
 
     /// The path with the usual name of the slot's volume there, unless the path is disposable.
@@ -54,14 +62,16 @@ impl SlotVolumes {
         &self.slot
     }
 
-    /// Gives the container's volumes that have been written to a name. Returns whether an unchanged one is left.
+    /// Gives the container's volumes a name if they have been written to, or if a restore waits for them. Returns whether an
+    /// unchanged one is left.
     pub(crate) async fn keep_written(&self, runtime: &Runtime, id: WorkloadId) -> Result<bool, String> {
         let container = containers::id(id);
         for (path, _) in runtime.writable_mounts(&container).unnamed {
             let Some((at, name)) = self.volume_at(&path) else { continue };
             // Another task of the slot may have been first.
             let names = [name.to_string(), format!("{name}.{id}")];
-            let kept = runtime.keep_if_written(&container, &path, names, at.labels(&self.labels)).await;
+            let when = if self.to_restore.contains(&at) { Keep::Always } else { Keep::IfWritten };
+            let kept = runtime.keep_own_volume(&container, &path, when, names, at.labels(&self.labels)).await;
             kept.map_err(|error| format!("cannot keep what it has written to {at}: {}", chain(&error)))?;
         }
         let mut unnamed = runtime.writable_mounts(&container).unnamed.into_iter();
@@ -77,7 +87,7 @@ pub(crate) async fn keep_written(runtime: &Runtime, container: &str) -> Result<(
 }
 
 /// The paths at which the spec has a volume without a name that is not kept.
-pub(crate) fn disposable(spec: &ContainerSpec) -> impl Iterator<Item = TaskPath> {
+fn disposable(spec: &ContainerSpec) -> impl Iterator<Item = TaskPath> {
     let anonymous = spec.mounts.iter().filter(|it| matches!(it.source, MountSource::Anonymous(_)));
     anonymous.map(|mount| TaskPath::new(None, &mount.target)).filter(|at| !at.is_kept_in(spec))
 }

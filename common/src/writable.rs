@@ -1,7 +1,10 @@
 //! The writable mounts that a host has made for a task, what is behind each, and what becomes of the data.
 
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use crate::{
     TaskId,
@@ -159,6 +162,9 @@ pub struct SlotData {
     pub unnamed: BTreeMap<TaskPath, VolumeName>,
     /// By the sources of mounts in the spec. The task waits while one of these is missing.
     pub disks: BTreeMap<String, Disk>,
+    /// The paths whose volumes become the slot's although they are unchanged, because a restore will replace them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub to_restore: BTreeSet<TaskPath>,
 }
 
 impl SlotData {

@@ -64,7 +64,7 @@ pub use error::{Error, SetAside};
 pub use lease::BootTime;
 pub use log::{LogLine, LogStream, reader::LogOptions};
 pub use process::boot_id;
-pub use runtime::{ContainerUsage, Export, Mirror, Runtime, Socket, WritableMounts};
+pub use runtime::{ContainerUsage, Export, Keep, Mirror, Runtime, Socket, WritableMounts};
 pub use session::{Session, Stdin, Terminal};
 pub use shoal_image::{Image, ImageSummary, Images, Reference};
 pub use spec::PIDS_LIMIT_DEFAULT;

@@ -49,7 +49,7 @@ pub use disk::ContainerUsage;
 pub use mirror::Mirror;
 use notice::notice;
 pub use sockets::Socket;
-pub use unnamed::WritableMounts;
+pub use unnamed::{Keep, WritableMounts};
 pub use volumes::Export;
 
 const SIGKILL: i32 = nix::libc::SIGKILL;

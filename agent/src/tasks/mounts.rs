@@ -8,7 +8,6 @@ use shoal_common::{
     Name, WorkloadId,
     assignment::{Assignment, TaskAssignment},
     container::Kind,
-    data::SlotName,
     directory::is_of_system,
     unnamed::{self, TaskPath},
     writable::{Behind, WritableMount},
@@ -21,7 +20,7 @@ use super::assigned::Assigned;
 use crate::{
     containers::{self, task_of},
     paths::MountTable,
-    unnamed::{SlotVolumes, disposable},
+    unnamed::SlotVolumes,
 };
 
 /// The first and the longest pause between two examinations of an unchanged volume. What a program first writes within
@@ -38,6 +37,8 @@ pub(super) struct Stage {
     has_ended: bool,
     /// Whether its task keeps volumes without a name. `None` if the task is no longer assigned.
     keeps: Option<bool>,
+    /// How many of these volumes a restore waits for.
+    to_restore: usize,
 }
 
 impl Stage {
@@ -48,7 +49,8 @@ impl Stage {
             ContainerState::Running { started_at_ms, .. } => (*started_at_ms, false),
             ContainerState::Exited(exit) => (exit.finished_at_ms, true),
         };
-        Some(Self { since_ms, has_ended, keeps: task.map(keeps_unnamed) })
+        let to_restore = task.map_or(0, |task| task.data.to_restore.len());
+        Some(Self { since_ms, has_ended, keeps: task.map(keeps_unnamed), to_restore })
     }
 }
 
@@ -85,9 +87,7 @@ impl Examined {
 pub(super) fn slot_volumes(runtime: &Runtime, assignment: &Assignment, id: WorkloadId) -> Option<SlotVolumes> {
     let Some(assigned) = Assigned::find(assignment, id) else { return SlotVolumes::by_labels(runtime, id) };
     let task = assignment.tasks.get(&task_of(assignment, id)).filter(|task| keeps_unnamed(task))?;
-    let slot = SlotName { service: task.service_name.clone(), slot: task.slot };
-    let (labels, disposable) = (task.container.labels.clone(), disposable(assigned.spec()).collect());
-    Some(SlotVolumes::new(slot, sidecar_name(assignment, id), labels, disposable))
+    Some(SlotVolumes::of(task, sidecar_name(assignment, id), assigned.spec()))
 }
 
 fn keeps_unnamed(task: &TaskAssignment) -> bool {

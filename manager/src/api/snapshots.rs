@@ -1,20 +1,17 @@
 //! The `Snapshots` service. It logs what users ask for; the leader and the hosts do the work.
 
 mod recovery;
+mod restore;
 
 use futures::{StreamExt as _, stream};
 use shoal_common::{
     Invalid, Level, Name,
     data::SlotName,
     file::Content,
-    snapshot::{Access, Listing, RepositoryName, SnapshotId},
+    snapshot::{Access, Listing, RepositoryName},
     user::Right,
 };
-use shoal_control::snapshots::{
-    catalog::Catalog,
-    choice::{self, Choice, Occasion},
-    restore_target, succession,
-};
+use shoal_control::snapshots::succession;
 use shoal_diagnosis::snapshots::{progress, warnings};
 use shoal_proto::{
     Call, MAX_MESSAGE_BYTES,
@@ -22,7 +19,7 @@ use shoal_proto::{
 };
 use shoal_restic::Restic;
 use shoal_rt::Boxed;
-use shoal_state::{Object, Rejection, Reply, RequestId, SnapshotChange, SnapshotOwner};
+use shoal_state::{Object, Rejection, Reply, RequestId, Service, SnapshotChange, SnapshotOwner, State};
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -99,33 +96,6 @@ impl Snapshots {
         }
         (service, listing)
     }
-
-    /// What a user's restore takes from which snapshot.
-    async fn choose(
-        &self,
-        state: &CallerState,
-        slot: &SlotName,
-        (snapshot, from): (Option<&SnapshotId>, Option<&(Name, Option<SlotName>)>),
-    ) -> Result<Choice, String> {
-        let (reader, mut catalog) = (Reader::new(&self.restic, state.whole())?, Catalog::default());
-        if let Some((service, _)) = from {
-            let (service, listing) = self.list(&reader, state, service.clone()).await;
-            catalog.listings.insert(service, listing?);
-        }
-        let from = from.map(|(service, slot)| (service, slot.as_ref()));
-        let occasion = Occasion::Request(choice::Request { rights: state.rights(), snapshot, from });
-        let _turn = self.listings.acquire().await;
-        reader.decide(&mut catalog, |catalog| choice::choose(state.whole(), slot, occasion, catalog)).await
-    }
-}
-
-/// Reads `SERVICE[.SLOT]`. The service may have been removed.
-fn source(state: &CallerState, named: &str) -> Result<(Name, Option<SlotName>), Invalid> {
-    match (state.find_service(named), named.parse::<SlotName>()) {
-        (Some(service), _) => Ok((service.spec.name.clone(), None)),
-        (None, Ok(slot)) => Ok((slot.service.clone(), Some(slot))),
-        (None, Err(_)) => Ok((named.parse()?, None)),
-    }
 }
 
 impl Asking {
@@ -138,18 +108,24 @@ impl Asking {
 
     /// The slots with volumes of a service, which a user names by itself or with one of its slots.
     fn slots(&self, named: &str) -> Result<Vec<SlotName>, Refusal> {
-        let state = &self.state;
-        let slot = named.parse::<SlotName>().ok().filter(|_| state.find_service(named).is_none());
-        let service = state.service_to_change(slot.as_ref().map_or(named, |slot| slot.service.as_str()))?;
-        state.whole().snapshots.setup.as_ref().ok_or(Rejection::SnapshotsNotSetUp)?;
-        let all = state.whole().snapshot_slots(service).into_iter();
+        self.slots_in(self.state.whole(), named)
+    }
+
+    fn slots_in(&self, state: &State, named: &str) -> Result<Vec<SlotName>, Refusal> {
+        let (service, slot) = self.service_of(named)?;
+        state.snapshots.setup.as_ref().ok_or(Rejection::SnapshotsNotSetUp)?;
+        let all = state.snapshot_slots(service).into_iter();
         let slots = Vec::from_iter(all.filter(|it| slot.as_ref().is_none_or(|slot| slot == it)));
         if slots.is_empty() {
-            let why = "no such task has run with a named volume on its host's own disk, or written to one without a name; \
-                       see 'shoal volume claims'";
+            let why = "no such task has data in a volume on its host's own disk; see 'shoal volume claims'";
             return Err(Invalid::because("service", named, why).into());
         }
         Ok(slots)
+    }
+
+    fn service_of(&self, named: &str) -> Result<(&Service, Option<SlotName>), Refusal> {
+        let slot = named.parse::<SlotName>().ok().filter(|_| self.state.find_service(named).is_none());
+        Ok((self.state.service_to_change(slot.as_ref().map_or(named, |slot| slot.service.as_str()))?, slot))
     }
 }
 
@@ -196,46 +172,7 @@ impl snapshots_server::Snapshots for Snapshots {
     }
 
     async fn restore_snapshot(&self, asked: Request<pb::RestoreSnapshotRequest>) -> Answer<pb::SnapshotRequest> {
-        let (asking, asked) = (self.asking(&asked).await?, asked.into_inner());
-        let id = request(&asked.request_id, asking.caller, Call::SnapshotsRestoreSnapshot, &asked).map_err(refused)?;
-        let slot = match &asking.slots(&asked.slot)?[..] {
-            [only] => only.clone(),
-            several => {
-                let expected =
-                    format!("{}.SLOT, because it has {} slots with volumes", several[0].service, several.len());
-                return Err(refused(Invalid::new("service", &asked.slot, expected)));
-            }
-        };
-        let snapshot = Some(asked.snapshot).filter(|id| !id.is_empty()).map(TryInto::try_into).transpose();
-        let snapshot = snapshot.map_err(refused::<Invalid>)?;
-        let to = (!asked.to.is_empty()).then(|| find::node(&asking.state, &asked.to).map(|node| node.id));
-        let to = to.transpose().map_err(refused)?;
-        if let Err(mut why) = restore_target(asking.state.whole(), &slot, to) {
-            asking.state.redact([&mut why]);
-            return Err(Status::failed_precondition(format!("cannot restore {slot}: {why}")));
-        }
-        let from = (!asked.from.is_empty()).then(|| source(&asking.state, &asked.from)).transpose().map_err(refused)?;
-        let (plan, mut warnings) = match asking.state.level >= Level::KNOWS_HISTORIES {
-            true => match self.choose(&asking.state, &slot, (snapshot.as_ref(), from.as_ref())).await {
-                Ok(Choice { plan, notes }) => (Some(plan), notes),
-                Err(mut why) => {
-                    asking.state.redact([&mut why]);
-                    let why = format!("cannot restore {slot}, and its data is unchanged: {why}");
-                    return Err(Status::failed_precondition(why));
-                }
-            },
-            false if from.is_none() => (None, Vec::new()),
-            false => {
-                return Err(Status::failed_precondition(
-                    "--from needs this version of Shoal on all hosts: see 'shoal node ls'",
-                ));
-            }
-        };
-        asking.state.redact(&mut warnings);
-        let slots = vec![slot.to_string()];
-        let logged =
-            asking.log(id, Action::Restore, SnapshotChange::RequestRestore { slot, snapshot, to, plan }).await?;
-        Ok(Response::new(pb::SnapshotRequest { slots, warnings, ..logged }))
+        self.restore(self.asking(&asked).await?, asked.into_inner()).await.map(Response::new)
     }
 
     async fn recover_lost_data(&self, asked: Request<pb::RecoverLostDataRequest>) -> Answer<pb::SnapshotRequest> {

@@ -114,6 +114,7 @@ impl State {
                     SnapshotChange::RequestRestore { slot, snapshot, .. } => {
                         Some(("RestoreSnapshot", format!("{slot} {}", snapshot.as_ref().map_or("newest", |id| id.as_str()))))
                     }
+                    SnapshotChange::PrepareRestore { slot, .. } => Some(("RestoreSnapshot", format!("{slot}, prepared"))),
                     SnapshotChange::ConfirmLoss => Some(("RecoverLostData", String::new())),
                     SnapshotChange::Undo { slot } => Some(("UndoRestore", slot.to_string())),
                     SnapshotChange::RequestCheck => Some(("CheckSnapshots", String::new())),

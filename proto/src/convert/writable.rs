@@ -51,12 +51,13 @@ impl TryFrom<pb::SlotData> for SlotData {
             discards_unnamed: data.discards_unnamed,
             unnamed: unnamed.collect::<Result<_, Invalid>>()?,
             disks: data.disks.into_iter().map(|(source, point)| (source, disk(point))).collect(),
+            to_restore: data.to_restore.iter().map(|at| parsed("to_restore", at)).collect::<Result<_, _>>()?,
         })
     }
 }
 
 impl From<&SlotData> for pb::SlotData {
-    fn from(SlotData { discards_unnamed, unnamed, disks }: &SlotData) -> Self {
+    fn from(SlotData { discards_unnamed, unnamed, disks, to_restore }: &SlotData) -> Self {
         let point = |disk: &Disk| match disk {
             Disk::MountedAt(point) => point.clone(),
             Disk::Network => String::new(),
@@ -65,6 +66,7 @@ impl From<&SlotData> for pb::SlotData {
             discards_unnamed: *discards_unnamed,
             unnamed: unnamed.iter().map(|(at, name)| (at.to_string(), name.to_string())).collect(),
             disks: disks.iter().map(|(source, disk)| (source.clone(), point(disk))).collect(),
+            to_restore: to_restore.iter().map(ToString::to_string).collect(),
         }
     }
 }

@@ -266,3 +266,24 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn a_snapshot_fits_into_a_volume_that_nobody_has_written_to() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        let (storage, home, sh) = (Storage::new(lab, false)?, lab.dir("m1")?, |line: &str| sh(lab, "m1", line));
+        let keys = "image: declares, command: idle, volumes: [/code], deploy: {update_config: {monitor: 0s}}";
+        fs::write(home.join("compose.yaml"), format!("services: {{files: {{{keys}}}}}"))?;
+        fs::write(home.join("keys"), Storage::VARIABLES)?;
+        import(lab, "m1")?;
+        sh(&format!("shoal snapshot setup {} --env-file keys", storage.url()))?;
+        sh("shoal up -p shop --resolve-image never && shoal up -p staging --resolve-image never")?;
+        sh("shoal exec shop_files.1 sh -c 'echo mark >/d/mark'")?;
+        eventually("it is claimed", SETTLE_TIMEOUT, || sh("shoal volume claims | grep shop_files"))?;
+
+        sh("! shoal snapshot restore staging_files --from shop_files && ! shoal volume ls | grep staging")?;
+        sh("shoal snapshot create shop_files && shoal snapshot restore staging_files --from shop_files")?;
+        ensure!(sh("shoal exec staging_files.1 cat /d/mark")? == "mark\n");
+        sh("! shoal volume ls | grep code")?;
+        sh("shoal snapshot undo staging_files && shoal exec staging_files.1 test ! -e /d/mark").map(drop)
+    })
+}

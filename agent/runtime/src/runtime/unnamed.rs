@@ -34,6 +34,13 @@ pub struct WritableMounts {
     pub unnamed: Vec<(PathBuf, Option<String>)>,
 }
 
+/// When a container's own volume becomes a named one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keep {
+    IfWritten,
+    Always,
+}
+
 impl Runtime {
     pub fn writable_mounts(&self, id: &str) -> WritableMounts {
         let Ok(record) = self.record(id) else { return WritableMounts::default() };
@@ -50,15 +57,22 @@ impl Runtime {
         Ok(merge::unnamed_paths(&self.0.images.inspect(&config.spec.image)?.config, &config.options))
     }
 
-    /// If the container's own volume at this path has been written to, it becomes the volume with the first of `names` that
-    /// is free. If named volumes are on another file system, that has to wait for the container's end.
-    pub async fn keep_if_written(&self, id: &str, at: &Path, names: [String; 2], labels: Labels) -> Result<(), Error> {
+    /// Turns the container's own volume at this path into the volume with the first of `names` that is free.
+    /// If named volumes are on another file system, that has to wait for the container's end.
+    pub async fn keep_own_volume(
+        &self,
+        id: &str,
+        at: &Path,
+        when: Keep,
+        names: [String; 2],
+        labels: Labels,
+    ) -> Result<(), Error> {
         let (this, id, at) = (self.clone(), id.to_owned(), at.to_owned());
         blocking("keep a volume", move || {
             let Ok(record) = this.record(&id) else { return Ok(()) };
             let Some(n) = record.image_volumes.iter().position(|it| *it == at) else { return Ok(()) };
             let own = this.dir(&id).volumes().join(n.to_string());
-            if !own.exists() || !is_written(&record, &this.dir(&id), &own, &at) {
+            if !own.exists() || (when == Keep::IfWritten && !is_written(&record, &this.dir(&id), &own, &at)) {
                 return Ok(());
             }
             let copy = match volumes::is_beside(&this.volumes_dir(), &own) {

@@ -195,7 +195,7 @@ impl State {
         self.claims_of_slot(of.clone()).find(|claim| claim.source == source)
     }
 
-    pub(super) fn set_claim(&mut self, of: &SlotName, source: &str, data: Option<Data>) {
+    pub(crate) fn set_claim(&mut self, of: &SlotName, source: &str, data: Option<Data>) {
         let id = self.claim_for(of, source).map(|claim| claim.id).unwrap_or_else(|| self.next_id());
         self.claims.insert(id, Claim { id, of: of.clone(), source: source.to_owned(), data });
     }

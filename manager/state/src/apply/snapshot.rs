@@ -11,6 +11,7 @@ use shoal_common::{
     data::{SlotName, VolumeInstanceId},
     file::Content,
     snapshot::{Access, OrderStatus, RepositoryName, Snapshot, SnapshotOrder, Work},
+    unnamed::TaskPath,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -45,6 +46,7 @@ impl State {
                     self.snapshots.slot(slot).requested = Some(entry.index);
                 }
             }
+            SnapshotChange::PrepareRestore { slot, paths } => self.prepare_restore(slot, paths)?,
             SnapshotChange::RequestRestore { slot, snapshot, to, plan } => {
                 self.need_snapshot_volumes(slot)?;
                 let is_requested = |order: &Order| order.assigned.is_fetch() && order.cause != Cause::Loss;
@@ -140,6 +142,19 @@ impl State {
         };
         let cluster = self.snapshots.repository(&RepositoryName::Cluster);
         cluster.attempts.entry(Upkeep::Create).or_default().end(entry.index, entry.at, None);
+    }
+
+    fn prepare_restore(&mut self, slot: &SlotName, paths: &BTreeSet<TaskPath>) -> Result<(), Rejection> {
+        let service = self.services.named(slot.service.as_str()).ok_or_else(|| not_found("service", &slot.service))?;
+        let unwritten = self.unwritten(service).into_iter().filter(|(of, at, _)| of == slot && paths.contains(at));
+        let paths = BTreeSet::from_iter(unwritten.map(|(_, at, _)| at));
+        let tasks = self.tasks_of_service(service.id).filter(|task| task.slot == slot.slot);
+        let tasks = Vec::from_iter(tasks.map(|task| task.id));
+        if !paths.is_empty() {
+            self.snapshots.slot(slot).to_restore = paths;
+            tasks.into_iter().for_each(|task| self.follow_mounts(task));
+        }
+        Ok(())
     }
 
     fn need_snapshot_volumes(&self, slot: &SlotName) -> Result<(), Rejection> {

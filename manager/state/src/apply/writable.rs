@@ -6,6 +6,7 @@ use shoal_common::{
     unnamed::UnnamedVolumes,
     writable::{Behind, Fate, HostMounts},
 };
+use std::sync::Arc;
 
 use crate::{
     command::StackSpec,
@@ -40,6 +41,9 @@ impl State {
                     let (storage, host) = (Storage::Volume(volume.clone()), self.hostname(node));
                     let data = Data { storage, instance: Some(instance), node, host, lease: None, disk: None };
                     self.set_claim(&of, &source, Some(data));
+                    if let Some(record) = self.snapshots.slots.get_mut(&of) {
+                        Arc::make_mut(record).to_restore.remove(&mount.at);
+                    }
                 }
                 (Fate::Kept, Some((claim, data)), _) if data.node == node && data.disk.is_none() => {
                     self.change_claim(claim, |_, data| data.disk.clone_from(&mount.disk));

@@ -6,11 +6,13 @@ use shoal_common::{
     data::SlotName,
     file::Content,
     snapshot::{Access, OrderStatus, RepositoryName, SnapshotId},
+    unnamed::TaskPath,
 };
+use std::collections::BTreeSet;
 
 use super::RestorePlan;
 
-/// The first six come from users, and the last from hosts. The leader proposes the others, which are skipped if what they
+/// The first seven come from users, and the last from hosts. The leader proposes the others, which are skipped if what they
 /// were based on has changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -24,6 +26,11 @@ pub enum SnapshotChange {
     },
     RequestSnapshot {
         slots: Vec<SlotName>,
+    },
+    /// Asks the slot's host to keep these unchanged volumes without a name, so that a restore can replace them.
+    PrepareRestore {
+        slot: SlotName,
+        paths: BTreeSet<TaskPath>,
     },
     RequestRestore {
         slot: SlotName,
@@ -104,6 +111,7 @@ impl SnapshotChange {
             Self::SetUp { location: Some(_), .. }
             | Self::RequestRestore { plan: Some(_), .. }
             | Self::Fetch { plan: Some(_), .. }
+            | Self::PrepareRestore { .. }
             | Self::FailRestore { .. }
             | Self::NoteMissing { .. }
             | Self::NoteTakeOver { .. } => Level::KNOWS_HISTORIES,
@@ -116,7 +124,9 @@ impl SnapshotChange {
     pub(crate) fn services(&self) -> Vec<&Name> {
         match self {
             Self::RequestSnapshot { slots } => slots.iter().map(|slot| &slot.service).collect(),
-            Self::RequestRestore { slot, .. } | Self::Undo { slot } => vec![&slot.service],
+            Self::PrepareRestore { slot, .. } | Self::RequestRestore { slot, .. } | Self::Undo { slot } => {
+                vec![&slot.service]
+            }
             Self::SetUp { .. }
             | Self::RequestCheck
             | Self::ConfirmLoss

@@ -5,6 +5,7 @@ mod history;
 mod loss;
 mod plan;
 mod undo;
+mod unwritten;
 mod volumes;
 
 use serde::{Deserialize, Serialize};
@@ -15,8 +16,13 @@ use shoal_common::{
     file::Content,
     service::VolumeName,
     snapshot::{Access, HistoryId, RepositoryName, Snapshot, SnapshotId, SnapshotOrder},
+    unnamed::TaskPath,
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use crate::{
     command::{Cause, RestorePlan, Upkeep},
@@ -154,6 +160,9 @@ pub struct SlotSnapshots {
     /// What the newest snapshot has. `None` if that has no tags.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved: Option<Saved>,
+    /// The unchanged volumes without a name that a user wants to restore, until the slot has claimed them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub to_restore: BTreeSet<TaskPath>,
 }
 
 /// A restore that a user has asked for, and that is not ordered yet.

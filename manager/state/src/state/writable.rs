@@ -118,6 +118,11 @@ impl State {
         let Some(service) = self.services.get(&task.service) else { return task.data.clone() };
         let discards_unnamed = service.discards_unnamed && unnamed::is_kept_by_default(&task.spec.container);
         let mut data = SlotData { discards_unnamed, ..SlotData::default() };
+        if let Some(record) =
+            (!self.snapshots.slots.is_empty()).then(|| self.snapshots.slots.get(&task.slot_name())).flatten()
+        {
+            data.to_restore.clone_from(&record.to_restore);
+        }
         if self.claims.is_empty() && service.on_network.is_empty() {
             return data;
         }

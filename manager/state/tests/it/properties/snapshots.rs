@@ -59,6 +59,7 @@ pub(super) fn change(state: &State, (a, b, n, flag): (u64, u64, u32, bool)) -> S
         (0, 4) if b % 4 == 1 => SnapshotChange::NoteMissing { slot, snapshot: snapshot.id },
         (0, 4) => SnapshotChange::ConfirmLoss,
         (8, 0..=1) => SnapshotChange::Undo { slot },
+        (8, 2) if flag => SnapshotChange::PrepareRestore { slot, paths: ["/data".parse().unwrap()].into() },
         (0, _) => SnapshotChange::AnnouncePrune { repository },
         (1, _) if flag => SnapshotChange::RequestSnapshot { slots: vec![slot] },
         (1, _) => SnapshotChange::RequestRestore { slot, snapshot: None, to: Some(host), plan: None },
