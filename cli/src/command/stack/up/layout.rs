@@ -240,6 +240,7 @@ impl<'a> Layout<'a> {
             for (index, target) in &local.users {
                 let (spec, place) = (&given[*index], &self.places[path.as_path()]);
                 let Some(at) = spec.container.mounts.iter().position(|it| it.target == *target) else { continue };
+                self.refuse_hidden_volumes(path, (spec, target), &given)?;
                 let read_only = spec.container.mounts[at].read_only || *place == Place::Sent;
                 let (inner, notes) = self.inner_mounts(path, spec, target, read_only)?;
                 let mounts = &mut specs[*index].container.mounts;
@@ -259,6 +260,43 @@ impl<'a> Layout<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Under Compose, a mount of `outer` shows all that earlier files, or other profiles, have written inside it. Such a
+    /// path has a volume of its own, whose name does not tell the path exactly. So the user has to name it.
+    fn refuse_hidden_volumes(
+        &self,
+        outer: &Path,
+        (spec, target): (&Spec, &str),
+        given: &[Spec],
+    ) -> Result<(), Invalid> {
+        let (place, local) = (&self.places[outer], &self.locals[outer]);
+        let before = Vec::from_iter(self.deployed.service(spec).into_iter().flat_map(Spec::mounts));
+        let is_new = !before.iter().any(|it| it.target == target && it.kept_source() == place.volume())
+            && place.volume().is_none_or(|name| !self.deployed.volumes().contains(name));
+        let is_lost = |volume: &&str| {
+            let was_below =
+                |it: &&Mount| it.kept_source() == Some(*volume) && Path::new(&it.target).starts_with(target);
+            // Files that are sent have nothing to do with a volume that no service uses any more.
+            let matters = match place {
+                Place::Sent => is_new && self.deployed.is_mounted(volume),
+                Place::Volume { .. } => is_new || before.iter().any(was_below),
+            };
+            local.found != Found::File
+                && self.names.may_be_inside(volume, outer, local.is_home)
+                && matters
+                && self.places.values().all(|place| place.volume() != Some(volume))
+                && given.iter().flat_map(Spec::mounts).all(|mount| mount.kept_source() != Some(volume))
+        };
+        let Some(volume) = self.deployed.volumes().into_iter().find(is_lost) else { return Ok(()) };
+        let (outer, target) = (self.shown(outer), target.trim_end_matches('/'));
+        let why = format!(
+            "its mount of {outer} would lack the files of the volume {volume}, which was made for a path inside it. To \
+             keep them, also mount that path, as in '{}/PATH:{target}/PATH'. If they are not needed, first remove \
+             the services that use that volume, and then the volume",
+            outer.trim_end_matches('/')
+        );
+        Err(Invalid::because("service", &spec.name, why))
     }
 
     /// The mounts that a service needs beside that of `outer` at `target`, to see all that is inside it.

@@ -35,6 +35,19 @@ impl Names {
         format!("{}_dir-{}", self.stack, plain(&way))
     }
 
+    /// Whether a path inside `outer` gives this name. So may a neighbour: `./a/b` and `./a-b` give the same.
+    pub(super) fn may_be_inside(&self, name: &str, outer: &Path, is_home: bool) -> bool {
+        let own = self.volume(outer, is_home);
+        match name.strip_prefix(own.trim_end_matches('-')).and_then(|rest| rest.strip_prefix('-')) {
+            // The project's own directory has neither those above it nor the home directory.
+            Some(rest) if outer == self.directory => {
+                !["", "up", "home"].contains(&rest.split('-').next().unwrap_or(""))
+            }
+            Some(rest) => !rest.is_empty(),
+            None => false,
+        }
+    }
+
     /// Whether release 580a2f86 may have given this name to a path below `~`, in some checkout: it used the way from the
     /// project's directory. A checkout above the path gave a name like that of a relative path, so such a name counts only
     /// if the volume `has_same_target` in a container.

@@ -39,7 +39,7 @@ impl Project {
         let find = |path: &Path| Ok(self.has.iter().find(|it| path.ends_with(it.0)).map_or(Found::Nothing, |it| it.1));
         let locals = locals(&draft.specs, &stack, &names, &find).unwrap();
         let mut layout = Layout::plan(&locals, &names, &self.cluster).map_err(|wrong| wrong.join("\n"))?;
-        layout.apply(&mut draft.specs).unwrap();
+        layout.apply(&mut draft.specs).map_err(|why| why.reason)?;
         self.notes = layout.notes.join("\n");
         together::label(&mut draft.specs, &self.cluster);
         let specs = draft.specs.clone();
@@ -132,6 +132,27 @@ fn an_outer_path_that_comes_later_shows_the_inner_volume_and_restarts_nothing() 
         }
         assert_eq!(project.notes, "");
     }
+}
+
+#[test]
+fn an_outer_path_never_hides_the_volume_of_an_inner_one_that_the_file_lacks() {
+    let both = ("app", "volumes: ['./data:/d', './data/uploads:/d/uploads']");
+    let refused = |project: &mut Project, service| {
+        assert!(project.up(&[service]).unwrap_err().contains("lack the files of the volume shop_dir-data-uploads"));
+    };
+    let mut project = Project { has: vec![("data", Found::EmptyDirectory)], ..Project::new() };
+    project.up(&[APP]).unwrap();
+    for service in [("app", COPY.1), COPY, READER] {
+        refused(&mut project, service);
+    }
+    project.remove_services();
+    refused(&mut project, COPY);
+    assert_eq!(project.up(&[both]).unwrap(), ["app /d=dir-data", "app /d/uploads=dir-data-uploads"]);
+    refused(&mut project, ("app", COPY.1));
+
+    let mut project = Project::new();
+    project.up(&[("app", "volumes: ['./data:/d', './data-old:/old']")]).unwrap();
+    assert_eq!(project.up(&[("app", COPY.1)]).unwrap(), ["app /d=dir-data"]);
 }
 
 #[test]
