@@ -12,6 +12,15 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Con
         wanted.any(|it| it.spec.name == service.spec.name)
     };
     let added = Vec::from_iter(members(stack, after).filter(|it| !before.services.contains_key(&it.id)));
+    let stays = |old: &&Service| in_file(before, old) && !in_file(after, old) && after.services.contains_key(&old.id);
+    let unpruned = Vec::from_iter(members(stack, before).filter(stays).filter(|_| after.level >= Level::TAKES_OVER));
+    for (new, old) in before.renames_with_unnamed(&Vec::from_iter(added.iter().map(|it| &it.spec)), &unpruned) {
+        let why = format!(
+            "it would start without the data of {old}, which the file no longer has; if it replaces that service, deploy \
+             with --prune, and otherwise run 'shoal service rm {old}' first"
+        );
+        found.refusals.push(Invalid::because("service", new, why));
+    }
     for old in members(stack, before).filter(|old| !in_file(after, old) && !added.is_empty()) {
         let (name, runs_on) = (&old.spec.name, after.services.contains_key(&old.id));
         let has_just_left = in_file(before, old);

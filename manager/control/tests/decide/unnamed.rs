@@ -12,6 +12,7 @@ use shoal_common::{
     unnamed::{TaskPath, UnnamedVolumes},
     writable::{Behind, Disk, WritableMount},
 };
+use shoal_control::Consequences;
 use shoal_state::{Command, DataChange, StackService, StackSpec, Task};
 
 use crate::{
@@ -128,6 +129,23 @@ fn a_renamed_service_gets_the_volume_also_if_the_old_task_first_writes_as_it_end
         lab.settle_in_time();
         let new = only(&lab, lab.state.find_service("shop_pg").unwrap().id);
         assert_eq!((new.node, new.data.unnamed), (old.node, [(at(), volume)].into()));
+    }
+}
+
+#[test]
+fn a_rename_that_would_leave_the_volume_behind_needs_a_prune() {
+    for (is_written, prune) in [(true, false), (true, true), (false, false)] {
+        let mut lab = Lab::new(1);
+        let db = deploy(&mut lab, None, |_| {});
+        lab.settle();
+        let old = only(&lab, db);
+        is_written.then(|| writes(&mut lab, old.id));
+        let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
+        let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+        let (before, spec) = (lab.state.clone(), Box::new(StackSpec { services, ..StackSpec::default() }));
+        lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None }).unwrap();
+        let refusals = Consequences::of(&before, &lab.state).refusals;
+        assert_eq!(refusals.iter().any(|it| it.reason.contains("deploy with --prune")), is_written && !prune);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Renamed services. A stack file has no ids, so a rename is a service that goes and one that comes in the same deploy.
 
 use shoal_common::{
+    Name,
     data::SlotName,
     service::{Mode, Mount, Publish, ServiceSpec},
     task::Slot,
@@ -40,6 +41,16 @@ impl State {
             (is_rename || likeness != Likeness::Image).then_some(Takeover { new, old, is_rename })
         };
         pairs.iter().filter_map(takeover).collect()
+    }
+
+    /// The pairs of a new service and an old one in which a deploy with `--prune` would hand volumes without a name over.
+    pub fn renames_with_unnamed<'a>(&self, new: &[&'a ServiceSpec], old: &[&'a Service]) -> Vec<(&'a Name, &'a Name)> {
+        let has_data = |old: &Service| {
+            self.claims_of_service(&old.spec.name)
+                .any(|it| it.data.is_some() && it.is_unnamed() && it.counts_for(&old.spec))
+        };
+        let renames = self.takeovers(new, old).into_iter().filter(|it| it.is_rename && has_data(it.old));
+        renames.map(|it| (&it.new.name, &it.old.spec.name)).collect()
     }
 
     fn likeness(&self, new: &ServiceSpec, old: &Service) -> Option<Likeness> {
