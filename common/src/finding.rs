@@ -229,7 +229,7 @@ codes! {
          another location";
     NotRestorable: Warning,
         "A slot with a schedule would not survive the loss of its host: one of its volumes is in no snapshot yet, or \
-         no other host could run its task.",
+         no other host could run its task, or has room for its data.",
         "'shoal snapshot create NAME' saves a new volume now; if no other host fits, add one, or change the \
          service's placement";
     RestoreStuck: Error,

@@ -29,6 +29,8 @@ impl HealthReports {
         let failures = std::mem::take(&mut report.rename_failures).into_iter().take(MAX);
         report.rename_failures =
             failures.map(|(volume, why)| (text::cut(volume, TEXT_MAX_BYTES), text::cut(why, TEXT_MAX_BYTES))).collect();
+        let sizes = std::mem::take(&mut report.snapshot_bytes).into_iter().take(MAX);
+        report.snapshot_bytes = sizes.map(|(slot, bytes)| (text::cut(slot, TEXT_MAX_BYTES), bytes)).collect();
         let drops = report
             .drops
             .iter_mut()

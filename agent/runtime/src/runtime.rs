@@ -86,6 +86,8 @@ struct Inner {
     moving: Mutex<BTreeMap<String, u64>>,
     /// See [`Runtime::rename_failures`].
     rename_failures: Mutex<BTreeMap<String, String>>,
+    /// See [`Runtime::snapshot_bytes`].
+    snapshot_bytes: Mutex<BTreeMap<String, u64>>,
     /// Locked while a user's pause begins or ends, and during the pause of a snapshot.
     freezer: tokio::sync::Mutex<()>,
     /// The containers that are frozen for a snapshot.
@@ -169,6 +171,7 @@ impl Runtime {
             mounted: Mutex::default(),
             moving: Mutex::default(),
             rename_failures: Mutex::default(),
+            snapshot_bytes: Mutex::default(),
             freezer: tokio::sync::Mutex::default(),
             held: watch::Sender::default(),
             changes: watch::Sender::new(0),

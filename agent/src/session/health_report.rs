@@ -3,12 +3,14 @@
 
 use shoal_common::Timestamp;
 use shoal_proto::pb;
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 use tokio::time::Instant;
 
 use crate::Host;
 
 const REPEAT: Duration = Duration::from_secs(10);
+/// How many sizes of snapshots a report has. Where the largest fit, the others do.
+const SIZES_MAX: usize = 16;
 
 /// The time of this session's last health report, with its paths and conditions. All measured figures are left out,
 /// because they always differ.
@@ -37,8 +39,18 @@ impl LastHealthReport {
             certificate_expires_ms: certificate_expires.0,
             load: host.history().borrow().load,
             rename_failures: host.runtime().rename_failures(),
+            volume_spare_bytes: host.runtime().space_of_volumes().ok().map(|space| space.spare_bytes()),
+            snapshot_bytes: largest_snapshots(host),
             lacks_restic: !shoal_restic::is_installed(),
             ..found
         })
     }
+}
+
+fn largest_snapshots<T: FromIterator<(String, u64)>>(host: &Host) -> T {
+    let assignment = host.assignment();
+    let scheduled = assignment.node.iter().flat_map(|node| &node.snapshots.mirrored).map(ToString::to_string).collect();
+    let mut sizes = Vec::from_iter(host.runtime().snapshot_bytes(&scheduled));
+    sizes.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    sizes.into_iter().take(SIZES_MAX).collect()
 }

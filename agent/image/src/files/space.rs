@@ -37,6 +37,11 @@ impl Space {
         RESERVE_BYTES.min(self.total_bytes / RESERVE_PART)
     }
 
+    /// The free space above the reserve.
+    pub fn spare_bytes(self) -> u64 {
+        self.free_bytes.saturating_sub(self.reserve_bytes())
+    }
+
     /// The inodes that images must leave free.
     pub fn reserve_inodes(self) -> u64 {
         RESERVE_INODES.min(self.total_inodes / RESERVE_PART)
@@ -47,7 +52,7 @@ impl Space {
         if self.lacks_inodes() {
             return Err(format!("the disk has no inodes left for {what}"));
         }
-        let spare_bytes = self.free_bytes.saturating_sub(self.reserve_bytes());
+        let spare_bytes = self.spare_bytes();
         if bytes > spare_bytes || self.is_exhausted() {
             let (needed, spare) = (bytes.div_ceil(1 << 20), spare_bytes >> 20);
             return Err(format!("{what} needs {needed} MiB more, and the disk has {spare} MiB above its reserve"));

@@ -1,10 +1,10 @@
 //! The daemon's side of mirrors: starts the process that updates one, and tells it which containers to freeze.
 
 use shoal_common::{Timestamp, data::VolumeInstances};
-use shoal_image::Space;
-use shoal_rt::json;
+use shoal_image::{Space, usage};
+use shoal_rt::{json, mutex};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File, TryLockError},
     io,
     os::unix::fs::DirBuilderExt as _,
@@ -97,10 +97,20 @@ impl Runtime {
         match report? {
             Report::Done { time_ms, pause } if starts() == before => {
                 self.check_instances(volumes).await?;
+                let path = dir.join(VOLUMES);
+                let bytes = blocking("measure a mirror", move || Ok(usage::disk_bytes(&path))).await?;
+                mutex::lock(&self.0.snapshot_bytes).insert(slot.to_owned(), bytes);
                 Ok(Mirror { path: dir.join(VOLUMES), time: Timestamp(time_ms), pause, lock })
             }
             _ => Err(Error::MirrorDisturbed),
         }
+    }
+
+    /// For each of these slots that this daemon has mirrored, the space that its files took then. Other slots are forgotten.
+    pub fn snapshot_bytes(&self, slots: &BTreeSet<String>) -> BTreeMap<String, u64> {
+        let mut all = mutex::lock(&self.0.snapshot_bytes);
+        all.retain(|slot, _| slots.contains(slot));
+        all.clone()
     }
 
     async fn check_instances(&self, volumes: &VolumeInstances) -> Result<(), Error> {

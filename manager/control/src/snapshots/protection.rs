@@ -1,7 +1,7 @@
 //! Whether a slot would survive the loss of its host: what the log says of that, and the dry run of its restore.
 
 use shoal_common::{
-    Name,
+    Name, NodeId,
     data::SlotName,
     node::Liveness,
     snapshot::{Listing, Part},
@@ -29,10 +29,26 @@ pub fn gap(state: &State, slot: &SlotName) -> Option<Gap> {
     if !unsaved.is_empty() {
         return Some(Gap::Unsaved(unsaved.join(", ")));
     }
+    restore_target(&without_own_host(state, slot)?, slot, None).err().map(Gap::NoHost)
+}
+
+/// Whether other hosts could take the slot, and none of these has room for its data.
+pub fn lacks_room(state: &State, slot: &SlotName, has_room: &dyn Fn(NodeId) -> bool) -> bool {
+    let Some(mut after) = without_own_host(state, slot) else { return false };
+    if restore_target(&after, slot, None).ok().is_none_or(has_room) {
+        return false;
+    }
+    for id in state.nodes.keys().filter(|id| !has_room(**id)) {
+        after.nodes.get_mut(id).into_iter().for_each(|node| node.liveness = Liveness::Down);
+    }
+    restore_target(&after, slot, None).is_err()
+}
+
+fn without_own_host(state: &State, slot: &SlotName) -> Option<State> {
     let own = state.snapshot_source(slot).ok().filter(|_| state.nodes.len() > 1 && !slot.is_global())?;
     let mut after = state.clone();
     after.nodes.get_mut(&own)?.liveness = Liveness::Down;
-    restore_target(&after, slot, None).err().map(Gap::NoHost)
+    Some(after)
 }
 
 /// What the restores of all slots of the service would read. It is refused if one of them would be.

@@ -2,6 +2,7 @@
 
 pub mod progress;
 pub mod recovery;
+pub(crate) mod room;
 pub mod warnings;
 
 use shoal_common::{

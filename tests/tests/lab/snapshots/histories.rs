@@ -24,6 +24,23 @@ fn mark(lab: &Lab, service: &str) -> anyhow::Result<String> {
 }
 
 #[test]
+fn doctor_says_when_a_snapshot_would_fit_on_no_other_host() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        let (storage, volumes) = (Storage::new(lab, false)?, lab.data("w1")?.join("volumes"));
+        lab.import("page")?;
+        fs::write(lab.dir("m1")?.join("keys"), Storage::VARIABLES)?;
+        create(lab, "db", "rows")?;
+        ask(lab, "shoal exec db.1 dd if=/dev/zero of=/d/rows bs=1M count=8")?;
+        ask(lab, &format!("shoal snapshot setup {} --env-file keys", storage.url()))?;
+        ask(lab, "shoal service update -q --constraint-rm node.role==manager --snapshot-every 1h db")?;
+        ask(lab, "shoal snapshot create db && ! shoal doctor | grep NotRestorable")?;
+        sh(lab, "w1", &format!("mount -t tmpfs -o size=6M small '{}'", volumes.display()))?.success()?;
+        eventually("doctor says so", SETTLE_TIMEOUT, || ask(lab, "shoal doctor | grep 'has room for its 8 MiB'"))
+            .map(drop)
+    })
+}
+
+#[test]
 fn slow_a_restore_gets_the_right_history_and_only_one_cluster_writes() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let storage = Storage::new(lab, false)?;

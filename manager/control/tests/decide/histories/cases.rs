@@ -287,6 +287,15 @@ fn a_second_setup_forgets_nothing_and_fills_an_empty_repository() {
 }
 
 #[test]
+fn a_slot_lacks_room_only_if_no_other_host_has_it() {
+    let world = with_db(Some(DAY));
+    let own = world.host_of("db").unwrap();
+    for roomy in (1..=3).map(NodeId) {
+        assert_eq!(protection::lacks_room(world.state(), &slot("db"), &|node| node == roomy), roomy == own);
+    }
+}
+
+#[test]
 fn a_snapshot_belongs_to_the_stack_that_had_its_service() {
     let mut world = World::new(Lab::new(2));
     let [eu, shop] = ["shop_eu", "shop"].map(|team| {
