@@ -1,4 +1,5 @@
-//! Refuses a change after which tasks that must see the same files would each have their own, or could not all run.
+//! Refuses a change after which tasks that must see the same files would each have their own, or could not all run, or
+//! after which a task would get an empty volume in the place of one that another host has.
 
 use shoal_common::{Invalid, NodeId, data::Storage, service::Mount};
 use shoal_state::{Node, Service, State};
@@ -12,7 +13,7 @@ use crate::{
 
 /// Only what the service begins to share is checked, so a layout that is deployed stays as it is.
 pub(super) fn check(old: Option<&Service>, new: &Service, after: &State, found: &mut Consequences) {
-    let Some(group) = Group::of(new, after) else { return };
+    let Some(group) = Group::of(new, after).or_else(|| Group::alone(new, after)) else { return };
     let (spec, mut hosts) = (&new.spec, group.claimed());
     let is_new = |mount: &&Mount| {
         let is_claimed = after.claims_of_service(&spec.name).any(|it| Some(&*it.source) == mount.claimed_source());
@@ -25,16 +26,26 @@ pub(super) fn check(old: Option<&Service>, new: &Service, after: &State, found: 
     let added = Vec::from_iter(local_mounts(spec, after).filter(is_new));
     let shared = Vec::from_iter(added.iter().copied().filter(is_shared));
     let is_scaled_up = old.is_some_and(|old| replicas(&old.spec) == 1) && replicas(spec) > 1;
-    if shared.is_empty() && !is_scaled_up {
-        return;
-    }
+    let claimed_hosts = hosts.len();
     // A volume that a user has created or imported has no claim yet.
     for mount in added {
         let storage = mount.kept_source().and_then(|name| name.parse().ok()).map(Storage::Volume);
         let storage = storage.filter(|it| hosts.values().all(|claimed| !claimed.contains(it)));
-        if let (Some(storage), [only]) = (storage, &Vec::from_iter(hosts_with_volume(mount, after))[..]) {
-            hosts.entry(*only).or_default().insert(storage);
+        let with_it = Vec::from_iter(hosts_with_volume(mount, after));
+        let is_elsewhere = !hosts.is_empty() && with_it.iter().all(|node| !hosts.contains_key(node));
+        if let Some((storage, node)) = storage.zip(with_it.first()).filter(|_| with_it.len() == 1 || is_elsewhere) {
+            hosts.entry(*node).or_default().insert(storage);
         }
+    }
+    if shared.is_empty() && !is_scaled_up {
+        let Some(why) = apart(&hosts, &group, after).filter(|_| hosts.len() > claimed_hosts) else { return };
+        // In Swarm, each host has its own volume of a name, and a user may count on that.
+        return match new.keeps_unnamed() {
+            true => {
+                found.refusals.push(Invalid::because("service", &spec.name, format!("it needs one host, but {why}")))
+            }
+            false => found.warnings.push(format!("{} starts with an empty volume, because {why}", spec.name)),
+        };
     }
     let Some(why) = apart(&hosts, &group, after).or_else(|| unplaceable(new, &hosts, &group, after)) else { return };
     let names = Vec::from_iter(group.members.iter().map(|it| it.spec.name.as_str())).join(", ");

@@ -86,6 +86,11 @@ impl<'s> Group<'s> {
         is_tied.then_some(Self { members, state })
     }
 
+    /// A service with a single task, which needs all its volumes on one host.
+    pub(crate) fn alone(service: &'s Service, state: &'s State) -> Option<Self> {
+        (replicas(&service.spec) <= 1).then(|| Self { members: vec![service], state })
+    }
+
     /// The data that the slots of the members have claimed, by its hosts.
     pub(crate) fn claimed(&self) -> BTreeMap<NodeId, BTreeSet<Storage>> {
         let mut hosts: BTreeMap<NodeId, BTreeSet<Storage>> = BTreeMap::new();

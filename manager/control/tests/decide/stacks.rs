@@ -4,7 +4,7 @@ use shoal_common::{
     Level, NodeId, ServiceId,
     data::SlotName,
     directory::DataKind,
-    label::ONE_HOST,
+    label::{ONE_HOST, STACK},
     node::Liveness,
     service::{Mount, Protocol, Publish, PublishMode, ServiceSpec, UpdateOrder},
     task::{Slot, TaskState},
@@ -121,6 +121,29 @@ fn sharing_that_no_host_can_give_is_refused_with_its_remedy() {
         (crowded, "max_replicas_per_node"),
     ] {
         has(&change(&mut lab, deploy(&[&db, &app, &copy], false)).unwrap_err(), remedy);
+    }
+}
+
+#[test]
+fn no_task_gets_an_empty_namesake_of_a_volume_in_silence() {
+    let mut lab = Lab::new(2);
+    let (db, app) = (service("shop_db", 1, vec![mount("tables")]), service("shop_app", 1, vec![mount("photos")]));
+    up(&mut lab, &[&on(1, db), &on(2, app)]);
+    let bare = spec("shop_app", 1);
+    for name in ["shop_db", "shop_new"] {
+        let mut both = service(name, 1, vec![mount("tables"), mount("photos")]);
+        let others = [&bare, &spec("shop_db", 1)].map(Clone::clone);
+        let command = |both: &ServiceSpec| {
+            deploy(&Vec::from_iter(others.iter().filter(|it| it.name != both.name).chain([both])), false)
+        };
+        let before = lab.state.clone();
+        has(
+            &change(&mut lab, command(&both)).unwrap(),
+            "starts with an empty volume, because host-1 has volume tables",
+        );
+        lab.state = before;
+        both.container.labels.insert(STACK.to_owned(), "shop".to_owned());
+        has(&change(&mut lab, command(&both)).unwrap_err(), "run 'shoal volume move photos --to host-1'");
     }
 }
 
