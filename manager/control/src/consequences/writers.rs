@@ -1,10 +1,11 @@
-//! What becomes of the data of services that a stack's file no longer has, when the same deploy adds others.
+//! What becomes of data that a deploy takes from one service of a stack, when the same deploy adds others.
 
 use shoal_common::{Invalid, Level, Name, service::Mode};
 use shoal_state::{Service, State, is_same_program, written_by_both};
 use std::collections::BTreeSet;
 
 use super::Consequences;
+use crate::unnamed;
 
 pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Consequences) {
     let in_file = |state: &State, service: &Service| {
@@ -20,6 +21,9 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Con
              with --prune, and otherwise run 'shoal service rm {old}' first"
         );
         found.refusals.push(Invalid::because("service", new, why));
+    }
+    for (old, new) in members(stack, before).flat_map(|old| added.iter().map(move |new| (old, *new))) {
+        handed_on(old, new, before, after, found);
     }
     for old in members(stack, before).filter(|old| !in_file(after, old) && !added.is_empty()) {
         let (name, runs_on) = (&old.spec.name, after.services.contains_key(&old.id));
@@ -48,7 +52,10 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Con
             wanted.flat_map(|it| it.spec.mounts()).any(|mount| mount.claimed_source() == Some(source))
         };
         let left = after.claims_of_service(name).filter(|it| it.counts_for(&old.spec) && !is_mounted(&it.source));
-        let left = BTreeSet::from_iter(left.filter_map(|claim| Some(claim.data.as_ref()?.storage.described())));
+        let left = left.filter_map(|claim| Some(claim.data.as_ref()?.storage.described()));
+        // Below the level at which slots claim them, only the hosts know of volumes without a name.
+        let unclaimed = unnamed::volumes(old, before).map(|volume| format!("volume {volume}"));
+        let left = BTreeSet::from_iter(left.chain(unclaimed));
         if has_just_left && !left.is_empty() {
             let left = Vec::from_iter(left).join(" and ");
             found.warnings.push(format!(
@@ -56,6 +63,22 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Con
                  this deploy"
             ));
         }
+    }
+}
+
+/// A new service starts at once, while the tasks of a changed one run on until their successors are prepared.
+fn handed_on(old: &Service, new: &Service, before: &State, after: &State, found: &mut Consequences) {
+    let is_dropped = after.services.get(&old.id).is_some_and(|it| written_by_both(&new.spec, &it.spec).is_none());
+    let runs = before.tasks_of_service(old.id).any(|task| task.is_live() && task.node.is_some());
+    let Some(storage) = written_by_both(&new.spec, &old.spec).filter(|_| is_dropped && runs) else { return };
+    let (name, giver) = (&new.spec.name, &old.spec.name);
+    let why = format!(
+        "{name} would write to {storage} while the present tasks of {giver} still do; deploy the change of {giver} first, \
+         and add {name} afterwards"
+    );
+    match is_same_program(&new.spec, &old.spec) {
+        true => found.refusals.push(Invalid::because("service", name, why)),
+        false => found.warnings.push(why),
     }
 }
 

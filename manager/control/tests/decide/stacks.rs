@@ -255,6 +255,33 @@ fn no_deploy_adds_a_second_writer_in_silence() {
 }
 
 #[test]
+fn a_volume_passes_from_a_running_service_to_a_new_one_in_two_deploys() {
+    let mut lab = Lab::new(1);
+    up(&mut lab, &[&service("shop_db", 1, vec![mount("book")])]);
+    let (db, old) = (service("shop_db", 1, vec![mount("next")]), service("shop_old", 1, vec![mount("book")]));
+    has(&change(&mut lab, deploy(&[&db, &old], false)).unwrap_err(), "deploy the change of shop_db first");
+    up(&mut lab, &[&db]);
+    assert_eq!(up(&mut lab, &[&db, &old]), "");
+}
+
+#[test]
+fn services_that_are_renamed_together_stay_with_their_directory() {
+    for have_own_commands in [false, true] {
+        let mut lab = Lab::new(2);
+        (1..=2).for_each(|node| lab.has_path(node, "/srv/shop", Some(DataKind::Local)));
+        let writer = |name: &str| {
+            let mut spec = service(name, 1, vec![bind("/srv/shop", None)]);
+            spec.container.args.extend(have_own_commands.then(|| name.trim_end_matches('2').to_owned()));
+            spec
+        };
+        up(&mut lab, &[&on(2, writer("shop_web")), &on(2, writer("shop_job"))]);
+        let said = up(&mut lab, &[&writer("shop_web2"), &writer("shop_job2")]);
+        assert_eq!((hosts(&lab, "shop_web2"), hosts(&lab, "shop_job2")), (vec![2], vec![2]));
+        assert_eq!(said.contains("it takes over"), have_own_commands, "{said}");
+    }
+}
+
+#[test]
 fn a_renamed_service_without_data_or_ports_serves_until_the_new_one_runs() {
     let mut lab = Lab::new(1);
     up(&mut lab, &[&spec("shop_web", 1)]);

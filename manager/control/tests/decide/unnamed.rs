@@ -105,27 +105,17 @@ fn what_a_task_writes_as_it_ends_decides_where_the_next_one_runs() {
 fn a_renamed_service_gets_the_volume_also_if_the_old_task_first_writes_as_it_ends() {
     for is_late in [false, true] {
         let mut lab = Lab::new(3);
-        // Without data so far, only a common volume shows that it is the same service.
-        let db = deploy(&mut lab, None, |spec| spec.container.mounts.extend(is_late.then(|| mount("book"))));
+        let db = deploy(&mut lab, None, |_| {});
         lab.settle();
         let old = only(&lab, db);
+        reports(&mut lab, old.id, made(Behind::Unnamed), None);
         let early = (!is_late).then(|| writes(&mut lab, old.id));
         let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
         let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
         let spec = Box::new(StackSpec { services, ..StackSpec::default() });
         lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None }).unwrap();
         lab.lead_on();
-        let volume = early.unwrap_or_else(|| {
-            let (node, volume) = (old.node.unwrap(), at().volume(&old.slot_name()));
-            let (mut volumes, mut instances) =
-                ((*lab.state.volumes[&node]).clone(), (*lab.state.instances[&node]).clone());
-            volumes.insert(volume.clone(), None);
-            instances.insert(volume.clone(), VolumeInstanceId(1));
-            let mounts =
-                [(old.id, vec![WritableMount { volume: Some(volume.clone()), ..made(Behind::Unnamed) }])].into();
-            lab.has(node, Inventory { volumes, instances, mounts, ..Inventory::default() });
-            volume
-        });
+        let volume = early.unwrap_or_else(|| writes(&mut lab, old.id));
         lab.settle_in_time();
         let new = only(&lab, lab.state.find_service("shop_pg").unwrap().id);
         assert_eq!((new.node, new.data.unnamed), (old.node, [(at(), volume)].into()));
@@ -147,6 +137,23 @@ fn a_rename_that_would_leave_the_volume_behind_needs_a_prune() {
         let refusals = Consequences::of(&before, &lab.state).refusals;
         assert_eq!(refusals.iter().any(|it| it.reason.contains("deploy with --prune")), is_written && !prune);
     }
+}
+
+#[test]
+fn a_rename_below_level_7_names_the_volume_that_it_leaves_behind() {
+    let mut lab = Lab::new(1);
+    lab.describe(1, |it| it.level = Level::HAS_SNAPSHOTS);
+    lab.state.level = Level::HAS_SNAPSHOTS;
+    let db = deploy(&mut lab, None, |_| {});
+    lab.settle();
+    let old = only(&lab, db).id;
+    let volume = writes(&mut lab, old);
+    let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
+    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+    let (before, spec) = (lab.state.clone(), Box::new(StackSpec { services, ..StackSpec::default() }));
+    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None }).unwrap();
+    let said = Consequences::of(&before, &lab.state).warnings.concat();
+    assert!(said.contains(&format!("no new service gets its volume {volume}")), "{said}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use shoal_common::{
     Name, ServiceId,
+    data::SlotName,
     service::{ServiceSpec, SnapshotPolicy},
 };
 use std::collections::BTreeSet;
@@ -46,6 +47,7 @@ impl State {
             let replaces = earlier.chain(own().map(|it| it.old.id)).collect();
             let renamed = own().find(|it| it.is_rename).map(|it| it.old.clone());
             renamed.iter().for_each(|old| self.hand_claims_over(&old.spec, new));
+            own().for_each(|it| self.copy_claims(was.claims_of_service(&it.old.spec.name), new));
             all.push(Inheritance { heir: new.name.clone(), renamed, replaces });
         }
         for id in BTreeSet::from_iter(takeovers.iter().map(|it| it.old.id)) {
@@ -56,10 +58,7 @@ impl State {
 
     /// Each slot gets the claims of the slot with its number. Those on what only the old service mounts stay with its name.
     fn hand_claims_over(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
-        let passes = |claim: &&Claim| {
-            let names_service = claim.source.contains(".Service.") || claim.source.contains(".Task.Name");
-            claim.is_unnamed() || (claim.counts_for(new) && !names_service)
-        };
+        let passes = |claim: &&Claim| claim.is_unnamed() || is_mounted_by(claim, new);
         for mut claim in Vec::from_iter(self.claims_of_service(&old.name).filter(passes).cloned()) {
             claim.of.service = new.name.clone();
             // An earlier service of the new name may have left a claim. Its volume stays on its host.
@@ -68,6 +67,16 @@ impl State {
                 self.claims.remove(&id);
             }
             self.claims.insert(claim.id, claim);
+        }
+    }
+
+    /// Also a service that is no clear successor must find the volumes and directories that it names.
+    fn copy_claims<'a>(&mut self, claims: impl Iterator<Item = &'a Claim>, new: &ServiceSpec) {
+        for claim in claims.filter(|claim| claim.data.is_some() && is_mounted_by(claim, new)) {
+            let of = SlotName { service: new.name.clone(), slot: claim.of.slot };
+            if self.claim_for(&of, &claim.source).is_none() {
+                self.set_claim(&of, &claim.source, claim.data.clone());
+            }
         }
     }
 
@@ -85,6 +94,12 @@ impl State {
         self.services.insert(id, service);
         Ok(())
     }
+}
+
+/// Whether the spec names the claimed data, also as that of a service with another name.
+fn is_mounted_by(claim: &Claim, spec: &ServiceSpec) -> bool {
+    let names_service = claim.source.contains(".Service.") || claim.source.contains(".Task.Name");
+    !claim.is_unnamed() && claim.counts_for(spec) && !names_service
 }
 
 /// The policy of snapshots that a service has after a deploy. A rollback keeps the `present` one, and so does a file

@@ -21,6 +21,7 @@ pub(crate) struct Takeover<'a> {
 /// Why two services may be one under two names. The strongest reason comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Likeness {
+    StorageAndCommand,
     StorageAndImage,
     Storage,
     Port,
@@ -45,16 +46,20 @@ impl State {
 
     /// The pairs of a new service and an old one in which a deploy with `--prune` would hand volumes without a name over.
     pub fn renames_with_unnamed<'a>(&self, new: &[&'a ServiceSpec], old: &[&'a Service]) -> Vec<(&'a Name, &'a Name)> {
-        let has_data = |old: &Service| {
-            self.claims_of_service(&old.spec.name)
-                .any(|it| it.data.is_some() && it.is_unnamed() && it.counts_for(&old.spec))
-        };
-        let renames = self.takeovers(new, old).into_iter().filter(|it| it.is_rename && has_data(it.old));
+        let renames = self.takeovers(new, old).into_iter().filter(|it| it.is_rename && self.may_have_unnamed(it.old));
         renames.map(|it| (&it.new.name, &it.old.spec.name)).collect()
     }
 
-    fn likeness(&self, new: &ServiceSpec, old: &Service) -> Option<Likeness> {
-        let old = &old.spec;
+    /// Whether the service has data in volumes without a name, or may write some as its tasks end.
+    fn may_have_unnamed(&self, service: &Service) -> bool {
+        let mut claims = self.claims_of_service(&service.spec.name);
+        claims.any(|it| it.data.is_some() && it.is_unnamed() && it.counts_for(&service.spec))
+            || !self.unwritten(service).is_empty()
+    }
+
+    fn likeness(&self, new: &ServiceSpec, service: &Service) -> Option<Likeness> {
+        let (old, a, b) = (&service.spec, &new.container, &service.spec.container);
+        let has_same_command = (&a.entrypoint, &a.args) == (&b.entrypoint, &b.args);
         if new.mode == Mode::Global || old.mode == Mode::Global {
             return None;
         }
@@ -63,16 +68,18 @@ impl State {
             named(a).is_some() && named(a) == named(b) && a.host_ip.zip(b.host_ip).is_none_or(|(a, b)| a == b)
         };
         if written_by_both(new, old).is_some() {
-            Some(if is_same_program(new, old) { Likeness::StorageAndImage } else { Likeness::Storage })
+            Some(match (is_same_program(new, old), has_same_command) {
+                (true, true) => Likeness::StorageAndCommand,
+                (true, false) => Likeness::StorageAndImage,
+                (false, _) => Likeness::Storage,
+            })
         } else if new.publish.iter().any(|a| old.publish.iter().any(|b| clash(a, b))) {
             Some(Likeness::Port)
         } else {
             // Only volumes without a name are left. A service without data serves on until the new one runs.
-            let has_data = self.claims_of_service(&old.name).any(|it| it.data.is_some() && it.is_unnamed());
             let names_storage = written(new).chain(written(old)).next().is_some();
-            let (a, b) = (&new.container, &old.container);
-            let is_same = has_same_image(new, old) && (&a.entrypoint, &a.args) == (&b.entrypoint, &b.args);
-            (has_data && !names_storage && is_same).then_some(Likeness::Image)
+            let is_same = has_same_image(new, old) && has_same_command;
+            (!names_storage && is_same && self.may_have_unnamed(service)).then_some(Likeness::Image)
         }
     }
 
