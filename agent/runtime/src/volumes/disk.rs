@@ -1,13 +1,14 @@
-//! Volumes whose directory a user has made a mount point, or a link to another disk. Without that disk, an empty directory
-//! has the volume's name and its record. So `.disks/NAME` says that the volume was seen on a disk of its own.
+//! Volumes whose directory a user has made a mount point, or a link to another disk. Without that disk, the directory
+//! below it has the volume's name and its record. So `.disks/NAME` says that the volume was seen on a disk of its own.
 
 use std::{
     fs, io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
+    time::UNIX_EPOCH,
 };
 
-use super::about;
+use super::{Filled, about, is_written};
 use crate::Error;
 
 const DISKS: &str = ".disks";
@@ -21,13 +22,15 @@ fn has_own_disk(dir: &Path, name: &str) -> bool {
     device(&dir.join(name)).is_some_and(|own| Some(own) != device(dir))
 }
 
-fn has_files(dir: &Path, name: &str) -> bool {
-    fs::read_dir(dir.join(name)).is_ok_and(|mut entries| entries.next().is_some())
+/// Whether a user has put files in the place of the disk. Older ones are the copy that the disk was mounted over.
+fn has_new_files(dir: &Path, name: &str) -> bool {
+    let Ok(until) = fs::metadata(mark(dir, name)).and_then(|it| it.modified()) else { return false };
+    dir.join(name).is_dir() && is_written(&dir.join(name), Filled { from: UNIX_EPOCH, until }, &[])
 }
 
-/// Whether the volume had a disk of its own, and has nothing in its place.
+/// Whether the volume had a disk of its own, and has nothing new in its place.
 pub(crate) fn lacks_disk(dir: &Path, name: &str) -> bool {
-    mark(dir, name).exists() && !has_own_disk(dir, name) && !has_files(dir, name)
+    mark(dir, name).exists() && !has_own_disk(dir, name) && !has_new_files(dir, name)
 }
 
 /// Records where the volume is now. A user may also have moved its files back from the other disk.
@@ -37,7 +40,7 @@ pub(super) fn note(dir: &Path, name: &str) -> Result<(), Error> {
             shoal_rt::durable::create_dir(&dir.join(DISKS)).map_err(Error::Durable)?;
             shoal_rt::durable::replace(&mark(dir, name), b"").map_err(Error::Durable)
         }
-        (false, true) if has_files(dir, name) => forget(dir, name),
+        (false, true) if has_new_files(dir, name) => forget(dir, name),
         _ => Ok(()),
     }
 }
@@ -70,6 +73,22 @@ mod tests {
         open(dir).unwrap();
         assert_eq!(instance_of(dir, "v").unwrap(), None);
         fs::write(path.join("rows"), "moved back").unwrap();
+        assert_eq!(instance_of(dir, "v").unwrap(), instance);
+    }
+
+    #[test]
+    fn the_files_that_a_disk_was_mounted_over_are_not_the_volume() {
+        let host = tempfile::tempdir().unwrap();
+        let (dir, rows) = (host.path(), host.path().join("v/rows"));
+        open(dir).unwrap();
+        let instance = make(dir, "v", &Default::default()).unwrap().unwrap().copy;
+        let write = |path: &Path| fs::write(path, "x").and_then(|()| path.metadata()?.modified()).unwrap();
+        let copied = write(&rows);
+        fs::create_dir(dir.join(DISKS)).unwrap();
+        while write(&mark(dir, "v")) == copied {}
+        open(dir).unwrap();
+        assert_eq!(instance_of(dir, "v").unwrap(), None);
+        write(&rows);
         assert_eq!(instance_of(dir, "v").unwrap(), instance);
     }
 }

@@ -242,12 +242,14 @@ fn a_task_gets_the_disk_of_its_directory_and_its_user_can_give_that_up() {
     lab.has_path(1, "/srv/db", Some(DataKind::Local));
     lab.settle();
     let first = only(&lab, db).id;
-    reports(&mut lab, first, WritableMount { disk: Some("/srv".to_owned()), ..made(Behind::Directory) }, None);
+    for disk in ["/srv", "/srv/db"] {
+        reports(&mut lab, first, WritableMount { disk: Some(disk.to_owned()), ..made(Behind::Directory) }, None);
+    }
     lab.report(first, TaskState::Failed);
     lab.pass(std::time::Duration::from_secs(60));
     lab.lead_on();
     let waiting = only(&lab, db);
-    assert_eq!(waiting.data.disks, [("/srv/db".to_owned(), Disk::MountedAt("/srv".to_owned()))].into());
+    assert_eq!(waiting.data.disks, [("/srv/db".to_owned(), Disk::MountedAt("/srv/db".to_owned()))].into());
     lab.propose(Command::ChangeData { change: DataChange::Abandon { slot: waiting.slot_name(), volume: None } })
         .unwrap();
     lab.settle_in_time();

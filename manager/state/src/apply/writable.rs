@@ -45,7 +45,10 @@ impl State {
                         Arc::make_mut(record).to_restore.remove(&mount.at);
                     }
                 }
-                (Fate::Kept, Some((claim, data)), _) if data.node == node && data.disk.is_none() => {
+                // The directory may have got a disk of its own since it was claimed.
+                (Fate::Kept, Some((claim, data)), _)
+                    if data.node == node && mount.disk.is_some() && data.disk != mount.disk =>
+                {
                     self.change_claim(claim, |_, data| data.disk.clone_from(&mount.disk));
                 }
                 // Each task of a global service has the paths of its own host, whatever other hosts have there.
