@@ -147,6 +147,12 @@ impl<'a> Layout<'a> {
         if let Some(place) = own.iter().chain(&outer).find(is_deployed) {
             return Ok(place.clone());
         }
+        if local.found == Found::Directory
+            && !self.is_sent_already(local)
+            && let Some(inside) = outer.first()
+        {
+            return Ok(inside.clone());
+        }
         match (local.found, local.is_written) {
             (Found::Directory, true) => {
                 Err("is a writable directory with files: add :ro to send them, or name a volume to keep data"
@@ -158,6 +164,11 @@ impl<'a> Layout<'a> {
                 Ok(own.or(outer.into_iter().next()).or(new).unwrap_or(Place::Sent))
             }
         }
+    }
+
+    fn is_sent_already(&self, local: &Local) -> bool {
+        let mut mounts = self.deployed.specs.iter().flat_map(Spec::mounts);
+        mounts.any(|it| matches!(it.source, MountSource::Sent(_)) && local.users.iter().any(|at| at.1 == it.target))
     }
 
     /// The volume that the cluster has for exactly this path. One that a service mounts comes first.
@@ -207,6 +218,9 @@ impl<'a> Layout<'a> {
     fn note(&self, path: &Path, local: &Local, place: &Place) -> Option<String> {
         let shown = self.shown(path);
         let Place::Volume { name, subpath } = place else {
+            if let Some(Place::Volume { name, .. }) = self.in_outer_volumes(path, local).first() {
+                return Some(format!("warning: {shown} is sent from here, and is not what the volume {name} has there"));
+            }
             return local.is_written.then(|| format!("{shown} is sent, and so is read-only: add :ro to say so"));
         };
         let is_whole = subpath.as_os_str().is_empty();
@@ -216,11 +230,11 @@ impl<'a> Layout<'a> {
         };
         if is_whole && *name != self.names.volume(path, local.is_home) {
             Some(format!("warning: {shown} stays {what}, although a new one would not be named after a checkout"))
-        } else if !self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath) {
-            Some(format!("{shown} becomes {what}, on the host of its task"))
+        } else if matches!(local.found, Found::Directory | Found::File) {
+            Some(format!("{shown} is {what} in the cluster, so its files here are not sent"))
         } else {
-            let has_files = matches!(local.found, Found::Directory | Found::File);
-            has_files.then(|| format!("{shown} is {what} in the cluster, so its files here are not sent"))
+            let is_new = !self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath);
+            is_new.then(|| format!("{shown} becomes {what}, on the host of its task"))
         }
     }
 
@@ -240,9 +254,11 @@ impl<'a> Layout<'a> {
             for (index, target) in &local.users {
                 let (spec, place) = (&given[*index], &self.places[path.as_path()]);
                 let Some(at) = spec.container.mounts.iter().position(|it| it.target == *target) else { continue };
-                self.refuse_hidden_volumes(path, (spec, target), &given)?;
                 let read_only = spec.container.mounts[at].read_only || *place == Place::Sent;
-                let (inner, notes) = self.inner_mounts(path, spec, target, read_only)?;
+                let (mut inner, notes) = self.inner_mounts(path, spec, target, read_only)?;
+                inner.extend(self.earlier_inner_mounts(path, (spec, target), &inner, read_only));
+                inner.sort_by(|a, b| Path::new(&a.target).cmp(Path::new(&b.target)));
+                self.refuse_hidden_volumes(path, (spec, target), (&given, &inner))?;
                 let mounts = &mut specs[*index].container.mounts;
                 if let Place::Volume { name, subpath } = place {
                     let mut mount = self.mount(name, subpath, target, read_only)?;
@@ -268,7 +284,7 @@ impl<'a> Layout<'a> {
         &self,
         outer: &Path,
         (spec, target): (&Spec, &str),
-        given: &[Spec],
+        (given, inner): (&[Spec], &[Mount]),
     ) -> Result<(), Invalid> {
         let (place, local) = (&self.places[outer], &self.locals[outer]);
         let before = Vec::from_iter(self.deployed.service(spec).into_iter().flat_map(Spec::mounts));
@@ -286,7 +302,7 @@ impl<'a> Layout<'a> {
                 && self.names.may_be_inside(volume, outer, local.is_home)
                 && matters
                 && self.places.values().all(|place| place.volume() != Some(volume))
-                && given.iter().flat_map(Spec::mounts).all(|mount| mount.kept_source() != Some(volume))
+                && given.iter().flat_map(Spec::mounts).chain(inner).all(|mount| mount.kept_source() != Some(volume))
         };
         let Some(volume) = self.deployed.volumes().into_iter().find(is_lost) else { return Ok(()) };
         let (outer, target) = (self.shown(outer), target.trim_end_matches('/'));
@@ -311,10 +327,7 @@ impl<'a> Layout<'a> {
         for (path, place) in self.volumes_inside(outer) {
             let (Place::Volume { name, subpath }, Ok(below)) = (place, path.strip_prefix(outer)) else { continue };
             let at = Path::new(target).join(below);
-            let hides = |it: &Mount| {
-                it.target != target && Path::new(&it.target).starts_with(target) && at.starts_with(&it.target)
-            };
-            if spec.mounts().any(hides) {
+            if is_covered(&at, spec, target) {
                 continue;
             }
             let mut mount = self.mount(name, subpath, &at.to_string_lossy(), read_only)?;
@@ -342,6 +355,28 @@ impl<'a> Layout<'a> {
         Ok((mounts, notes))
     }
 
+    /// The mounts of inner volumes that an earlier deploy has added. They stay if the file no longer has their paths, or only
+    /// in a profile that is not active.
+    fn earlier_inner_mounts(
+        &self,
+        outer: &Path,
+        (spec, target): (&Spec, &str),
+        inner: &[Mount],
+        read_only: bool,
+    ) -> Vec<Mount> {
+        let stays = |it: &&Mount| {
+            let (at, is_home) = (Path::new(&it.target), self.locals[outer].is_home);
+            it.volume.no_copy
+                && it.kept_source().is_some_and(|volume| self.names.may_be_inside(volume, outer, is_home))
+                && it.target != target
+                && at.starts_with(target)
+                && !is_covered(at, spec, target)
+                && inner.iter().all(|new| new.target != it.target)
+        };
+        let before = self.deployed.service(spec).into_iter().flat_map(|it| &it.container.mounts);
+        before.filter(stays).map(|it| Mount { read_only, ..it.clone() }).collect()
+    }
+
     /// Unlike a bind mount, a volume gets the image's files and owner, so a program that is not root can write to it.
     fn mount(&self, name: &str, subpath: &Path, target: &str, read_only: bool) -> Result<Mount, Invalid> {
         let mut mount = Mount { read_only, ..Mount::new(MountSource::Volume(name.parse()?), target) };
@@ -352,6 +387,11 @@ impl<'a> Layout<'a> {
         }
         Ok(mount)
     }
+}
+
+/// Whether the spec has a mount below `target` that decides what is at this path.
+fn is_covered(at: &Path, spec: &Spec, target: &str) -> bool {
+    spec.mounts().any(|it| it.target != target && Path::new(&it.target).starts_with(target) && at.starts_with(&it.target))
 }
 
 /// Whether both show the same files at the same path.

@@ -156,6 +156,28 @@ fn an_outer_path_never_hides_the_volume_of_an_inner_one_that_the_file_lacks() {
 }
 
 #[test]
+fn an_inner_volume_stays_in_the_outer_path_while_the_file_lacks_its_service() {
+    let mut project = Project::new();
+    project.up(&[APP]).unwrap();
+    project.up(&[APP, COPY]).unwrap();
+    let copy = project.mounts(1);
+    project.up(&[COPY]).unwrap();
+    assert_eq!(project.mounts(0), copy);
+    project.up(&[APP, COPY]).unwrap();
+    assert_eq!(project.mounts(1), copy);
+}
+
+#[test]
+fn a_later_reader_inside_a_volume_gets_its_files_and_not_those_of_the_checkout() {
+    let mut project = Project::new();
+    project.up(&[COPY]).unwrap();
+    project.has = vec![("data", Found::Directory), ("uploads", Found::Directory), ("a.conf", Found::File)];
+    let mounts = project.up(&[COPY, ("web", "volumes: ['./data/uploads:/u:ro', './data/a.conf:/c:ro']")]).unwrap();
+    assert_eq!(mounts, ["copy /d=dir-data", "web /u=dir-data/uploads", "web /c=sent"]);
+    assert!(project.notes.contains("warning: ./data/a.conf is sent from here"), "{}", project.notes);
+}
+
+#[test]
 fn a_container_that_mounts_the_inner_path_itself_gets_it_once() {
     let mut project = Project { has: vec![("site", Found::Directory)], ..Project::new() };
     let mounts = project.up(&[("web", "volumes: ['./site:/www:ro', './site/cache:/www/cache']")]).unwrap();
