@@ -105,7 +105,24 @@ pub fn notes(state: &State, service: &Service) -> Vec<String> {
     });
     let left = listed(left)
         .map(|paths| format!("{name} leaves what it writes to {paths} behind if a task moves to another host"));
-    kept.into_iter().chain(lost).chain(left).collect()
+    kept.into_iter().chain(lost).chain(left).chain(passed_over(state, service)).collect()
+}
+
+/// Names the data that a slot had before a deploy with Swarm's meaning, if its task now has another volume there.
+fn passed_over<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = String> + use<'a> {
+    let kept = reported(state, service).filter(|(_, it, fate)| it.behind == Behind::Unnamed && fate.ties());
+    kept.filter_map(|(task, mount, _)| {
+        let usual = Some(mount.at.volume(&task.slot_name())).filter(|it| mount.volume.as_ref() != Some(it))?;
+        let is_claimed = |node| state.claims_on(node).any(|(_, data)| data.storage.volume() == Some(&usual));
+        let (node, _) = state.volumes.iter().find(|(node, has)| has.contains_key(&usual) && !is_claimed(**node))?;
+        Some(format!(
+            "{} runs without what it had earlier in {}, which is in volume {usual} on {}: mount that there by its name, \
+             or remove it",
+            task.name(),
+            mount.at,
+            state.hostname(*node)
+        ))
+    })
 }
 
 /// Warns of the data that tasks have kept so far, if a deploy with Swarm's meaning is about to end that.
@@ -114,8 +131,8 @@ pub fn of_discarding(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let warning = |claim| {
         let (path, data) = (state.claim_target(claim)?, claim.data.as_ref()?);
         Some(format!(
-            "the next task of {} starts without the data in {path}, as in Swarm. That stays in {} on {}: mount it there \
-             by its name, or deploy with 'shoal up'",
+            "the next task of {} starts without the data in {path}, as in Swarm. That stays in {} on {}: to go on \
+             with it, mount it there by its name",
             claim.of,
             data.storage.described(),
             data.host
