@@ -131,8 +131,8 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     if u.role.is_some() {
         warn_of_two_managers(client).await;
     }
-    match begun.filter(|_| u.wait) {
-        Some(begun) => super::interrupt::unless_interrupted(begun.wait(u)).await,
+    match begun {
+        Some(begun) => begun.finish(u).await,
         None => Ok(()),
     }
 }

@@ -49,6 +49,15 @@ impl<'a> Drain<'a> {
         stopped.collect()
     }
 
+    /// Waits until the node has only tasks that cannot move.
+    pub async fn settled(&self) -> Result<(), Status> {
+        let may_end = |task: &pb::Task| task.is_up() && !task.is_unknown && !task.is_blocked;
+        while wait::tasks(self.client, "", &self.node).await?.iter().any(may_end) {
+            wait::pause().await;
+        }
+        Ok(())
+    }
+
     /// Waits until the node has no tasks, and the replicas that served there serve elsewhere. A silent host cannot report
     /// the end of its tasks, so these do not count. Returns the tasks of the same services that wait for a node.
     pub async fn wait(self, mut progress: impl FnMut(Event<'_>)) -> Result<Result<Vec<pb::Task>, Outage>, Status> {

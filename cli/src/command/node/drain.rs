@@ -16,7 +16,7 @@ use std::{
 use tokio::time::timeout;
 
 use crate::{
-    command::{snapshot::last, volume::moving},
+    command::{interrupt::unless_interrupted, snapshot::last, volume::moving},
     failure::{Exit, Failure},
     out,
     progress::and_more,
@@ -70,8 +70,23 @@ impl Prepared<'_> {
         }
     }
 
-    pub(super) async fn wait(self, u: &Update) -> Result<(), Failure> {
-        let (node, mut has_advised) = (&u.node, false);
+    /// Does what the flags ask for after the request.
+    pub(super) async fn finish(self, u: &Update) -> Result<(), Failure> {
+        let (limit, begun) = (u.timeout.unwrap_or(Duration::MAX), Instant::now());
+        if u.move_data {
+            // A program may first write to a volume without a name as it ends.
+            unless_interrupted(async { Ok(timeout(limit, self.drain.settled()).await.map_err(|_| late(&u.node))??) })
+                .await?;
+            moving::evacuate(self.client, &replica_claims(self.client, &u.node).await?).await?;
+        }
+        match u.wait {
+            true => unless_interrupted(self.wait(&u.node, limit.saturating_sub(begun.elapsed()))).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn wait(self, node: &str, limit: Duration) -> Result<(), Failure> {
+        let mut has_advised = false;
         let progress = |event: Event<'_>| match event {
             Event::Left(1) => out::note("1 task is left"),
             Event::Left(left) => out::note(format!("{left} tasks are left")),
@@ -86,13 +101,12 @@ impl Prepared<'_> {
             }
             Event::Recovering(why) => out::note(why),
         };
-        let late = format!("the drain of {node} is not complete in time, and continues: see 'shoal node ps {node}'");
-        let (limit, begun) = (u.timeout.unwrap_or(Duration::MAX), Instant::now());
+        let begun = Instant::now();
         let ended = timeout(limit, self.drain.wait(progress)).await;
         if matches!(ended, Ok(Ok(_))) {
             last::after_drain(self.client, Vec::from_iter(self.staying), limit.saturating_sub(begun.elapsed())).await;
         }
-        let pending = ended.map_err(|_| Failure::new(Exit::NotConverged, late))??.map_err(|outage| {
+        let pending = ended.map_err(|_| late(node))??.map_err(|outage| {
             let why = Failure::from(outage);
             Failure { message: format!("{node} is drained, but a replica that it had does not serve: {why}"), ..why }
         })?;
@@ -101,4 +115,9 @@ impl Prepared<'_> {
         }
         Ok(())
     }
+}
+
+fn late(node: &str) -> Failure {
+    let why = format!("the drain of {node} is not complete in time, and continues: see 'shoal node ps {node}'");
+    Failure::new(Exit::NotConverged, why)
 }
