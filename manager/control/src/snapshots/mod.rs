@@ -11,7 +11,7 @@ pub mod succession;
 mod target;
 pub mod upkeep;
 
-use shoal_common::{Timestamp, data::SlotName};
+use shoal_common::{Level, Timestamp, data::SlotName};
 use shoal_state::{Attempt, Cause, Service, SlotSnapshots, SnapshotChange, State, Upkeep};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -125,7 +125,8 @@ impl Slot<'_> {
         let is_old = newest.as_ref().is_none_or(|(_, ordered)| has_passed(*ordered, every, self.now));
         let has_other_volumes = || match saved {
             Some(saved) => saved.instances != self.state.snapshot_volumes(self.name),
-            None => !self.state.unsaved_volumes(self.name).is_empty(),
+            // The log does not know which volumes a snapshot without tags has.
+            None => self.state.level >= Level::KNOWS_HISTORIES,
         };
         // A setup may have brought the keys that the last attempt lacked.
         let is_set_up_since = self.state.snapshots.writable().is_some_and(|setup| setup.entry > take.begun);

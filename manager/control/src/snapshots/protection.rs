@@ -56,15 +56,21 @@ pub fn dry_run(state: &State, service: &Name, catalog: &Catalog) -> Result<Vec<P
     let mut parts = Vec::new();
     for slot in state.services.named(service.as_str()).into_iter().flat_map(|it| state.snapshot_slots(it)) {
         // Its first snapshot asks for another check.
-        if state.unsaved_volumes(&slot).len() == state.snapshot_volumes(&slot).len() {
+        let (unsaved, mut saved) = (state.unsaved_volumes(&slot), state.snapshot_volumes(&slot));
+        saved.retain(|name, _| !unsaved.contains(name));
+        if saved.is_empty() {
             continue;
         }
         let refused = |why| Undecided::Refused(format!("{slot} could not be restored: {why}"));
-        match choose(state, &slot, Occasion::Check, catalog) {
-            Ok(choice) => parts.extend(choice.plan.parts),
+        let plan = match choose(state, &slot, Occasion::Check, catalog) {
+            Ok(choice) => choice.plan,
             Err(Undecided::Refused(why)) => return Err(refused(why)),
             Err(lacking) => return Err(lacking),
+        };
+        if let Some(volume) = saved.keys().find(|name| !plan.volumes.contains_key(*name)) {
+            return Err(refused(format!("no snapshot has volume {volume}; run 'shoal snapshot create {slot}'")));
         }
+        parts.extend(plan.parts);
         restore_target(state, &slot, None).map_err(refused)?;
     }
     Ok(parts)

@@ -207,6 +207,26 @@ fn snapshots_without_tags_stay_with_the_data_that_had_them() {
 }
 
 #[test]
+fn a_snapshot_without_tags_does_not_vouch_for_a_volume_that_it_lacks() {
+    for every in [None, Some(DAY)] {
+        let mut lab = Lab::new(2);
+        lab.state.level = Level::HAS_SNAPSHOTS;
+        lab.describe(2, |host| host.level = Level::HAS_SNAPSHOTS);
+        let mut world = World::new(lab);
+        world.create("db", &["rows:/data"], every);
+        world.save("db");
+        world.lab.update(world.id("db"), |spec| spec.container.mounts.push(mount("log:/log")));
+        world.wait(5);
+        world.lab.describe(2, |host| host.level = Level::KNOWN);
+        world.wait(6);
+        let name = slot("db").service;
+        let checked = world.read(&name, |catalog| protection::dry_run(world.state(), &name, catalog));
+        assert_eq!(checked.is_err_and(|why| why.contains("no snapshot has volume log")), every.is_none());
+        assert_eq!(world.stored.last().unwrap().volumes.len(), if every.is_some() { 2 } else { 1 });
+    }
+}
+
+#[test]
 fn a_clock_that_is_far_ahead_expires_nothing() {
     let mut world = with_db(None);
     world.save("db");
