@@ -8,6 +8,7 @@ use crate::{LogIndex, Name, data::VolumeInstanceId, service::VolumeName};
 const INDEX: &str = "shoal-index";
 const OWNER: &str = "shoal-owner";
 const VOLUME: &str = "shoal-volume";
+const READ_ONLY: &str = "shoal-read-only";
 const TAKE_OVER: &str = "shoal-take-over";
 
 /// The identity of a volume's data. It outlasts a move, and a restore into the same slot. An empty volume has a new one.
@@ -44,6 +45,8 @@ pub struct TaggedVolume {
     pub history: HistoryId,
     /// Where the container had it.
     pub path: String,
+    /// Whether the slot only read it.
+    pub is_read_only: bool,
 }
 
 impl Tags {
@@ -52,6 +55,7 @@ impl Tags {
         let mut tags = vec![format!("{INDEX}={index}")];
         tags.extend(owner.iter().map(|owner| format!("{OWNER}={owner}")));
         tags.extend(volumes.iter().map(|(name, it)| format!("{VOLUME}={name}:{}:{}", it.history, escape(&it.path))));
+        tags.extend(volumes.iter().filter(|(_, it)| it.is_read_only).map(|(name, _)| format!("{READ_ONLY}={name}")));
         tags.extend(take_over.iter().map(|entry| format!("{TAKE_OVER}={entry}")));
         tags
     }
@@ -64,7 +68,8 @@ impl Tags {
             let (name, rest) = value.split_once(':')?;
             let (history, path) = rest.split_once(':')?;
             let history = HistoryId(u64::from_str_radix(history, 16).ok()?);
-            Some((name.parse().ok()?, TaggedVolume { history, path: unescape(path)? }))
+            let is_read_only = values(READ_ONLY).any(|it| it == name);
+            Some((name.parse().ok()?, TaggedVolume { history, path: unescape(path)?, is_read_only }))
         };
         Some(Self {
             index: index(INDEX)?,
@@ -98,7 +103,7 @@ mod tests {
 
     #[test]
     fn tags_keep_their_format_and_read_back_with_any_path() {
-        let volume = TaggedVolume { history: HistoryId(10), path: "/a, b:%ä".to_owned() };
+        let volume = TaggedVolume { history: HistoryId(10), path: "/a, b:%ä".to_owned(), is_read_only: true };
         let tags = Tags {
             index: LogIndex(7),
             owner: "shop".parse().ok(),
@@ -107,7 +112,10 @@ mod tests {
         };
         let volume = "shoal-volume=shop_data:000000000000000a:/a%2c%20b%3a%25%c3%a4";
         let mut encoded = tags.encode();
-        assert_eq!(encoded, ["shoal-index=7", "shoal-owner=shop", volume, "shoal-take-over=5"]);
+        assert_eq!(
+            encoded,
+            ["shoal-index=7", "shoal-owner=shop", volume, "shoal-read-only=shop_data", "shoal-take-over=5"]
+        );
         encoded.extend(["mine", "shoal-volume=x", "shoal-volume=x:1:%", "shoal-volume=x:1:%ä"].map(str::to_owned));
         assert_eq!(Tags::decode(&encoded), Some(tags));
         assert_eq!(Tags::decode(&encoded[1..]), None);

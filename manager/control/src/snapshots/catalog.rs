@@ -43,6 +43,8 @@ pub(super) struct Found<'a> {
     /// `None` in a snapshot without tags.
     pub(super) history: Option<HistoryId>,
     pub(super) path: Option<String>,
+    /// Whether the slot that took the snapshot only read it.
+    pub(super) is_read_only: bool,
 }
 
 impl Catalog {
@@ -66,6 +68,7 @@ impl Catalog {
                 name: name.clone(),
                 history: Some(it.history),
                 path: Some(it.path.clone()).filter(|path| !path.is_empty()),
+                is_read_only: it.is_read_only,
             });
             return Ok(found.collect());
         }
@@ -75,6 +78,9 @@ impl Catalog {
             state.path_of(&slot, *state.snapshot_volumes(&slot).get(name)?).map(str::to_owned)
         };
         let names = self.directories.get(&snapshot.id).ok_or_else(unopened)?;
-        Ok(names.iter().map(|name| Found { stored, name: name.clone(), history: None, path: path(name) }).collect())
+        Ok(names
+            .iter()
+            .map(|name| Found { stored, name: name.clone(), history: None, path: path(name), is_read_only: false })
+            .collect())
     }
 }

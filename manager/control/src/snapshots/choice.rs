@@ -2,6 +2,7 @@
 //! check all ask here.
 //!
 //! A volume gets the snapshot with the highest index among those that have its history, whichever slot has taken it.
+//! But a reader's snapshot does not part volumes that their only writer has saved at one instant.
 
 use shoal_common::{
     LogIndex, Name,
@@ -180,6 +181,7 @@ impl<'a> Chooser<'a> {
         if let Some(damaged) = self.catalog.listing(service)?.unreadable.first() {
             return refused(may_be_newer(damaged));
         }
+        self.check_newest_is_listed(request, service)?;
         let histories =
             |it: &Listed| BTreeSet::from_iter(it.tags.iter().flat_map(|it| it.volumes.values().map(|it| it.history)));
         let mut offered = vec![newest];
@@ -193,6 +195,25 @@ impl<'a> Chooser<'a> {
             }
         }
         if offered.len() > 1 { refused(ask(&named, offered)) } else { Ok(newest) }
+    }
+
+    /// Fails if the log knows a newer snapshot of the source than its repository has.
+    fn check_newest_is_listed(&self, request: Request<'_>, service: &Name) -> Result<(), Undecided> {
+        let (state, listing) = (self.state, self.catalog.listing(service)?);
+        let is_meant = |slot: &SlotName| {
+            slot.service == *service
+                && request.from.and_then(|(_, slot)| slot).is_none_or(|it| it == slot)
+                && request.rights.has(Right::Deploy, state.object_of_service(service.as_str()))
+        };
+        for (slot, record) in state.snapshots.slots.iter().filter(|(slot, _)| is_meant(slot)) {
+            let Some((known, _)) = &record.newest else { continue };
+            let (host, index) = (slot.to_string(), record.saved.as_ref().map_or(LogIndex(0), |it| it.index));
+            if !listing.snapshots.iter().any(|it| it.snapshot.id == known.id || (it.host == host && it.index() > index))
+            {
+                return refused(is_gone(&known.id, slot));
+            }
+        }
+        Ok(())
     }
 
     fn newest_of_each(&mut self, volumes: &[Volume<'_>]) -> Result<Chosen<'a>, Undecided> {
@@ -224,10 +245,18 @@ impl<'a> Chooser<'a> {
                         volume.name, only.stored.listed.snapshot.id, only.name
                     ));
                 }
+                [only] if !has_own && !is_later(only) && history.restored.is_some() => {
+                    return refused(format!(
+                        "volume {} has had several histories, and the present one has no snapshot yet; '--snapshot {}' \
+                         brings back what it had before its last restore",
+                        volume.name, only.stored.listed.snapshot.id
+                    ));
+                }
                 [only] => drop(chosen.insert(volume.name.clone(), only.clone())),
                 several => return refused(ask(&format!("volume {}", volume.name), several.iter().map(|it| it.stored))),
             }
         }
+        self.keep_one_instant(volumes, &mut chosen)?;
         let snapshots = BTreeMap::from_iter(chosen.values().map(|it| (&it.stored.listed.snapshot.id, it.stored)));
         if has_other_history && snapshots.len() > 1 {
             return refused(ask(&self.slot.to_string(), snapshots.into_values()));
@@ -237,6 +266,24 @@ impl<'a> Chooser<'a> {
             return refused(format!("{} has no snapshot of this data; see 'shoal snapshot ls {service}'", self.slot));
         }
         Ok(chosen)
+    }
+
+    /// A database cannot start from its tables of one instant and its log of a later one.
+    fn keep_one_instant(&mut self, volumes: &[Volume<'_>], chosen: &mut Chosen<'a>) -> Result<(), Undecided> {
+        let of_writers = chosen.values().filter(|it| !it.is_read_only).map(|it| it.stored);
+        let Some(whole) = of_writers.max_by_key(|it| it.listed.index()) else { return Ok(()) };
+        let inside = self.catalog.volumes(self.state, whole)?;
+        for volume in volumes.iter().filter(|it| self.state.writers(it.instance).eq([self.slot])) {
+            let is_it = |it: &&Found<'_>| it.history.map_or(it.name == volume.name, |id| id == volume.history.id);
+            let later = chosen.get_mut(&volume.name).filter(|it| it.is_read_only);
+            let Some((later, own)) = later.zip(inside.iter().find(is_it)) else { continue };
+            let Listed { host, snapshot, .. } = std::mem::replace(later, own.clone()).stored.listed;
+            self.notes.push(format!(
+                "snapshot {} of {host} has a later state of volume {}, which would not fit the other volumes",
+                snapshot.id, volume.name
+            ));
+        }
+        Ok(())
     }
 
     /// The newest snapshot of the volume's own history. Fails if a newer one may be missing or damaged.
@@ -283,9 +330,7 @@ impl<'a> Chooser<'a> {
         for (user, id, index) in &known {
             if newest.is_none_or(|it| it.listed.index() <= *index) && all.iter().all(|it| it.listed.snapshot.id != **id)
             {
-                return refused(format!(
-                    "snapshot {id}, the newest of {user}, is gone or cannot be read; --snapshot names an older one"
-                ));
+                return refused(is_gone(id, user));
             }
         }
         let Some(newest) = newest else { return Ok(None) };
@@ -379,6 +424,10 @@ impl<'a> Chooser<'a> {
         };
         PlannedVolume { replaces: volume.instance, continues, has_untagged, index: listed.index() }
     }
+}
+
+fn is_gone(newest: &SnapshotId, slot: &SlotName) -> String {
+    format!("snapshot {newest}, the newest of {slot}, is gone or cannot be read; --snapshot names an older one")
 }
 
 fn may_be_newer(damaged: &SnapshotId) -> String {

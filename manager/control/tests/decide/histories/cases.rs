@@ -93,6 +93,30 @@ fn a_shared_volume_comes_back_once_from_the_newest_snapshot_of_any_slot() {
 }
 
 #[test]
+fn the_snapshot_of_a_reader_does_not_part_the_volumes_of_their_only_writer() {
+    let mut world = World::new(Lab::new(1));
+    world.create("db", &["rows:/data", "log:/log"], None);
+    world.create("archiver", &["log:/log:ro"], None);
+    world.write("db");
+    let (saved, _) = (versions(&world, "db"), world.save("db"));
+    world.write("db");
+    let later = world.save("archiver");
+    assert!(world.restore("db", None, None).unwrap().contains(later.as_str()));
+    assert_eq!(versions(&world, "db"), saved);
+}
+
+#[test]
+fn what_a_restore_has_replaced_comes_back_only_by_its_id() {
+    let mut world = with_db(None);
+    world.save("db");
+    world.create("next", &["copy:/data"], None);
+    let empty = world.save("next");
+    world.restore("next", None, Some("db")).unwrap();
+    assert!(world.restore("next", None, None).unwrap_err().contains(empty.as_str()));
+    assert_eq!(versions(&world, "next"), versions(&world, "db"));
+}
+
+#[test]
 fn an_empty_start_begins_a_history_that_neither_wins_nor_outlasts_the_old_one() {
     let mut world = with_db(Some(HOUR));
     let (saved, good) = (world.contents("db"), world.save("db"));
@@ -157,6 +181,8 @@ fn a_newest_snapshot_that_is_damaged_or_gone_is_not_skipped() {
     }
     world.stored.pop();
     assert!(world.restore("db", None, None).unwrap_err().contains(newest.as_str()));
+    world.create("staging", &["copy:/data"], None);
+    assert!(world.restore("staging", None, Some("db")).unwrap_err().contains(newest.as_str()));
     world.restore("db", Some(&older), None).unwrap();
 }
 

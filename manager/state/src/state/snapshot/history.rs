@@ -48,7 +48,8 @@ impl State {
         }
         let volumes = self.snapshot_volumes(slot).into_iter().map(|(name, instance)| {
             let path = self.path_of(slot, instance).unwrap_or_default().to_owned();
-            (name, TaggedVolume { history: self.history_of(instance).id, path })
+            let is_read_only = self.writers(instance).all(|writer| writer != slot);
+            (name, TaggedVolume { history: self.history_of(instance).id, path, is_read_only })
         });
         let owner = self.services.named(slot.service.as_str()).and_then(|it| Some(it.owner.as_ref()?.stack.clone()));
         Tags { index, owner, volumes: volumes.collect(), take_over: None }.encode()
@@ -69,8 +70,8 @@ impl State {
         self.claims_of_instance(instance).map(|claim| &claim.of).chain(former).collect()
     }
 
-    /// Another slot that writes to this instance, if `slot` only reads it.
-    pub fn other_writer(&self, slot: &SlotName, instance: VolumeInstanceId) -> Option<&SlotName> {
+    /// The slots that write to this instance.
+    pub fn writers(&self, instance: VolumeInstanceId) -> impl Iterator<Item = &SlotName> {
         let writes = |claim: &&Claim| {
             self.services.named(claim.of.service.as_str()).is_some_and(|service| {
                 let mounts = || service.spec.mounts().filter(|mount| mount.claimed_source() == Some(&claim.source));
@@ -78,8 +79,12 @@ impl State {
                 claim.counts_for(&service.spec) && (mounts().next().is_none() || mounts().any(|mount| !mount.read_only))
             })
         };
-        let writers = || self.claims_of_instance(instance).filter(writes).map(|claim| &claim.of);
-        writers().next().filter(|_| writers().all(|writer| writer != slot))
+        self.claims_of_instance(instance).filter(writes).map(|claim| &claim.of)
+    }
+
+    /// Another slot that writes to this instance, if `slot` only reads it.
+    pub fn other_writer(&self, slot: &SlotName, instance: VolumeInstanceId) -> Option<&SlotName> {
+        self.writers(instance).next().filter(|_| self.writers(instance).all(|writer| writer != slot))
     }
 
     /// Whether the newest snapshot that the log knows of the slot has this data.
