@@ -49,6 +49,7 @@ impl Named {
                 | Call::LocalNodeGetPullProgress
                 | Call::SnapshotsCreateSnapshot
                 | Call::SnapshotsRestoreSnapshot
+                | Call::SnapshotsUndoRestore
         );
         if !has_names && !matches!(call.needs(), Needs::Named(_)) {
             return Ok(Self::Nothing);
@@ -79,6 +80,7 @@ impl Named {
 
             Call::SnapshotsCreateSnapshot => Self::Target(read::<pb::CreateSnapshotRequest>(bytes)?.service),
             Call::SnapshotsRestoreSnapshot => Self::Target(read::<pb::RestoreSnapshotRequest>(bytes)?.slot),
+            Call::SnapshotsUndoRestore => Self::Target(read::<pb::UndoRestoreRequest>(bytes)?.slot),
 
             Call::HostControlAwaitContainer => Self::Inspected(vec![read::<pb::AwaitContainerRequest>(bytes)?.id]),
             Call::NodeContainersStats => Self::Inspected(read::<pb::StatsRequest>(bytes)?.containers),

@@ -118,11 +118,14 @@ impl State {
         self.services.named(name).map(Object::from).or_else(former).unwrap_or(Object::Named(name))
     }
 
-    /// Nobody knows any more which team had a removed service.
+    /// The snapshots of a removed service are those of the first one of its name, if the managers remember any.
     pub fn object_of_snapshots<'a>(&'a self, owner: &'a SnapshotOwner) -> Object<'a> {
         match owner {
             SnapshotOwner::Stack(stack) => Object::Stack(stack.as_str()),
-            SnapshotOwner::Service(name) => self.services.named(name.as_str()).map_or(Object::All, Object::from),
+            SnapshotOwner::Service(name) => {
+                let first = || Some(Object::Service(self.former_services_of(name).last()?.0, name.as_str()));
+                self.services.named(name.as_str()).map(Object::from).or_else(first).unwrap_or(Object::All)
+            }
             SnapshotOwner::Cluster => Object::All,
         }
     }

@@ -136,8 +136,8 @@ pub struct State {
     pub files: Table<(FileKind, FileName), Arc<File>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub stacks: Table<Name, Arc<Stack>>,
-    /// Removed stacks with a `_` in their names. They are remembered so that their volumes do not pass to a stack with
-    /// a shorter name.
+    /// Removed stacks with a `_` in their names. They are remembered so that what they have left does not pass to a stack
+    /// with a shorter name.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) former_stacks: Index<Name>,
     /// What each stack was deployed from. Empty before level 5.

@@ -202,13 +202,18 @@ impl Rights<'_> {
             for owner in &plan.owners {
                 self.need(Right::Deploy, self.state.object_of_snapshots(owner), &"a snapshot of other data")?;
             }
+            // A service's snapshots also have the volumes of other stacks that it mounts.
+            for source in plan.parts.iter().flat_map(|part| part.directories.values()) {
+                self.need(Right::Use, Object::Volume(source.as_str()), &format_args!("the data of volume {source}"))?;
+            }
             volumes.retain(|name, _| plan.volumes.contains_key(name));
         }
         for volume in volumes.keys() {
             self.need(Right::Deploy, Object::Volume(volume.as_str()), &format_args!("volume {volume}"))?;
         }
-        let mut users = self.state.claims_of_instances(&volumes).map(|claim| claim.of.service.as_str());
-        users.try_for_each(|service| self.may_touch(self.state.object_of_service(service), "service"))
+        // Whoever only reads a volume, or did so once, has no say in what it has.
+        let mut writers = volumes.values().flat_map(|instance| self.state.writers(*instance));
+        writers.try_for_each(|slot| self.may_touch(self.state.object_of_service(slot.service.as_str()), "service"))
     }
 
     fn may_change_data(self, change: &DataChange) -> Checked {

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use super::{Holder, Object, Rights};
 use crate::{
     reply::Rejection,
-    state::{Cluster, Container, File, Lease, Network, Service, Stack, State, UploadName, labelled_stack},
+    state::{Claim, Cluster, Container, File, Lease, Network, Service, Stack, State, UploadName, labelled_stack},
     table::{key, key_of, sides},
 };
 
@@ -157,7 +157,15 @@ impl<'a> Rights<'a> {
         for (id, name) in of_tasks.map(|task| (task.service, &task.service_name)).collect::<BTreeSet<_>>() {
             self.may_touch(Object::Service(id, name.as_str()), "service")?;
         }
-        for claim in before.claims.diff(claims).flat_map(|row| sides(&row)).flatten() {
+        // An unused claim follows its volume, for which the command has been judged.
+        let follows = |[old, new]: &[Option<&Claim>; 2]| {
+            let volume = |claim: &Claim| claim.data.as_ref()?.storage.volume().cloned();
+            old.zip(*new).is_some_and(|(old, new)| {
+                let is_own = volume(old).is_some_and(|it| self.has(Right::Deploy, Object::Volume(it.as_str())));
+                is_own && (&old.of, volume(old)) == (&new.of, volume(new)) && !before.is_used(old)
+            })
+        };
+        for claim in before.claims.diff(claims).map(|row| sides(&row)).filter(|it| !follows(it)).flatten().flatten() {
             self.may_touch(before.object_of_service(claim.of.service.as_str()), "service")?;
         }
         for row in before.snapshots.slots.diff(&snapshots.slots) {

@@ -22,7 +22,7 @@ impl State {
             }
         }
         if !gone.is_empty() {
-            let with_data = self.former_stacks.iter().filter(|stack| self.has_volumes_of(stack)).cloned();
+            let with_data = self.former_stacks.iter().filter(|stack| self.keeps_names(stack)).cloned();
             self.former_stacks = with_data.chain(gone).collect();
         }
         new.iter().try_for_each(|stack| self.takes_nothing_in_use(before, stack))
@@ -37,9 +37,19 @@ impl State {
         self.stacks.contains_key(stack) || self.former_stacks.contains(stack)
     }
 
-    fn has_volumes_of(&self, stack: &Name) -> bool {
+    /// Whether a removed stack has left something that goes by its name. While it has a team, its events count too.
+    fn keeps_names(&self, stack: &Name) -> bool {
         let beginning = format!("{stack}_");
-        self.volumes.values().flat_map(|volumes| volumes.keys()).any(|name| name.as_str().starts_with(&beginning))
+        let is_its = |name: &str| name.starts_with(&beginning);
+        let has_more = || {
+            self.files.keys().any(|(_, name)| is_its(name.as_str()))
+                || self.containers.values().any(|it| is_its(it.spec.name.as_str()))
+                || self.networks.values().any(|it| is_its(it.name().as_str()))
+                || self.services.values().any(|it| is_its(it.spec.name.as_str()))
+                || self.has_team(stack.as_str())
+        };
+        self.volumes.values().flat_map(|volumes| volumes.keys()).any(|name| is_its(name.as_str()))
+            || (self.level >= Level::KEEPS_OWNERS && has_more())
     }
 
     /// Refuses a new stack if a user would lose names that the user's running programs still use.

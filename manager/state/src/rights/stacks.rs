@@ -3,7 +3,7 @@
 //! - What a stack has created belongs to that stack. The state records it.
 //! - What outlives a service keeps the stack that it had. The state records that too.
 //! - Anything else goes by its name, as Compose writes it: `shop_data` belongs to `shop`. If several stacks fit
-//!   (`shop`, `shop_eu`), the longest one takes it from the shorter ones, while it exists or has left volumes.
+//!   (`shop`, `shop_eu`), the longest one takes it from the shorter ones, while it exists or has left something.
 
 use shoal_common::{Name, ServiceId, file::FileKind, owner::Owner, user::Right};
 
@@ -81,7 +81,7 @@ impl State {
         all.filter(|user| user.is_confined())
     }
 
-    fn has_team(&self, stack: &str) -> bool {
+    pub(super) fn has_team(&self, stack: &str) -> bool {
         self.confined_users().any(|user| user.has(Right::Deploy, Object::Stack(stack)))
     }
 

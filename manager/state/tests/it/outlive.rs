@@ -375,6 +375,22 @@ fn a_snapshot_without_tags_does_not_pass_to_another_team_with_the_name_of_its_se
 }
 
 #[test]
+fn the_names_of_a_removed_stack_stay_closed_while_it_has_a_team_or_has_left_something() {
+    for (has_team, has_job) in [(true, false), (false, true), (false, false)] {
+        let mut w = World::at_level(Level::KEEPS_OWNERS);
+        let ana = w.user("ana", &["deploy:shop"]);
+        has_team.then(|| w.user("eve", &["deploy:shop_eu"]));
+        w.apply(deploy("shop_eu", service("shop_eu_db", 1, &[]))).unwrap();
+        if has_job {
+            w.apply(Command::CreateContainer { node: NodeId(1), spec: Box::new(run("shop_eu_job", vec![])) }).unwrap();
+        }
+        w.apply(remove("shop_eu")).unwrap();
+        w.remove_another_stack();
+        assert_eq!(w.state.rights(ana).sees(Object::Named("shop_eu_job")), !has_team && !has_job);
+    }
+}
+
+#[test]
 fn only_the_newest_removed_services_and_those_with_claims_keep_their_owner() {
     let mut w = World::at_level(Level::KEEPS_OWNERS);
     let bob = w.user("bob", &["deploy:bank"]);

@@ -341,17 +341,47 @@ fn a_slot_lacks_room_only_if_no_other_host_has_it() {
     }
 }
 
+fn team(world: &mut World, name: &str) -> Principal {
+    let grants = [format!("deploy:{name}").parse().unwrap()].into();
+    world
+        .lab
+        .propose(Command::ChangeUser { change: UserChange::Create { name: name.parse().unwrap(), grants } })
+        .unwrap();
+    Principal::User(world.state().find_user(name).unwrap().id)
+}
+
+fn ask(world: &mut World, principal: Principal, command: Command) -> Result<(), String> {
+    let by = Some(Actor { principal, node: NodeId(1), origin: Origin::Host });
+    let (next, at) = (LogIndex(world.state().applied.0 + 1), world.lab.now);
+    world.lab.state.apply(next, &Proposal { by, at, request: None, command }).map(drop).map_err(|why| why.to_string())
+}
+
+#[test]
+fn the_reader_of_a_volume_can_neither_copy_it_nor_keep_its_owner_from_restoring_it() {
+    let mut world = World::new(Lab::new(1));
+    let [bank, shop] = ["bank", "shop"].map(|name| team(&mut world, name));
+    for (name, volume) in [("bank_db", "bank_d:/d"), ("shop_report", "bank_d:/d:ro"), ("shop_copy", "shop_d:/d")] {
+        world.create(name, &[volume], None);
+    }
+    let restore = |world: &mut World, by, name: &str, from| {
+        let plan = Some(world.choose(by, name, None, from)?.plan);
+        ask(world, by, SnapshotChange::RequestRestore { slot: slot(name), snapshot: None, to: None, plan }.into())
+    };
+    world.save("shop_report");
+    assert!(restore(&mut world, shop, "shop_copy", Some("shop_report")).unwrap_err().contains("use:bank"));
+    world.save("bank_db");
+    restore(&mut world.fork(), bank, "bank_db", None).unwrap();
+    world.lab.propose(Command::RemoveService { service: world.id("shop_report") }).unwrap();
+    world.wait(2);
+    restore(&mut world, bank, "bank_db", None).unwrap();
+    world.wait(8);
+    ask(&mut world, bank, SnapshotChange::Undo { slot: slot("bank_db") }.into()).unwrap();
+}
+
 #[test]
 fn a_snapshot_belongs_to_the_stack_that_had_its_service() {
     let mut world = World::new(Lab::new(2));
-    let [eu, shop] = ["shop_eu", "shop"].map(|team| {
-        let change = UserChange::Create {
-            name: team.parse().unwrap(),
-            grants: [format!("deploy:{team}").parse().unwrap()].into(),
-        };
-        world.lab.propose(Command::ChangeUser { change }).unwrap();
-        Principal::User(world.state().find_user(team).unwrap().id)
-    });
+    let [eu, shop] = ["shop_eu", "shop"].map(|name| team(&mut world, name));
     let deploy = |world: &mut World, stack: &str, volume: &str| {
         let mut spec = spec("shop_eu_db", 1);
         spec.container.mounts.push(mount(&format!("{volume}:/data")));
@@ -383,9 +413,7 @@ fn a_snapshot_belongs_to_the_stack_that_had_its_service() {
     // The log judges the owner again, whoever has made the plan.
     let plan = Some(world.choose(Principal::Root, "shop_eu_db", Some(&id), None).unwrap().plan);
     let command = SnapshotChange::RequestRestore { slot: slot("shop_eu_db"), snapshot: None, to: None, plan }.into();
-    let by = Some(Actor { principal: shop, node: NodeId(1), origin: Origin::Host });
-    let (next, at) = (LogIndex(world.state().applied.0 + 1), world.lab.now);
-    let why = world.lab.state.apply(next, &Proposal { by, at, request: None, command }).unwrap_err().to_string();
+    let why = ask(&mut world, shop, command).unwrap_err();
     assert!(why.contains("a snapshot of other data"), "{why}");
 }
 
