@@ -268,6 +268,26 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
 }
 
 #[test]
+fn a_drain_moves_what_a_task_writes_as_it_ends_and_up_names_data_that_was_passed_over() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        let sh = |line: &str| sh(lab, "m1", line);
+        let keys = "image: declares, command: [sh, -c, 'trap \"echo mark >>/d/mark; exit\" TERM; sleep 1d & wait']";
+        let file = format!("services: {{db: {{{keys}, deploy: {{update_config: {{monitor: 0s}}}}}}}}");
+        fs::write(lab.dir("m1")?.join("compose.yaml"), file)?;
+        lab.hosts().try_for_each(|host| import(lab, host).map(drop))?;
+        sh("shoal node update --availability pause m1 && shoal up -p shop --resolve-image never")?;
+        sh("shoal node update --availability active m1 && shoal node update --availability drain --move-data w1")?;
+        ensure!(sh("shoal exec shop_db.1 cat /d/mark")? == "mark\n");
+
+        sh("shoal stack deploy -c compose.yaml --resolve-image never shop && shoal service update --force shop_db")?;
+        let said = sh("shoal up -p shop --resolve-image never")?;
+        let is_back = sh("shoal exec shop_db.1 cat /d/mark").is_ok();
+        ensure!(is_back || said.contains("runs without what it had earlier in /d"), "{said}");
+        Ok(())
+    })
+}
+
+#[test]
 fn a_snapshot_fits_into_a_volume_that_nobody_has_written_to() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         let (storage, home, sh) = (Storage::new(lab, false)?, lab.dir("m1")?, |line: &str| sh(lab, "m1", line));
