@@ -42,6 +42,8 @@ pub(crate) struct Data<'v> {
     apart: Vec<VolumeName>,
     /// The hosts that have volumes without a name which no slot claims.
     unnamed: BTreeMap<Slot, BTreeSet<NodeId>>,
+    /// The volumes whose file system only hosts know, each with the hosts that have it. Any other would make an empty one.
+    defined: Vec<(VolumeName, BTreeSet<NodeId>)>,
 }
 
 impl<'v> Data<'v> {
@@ -63,6 +65,7 @@ impl<'v> Data<'v> {
             resting,
             apart,
             unnamed: crate::unnamed::hosts(service, state),
+            defined: defined_by_hosts(service, state),
         };
         if !state.may_have_data(&service.spec) {
             return data;
@@ -110,6 +113,22 @@ impl<'v> Data<'v> {
     /// The only hosts on which the next task of the slot may run, or `None` for any host. An error says why it may run
     /// nowhere.
     pub(crate) fn hosts(&self, slot: Slot) -> Result<Option<BTreeSet<NodeId>>, String> {
+        let mut hosts = self.hosts_with_data(slot)?;
+        for (volume, with_it) in self.defined.iter().filter(|_| !self.has_abandoned(slot)) {
+            let both = hosts.as_ref().map_or_else(|| with_it.clone(), |hosts| hosts & with_it);
+            if let Some(lacking) = hosts.iter().flatten().next().filter(|_| both.is_empty()) {
+                let host = self.state.hostname(*lacking);
+                return Err(format!(
+                    "waits for volume {volume} on {host}, which has its other data: create it there with the options that \
+                     it has on other hosts"
+                ));
+            }
+            hosts = Some(both);
+        }
+        Ok(hosts)
+    }
+
+    fn hosts_with_data(&self, slot: Slot) -> Result<Option<BTreeSet<NodeId>>, String> {
         if !self.state.may_have_data(&self.service.spec) {
             // It may read a directory to which another service writes.
             let tied = || together::host(self.service, self.state, false).map(|node| [node].into());
@@ -341,6 +360,18 @@ fn with_directories<'v>(service: &'v Service, state: &'v State) -> impl Iterator
     let local = Some(HostPath { exists: true, kind: DataKind::Local });
     created
         .flat_map(move |mount| state.paths.keys().copied().filter(move |node| state.host_path(*node, mount) == local))
+}
+
+/// The volumes that the spec only names, and that a user has created on some host for a path or a network file system.
+fn defined_by_hosts(service: &Service, state: &State) -> Vec<(VolumeName, BTreeSet<NodeId>)> {
+    let named = service.spec.mounts().filter(|mount| mount.volume.backing.is_none());
+    let names = named.filter_map(|mount| mount.kept_source()?.parse::<VolumeName>().ok());
+    let with_hosts = |name: VolumeName| {
+        let found = || state.volumes.iter().filter_map(|(node, has)| Some((*node, has.get(&name)?.as_ref())));
+        let is_defined = found().any(|(_, backing)| backing.is_some_and(Backing::may_be_shared));
+        is_defined.then(|| (name.clone(), found().map(|(node, _)| node).collect()))
+    };
+    names.filter_map(with_hosts).collect()
 }
 
 /// The volumes that a replacement of this task must find again, by their sources.

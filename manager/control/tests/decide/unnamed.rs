@@ -279,6 +279,19 @@ fn a_task_that_wrote_to_a_network_file_system_does_not_start_on_an_empty_mount_p
 }
 
 #[test]
+fn no_task_starts_on_a_host_that_lacks_the_options_of_its_volume() {
+    for kind in ["none", "nfs"] {
+        let mut lab = Lab::new(3);
+        let backing = Backing { kind: kind.to_owned(), device: "/srv/db".to_owned(), options: String::new() };
+        let volumes = [("data".parse().unwrap(), Some(backing))].into();
+        lab.has(NodeId(3), Inventory { volumes, ..Inventory::default() });
+        let db = lab.create("db", 2, |spec| spec.container.mounts = vec![mount("data")]);
+        lab.lead_on();
+        assert_eq!(lab.where_live(db), [(1, 3), (2, 3)]);
+    }
+}
+
+#[test]
 fn a_volume_that_stands_for_a_directory_ties_its_slot_and_is_in_no_snapshot() {
     let mut lab = Lab::new(2);
     let db = lab.create("db", 1, |spec| spec.container.mounts = vec![mount("data")]);
