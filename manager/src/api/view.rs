@@ -212,7 +212,10 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
             message: update.message.clone(),
         }),
         completed: completed_slots(state, service),
-        waits_for: waits_for(service, state).or_else(|| preparing(service, state)).unwrap_or_default(),
+        waits_for: waits_for(service, state)
+            .or_else(|| preparing(service, state))
+            .or_else(|| state.awaited_takeover(service))
+            .unwrap_or_default(),
         next_run_ms: schedule::due(service, shoal_rt::clock::now()).map_or(0, |due| due.0),
         is_rebalancing: service.rebalances_after.is_some() || is_misplaced(state, service),
         outdated: count(outdated),

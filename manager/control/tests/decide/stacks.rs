@@ -205,6 +205,7 @@ fn a_renamed_service_takes_over_and_so_does_its_rollback() {
         assert_eq!((had(&lab, name), lab.state.services.len(), lab.state.claims.len()), (before.clone(), 1, 1));
         lab.lead_on();
         waits(&lab, name, "waits for the end of");
+        assert!(lab.state.awaited_takeover(lab.service(id(&lab, name))).is_some());
         lab.settle_in_time();
         assert_eq!((hosts(&lab, name), lab.running(id(&lab, name)).len()), (host.clone(), 1));
     }
@@ -220,6 +221,7 @@ fn a_renamed_service_waits_for_the_task_on_a_silent_host_until_its_data_is_given
         up(&mut lab, &[&database("shop_pg")]);
         up(&mut lab, &[&database("shop_main")]);
         waits(&lab, "shop_main", "'shoal volume abandon shop_main.1'");
+        assert_eq!(lab.state.awaited_takeover(lab.service(id(&lab, "shop_main"))), None);
         if returns {
             lab.liveness(2, Liveness::Ready);
             lab.lead_on();

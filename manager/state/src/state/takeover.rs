@@ -94,6 +94,13 @@ impl State {
         })
     }
 
+    /// Says which replaced service is still stopping, if that will end by itself.
+    pub fn awaited_takeover(&self, service: &Service) -> Option<String> {
+        let mut tasks = service.replaces.iter().flat_map(|id| self.tasks_of_service(*id));
+        let task = tasks.find(|task| task.is_stopping() && self.silent_node(task).is_none())?;
+        Some(format!("waits until {} has stopped", task.service_name))
+    }
+
     /// The slot that gets the claims of a task. After a rename, that is the slot of the new service.
     pub(crate) fn claiming_slot(&self, task: &Task) -> SlotName {
         let mut heirs = self.removed.get(&task.service).into_iter().flat_map(|_| self.services.values());
