@@ -9,7 +9,7 @@ use super::renamed;
 
 /// What the service loses against its `old` version.
 pub(super) fn weakened(old: Option<&Service>, new: &Service, before: &State) -> Vec<String> {
-    let Some(old) = old else { return Vec::new() };
+    let Some(old) = old else { return Vec::from_iter(recreated(new, before)) };
     let (was, is, name) = (&old.spec.snapshots, &new.spec.snapshots, &new.spec.name);
     let schedule = match (was.interval(), is.interval()) {
         (Some(was), None) => Some(format!("{name} no longer gets a snapshot every {}", shown(was))),
@@ -24,15 +24,25 @@ pub(super) fn weakened(old: Option<&Service>, new: &Service, before: &State) -> 
         (None, Some(is)) if has_snapshots => Some(("ever".to_owned(), is)),
         (Some(_) | None, Some(_) | None) => None,
     };
-    let kept = kept.map(|(was, is)| {
-        format!(
-            "the snapshots of {name} are kept for {} instead of for {was}, so the next prune deletes older ones",
-            shown(is)
-        )
-    });
+    let kept = kept.map(|(was, is)| shortened(name, &was, is));
+    let command = (was.before.is_some() && is.before.is_none() && is.interval().is_some())
+        .then(|| format!("{name} no longer runs a command before each snapshot"));
     let recovery = (was.recover_after.is_some() && is.recover_after.is_none())
         .then(|| format!("{name} no longer has recover-after, so it waits for a user if its host is lost"));
-    [schedule, kept, recovery].into_iter().flatten().collect()
+    [schedule, kept, command, recovery].into_iter().flatten().collect()
+}
+
+/// A service that finds the data of a removed one also prunes its snapshots.
+fn recreated(new: &Service, before: &State) -> Option<String> {
+    let name = &new.spec.name;
+    before.claims_of_service(name).next()?;
+    let (was, is) = (before.former_retention(name)?, new.spec.snapshots.retention()?);
+    (is < was).then(|| shortened(name, &shown(was), is))
+}
+
+fn shortened(name: &Name, was: &str, is: Duration) -> String {
+    let is = shown(is);
+    format!("the snapshots of {name} are kept for {is} instead of for {was}, so the next prune deletes older ones")
 }
 
 /// The schedules that a deploy keeps although its file has others, and those that end with a pruned service.

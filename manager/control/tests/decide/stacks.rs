@@ -316,6 +316,13 @@ fn a_schedule_is_kept_or_its_loss_is_named() {
         up(&mut lab, &[&long]);
         has(&up(&mut lab, &[&weaker]), said);
     }
+    let mut careful = long.clone();
+    careful.snapshots.before = Some("sync".to_owned());
+    up(&mut lab, &[&careful]);
+    has(&up(&mut lab, &[&long]), "no longer runs a command");
+    lab.propose(Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
+    lab.settle_in_time();
+    has(&up(&mut lab, &[&db(Some(1), None)]), "kept for 14d instead of for 365d");
     // Below level 7, a deploy takes the file's policy.
     up(&mut lab, &[&long]);
     lab.state.level = Level::HAS_SNAPSHOTS;

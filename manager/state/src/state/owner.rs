@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{Name, ServiceId, Timestamp, name::Labels, owner::Owner, service::VolumeName, upload::Digest};
-use std::net::IpAddr;
+use std::{net::IpAddr, time::Duration};
 
 use super::{State, Task};
 
@@ -22,6 +22,9 @@ pub(crate) struct FormerService {
     pub(crate) stacks: Vec<Name>,
     pub(crate) created: Timestamp,
     pub(crate) removed: Timestamp,
+    /// How long it kept its snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) retention: Option<Duration>,
 }
 
 /// The owner of an upload. The row outlives the upload, because hosts keep their copies.
@@ -51,6 +54,11 @@ impl State {
     ) -> impl Iterator<Item = (ServiceId, &FormerService)> + use<'_> {
         let all = self.former_services.range((name.clone(), ServiceId(0))..=(name.clone(), ServiceId(u64::MAX)));
         all.rev().map(|((_, id), former)| (*id, &**former))
+    }
+
+    /// How long the last removed service of this name kept its snapshots.
+    pub fn former_retention(&self, name: &Name) -> Option<Duration> {
+        self.former_services_of(name).next()?.1.retention
     }
 
     /// The owner of the task's service, for as long as the task may run.
