@@ -186,7 +186,9 @@ impl snapshots_server::Snapshots for Snapshots {
     async fn check_snapshots(&self, asked: Request<pb::CheckSnapshotsRequest>) -> Answer<pb::SnapshotRequest> {
         let (asking, asked) = (self.asking(&asked).await?, asked.into_inner());
         let id = request(&asked.request_id, asking.caller, Call::SnapshotsCheckSnapshots, &asked).map_err(refused)?;
-        Ok(Response::new(asking.log(id, Action::Check, SnapshotChange::RequestCheck).await?))
+        let warnings = warnings::of_check(asking.state.whole());
+        let logged = asking.log(id, Action::Check, SnapshotChange::RequestCheck).await?;
+        Ok(Response::new(pb::SnapshotRequest { warnings, ..logged }))
     }
 
     async fn get_snapshot_progress(&self, asked: Request<pb::SnapshotRequest>) -> Answer<pb::SnapshotProgress> {

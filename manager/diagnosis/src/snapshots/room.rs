@@ -1,4 +1,4 @@
-//! Finds the slots whose snapshots would fit on no other host. Hosts report both figures.
+//! Finds the slots whose snapshots no other host could fetch, for lack of room or of restic. Hosts report both.
 
 use shoal_common::{NodeId, data::SlotName, finding::Code};
 use shoal_control::snapshots::protection::lacks_room;
@@ -13,10 +13,12 @@ pub(crate) fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Find
         for (slot, bytes) in it.health_report(node.id).into_iter().flat_map(|report| &report.snapshot_bytes) {
             let Ok(slot) = slot.parse::<SlotName>() else { continue };
             let is_seen = state.services.named(slot.service.as_str()).is_some_and(|service| rights.sees(service));
-            let has_room = |other| room_bytes(it, other).is_none_or(|room| room >= *bytes);
+            let has_restic = |other| it.health_report(other).is_none_or(|report| !report.lacks_restic);
+            let has_room = |other| has_restic(other) && room_bytes(it, other).is_none_or(|room| room >= *bytes);
             if is_seen && state.snapshot_source(&slot) == Ok(node.id) && lacks_room(state, &slot, &has_room) {
                 let (host, size) = (&node.description.hostname, bytes.div_ceil(1 << 20));
-                let message = format!("{slot}: if its host is lost, no other host has room for its {size} MiB");
+                let needs = if state.nodes.keys().copied().all(has_restic) { "room" } else { "restic and room" };
+                let message = format!("{slot}: if its host is lost, no other host has {needs} for its {size} MiB");
                 found.push(pb::Finding::new(Code::NotRestorable.as_str(), host, slot.service.as_str(), message));
             }
         }
