@@ -11,13 +11,15 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::turns::{Turns, while_there_is_room};
-use crate::{Host, containers, tasks::run_command};
+use crate::{Host, containers, tasks::{run_command, slot_volumes}};
 
 /// How long the command before a snapshot may take. Only its own slot waits meanwhile.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How often the mirror is updated if containers start or end meanwhile, as in an update of the service.
 const MIRROR_TRIES: u32 = 5;
 const MIRROR_RETRY: Duration = Duration::from_secs(1);
+/// How long the managers may take to replace an order that lacks a volume. After that, they do not want the volume.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn take(
     host: &Host,
@@ -39,6 +41,11 @@ pub(super) async fn take(
         done.map_err(|why| format!("the command before the snapshot has failed: {why}"))?;
         turn = turns.of_mirrors(&say).await;
     }
+    // Without tags, the cluster is at a level at which no slot claims a volume without a name.
+    if !tags.is_empty() && lacks_written_volume(host, order).await? {
+        say("waiting for the managers to learn of a new volume".to_owned());
+        sleep(CLAIM_TIMEOUT).await;
+    }
     say("copying the volumes".to_owned());
     let Mirror { path, time, pause, lock } = mirror(host, order, &say).await.map_err(|error| chain(&error))?;
     let sent = |done: u64, all: u64| say(format!("sending: {} of {} MB", done / 1_000_000, all / 1_000_000));
@@ -49,6 +56,17 @@ pub(super) async fn take(
     let id = while_there_is_room(host.runtime(), send).await?;
     drop(turn);
     Ok(Snapshot { id, time, pause })
+}
+
+/// Whether the slot's task has first written to a volume without a name since its host last looked.
+async fn lacks_written_volume(host: &Host, order: &SnapshotOrder) -> Result<bool, String> {
+    let (runtime, assignment) = (host.runtime(), host.assignment());
+    let Some(container) = container_of(host, order) else { return Ok(false) };
+    let Ok(id) = container.parse() else { return Ok(false) };
+    let Some(of_slot) = slot_volumes(runtime, &assignment, id) else { return Ok(false) };
+    of_slot.keep_written(runtime, id).await?;
+    let kept = runtime.writable_mounts(&container).unnamed.into_iter().filter(|(at, _)| of_slot.volume_at(at).is_some());
+    Ok(kept.filter_map(|(_, volume)| volume).any(|volume| order.volumes.keys().all(|it| it.as_str() != volume)))
 }
 
 /// The running container of the slot. The volumes of a slot without one get their snapshot as they are.

@@ -62,6 +62,7 @@ use assigned::Assigned;
 pub(crate) use health::run_command;
 use health::{HealthMonitor, Probed};
 use life::{Checks, Life, Steady};
+pub(crate) use mounts::slot_volumes;
 pub(crate) use names::{HOST, Names, Serving};
 use preparations::Preparations;
 pub(crate) use resume::BlockedTasks;

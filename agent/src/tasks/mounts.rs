@@ -84,7 +84,7 @@ impl Examined {
 }
 
 /// `None` if the container's volumes without a name end with it.
-pub(super) fn slot_volumes(runtime: &Runtime, assignment: &Assignment, id: WorkloadId) -> Option<SlotVolumes> {
+pub(crate) fn slot_volumes(runtime: &Runtime, assignment: &Assignment, id: WorkloadId) -> Option<SlotVolumes> {
     let Some(assigned) = Assigned::find(assignment, id) else { return SlotVolumes::by_labels(runtime, id) };
     let task = assignment.tasks.get(&task_of(assignment, id)).filter(|task| keeps_unnamed(task))?;
     Some(SlotVolumes::of(task, sidecar_name(assignment, id), assigned.spec()))

@@ -304,6 +304,8 @@ fn a_snapshot_fits_into_a_volume_that_nobody_has_written_to() -> anyhow::Result<
         sh("shoal snapshot create shop_files && shoal snapshot restore staging_files --from shop_files")?;
         ensure!(sh("shoal exec staging_files.1 cat /d/mark")? == "mark\n");
         sh("! shoal volume ls | grep code")?;
+        sh("shoal exec shop_files.1 touch /code/late && shoal snapshot create shop_files")?;
+        sh("shoal stack data shop | grep /code | grep old")?;
         sh("shoal snapshot undo staging_files && shoal exec staging_files.1 test ! -e /d/mark").map(drop)
     })
 }

@@ -83,9 +83,12 @@ impl State {
                 let key = (*node, *order);
                 if self.snapshots.orders.get(&key).is_some_and(|order| self.why_obsolete(*node, order).is_some())
                     && let Some(order) = self.snapshots.close(key)
-                    && matches!(order.cause, Cause::Request(_))
+                    && let Cause::Request(request) = order.cause
                 {
-                    self.snapshots.note_failure(entry, *node, &order, why);
+                    match self.has_gained_volumes(&order) {
+                        true => drop(self.snapshots.slot(&order.assigned.slot).requested.get_or_insert(request)),
+                        false => self.snapshots.note_failure(entry, *node, &order, why),
+                    }
                 }
             }
             SnapshotChange::AnnouncePrune { repository } => {
@@ -214,6 +217,13 @@ impl State {
         let assigned = SnapshotOrder { number: entry.index, slot: slot.clone(), volumes, work };
         self.snapshots.slot(slot).restore_request = None;
         self.snapshots.open(node, Order { assigned, claimed, cause, since: entry.at, progress: String::new(), plan });
+    }
+
+    /// Whether the slot has claimed another volume since its snapshot was ordered. The request then gets a new order.
+    fn has_gained_volumes(&self, order: &Order) -> bool {
+        self.level >= Level::KNOWS_MOUNTS
+            && !order.assigned.is_fetch()
+            && self.snapshot_volumes(&order.assigned.slot).len() > order.claimed.len()
     }
 
     fn refuse_request(&mut self, entry: Entry, slot: &SlotName, request: LogIndex, why: &str) {
