@@ -71,7 +71,23 @@ pub(super) fn copies(specs: &[Spec], deployed: &Deployed) -> Vec<String> {
             "{hosts} each have their own {source}, so its tasks do not see the same files; this stays as it was deployed"
         )
     };
-    hosts.into_iter().filter(|(_, hosts)| hosts.len() > 1).map(warning).collect()
+    hosts.into_iter().filter(|(_, hosts)| hosts.len() > 1).map(warning).chain(spread_readers(specs)).collect()
+}
+
+/// Replicas that only read a directory claim nothing, and may have been spread before anything wrote to it.
+fn spread_readers(specs: &[Spec]) -> impl Iterator<Item = String> {
+    let spread = specs.iter().filter(|it| replicas(it) > 1 && !it.labels.contains_key(ONE_HOST));
+    spread.filter_map(|reader| {
+        let read = || reader.mounts().filter(|it| it.read_only).filter_map(Mount::host_source).map(Path::new);
+        let is_read = |path: &&str| read().any(|it| it.starts_with(path) || Path::new(path).starts_with(it));
+        let written = |spec: &Spec| spec.mounts().filter_map(Mount::directory).find(is_read).map(str::to_owned);
+        let (writer, path) = specs.iter().filter(|it| replicas(it) > 0).find_map(|it| Some((&it.name, written(it)?)))?;
+        Some(format!(
+            "the replicas of {0} stay on their hosts, so they see what {writer} writes to {path} only if that is on a network \
+             file system; after 'shoal service rm {0}', the next 'up' brings them together",
+            reader.name
+        ))
+    })
 }
 
 fn replicas(spec: &Spec) -> u32 {

@@ -226,6 +226,16 @@ fn the_keys_of_snapshots_are_checked_after_the_paths_have_become_volumes() {
 }
 
 #[test]
+fn a_later_writer_is_told_of_readers_that_stay_spread() {
+    let (mut project, reader) = (Project::new(), ("web", "volumes: ['/srv/assets:/a:ro'], deploy: {replicas: 2}"));
+    project.up(&[reader]).unwrap();
+    assert_eq!(together::copies(&project.cluster.specs, &project.cluster), [""; 0]);
+    project.up(&[reader, ("build", "volumes: ['/srv/assets:/a']")]).unwrap();
+    let said = together::copies(&project.cluster.specs, &project.cluster).concat();
+    assert!(said.contains("what shop_build writes to /srv/assets only if"), "{said}");
+}
+
+#[test]
 fn services_with_shared_files_ask_for_one_host_unless_they_are_deployed_apart() {
     let mut project = Project::new();
     project.deployed_earlier("grown", "dir-grown", 1);
