@@ -215,6 +215,9 @@ codes! {
     DataLeftOut: Warning,
         "A service with a schedule of snapshots writes to a path that they do not include, and that is lost with its host.",
         "mount a named volume there; or mount a directory read-only, or with bind-data=none if its data may be lost";
+    DataPassedOver: Warning,
+        "A host has a volume without a name that a slot wrote to earlier, and the slot now runs with another.",
+        "mount that volume by its name to go back to it; or export what you need, and remove it with 'shoal volume rm'";
     SnapshotUnchecked: Warning,
         "No snapshot of a repository has been read back for 14 days.",
         "shoal snapshot check";

@@ -11,7 +11,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::turns::{Turns, while_there_is_room};
-use crate::{Host, containers, tasks::{run_command, slot_volumes}};
+use crate::{
+    Host, containers,
+    tasks::{run_command, slot_volumes},
+};
 
 /// How long the command before a snapshot may take. Only its own slot waits meanwhile.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -65,7 +68,8 @@ async fn lacks_written_volume(host: &Host, order: &SnapshotOrder) -> Result<bool
     let Ok(id) = container.parse() else { return Ok(false) };
     let Some(of_slot) = slot_volumes(runtime, &assignment, id) else { return Ok(false) };
     of_slot.keep_written(runtime, id).await?;
-    let kept = runtime.writable_mounts(&container).unnamed.into_iter().filter(|(at, _)| of_slot.volume_at(at).is_some());
+    let kept =
+        runtime.writable_mounts(&container).unnamed.into_iter().filter(|(at, _)| of_slot.volume_at(at).is_some());
     Ok(kept.filter_map(|(_, volume)| volume).any(|volume| order.volumes.keys().all(|it| it.as_str() != volume)))
 }
 

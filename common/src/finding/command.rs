@@ -47,6 +47,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::SnapshotLate, "shoal snapshot create NAME"),
     (Code::NoSnapshots, "shoal service update --snapshot-every 1h NAME"),
     (Code::DataLeftOut, "shoal service inspect NAME"),
+    (Code::DataPassedOver, "shoal volume ls --all-nodes"),
     (Code::SnapshotUnchecked, "shoal snapshot check"),
     (Code::RestoreStuck, "shoal volume claims"),
     (Code::DataReplaced, "shoal volume export --node HOST -o NAME.tar NAME"),

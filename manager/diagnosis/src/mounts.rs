@@ -108,13 +108,17 @@ pub fn notes(state: &State, service: &Service) -> Vec<String> {
     kept.into_iter().chain(lost).chain(left).chain(passed_over(state, service)).collect()
 }
 
-/// Names the data that a slot had before a deploy with Swarm's meaning, if its task now has another volume there.
+/// Names the volumes without a name that a slot no longer has: a deploy with Swarm's meaning has ended its claim, or their
+/// host has failed before it could report them.
 fn passed_over<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = String> + use<'a> {
     let kept = reported(state, service).filter(|(_, it, fate)| it.behind == Behind::Unnamed && fate.ties());
     kept.filter_map(|(task, mount, _)| {
-        let usual = Some(mount.at.volume(&task.slot_name())).filter(|it| mount.volume.as_ref() != Some(it))?;
-        let is_claimed = |node| state.claims_on(node).any(|(_, data)| data.storage.volume() == Some(&usual));
-        let (node, _) = state.volumes.iter().find(|(node, has)| has.contains_key(&usual) && !is_claimed(**node))?;
+        let usual = mount.at.volume(&task.slot_name());
+        let is_used = |node| {
+            (task.node == Some(node) && mount.volume.as_ref() == Some(&usual))
+                || state.claims_on(node).any(|(_, data)| data.storage.volume() == Some(&usual))
+        };
+        let (node, _) = state.volumes.iter().find(|(node, has)| has.contains_key(&usual) && !is_used(**node))?;
         Some(format!(
             "{} runs without what it had earlier in {}, which is in volume {usual} on {}: mount that there by its name, \
              or remove it",
@@ -186,8 +190,18 @@ pub fn of_schedule(state: &State, service: &Service) -> Option<String> {
     not_in_snapshots(state, &service.spec).filter(|_| all.len() > service.spec.left_out_of_snapshots().len())
 }
 
-/// A schedule that does not cover all data which would be lost with a host. Shared storage outlives the host.
 pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
+    let seen = state.services.values().filter(|it| it.keeps_unnamed() && rights.sees(*it));
+    let passed = seen.flat_map(|service| {
+        let finding =
+            |message| pb::Finding::new(Code::DataPassedOver.as_str(), "", service.spec.name.as_str(), message);
+        passed_over(state, service).map(finding)
+    });
+    passed.chain(uncovered(state, rights)).collect()
+}
+
+/// A schedule that does not cover all data which would be lost with a host. Shared storage outlives the host.
+fn uncovered(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
     let scheduled = state.services.values().filter(|it| it.spec.snapshots.interval().is_some() && rights.sees(*it));
     let finding = |service: &Service| {
         let paths = Vec::from_iter(left_out(state, service, |fate| matches!(fate, Fate::Kept | Fate::ThrownAway)));

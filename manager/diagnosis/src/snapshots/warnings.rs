@@ -47,7 +47,8 @@ pub fn of_setup(it: &ClusterSnapshot) -> Vec<String> {
 
 /// A check asks no host to pull. An image without a digest has neither come from a registry nor been uploaded.
 pub fn of_check(state: &State) -> Vec<String> {
-    let scheduled = state.services.values().filter(|it| it.spec.snapshots.interval().is_some() && state.nodes.len() > 1);
+    let scheduled =
+        state.services.values().filter(|it| it.spec.snapshots.interval().is_some() && state.nodes.len() > 1);
     let warning = |spec: &ServiceSpec| {
         let image = spec.images().find(|image| !image.contains('@'))?;
         Some(format!("{} can be restored only on hosts that have or can pull {image}, which is not checked", spec.name))

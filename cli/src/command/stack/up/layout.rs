@@ -219,7 +219,9 @@ impl<'a> Layout<'a> {
         let shown = self.shown(path);
         let Place::Volume { name, subpath } = place else {
             if let Some(Place::Volume { name, .. }) = self.in_outer_volumes(path, local).first() {
-                return Some(format!("warning: {shown} is sent from here, and is not what the volume {name} has there"));
+                return Some(format!(
+                    "warning: {shown} is sent from here, and is not what the volume {name} has there"
+                ));
             }
             return local.is_written.then(|| format!("{shown} is sent, and so is read-only: add :ro to say so"));
         };
@@ -391,7 +393,8 @@ impl<'a> Layout<'a> {
 
 /// Whether the spec has a mount below `target` that decides what is at this path.
 fn is_covered(at: &Path, spec: &Spec, target: &str) -> bool {
-    spec.mounts().any(|it| it.target != target && Path::new(&it.target).starts_with(target) && at.starts_with(&it.target))
+    spec.mounts()
+        .any(|it| it.target != target && Path::new(&it.target).starts_with(target) && at.starts_with(&it.target))
 }
 
 /// Whether both show the same files at the same path.
