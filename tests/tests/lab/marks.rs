@@ -235,9 +235,10 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
         let read = |path: &str| sh(lab, "m1", &format!("shoal exec shop_app.1 sh -c 'cat {path} 2>/dev/null; true'"));
         for release in 1..=3 {
             // The last image no longer declares where the data is.
-            let declares = if release < 3 { "-c 'VOLUME /state'" } else { "" };
+            let declares = if release < 3 { "-c 'VOLUME /state' -c 'VOLUME /app'" } else { "" };
             let image = format!(
-                "touch /run/file; mkdir -p code; echo {release} >code/version; cp box.tar app.tar; tar -rf app.tar code; \
+                "touch /run/file; mkdir -p code app; echo {release} | tee app/version >code/version; cp box.tar app.tar; \
+                 tar -rf app.tar code app; \
                  shoal image import -c 'VOLUME /code' {declares} app.tar app:{release}"
             );
             lab.hosts().try_for_each(|host| sh(lab, host, &image).map(drop))?;
@@ -249,7 +250,11 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
                 ensure!(found == [&format!("{release}\n"), &format!("{release}\n"), state], "{found:?}");
                 Ok(())
             })?;
+            if release == 2 {
+                sh(lab, "m1", "shoal exec shop_app.1 touch /app/pid")?;
+            }
         }
+        ensure!(read("/app/version")? == "3\n", "a volume that the image does not declare hides its files");
 
         let said = sh(lab, "m1", "RELEASE=3 shoal stack deploy -c compose.yaml --resolve-image never shop")?;
         ensure!(

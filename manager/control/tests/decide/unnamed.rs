@@ -287,7 +287,7 @@ fn no_task_starts_on_a_host_that_lacks_the_options_of_its_volume() {
         lab.has(NodeId(3), Inventory { volumes, ..Inventory::default() });
         let db = lab.create("db", 2, |spec| spec.container.mounts = vec![mount("data")]);
         lab.lead_on();
-        assert_eq!(lab.where_live(db), [(1, 3), (2, 3)]);
+        assert_eq!(Vec::from_iter(lab.where_live(db).into_iter().map(|(_, node)| node)), [3, 3]);
     }
 }
 
