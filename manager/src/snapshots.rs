@@ -89,8 +89,15 @@ impl Storage {
                     parts =
                         reader.decide(&mut catalog, |catalog| protection::dry_run(&state, service, catalog)).await?;
                 }
+                let is_saved = |it: &&Arc<shoal_state::Repository>| it.attempt(Upkeep::Save).succeeded.is_some();
+                let saved = state.snapshots.repositories.get(name).filter(is_saved);
+                let root = saved.and(state.snapshots.setup.as_ref()).map(|setup| setup.access.clone());
                 drop(state);
-                reader.check(name, &listing, &parts).await
+                reader.check(name, &listing, &parts).await?;
+                let Some(root) = root else { return Ok(()) };
+                let mut skipped = Vec::new();
+                self.read_state(&root, &mut skipped).await?;
+                skipped.pop().map_or(Ok(()), Err)
             }
         }
     }

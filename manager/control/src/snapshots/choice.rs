@@ -8,7 +8,7 @@ use shoal_common::{
     LogIndex, Name,
     data::{SlotName, VolumeInstanceId},
     service::VolumeName,
-    snapshot::{Listed, Part, SnapshotId},
+    snapshot::{Listed, Part, SnapshotId, Tags},
     user::Right,
 };
 use shoal_state::{PlannedVolume, RestorePlan, Rights, State, VolumeHistory};
@@ -318,6 +318,16 @@ impl<'a> Chooser<'a> {
         let mut all = Vec::new();
         for service in BTreeSet::from_iter(users.iter().map(|user| &user.service)) {
             all.extend(self.catalog.snapshots(service)?.filter(has_it));
+            let is_foreign =
+                |it: &&Tags| is_of_other_cluster(it.index) && it.volumes.values().any(|it| it.history == history.id);
+            let mut listed = self.catalog.snapshots(service)?.map(|it| it.listed);
+            if let Some(other) = listed.find(|it| it.tags.iter().any(|tags| is_foreign(&tags))) {
+                let id = &other.snapshot.id;
+                let note = format!(
+                    "another cluster has taken snapshot {id} of this data since; '--snapshot {id}' restores that"
+                );
+                self.notes.extend((!self.notes.contains(&note)).then_some(note));
+            }
             for damaged in &self.catalog.listing(service)?.unreadable {
                 if last_known.is_none_or(|index| index == LogIndex(0) || index.epoch() < epoch) {
                     return refused(may_be_newer(damaged));

@@ -138,6 +138,12 @@ fn checked(state: &State, entry: LogIndex, progress: &mut pb::SnapshotProgress) 
             }
         }
     }
+    for service in state.services.values().filter(|it| it.spec.snapshots.interval().is_some()) {
+        let (name, repository) = (&service.spec.name, state.snapshots.repository_of(&service.spec.name));
+        let why =
+            repository.filter(|it| it.created().is_none()).and_then(|it| it.attempt(Upkeep::Create).error.clone());
+        failed.extend(why.map(|why| format!("{name} has no repository: {why}")));
+    }
     match failed.is_empty() || !progress.notes.is_empty() {
         true => Ok(()),
         false => Err(format!(

@@ -41,6 +41,25 @@ fn doctor_says_when_a_snapshot_would_fit_on_no_other_host() -> anyhow::Result<()
 }
 
 #[test]
+fn a_check_fails_without_a_saved_state_and_without_the_repository_of_a_schedule() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        let place = lab.dir("m1")?.join("backup");
+        lab.import("page")?;
+        fs::write(lab.dir("m1")?.join("keys"), Storage::VARIABLES)?;
+        create(lab, "db", "rows")?;
+        ask(lab, &format!("shoal snapshot setup '{}' --env-file keys && shoal snapshot check", place.display()))?;
+        fs::write(place.join("service-db"), "")?;
+        ask(lab, "shoal service update -q --snapshot-every 1h db")?;
+        eventually("the check fails", SETTLE_TIMEOUT, || {
+            has(ask(lab, "! shoal snapshot check")?, "db has no repository")
+        })?;
+        eventually("it misses the state", SETTLE_TIMEOUT, || {
+            has(ask(lab, "rm -f backup/cluster/snapshots/*; ! shoal snapshot check")?, "has no saved state")
+        })
+    })
+}
+
+#[test]
 fn slow_a_restore_gets_the_right_history_and_only_one_cluster_writes() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let storage = Storage::new(lab, false)?;

@@ -275,9 +275,9 @@ fn a_restored_cluster_gets_what_was_saved_after_its_state_but_not_after_its_rest
     assert_eq!(versions(&new, "db"), last);
 
     old.write("db");
-    old.save("db");
+    let later = old.save("db");
     new.stored = old.stored.clone();
-    new.restore("db", None, None).unwrap();
+    assert!(new.restore("db", None, None).unwrap().contains(later.as_str()));
     assert_eq!(versions(&new, "db"), last);
 }
 
