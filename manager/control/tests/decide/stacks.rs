@@ -132,6 +132,7 @@ fn no_task_gets_an_empty_namesake_of_a_volume_in_silence() {
     let bare = spec("shop_app", 1);
     for name in ["shop_db", "shop_new"] {
         let mut both = service(name, 1, vec![mount("tables"), mount("photos")]);
+        both.container.image = "other".to_owned();
         let others = [&bare, &spec("shop_db", 1)].map(Clone::clone);
         let command = |both: &ServiceSpec| {
             deploy(&Vec::from_iter(others.iter().filter(|it| it.name != both.name).chain([both])), false)
