@@ -93,14 +93,14 @@ async fn give_unnamed(
     else {
         return Ok(None);
     };
-    // The slot keeps its data also if neither the new image nor the spec declares the path, unless they have other files there.
+    // The slot keeps its data also if neither the new image nor the spec declares the path. A read-only mount has no
+    // mount point for it.
     for at in task.data.unnamed.keys() {
         let (path, options) = (PathBuf::from(at.path()), &config.options);
         let is_mounted = options.mounts.iter().map(|it| &it.target).chain(&options.own_volumes).any(|it| *it == path);
         if !is_mounted
             && of_slot.volume_at(&path).is_some_and(|(own, _)| own == *at)
             && !options.mounts.iter().any(|it| it.read_only && path.starts_with(&it.target))
-            && !runtime.image_has_files(config, &path).map_err(|error| chain(&error))?
         {
             config.options.own_volumes.push(path);
         }

@@ -96,7 +96,8 @@ pub fn notes(state: &State, service: &Service) -> Vec<String> {
     let name = &spec.name;
     let kept = listed(kept).map(|paths| {
         format!(
-            "{name} keeps what it writes to {paths}. Once a task has written there, it stays on its host{stops}; \
+            "{name} keeps what it writes to {paths}. Once a task has written there, it gets no files of later images \
+             there, and stays on its host{stops}; \
              'x-shoal-disposable: [{paths}]' throws that data away instead"
         )
     });

@@ -254,7 +254,7 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
                 sh(lab, "m1", "shoal exec shop_app.1 touch /app/pid")?;
             }
         }
-        ensure!(read("/app/version")? == "3\n", "a volume that the image does not declare hides its files");
+        sh(lab, "m1", "shoal exec shop_app.1 test -e /app/pid")?;
 
         let said = sh(lab, "m1", "RELEASE=3 shoal stack deploy -c compose.yaml --resolve-image never shop")?;
         ensure!(

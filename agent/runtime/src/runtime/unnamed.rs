@@ -57,16 +57,6 @@ impl Runtime {
         Ok(merge::unnamed_paths(&self.0.images.inspect(&config.spec.image)?.config, &config.options))
     }
 
-    /// Whether a layer of the configuration's image has files below this path.
-    pub fn image_has_files(&self, config: &ContainerConfig, at: &Path) -> Result<bool, Error> {
-        let has_files = |layer: &String| {
-            let layer = self.0.images.layers_dir().join(layer);
-            let directory = shoal_image::paths::resolve(&layer, at).and_then(|inside| fs::read_dir(layer.join(inside)));
-            directory.is_ok_and(|mut entries| entries.next().is_some())
-        };
-        Ok(self.0.images.inspect(&config.spec.image)?.layers.iter().any(has_files))
-    }
-
     /// Turns the container's own volume at this path into the volume with the first of `names` that is free.
     /// If named volumes are on another file system, that has to wait for the container's end.
     pub async fn keep_own_volume(
