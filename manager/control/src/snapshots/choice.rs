@@ -2,7 +2,8 @@
 //! check all ask here.
 //!
 //! A volume gets the snapshot with the highest index among those that have its history, whichever slot has taken it.
-//! But a reader's snapshot does not part volumes that their only writer has saved at one instant.
+//! But a reader's snapshot does not replace one that the only writer has taken together with other volumes, or after its
+//! command.
 
 use shoal_common::{
     LogIndex, Name,
@@ -256,7 +257,7 @@ impl<'a> Chooser<'a> {
                 several => return refused(ask(&format!("volume {}", volume.name), several.iter().map(|it| it.stored))),
             }
         }
-        self.keep_one_instant(volumes, &mut chosen)?;
+        self.prefer_writer(volumes, &mut chosen)?;
         let snapshots = BTreeMap::from_iter(chosen.values().map(|it| (&it.stored.listed.snapshot.id, it.stored)));
         if has_other_history && snapshots.len() > 1 {
             return refused(ask(&self.slot.to_string(), snapshots.into_values()));
@@ -268,18 +269,26 @@ impl<'a> Chooser<'a> {
         Ok(chosen)
     }
 
-    /// A database cannot start from its tables of one instant and its log of a later one.
-    fn keep_one_instant(&mut self, volumes: &[Volume<'_>], chosen: &mut Chosen<'a>) -> Result<(), Undecided> {
-        let of_writers = chosen.values().filter(|it| !it.is_read_only).map(|it| it.stored);
-        let Some(whole) = of_writers.max_by_key(|it| it.listed.index()) else { return Ok(()) };
-        let inside = self.catalog.volumes(self.state, whole)?;
-        for volume in volumes.iter().filter(|it| self.state.writers(it.instance).eq([self.slot])) {
-            let is_it = |it: &&Found<'_>| it.history.map_or(it.name == volume.name, |id| id == volume.history.id);
-            let later = chosen.get_mut(&volume.name).filter(|it| it.is_read_only);
-            let Some((later, own)) = later.zip(inside.iter().find(is_it)) else { continue };
-            let Listed { host, snapshot, .. } = std::mem::replace(later, own.clone()).stored.listed;
+    /// A database cannot start from its tables of one instant and its log of a later one. And only its own snapshots have
+    /// run its command before.
+    fn prefer_writer(&mut self, volumes: &[Volume<'_>], chosen: &mut Chosen<'a>) -> Result<(), Undecided> {
+        let (state, service) = (self.state, self.state.services.named(self.slot.service.as_str()));
+        let matters = volumes.len() > 1 || service.is_some_and(|it| it.spec.snapshots.before.is_some());
+        for volume in volumes.iter().filter(|it| matters && state.writers(it.instance).eq([self.slot])) {
+            let Some(later) = chosen.get_mut(&volume.name).filter(|it| it.is_read_only) else { continue };
+            let mut own = Vec::new();
+            for user in state.slots_of_history(volume.instance) {
+                let earlier =
+                    |it: &Stored<'_>| it.listed.tags.is_some() && it.listed.index() < later.stored.listed.index();
+                for stored in self.catalog.snapshots(&user.service)?.filter(earlier) {
+                    let inside = self.catalog.volumes(state, stored)?.into_iter();
+                    own.extend(inside.filter(|it| it.history == later.history && !it.is_read_only));
+                }
+            }
+            let Some(own) = own.into_iter().max_by_key(|it| it.stored.listed.index()) else { continue };
+            let Listed { host, snapshot, .. } = std::mem::replace(later, own).stored.listed;
             self.notes.push(format!(
-                "snapshot {} of {host} has a later state of volume {}, which would not fit the other volumes",
+                "snapshot {} of {host}, which only reads volume {}, has a later state of it that may not be whole",
                 snapshot.id, volume.name
             ));
         }
@@ -412,6 +421,10 @@ impl<'a> Chooser<'a> {
                 self.notes.push(format!("volume {name} gets volume {} of {host}, from snapshot {id}", found.name));
             }
             plan.volumes.insert(name.clone(), planned);
+        }
+        if is_mixed {
+            self.notes
+                .push(format!("the volumes of {slot} come from several instants; --snapshot restores those of one"));
         }
         Ok(Choice { plan, notes: self.notes })
     }

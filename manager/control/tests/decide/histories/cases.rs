@@ -100,7 +100,8 @@ fn the_snapshot_of_a_reader_does_not_part_the_volumes_of_their_only_writer() {
     world.write("db");
     let (saved, _) = (versions(&world, "db"), world.save("db"));
     world.write("db");
-    let later = world.save("archiver");
+    world.create("viewer", &["rows:/data:ro"], None);
+    let (later, _) = (world.save("archiver"), world.save("viewer"));
     assert!(world.restore("db", None, None).unwrap().contains(later.as_str()));
     assert_eq!(versions(&world, "db"), saved);
 }
