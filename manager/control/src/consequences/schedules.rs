@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use super::renamed;
 
-/// What the service loses against its `old` version.
+/// What the service loses against its `old` version, or against a removed service whose data it finds.
 pub(super) fn weakened(old: Option<&Service>, new: &Service, before: &State) -> Vec<String> {
-    let Some(old) = old else { return Vec::from_iter(recreated(new, before)) };
-    let (was, is, name) = (&old.spec.snapshots, &new.spec.snapshots, &new.spec.name);
+    let (is, name) = (&new.spec.snapshots, &new.spec.name);
+    let removed = || before.claims_of_service(name).next().and(before.former_snapshots(name));
+    let Some(was) = old.map(|old| &old.spec.snapshots).or_else(removed) else { return Vec::new() };
     let schedule = match (was.interval(), is.interval()) {
         (Some(was), None) => Some(format!("{name} no longer gets a snapshot every {}", shown(was))),
         (Some(was), Some(is)) if is > was => {
@@ -18,7 +19,7 @@ pub(super) fn weakened(old: Option<&Service>, new: &Service, before: &State) -> 
         }
         (Some(_) | None, Some(_)) | (None, None) => None,
     };
-    let has_snapshots = before.snapshots.repository_of(&old.spec.name).is_some();
+    let has_snapshots = old.is_none_or(|old| before.snapshots.repository_of(&old.spec.name).is_some());
     let kept = match (was.retention(), is.retention()) {
         (Some(was), Some(is)) if is < was => Some((shown(was), is)),
         (None, Some(is)) if has_snapshots => Some(("ever".to_owned(), is)),
@@ -30,14 +31,6 @@ pub(super) fn weakened(old: Option<&Service>, new: &Service, before: &State) -> 
     let recovery = (was.recover_after.is_some() && is.recover_after.is_none())
         .then(|| format!("{name} no longer has recover-after, so it waits for a user if its host is lost"));
     [schedule, kept, command, recovery].into_iter().flatten().collect()
-}
-
-/// A service that finds the data of a removed one also prunes its snapshots.
-fn recreated(new: &Service, before: &State) -> Option<String> {
-    let name = &new.spec.name;
-    before.claims_of_service(name).next()?;
-    let (was, is) = (before.former_retention(name)?, new.spec.snapshots.retention()?);
-    (is < was).then(|| shortened(name, &shown(was), is))
 }
 
 fn shortened(name: &Name, was: &str, is: Duration) -> String {

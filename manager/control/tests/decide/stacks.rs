@@ -323,6 +323,9 @@ fn a_schedule_is_kept_or_its_loss_is_named() {
     has(&up(&mut lab, &[&long]), "no longer runs a command");
     lab.propose(Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
     lab.settle_in_time();
+    let removed = lab.state.clone();
+    has(&change(&mut lab, deploy(&[&db(None, None)], true)).unwrap(), "no longer gets a snapshot every 1h");
+    lab.state = removed;
     has(&up(&mut lab, &[&db(Some(1), None)]), "kept for 14d instead of for 365d");
     // Below level 7, a deploy takes the file's policy.
     up(&mut lab, &[&long]);

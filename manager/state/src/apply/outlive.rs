@@ -91,7 +91,7 @@ impl State {
         let claiming: BTreeSet<&Name> = old.claims.values().map(|claim| &claim.of.service).collect();
         for name in claiming.into_iter().filter(|name| old.services.named(name.as_str()).is_none()) {
             let stacks = old.names_of_stacks(Object::Named(name.as_str()));
-            let former = FormerService { stacks, created: entry.at, removed: entry.at, retention: None };
+            let former = FormerService { stacks, created: entry.at, removed: entry.at, snapshots: None };
             self.former_services.insert((name.clone(), ServiceId(0)), Arc::new(former));
         }
         old.services.values().for_each(|service| self.own_used_uploads(service));
@@ -102,12 +102,10 @@ impl State {
 
     fn note_removed(&mut self, before: &State, service: &Service, entry: Entry) {
         let stacks = before.names_of_stacks(service.into());
-        let former = FormerService {
-            stacks,
-            created: service.created,
-            removed: entry.at,
-            retention: service.spec.snapshots.retention(),
-        };
+        let policy = &service.spec.snapshots;
+        let had_some = policy.interval().is_some() || before.snapshots.repository_of(&service.spec.name).is_some();
+        let snapshots = had_some.then(|| policy.clone());
+        let former = FormerService { stacks, created: service.created, removed: entry.at, snapshots };
         self.former_services.insert((service.spec.name.clone(), service.id), Arc::new(former));
         if self.former_services.len() <= FORMER_SERVICES_MAX {
             return;

@@ -1,8 +1,14 @@
 //! The things that all stacks can name, and whose owners are recorded.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{Name, ServiceId, Timestamp, name::Labels, owner::Owner, service::VolumeName, upload::Digest};
-use std::{net::IpAddr, time::Duration};
+use shoal_common::{
+    Name, ServiceId, Timestamp,
+    name::Labels,
+    owner::Owner,
+    service::{SnapshotPolicy, VolumeName},
+    upload::Digest,
+};
+use std::net::IpAddr;
 
 use super::{State, Task};
 
@@ -22,9 +28,9 @@ pub(crate) struct FormerService {
     pub(crate) stacks: Vec<Name>,
     pub(crate) created: Timestamp,
     pub(crate) removed: Timestamp,
-    /// How long it kept its snapshots.
+    /// Its policy of snapshots, if it had a repository or a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) retention: Option<Duration>,
+    pub(crate) snapshots: Option<SnapshotPolicy>,
 }
 
 /// The owner of an upload. The row outlives the upload, because hosts keep their copies.
@@ -56,9 +62,9 @@ impl State {
         all.rev().map(|((_, id), former)| (*id, &**former))
     }
 
-    /// How long the last removed service of this name kept its snapshots.
-    pub fn former_retention(&self, name: &Name) -> Option<Duration> {
-        self.former_services_of(name).next()?.1.retention
+    /// The policy of the last removed service of this name that had snapshots.
+    pub fn former_snapshots(&self, name: &Name) -> Option<&SnapshotPolicy> {
+        self.former_services_of(name).find_map(|(_, former)| former.snapshots.as_ref())
     }
 
     /// The owner of the task's service, for as long as the task may run.

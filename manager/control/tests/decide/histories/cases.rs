@@ -155,6 +155,16 @@ fn another_volume_that_was_at_the_same_path_is_restored_only_by_its_id() {
 }
 
 #[test]
+fn a_service_that_finds_the_data_of_a_removed_one_knows_of_its_snapshots() {
+    let mut world = with_db(None);
+    world.save("db");
+    world.lab.propose(Command::RemoveService { service: world.id("db") }).unwrap();
+    world.wait(2);
+    world.create("db", &["rows:/data"], None);
+    assert!(world.state().may_have_snapshots(&slot("db")));
+}
+
+#[test]
 fn a_move_keeps_the_history() {
     let mut world = with_db(None);
     world.save("db");

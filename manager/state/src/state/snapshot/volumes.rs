@@ -49,6 +49,7 @@ impl State {
         let has_any = |service: &Name| {
             self.services.named(service.as_str()).is_some_and(|it| it.spec.snapshots.interval().is_some())
                 || self.snapshots.repository_of(service).is_some_and(|it| it.created().is_some())
+                || self.former_snapshots(service).is_some()
         };
         let was_renamed = |instance| self.snapshots.former_slots.contains_key(&self.history_of(instance).id);
         self.snapshots.setup.is_some()
