@@ -267,7 +267,7 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
             Ok(())
         })?;
         let said = sh(lab, "m1", "shoal service create --name own --update-monitor 0s --no-resolve-image app:2 idle")?;
-        ensure!(said.contains("own loses what it writes to /code, /state"), "{said}");
+        ensure!(said.contains("own loses what it writes to /app, /code, /state"), "{said}");
         Ok(())
     })
 }

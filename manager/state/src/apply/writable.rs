@@ -92,7 +92,8 @@ impl State {
         }
     }
 
-    /// No task is replaced for this. Returns whether claims have ended; their volumes stay on the hosts.
+    /// No task is replaced for this. Returns whether tasks keep more from now on, or claims have ended; their
+    /// volumes stay on the hosts.
     fn decide_unnamed(&mut self, id: ServiceId, decision: UnnamedVolumes) -> bool {
         let discards = decision == UnnamedVolumes::Discard;
         let changes = self.services.get(&id).is_some_and(|service| service.discards_unnamed != discards);
@@ -107,6 +108,6 @@ impl State {
             self.change_task(task, |task| task.data.discards_unnamed = discards);
             self.follow_mounts(task);
         }
-        !ended.is_empty()
+        !discards || !ended.is_empty()
     }
 }
