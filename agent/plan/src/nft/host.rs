@@ -202,7 +202,7 @@ fn tags(of: &HostRules, direction: Direction) -> Vec<Rule> {
 fn forward(of: &HostRules) -> Vec<Rule> {
     let bridges = || of.which(|_| true);
     let into = |these| rule([Match::Out(Interface::OneOf(these))], Action::Drop);
-    let is_stateful = !of.bridges.is_empty() || of.publishes();
+    let is_stateful = !of.bridges.is_empty() || of.has_overlays() || of.publishes();
     let mut rules: Vec<Rule> = of.mesh.iter().flat_map(Mesh::clamps).collect();
     // Accept established TCP early. That is most packets, and no later rule would tag or drop them.
     rules.extend(is_stateful.then(|| rule([Match::UnderWay, Match::Tcp], Action::Accept)));
@@ -226,14 +226,11 @@ fn forward(of: &HostRules) -> Vec<Rule> {
         let internal = || of.which(|b| b.internal);
         rules.extend(about(internal(), |these| rule([Match::In(Interface::OneOf(these))], Action::Drop)));
         rules.extend(about(internal(), into));
-        // Published ports are open to everybody.
+        // Published ports are open to everybody, and so is what another program has translated. Nothing else that the host
+        // forwards enters a network.
         rules.push(rule([Match::Translated], Action::Accept));
         rules.extend(about(bridges(), into));
-    }
-    if of.has_overlays() {
-        let out = |these| rule([Match::In(Interface::OneOf(these)), Match::Out(uplinks())], Action::Drop);
-        rules.extend(about(bridges(), out));
-        rules.push(rule([Match::In(uplinks()), Match::Out(uplinks())], Action::Drop));
+        rules.extend(of.has_overlays().then(|| rule([Match::Out(uplinks())], Action::Drop)));
     }
     if of.mesh.is_some() {
         rules.extend([Match::In(mesh::link()), Match::Out(mesh::link())].map(|it| rule([it], Action::Drop)));
