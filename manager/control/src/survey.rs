@@ -221,6 +221,8 @@ impl Survey {
             }
         }
         capacity_changed |= self.follow_nodes(&before, state);
+        capacity_changed |= before.lans.given_up.diff(&state.lans.given_up).next().is_some();
+        capacity_changed |= before.floating.diff(&state.floating).next().is_some();
         let networks: BTreeSet<NetworkId> = before.networks.diff(&state.networks).map(|row| key(&row)).collect();
         let is_on_one = |id: &ServiceId| {
             let service = state.services.get(id);

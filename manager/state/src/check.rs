@@ -8,7 +8,11 @@ use std::{
 };
 
 use crate::{
-    ipam::addresses::{guest_holder, lease_holder},
+    ipam::{
+        addresses::{guest_holder, lease_holder},
+        lan::{Holder, Lan},
+        macs::has_other_mac,
+    },
     pool::overlap,
     state::{Network, State, Task, derived::Visible},
 };
@@ -23,6 +27,7 @@ pub fn violations(state: &State) -> Vec<String> {
     names(state, &mut found);
     networks(state, &mut found);
     addresses(state, &mut found);
+    lans(state, &mut found);
     tasks(state, &mut found);
     ports(state, &mut found);
     routes(state, &mut found);
@@ -203,6 +208,41 @@ fn addresses(state: &State, found: &mut Vec<String>) {
         if has != wants {
             found.push(format!("{} has VIPs on {has:?} and wants them on {wants:?}", service.id));
         }
+    }
+}
+
+/// No address or MAC address has two holders where its packets are delivered. A host may report an address that a
+/// container has, and an earlier level may have doubled one: those are findings.
+fn lans(state: &State, found: &mut Vec<String>) {
+    if state.level < Level::KNOWS_LANS {
+        return;
+    }
+    let others = state.endpoints().filter(|(_, it)| has_other_mac(it)).map(|(_, it)| (it.mac, it.network));
+    agree("MAC addresses", &others.collect(), state.other_macs.iter(), found);
+    let mut macs: BTreeMap<_, Vec<NetworkId>> = BTreeMap::new();
+    let (old, new): (Vec<_>, Vec<_>) = state.endpoints().partition(|(id, _)| id.0 <= state.lans.unchecked_up_to);
+    old.iter().for_each(|(_, endpoint)| macs.entry(endpoint.mac).or_default().push(endpoint.network));
+    for (id, endpoint) in new {
+        let lan = state.networks.get(&endpoint.network).and_then(|network| Lan::of(state, network));
+        let is_near =
+            |on: &NetworkId| *on == endpoint.network || lan.iter().flat_map(|it| &it.others).any(|it| it.id == *on);
+        let users = macs.entry(endpoint.mac).or_default();
+        if users.iter().any(is_near) {
+            found.push(format!("{id} has the MAC address {} of another endpoint", endpoint.mac));
+        }
+        users.push(endpoint.network);
+        for ip in endpoint.addresses() {
+            match lan.as_ref().and_then(|lan| lan.holder(ip)) {
+                Some(Holder::Network(other)) if other.pools.iter().any(|pool| pool.is_used(ip)) => {
+                    found.push(format!("{id} has {ip}, and so has {} on the same LAN", other.id));
+                }
+                Some(Holder::Floating) => found.push(format!("{id} has the floating address {ip}")),
+                Some(Holder::Host(_) | Holder::Network(_) | Holder::GivenUp(..)) | None => {}
+            }
+        }
+    }
+    for ((ip, _), given_up) in state.lans.given_up.iter().filter(|(_, it)| !state.nodes.contains_key(&it.node)) {
+        found.push(format!("{ip} is held for {}, which is gone", given_up.node));
     }
 }
 

@@ -286,6 +286,9 @@ impl State {
         if from < Level::CONFINES_TEAMS && to >= Level::CONFINES_TEAMS {
             self.adopt_owners();
         }
+        if from < Level::KNOWS_LANS && to >= Level::KNOWS_LANS {
+            self.adopt_endpoints();
+        }
         Ok(Reply::Done)
     }
 }

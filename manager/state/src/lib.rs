@@ -39,6 +39,7 @@ pub use command::{
 };
 pub use digest::digest;
 pub use first_level::FirstState;
+pub use ipam::lan::{Holder, Lan};
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
 pub use state::takeover::{is_same_program, written_by_both};

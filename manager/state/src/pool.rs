@@ -76,6 +76,20 @@ impl Pool {
         Some(self.address(offset))
     }
 
+    /// The free address that should be taken next, among those that are `allowed`. It is one of the lowest `window` of
+    /// them: one that was never used, or else the one that has rested longest.
+    pub(crate) fn next_among_lowest(&self, window: usize, allowed: &dyn Fn(IpAddr) -> bool) -> Option<IpAddr> {
+        let is_allowed = |offset: &u64| allowed(self.address(*offset));
+        let after = |offset: &u64| self.free_from(offset.checked_add(1).filter(|next| *next <= self.last())?);
+        let unused = std::iter::successors(self.free_from(0), after).find(is_allowed);
+        let mut rested = Vec::from_iter(self.resting.iter().copied().zip(0..));
+        rested.sort_unstable();
+        let below = rested.into_iter().take_while(|(offset, _)| unused.is_none_or(|unused| *offset < unused));
+        let lowest = Vec::from_iter(below.filter(|(offset, _)| is_allowed(offset)).take(window));
+        let oldest = lowest.iter().min_by_key(|(_, place): &&(u64, usize)| *place).map(|(offset, _)| *offset);
+        unused.filter(|_| lowest.len() < window).or(oldest).map(|offset| self.address(offset))
+    }
+
     /// Takes this address. It may be outside of the range, which limits only automatic addresses. Returns false, and
     /// changes nothing, if it is in use, reserved, or not in the subnet.
     pub fn take_exactly(&mut self, ip: IpAddr) -> bool {
@@ -201,12 +215,15 @@ impl Pool {
 
     /// The first free offset at or after the cursor. The search wraps around to the start.
     fn next_free(&self) -> Option<u64> {
-        let from = |start: u64| match self.run_of(start) {
+        self.free_from(self.cursor).or_else(|| self.free_from(0))
+    }
+
+    fn free_from(&self, start: u64) -> Option<u64> {
+        match self.run_of(start) {
             None => Some(start),
             // Runs are maximal, so the offset after a run is free, or beyond the end.
             Some((_, last)) => last.checked_add(1).filter(|next| *next <= self.last()),
-        };
-        from(self.cursor).or_else(|| from(0))
+        }
     }
 
     fn run_of(&self, offset: u64) -> Option<(u64, u64)> {

@@ -8,6 +8,7 @@ pub(crate) mod derived;
 mod directory;
 mod file;
 mod history;
+mod lan;
 mod network;
 mod node;
 mod owner;
@@ -36,7 +37,7 @@ use std::{
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, Reference, ServiceId, TaskId, Timestamp, UnlockKey, UserId, Vni,
+    Level, LogIndex, MacAddr, Name, NetworkId, NodeId, Reference, ServiceId, TaskId, Timestamp, UnlockKey, UserId, Vni,
     WorkloadId,
     assignment::GuestAssignment,
     data::{SlotName, VolumeInstances},
@@ -71,6 +72,7 @@ use derived::{Boundary, Changes, LazyVisible};
 pub use file::{File, FileVersion};
 use history::History;
 pub use history::{Event, Happened, Subject, Workload};
+pub use lan::{GivenUp, Lans};
 pub use network::{Network, NetworkKey};
 pub use node::{Node, NodeKey};
 pub use owner::Shared;
@@ -227,6 +229,11 @@ pub struct State {
     pub(crate) guests_by_node: Index<(NodeId, WorkloadId)>,
     /// Tasks, containers and guests that hold an address of the network.
     pub(crate) tasks_by_network: Index<(NetworkId, WorkloadId)>,
+    /// The MAC addresses of endpoints that do not follow from their IPv4 addresses. Empty before level 7.
+    #[serde(default, skip_serializing_if = "Index::is_empty")]
+    pub(crate) other_macs: Index<(MacAddr, NetworkId)>,
+    #[serde(default, skip_serializing_if = "Lans::is_unused")]
+    pub lans: Lans,
     /// Services whose spec names the network.
     pub(crate) services_by_network: Index<(NetworkId, ServiceId)>,
     /// Services that have ports on every host, or routes.

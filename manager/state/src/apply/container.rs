@@ -2,7 +2,7 @@
 //! container, its addresses (from its creation to its removal) and its ports (while it should run).
 
 use shoal_common::{
-    Invalid, MacAddr, Name, NetworkId, NodeId, WorkloadId,
+    Invalid, Name, NetworkId, NodeId, WorkloadId,
     container::{Attachment, ContainerLink, Kind, Networking, Phase, RunSpec, RunStatus, Wanted},
     network::Driver,
     node::Liveness,
@@ -378,18 +378,6 @@ impl State {
         let endpoint = self.take_endpoint(container.id, &holder(&container.spec.name), link, wish)?;
         container.endpoints.push(endpoint);
         Ok(())
-    }
-
-    fn refuse_mac_on(&self, network: NetworkId, mac: MacAddr) -> Result<(), Rejection> {
-        let containers = self.containers_of_network(network).map(|c| (c.spec.name.to_string(), &c.endpoints));
-        let tasks = self.tasks_of_network(network).map(|t| (t.name(), &t.endpoints));
-        let holder = containers.chain(tasks).find(|(_, all)| all.iter().any(|e| e.network == network && e.mac == mac));
-        let guest = || self.guests_of_network(network).find(|guest| guest.assigned.endpoint.mac == mac);
-        let holder = holder.map(|(holder, _)| holder);
-        match holder.or_else(|| guest().map(|guest| guest.assigned.spec.name().to_owned())) {
-            Some(holder) => Err(Rejection::AddressTaken { address: mac.to_string(), holder }),
-            None => Ok(()),
-        }
     }
 
     /// The host address for ports that name none. It comes from the first of the container's bridges that sets one.

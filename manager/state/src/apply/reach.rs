@@ -11,7 +11,7 @@ use std::{net::IpAddr, sync::Arc};
 use super::{Entry, not_found};
 use crate::{
     reply::{Outcome, Reply},
-    state::{Floating, Node, Policy, State},
+    state::{Floating, Network, NetworkKey, Node, Policy, State},
 };
 
 impl State {
@@ -64,6 +64,10 @@ impl State {
         }
         if !present().any(|node| node.is_on_link_of(address)) {
             return refuse("it is not a usable address in any host's subnet".to_owned());
+        }
+        let has_it = |it: &&Network| self.lan_of(it).is_some() && it.pools.iter().any(|pool| pool.is_used(address));
+        if let Some(network) = self.networks.with(NetworkKey::Host(None)).find(has_it) {
+            return refuse(format!("it belongs to {}", self.holder_of(network.id, address)));
         }
         if let Some((network, _)) = self.networks.overlapping(address.into(), None)
             && network.subnets().any(|subnet| subnet.ip_range.unwrap_or(subnet.net).contains(&address))

@@ -1,7 +1,7 @@
 //! Takes and releases the addresses of endpoints and VIPs, and counts how many each holder has.
 
 use shoal_common::{
-    Invalid, MacAddr, Name, NetworkId, WorkloadId,
+    Invalid, Name, NetworkId, WorkloadId,
     container::Attachment,
     guest::GuestSpec,
     network::Driver,
@@ -10,6 +10,7 @@ use shoal_common::{
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use super::lan::Holder;
 use crate::{
     pool::Pool,
     reply::Rejection,
@@ -31,13 +32,15 @@ impl State {
     fn check_free_address(&self, id: NetworkId, spared: &[IpAddr]) -> Result<(), Rejection> {
         let network = self.network(id)?;
         let is_spared = |pool: &Pool| spared.iter().any(|ip| pool.subnet().net.contains(ip));
-        match network.pools.iter().find(|pool| pool.free() == 0 && !is_spared(pool)) {
+        let lan = self.lan_of(network);
+        let is_full = |pool: &Pool| lan.as_ref().map_or(pool.free() == 0, |lan| lan.next_address(pool).is_none());
+        match network.pools.iter().find(|pool| !is_spared(pool) && is_full(pool)) {
             None => Ok(()),
             Some(full) => Err(Rejection::AddressesExhausted {
                 network: network.name().clone(),
                 subnet: full.subnet().net.to_string(),
                 total: full.total(),
-                holders: self.holders_of(id),
+                holders: self.holders_of(id, full),
             }),
         }
     }
@@ -47,7 +50,7 @@ impl State {
     }
 
     /// Lists the holders of a network's addresses, the largest first: `service web 200, service db 54`.
-    fn holders_of(&self, id: NetworkId) -> String {
+    fn holders_of(&self, id: NetworkId, pool: &Pool) -> String {
         let mut holders: Vec<(&String, u64)> = self
             .holders
             .range((id, String::new())..)
@@ -61,6 +64,13 @@ impl State {
         if rest > 0 {
             named.push(format!("{} more {rest}", holders.len() - HOLDERS_NAMED));
         }
+        // A pool that counts free addresses is full only because of its LAN.
+        if pool.free() > 0 {
+            let range = pool.subnet().ip_range.unwrap_or(pool.subnet().net);
+            let given_up = self.lans.given_up.iter().find(|((ip, _), _)| range.contains(ip));
+            let given_up = given_up.map(|((ip, id), it)| self.described(Holder::GivenUp(*id, it), *ip));
+            named.push(given_up.unwrap_or_else(|| format!("hosts or other networks of its LAN {}", pool.free())));
+        }
         named.join(", ")
     }
 
@@ -69,15 +79,11 @@ impl State {
         self.check_free_addresses(&task.networks)?;
         for attachment in &task.networks {
             let (v4, v6) = self.take_addresses(attachment.network, &holder(&task.service_name), None, None)?;
-            let mac = match (v4, v6) {
-                (Some(ip), _) => MacAddr::of_v4(ip),
-                (None, Some(ip)) => MacAddr::of_v6(ip),
-                (None, None) => continue,
-            };
             // Only a service of the first level can have more networks.
-            let link = u8::try_from(task.endpoints.len()).unwrap_or(u8::MAX);
-            task.endpoints.push(Endpoint { network: attachment.network, link, mac, v4, v6 });
-            self.tasks_by_network.insert((attachment.network, task.id));
+            let (network, link) = (attachment.network, u8::try_from(task.endpoints.len()).unwrap_or(u8::MAX));
+            let endpoint = Endpoint { network, link, mac: self.free_mac(network, v4), v4, v6 };
+            self.index_endpoint(task.id, &endpoint);
+            task.endpoints.push(endpoint);
         }
         Ok(())
     }
@@ -86,8 +92,7 @@ impl State {
     pub(crate) fn release_endpoints(&mut self, task: &mut Task) {
         task.ports.clear();
         for endpoint in std::mem::take(&mut task.endpoints) {
-            self.tasks_by_network.remove(&(endpoint.network, task.id));
-            self.release_addresses(endpoint.network, &holder(&task.service_name), endpoint.addresses());
+            self.release_endpoint(task.id, &holder(&task.service_name), &endpoint);
         }
     }
 
@@ -101,13 +106,14 @@ impl State {
         wish: &Attachment,
     ) -> Result<Endpoint, Rejection> {
         let (v4, v6) = self.take_addresses(wish.network, holder, wish.v4, wish.v6)?;
-        let mac = wish.mac.or(v4.map(MacAddr::of_v4)).or(v6.map(MacAddr::of_v6)).expect("every network has a subnet");
-        self.tasks_by_network.insert((wish.network, id));
-        Ok(Endpoint { network: wish.network, link, mac, v4, v6 })
+        let mac = wish.mac.unwrap_or_else(|| self.free_mac(wish.network, v4));
+        let endpoint = Endpoint { network: wish.network, link, mac, v4, v6 };
+        self.index_endpoint(id, &endpoint);
+        Ok(endpoint)
     }
 
     pub(crate) fn release_endpoint(&mut self, id: WorkloadId, holder: &str, endpoint: &Endpoint) {
-        self.tasks_by_network.remove(&(endpoint.network, id));
+        self.unindex_endpoint(id, endpoint);
         self.release_addresses(endpoint.network, holder, endpoint.addresses());
     }
 
@@ -138,6 +144,7 @@ impl State {
     ) -> Result<(Option<Ipv4Addr>, Option<Ipv6Addr>), Rejection> {
         let wanted: Vec<IpAddr> = wanted4.map(IpAddr::V4).into_iter().chain(wanted6.map(IpAddr::V6)).collect();
         self.check_free_address(id, &wanted)?;
+        let on_lan = self.choose_on_lan(id, &wanted)?;
         let network = self.networks.get_mut(&id).expect("a network with a free address exists");
         let has = |v6: bool| network.pools.iter().any(|p| p.subnet().net.addr().is_ipv6() == v6);
         for (field, wanted, there) in
@@ -153,7 +160,7 @@ impl State {
         for pool in &mut network.pools {
             let is_v4 = pool.subnet().net.addr().is_ipv4();
             let wanted = if is_v4 { wanted4.map(IpAddr::V4) } else { wanted6.map(IpAddr::V6) };
-            let ip = match wanted {
+            let ip = match wanted.or_else(|| on_lan.iter().copied().find(|ip| ip.is_ipv4() == is_v4)) {
                 None => pool.take().expect("a pool with a free address yields one"),
                 Some(ip) if pool.is_used(ip) => {
                     taken = Some(ip);
@@ -178,8 +185,21 @@ impl State {
         Ok((v4, v6))
     }
 
+    /// The next address of each subnet of a macvlan network, or why a `wanted` one is taken. Other networks have their pools
+    /// to themselves, and get none here.
+    fn choose_on_lan(&self, id: NetworkId, wanted: &[IpAddr]) -> Result<Vec<IpAddr>, Rejection> {
+        let network = self.network(id)?;
+        let Some(lan) = self.lan_of(network) else { return Ok(Vec::new()) };
+        match wanted.iter().find_map(|ip| Some((*ip, lan.holder(*ip)?))) {
+            Some((ip, holder)) => {
+                Err(Rejection::AddressTaken { address: ip.to_string(), holder: self.described(holder, ip) })
+            }
+            None => Ok(network.pools.iter().filter_map(|pool| lan.next_address(pool)).collect()),
+        }
+    }
+
     /// The holder of this address, for messages.
-    fn holder_of(&self, id: NetworkId, ip: IpAddr) -> String {
+    pub fn holder_of(&self, id: NetworkId, ip: IpAddr) -> String {
         let on = |all: &[Endpoint]| all.iter().any(|e| e.network == id && e.addresses().any(|a| a == ip));
         let task = self.tasks_of_network(id).find(|t| on(&t.endpoints)).map(|t| format!("task {}", t.name()));
         let container =

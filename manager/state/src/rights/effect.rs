@@ -88,6 +88,8 @@ impl<'a> Rights<'a> {
             tasks_by_service: _,
             containers_by_node: _,
             tasks_by_network: _,
+            other_macs: _,
+            lans: _,
             services_by_network: _,
             publishing: _,
             slots: _,

@@ -8,7 +8,7 @@ use shoal_common::{
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
 };
-use std::{cmp::Reverse, net::IpAddr, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
 use crate::rows::Row;
 
@@ -49,6 +49,12 @@ impl Node {
         self.description.underlay.iter().any(is_inside)
     }
 
+    /// The addresses that the node is known to have.
+    pub fn addresses(&self) -> BTreeSet<IpAddr> {
+        let NodeDescription { vtep, control_addr, addresses, own, .. } = &self.description;
+        [*vtep, control_addr.ip()].into_iter().chain(addresses.iter().chain(own).copied()).collect()
+    }
+
     /// Whether the node may get new tasks.
     pub fn is_schedulable(&self) -> bool {
         self.availability == Availability::Active && self.liveness == Liveness::Ready
@@ -63,6 +69,7 @@ pub enum NodeKey {
     /// The subnet of one of the node's links. The prefix length sorts the smallest subnets first.
     Link(Reverse<u8>, IpNet),
     Index(NodeIndex),
+    Address(IpAddr),
 }
 
 impl Row for Node {
@@ -74,6 +81,8 @@ impl Row for Node {
         let key = NodeKey::PublicKey(self.public_key_sha256.as_str().into());
         let name = NodeKey::Hostname(self.description.hostname.as_str().into());
         let links = self.description.underlay.iter().map(|net| NodeKey::Link(Reverse(net.prefix_len()), net.trunc()));
-        manager.into_iter().chain([key, name]).chain(links).chain(self.index.map(NodeKey::Index)).collect()
+        let others =
+            self.index.map(NodeKey::Index).into_iter().chain(self.addresses().into_iter().map(NodeKey::Address));
+        manager.into_iter().chain([key, name]).chain(links).chain(others).collect()
     }
 }

@@ -1,0 +1,103 @@
+//! Who has an address on the LAN of a macvlan network. Its pool knows only its own containers, but hosts, floating
+//! addresses and other macvlan networks get packets there too.
+
+use shoal_common::{
+    Level, WorkloadId,
+    network::{Driver, MacvlanOptions},
+};
+use std::net::IpAddr;
+
+use crate::{
+    pool::Pool,
+    state::{GivenUp, Network, NetworkKey, Node, NodeKey, State},
+};
+
+/// Among how many of its lowest free addresses a network without a range rotates. So a few containers stay at the
+/// beginning of the LAN, and a freed address still rests.
+const WINDOW: usize = 8;
+
+/// Something other than a network's own containers that has an address on its LAN.
+#[derive(Debug, Clone, Copy)]
+pub enum Holder<'a> {
+    Host(&'a Node),
+    Floating,
+    /// A container or the gateway of another macvlan network.
+    Network(&'a Network),
+    GivenUp(WorkloadId, &'a GivenUp),
+}
+
+/// The LAN of one macvlan network.
+#[derive(Debug)]
+pub struct Lan<'a> {
+    state: &'a State,
+    /// The other macvlan networks that have the same parent link on some host.
+    pub(crate) others: Vec<&'a Network>,
+}
+
+impl<'a> Lan<'a> {
+    /// `None` unless the network is a macvlan.
+    pub fn of(state: &'a State, network: &Network) -> Option<Self> {
+        let Driver::Macvlan(own) = &network.spec.driver else { return None };
+        let is_beside = |other: &&Network| match &other.spec.driver {
+            Driver::Macvlan(theirs) => other.id != network.id && share_a_parent(own, theirs),
+            Driver::Overlay | Driver::Bridge(_) => false,
+        };
+        Some(Self { state, others: state.networks.with(NetworkKey::Host(None)).filter(is_beside).collect() })
+    }
+
+    /// The one answer to who else has this address.
+    pub fn holder(&self, ip: IpAddr) -> Option<Holder<'a>> {
+        let state = self.state;
+        let has_it = |other: &&&Network| other.pools.iter().any(|pool| pool.subnet().gateway == ip || pool.is_used(ip));
+        let mut given_up = state.lans.given_up.range((ip, WorkloadId(0))..=(ip, WorkloadId(u64::MAX)));
+        (state.nodes.with(NodeKey::Address(ip)).next().map(Holder::Host))
+            .or_else(|| state.floating.contains_key(&ip).then_some(Holder::Floating))
+            .or_else(|| given_up.next().map(|((_, id), it)| Holder::GivenUp(*id, it)))
+            .or_else(|| self.others.iter().find(has_it).map(|other| Holder::Network(other)))
+    }
+
+    /// The next automatic address. One that another machine has answered for is the last resort, because that machine may
+    /// be gone, and the host asks again.
+    pub(crate) fn next_address(&self, pool: &Pool) -> Option<IpAddr> {
+        self.next_unanswered(pool).or_else(|| self.next(pool, &|_| true))
+    }
+
+    pub(crate) fn next_unanswered(&self, pool: &Pool) -> Option<IpAddr> {
+        self.next(pool, &|ip| !self.state.lans.answered.contains_key(&ip))
+    }
+
+    fn next(&self, pool: &Pool, allowed: &dyn Fn(IpAddr) -> bool) -> Option<IpAddr> {
+        let subnets = || self.others.iter().flat_map(|other| other.subnets());
+        let is_free =
+            |ip| allowed(ip) && self.holder(ip).is_none() && subnets().all(|it| it.aux.values().all(|aux| *aux != ip));
+        pool.next_among_lowest(if pool.subnet().ip_range.is_some() { usize::MAX } else { WINDOW }, &is_free)
+    }
+}
+
+fn share_a_parent(a: &MacvlanOptions, b: &MacvlanOptions) -> bool {
+    let mut named = a.parents.keys().chain(b.parents.keys());
+    (a.parent.is_some() && a.parent == b.parent) || named.any(|node| a.parent_on(*node) == b.parent_on(*node))
+}
+
+impl State {
+    /// The LAN that limits the addresses of this network at the log's level.
+    pub(crate) fn lan_of(&self, network: &Network) -> Option<Lan<'_>> {
+        (self.level >= Level::KNOWS_LANS).then(|| Lan::of(self, network)).flatten()
+    }
+
+    /// Names the holder of an address in a message.
+    pub fn described(&self, holder: Holder<'_>, ip: IpAddr) -> String {
+        match holder {
+            Holder::Host(node) => format!("host {}", node.description.hostname),
+            Holder::Floating => "a floating address".to_owned(),
+            Holder::Network(other) if other.subnets().any(|it| it.gateway == ip) => {
+                format!("the gateway of network {}", other.name())
+            }
+            Holder::Network(other) => format!("{} on network {}", self.holder_of(other.id, ip), other.name()),
+            Holder::GivenUp(_, GivenUp { node, name, .. }) => {
+                let host = self.hostname(*node);
+                format!("{name}, which may still run on {host} until that returns or 'shoal node rm {host}' removes it")
+            }
+        }
+    }
+}

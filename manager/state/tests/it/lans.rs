@@ -1,0 +1,100 @@
+//! An address has one holder where its packets are delivered.
+
+use shoal_common::{
+    Level, MacAddr, NetworkId, NodeId, WorkloadId,
+    container::Attachment,
+    network::{Driver, MacvlanOptions, NetworkSpec},
+    node::NodeDescription,
+};
+use shoal_state::{Command, Rejection};
+
+use crate::{
+    containers::create,
+    world::{World, description, network, run},
+};
+
+const LAN: &str = "198.51.100.0/24";
+
+/// node-1 has the address .4 of the LAN.
+fn world(level: Level) -> World {
+    let mut w = World::three_nodes();
+    w.state.level = level;
+    let description = NodeDescription { own: vec!["198.51.100.4".parse().unwrap()], ..description("m1") };
+    w.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
+    w
+}
+
+fn macvlan(w: &mut World, name: &str, parent: &str, range: Option<&str>) -> NetworkId {
+    let options = MacvlanOptions { parent: parent.parse().ok(), parents: [].into(), mode: Default::default() };
+    let mut spec = NetworkSpec { driver: Driver::Macvlan(options), allow_overlap: true, ..network(name, &[LAN]) };
+    spec.subnets[0].ip_range = range.map(|range| range.parse().unwrap());
+    w.network(spec)
+}
+
+fn join(w: &mut World, wish: Attachment) -> Result<WorkloadId, Rejection> {
+    create(w, 2, run(&format!("c{}", w.state.applied), vec![wish]))
+}
+
+/// The last byte of the workload's address.
+fn last(w: &World, id: WorkloadId) -> u8 {
+    w.state.endpoints().find(|(of, _)| *of == id).unwrap().1.v4.unwrap().octets()[3]
+}
+
+fn next(w: &mut World, lan: NetworkId) -> u8 {
+    let id = join(w, Attachment::to(lan)).unwrap();
+    last(w, id)
+}
+
+fn at(lan: NetworkId, last: u8) -> Attachment {
+    Attachment { v4: Some([198, 51, 100, last].into()), ..Attachment::to(lan) }
+}
+
+fn refusal(w: &mut World, wish: Attachment) -> String {
+    join(w, wish).unwrap_err().to_string()
+}
+
+#[test]
+fn no_container_gets_an_address_of_a_host_or_of_another_network_on_its_lan() {
+    let mut w = world(Level::KNOWS_LANS);
+    let [a, b, vlan] =
+        [("a", "eth0"), ("b", "eth0"), ("c", "eth0.7")].map(|(name, on)| macvlan(&mut w, name, on, None));
+    assert_eq!([a, b, a, b, vlan].map(|lan| next(&mut w, lan)), [2, 3, 5, 6, 2]);
+    assert!(refusal(&mut w, at(a, 4)).contains("in use by host m1"));
+    assert!(refusal(&mut w, at(a, 3)).contains("on network b"));
+}
+
+#[test]
+fn an_earlier_level_allocates_as_it_did() {
+    let mut w = world(Level(6));
+    let lan = macvlan(&mut w, "a", "eth0", None);
+    assert_eq!([(); 3].map(|()| next(&mut w, lan)), [2, 3, 4]);
+}
+
+#[test]
+fn a_network_without_a_range_rotates_among_its_lowest_addresses() {
+    for (range, highest) in [(None, 10), (Some("198.51.100.0/27"), 31)] {
+        let mut w = world(Level::KNOWS_LANS);
+        let lan = macvlan(&mut w, "a", "eth0", range);
+        let lap = Vec::from_iter((2..=highest).filter(|it| *it != 4));
+        for expected in lap.iter().cycle().take(lap.len() * 3) {
+            let container = join(&mut w, Attachment::to(lan)).unwrap();
+            assert_eq!(last(&w, container), *expected);
+            w.apply(Command::RemoveContainer { container, force: true, volumes: true }).unwrap();
+            crate::containers::report(&mut w, container, shoal_common::container::Phase::Removed);
+        }
+        assert_eq!((0..20).map(|_| next(&mut w, lan)).max(), Some(22), "the window grows with the containers");
+    }
+}
+
+#[test]
+fn no_two_endpoints_of_a_link_have_one_mac_address() {
+    let mut w = world(Level::KNOWS_LANS);
+    let (a, b) = (macvlan(&mut w, "a", "eth0", None), macvlan(&mut w, "b", "eth0", None));
+    let with_mac_of =
+        |lan, last| Attachment { mac: Some(MacAddr::of_v4([198, 51, 100, last].into())), ..Attachment::to(lan) };
+    join(&mut w, with_mac_of(a, 3)).unwrap();
+    // The invariants compare the MAC addresses after each command.
+    assert_eq!(next(&mut w, b), 3);
+    assert!(refusal(&mut w, with_mac_of(b, 3)).contains("in use"));
+    assert!(refusal(&mut w, with_mac_of(b, 1)).contains("gateway"));
+}
