@@ -118,6 +118,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             key_turn: None,
             trust: Default::default(),
             reports_mounts: false,
+            given_up: Default::default(),
             views: Default::default(),
             hostname: String::new(),
             labels: Default::default(),

@@ -23,6 +23,7 @@ use crate::{
     data::{Claimed, VolumeInstances},
     floating::Duty,
     guest::GuestSpec,
+    lan::LanAddresses,
     mesh::{MeshConfig, MeshPeer},
     name::Labels,
     network::{BridgeOptions, MacvlanMode},
@@ -137,6 +138,9 @@ pub struct NodeAssignment {
     /// Whether the managers record the writable mounts of tasks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_mounts: bool,
+    /// The addresses on LANs that the host's workloads lost while it was silent. Nobody else gets them before its report.
+    #[serde(default, skip_serializing_if = "LanAddresses::is_empty")]
+    pub given_up: LanAddresses,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -462,6 +466,7 @@ mod tests {
             key_turn: None,
             trust: Default::default(),
             reports_mounts: false,
+            given_up: Default::default(),
             views: Views::default(),
             hostname: String::new(),
             labels: Labels::new(),

@@ -133,6 +133,11 @@ pub struct Attachment {
 }
 
 impl Attachment {
+    /// Whether the user has asked for this very address.
+    pub fn names(&self, ip: std::net::IpAddr) -> bool {
+        [self.v4.map(Into::into), self.v6.map(Into::into)].contains(&Some(ip))
+    }
+
     pub fn to(network: NetworkId) -> Self {
         Self { network, aliases: Vec::new(), v4: None, v6: None, mac: None, gw_priority: 0, links: Vec::new() }
     }

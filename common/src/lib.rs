@@ -22,6 +22,7 @@ pub mod id;
 mod invalid;
 pub mod inventory;
 pub mod label;
+pub mod lan;
 pub mod limits;
 pub mod mesh;
 pub mod name;

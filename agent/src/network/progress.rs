@@ -5,6 +5,7 @@ use shoal_common::{
     assignment::{Assignment, NetworkKind},
     chain,
     condition::Condition,
+    lan::LanReport,
     tunnel::{PublicKey, Turn},
 };
 use shoal_kernel::OpError;
@@ -37,6 +38,7 @@ pub(crate) struct Converged {
     pub(crate) unlistened: BTreeSet<WorkloadId>,
     /// What is wrong with the host's own network: at most one condition for each code.
     pub(crate) conditions: Vec<Condition>,
+    pub(crate) lan: LanReport,
 }
 
 /// The facts about this host's links that the reconciler finds in the kernel, and that other hosts must know.

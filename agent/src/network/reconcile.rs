@@ -13,6 +13,7 @@ use shoal_common::{
     chain,
     condition::Condition,
     guest::Wiring,
+    lan::LanAddresses,
     tunnel::PublicKey,
 };
 use shoal_kernel::{Kernel, OpError};
@@ -83,6 +84,8 @@ pub(crate) struct Reconciler {
     /// Operations that failed in the last pass over their namespace.
     failed: Vec<Op>,
     failed_operations: usize,
+    /// The addresses for which another machine has answered, in the last pass over their namespace.
+    answered: LanAddresses,
     conditions: Vec<Condition>,
     /// The namespaces for which the kernel has reported a change, and that were not observed since.
     dirty: BTreeSet<Ns>,
@@ -134,6 +137,7 @@ impl Reconciler {
             failures: BTreeMap::new(),
             failed: Vec::new(),
             failed_operations: 0,
+            answered: LanAddresses::new(),
             conditions: Vec::new(),
             dirty: BTreeSet::new(),
             settle: Debounce::default(),

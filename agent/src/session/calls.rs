@@ -1,5 +1,6 @@
 //! What a session tells and asks its manager besides heartbeats: reports, and questions about departures.
 
+use shoal_common::lan::LanReport;
 use shoal_proto::{
     convert::paths_report,
     pb::{self, dispatcher_client::DispatcherClient},
@@ -55,13 +56,16 @@ impl Session {
             self.mounts.clone(),
         );
         let mut paths = self.paths.clone();
+        let (mut converged, mut sent_lan) = (self.converged.clone(), LanReport::default());
         loop {
             tokio::select! {
+                true = async { converged.wait_for(|it| !it.lan.is_empty() && it.lan != sent_lan).await.is_ok() } => {}
                 _ = self.reports.batch() => {}
                 () = volumes.news() => {}
                 Ok(()) = paths.changed() => paths.mark_changed(),
                 _ = compare.tick() => {
                     self.reports.compare(&self.assignment.borrow().clone());
+                    sent_lan = LanReport::default();
                     // A manager that lags leaves out the paths of services that it does not know yet.
                     if !paths.borrow().is_empty() {
                         paths.mark_changed();
@@ -74,7 +78,9 @@ impl Session {
             // Read the volumes after the batch, so that they include those of every task in the batch.
             let new_volumes = volumes.unsent();
             let has_paths = paths.has_changed().unwrap_or(false);
+            let lan = converged.borrow().lan.clone();
             let request = pb::ReportStatusRequest {
+                lan: (lan != sent_lan).then(|| (&lan).into()),
                 paths: has_paths.then(|| paths_report(&paths.borrow_and_update())),
                 volumes: new_volumes.as_ref().map(Into::into),
                 ..batch.iter().cloned().collect()
@@ -85,6 +91,7 @@ impl Session {
                 Ok(_) => {
                     self.reports.acknowledged(&batch);
                     volumes.acknowledged(new_volumes);
+                    sent_lan = lan;
                     backoff.reset();
                     failures = 0;
                 }
@@ -94,6 +101,7 @@ impl Session {
                     tracing::error!(error = status.message(), "a manager refused a report as invalid");
                     self.reports.acknowledged(&batch);
                     volumes.acknowledged(new_volumes);
+                    sent_lan = lan;
                 }
                 // A manager refuses reports during an election, for example. The stream of assignments may go on meanwhile.
                 Err(status) if failures + 1 < REPORT_ATTEMPTS && Removed::in_status(&status).is_none() => {

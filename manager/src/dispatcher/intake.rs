@@ -1,7 +1,7 @@
 //! Limits the status reports of a node. It may report only on its own workloads, with a limited number of rows, and one
 //! message at a time.
 
-use shoal_common::{Level, NodeId, directory::HostPaths, inventory::Inventory, task::TaskStatus};
+use shoal_common::{Level, NodeId, directory::HostPaths, inventory::Inventory, lan::LanReport, task::TaskStatus};
 use shoal_proto::{
     convert::{self, RunReport},
     pb,
@@ -58,6 +58,7 @@ pub(super) struct Rows {
     pub(super) volumes: Vec<VolumesReport>,
     pub(super) preparations: Vec<PreparationReport>,
     pub(super) paths: Vec<PathsReport>,
+    pub(super) lans: Vec<(NodeId, LanReport)>,
 }
 
 impl Rows {
@@ -106,6 +107,11 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
     match asked.paths.map(convert::host_paths) {
         Some(Ok(paths)) => rows.paths.extend(new_paths(state, node, paths)),
         Some(Err(invalid)) => left_out("paths", 0, &invalid),
+        None => {}
+    }
+    match asked.lan.map(|it| LanReport::try_from(it).map(|report| state.lan_news(node, report))) {
+        Some(Ok(news)) => rows.lans.extend((!news.is_empty()).then_some((node, news))),
+        Some(Err(invalid)) => left_out("addresses", 0, &invalid),
         None => {}
     }
     for (n, on_wire) in asked.containers.into_iter().enumerate() {

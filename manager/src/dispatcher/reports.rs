@@ -59,6 +59,7 @@ async fn fold(handle: ManagerHandle, mut queue: mpsc::Receiver<(Rows, Done)>) {
             rows.preparations.extend(more.preparations);
             rows.paths.extend(more.paths);
             rows.volumes.extend(more.volumes);
+            rows.lans.extend(more.lans);
             waiting.push(done);
         }
         let outcome = write(&handle, rows).await;
@@ -94,6 +95,9 @@ async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
     }
     if !rows.tasks.is_empty() {
         propose(&manager, Command::ReportStatus { reports: rows.tasks }).await?;
+    }
+    for (node, report) in rows.lans {
+        propose(&manager, Command::ReportLan { node, report }).await?;
     }
     if !rows.preparations.is_empty() {
         propose(&manager, Command::ReportPreparations { reports: rows.preparations }).await?;

@@ -181,6 +181,7 @@ impl State {
             | Command::Checkpoint { .. }
             | Command::ReportContainers { .. }
             | Command::ReportStatus { .. }
+            | Command::ReportLan { .. }
             | Command::ReportPaths { .. }
             | Command::AnnounceRestart { .. }
             | Command::ConfirmSilence { .. }

@@ -143,6 +143,8 @@ impl State {
             let hosts = both(sides(&row)).flat_map(|floating| &floating.hosts);
             touched.nodes.extend(hosts.filter(|node| before.duties_of(**node) != self.duties_of(**node)));
         }
+        let given_up = before.lans.given_up.diff(&self.lans.given_up);
+        touched.nodes.extend(given_up.flat_map(|row| both(sides(&row))).map(|it| it.node));
         let policies = before.policies.diff(&self.policies).map(|row| key(&row));
         touched.networks.extend(policies.filter(|network| before.policy_of(*network) != self.policy_of(*network)));
         // The fields of an endpoint depend on the level.

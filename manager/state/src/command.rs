@@ -24,6 +24,7 @@ use shoal_common::{
     file::{Content, FileKind, FileName},
     floating::FloatingSpec,
     guest::GuestSpec,
+    lan::LanReport,
     name::Labels,
     network::NetworkSpec,
     node::{Availability, Liveness, NodeDescription, Role},
@@ -370,6 +371,11 @@ pub enum Command {
     /// Reports on the paths that services mount, from many agents at a time.
     ReportPaths {
         reports: Vec<PathsReport>,
+    },
+    /// A host's report on addresses of LANs. Those that its workloads do not have are skipped.
+    ReportLan {
+        node: NodeId,
+        report: LanReport,
     },
     /// The node's daemon is about to restart, and its containers run on.
     AnnounceRestart {

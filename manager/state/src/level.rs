@@ -37,6 +37,7 @@ impl Command {
                 Level::PULLS_FIRST
             }
             Command::DeployStack { unnamed: Some(_), .. } => Level::KNOWS_MOUNTS,
+            Command::ReportLan { .. } => Level::KNOWS_LANS,
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
             Command::ChangeRoutes { .. } => Level::HAS_ROUTES,
@@ -192,6 +193,7 @@ impl Command {
             Command::ChangeSnapshots { .. } => "ChangeSnapshots",
             Command::ChangeUploads { .. } => "ChangeUploads",
             Command::ReportPreparations { .. } => "ReportPulls",
+            Command::ReportLan { .. } => "ReportLan",
             Command::ReportPaths { .. } => "ReportPaths",
             Command::AnnounceRestart { .. } => "AnnounceRestart",
             Command::ConfirmSilence { .. } => "ConfirmSilence",

@@ -60,6 +60,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             claimed: claimed(n.claimed)?,
             trust: super::trust(n.trust),
             reports_mounts: n.reports_mounts,
+            given_up: super::lan::addresses("given_up", &n.given_up)?,
             proxy: n.proxy.map(TryInto::try_into).transpose().inside("proxy")?,
             snapshots: n.snapshots.unwrap_or_default().try_into().inside("snapshots")?,
         })
@@ -93,6 +94,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             claimed: claimed_entries(n.claimed),
             trust: super::trust_message(n.trust),
             reports_mounts: n.reports_mounts,
+            given_up: super::lan::messages(&n.given_up),
             seat: n.mesh.map_or(0, |own| own.index.into()),
             relay_underlay: n.mesh.map_or(0, |own| own.underlay.get()),
             holds: with_duty(&n.floating, Duty::Hold),

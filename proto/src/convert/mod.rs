@@ -13,6 +13,7 @@ mod field;
 mod file;
 mod finding;
 mod guest;
+mod lan;
 mod mount;
 mod network;
 mod node;

@@ -43,6 +43,7 @@ pub(super) fn host() -> Assignment {
         key_turn: None,
         trust: Default::default(),
         reports_mounts: false,
+        given_up: Default::default(),
         views: Default::default(),
         hostname: String::new(),
         labels: Default::default(),

@@ -3,6 +3,7 @@
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, TaskAssignment},
+    lan::LanReport,
 };
 use shoal_plan::Ns;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,10 +48,24 @@ impl Reconciler {
                 guests: guests.clone(),
                 unlistened,
                 conditions: self.conditions.clone(),
+                lan: self.lan_report(assignment),
             };
             let news = *before != next;
             *before = next;
             news
         });
+    }
+
+    fn lan_report(&self, assignment: &Assignment) -> LanReport {
+        // A namespace that is as desired has only the addresses that are still assigned.
+        let is_released = |(id, _): &&(WorkloadId, _)| match self.namespaces.wanted.contains(id) {
+            true => self.done.contains(&Ns::Task(*id)),
+            false => !self.kernel.has_netns(Ns::Task(*id)),
+        };
+        let released = assignment.node.iter().flat_map(|node| &node.given_up).filter(is_released);
+        LanReport {
+            released: released.take(LanReport::MAX).copied().collect(),
+            answered: self.answered.iter().take(LanReport::MAX).copied().collect(),
+        }
     }
 }

@@ -146,6 +146,9 @@ impl State {
             }
             self.containers.insert(id, Arc::new(container));
         } else {
+            if container.is_up() {
+                self.hold_on_lans(container.node, (id, &holder(&container.spec.name)), &container.endpoints);
+            }
             self.forget_container(id);
         }
         Ok(Reply::Container(id, start))
@@ -233,6 +236,9 @@ impl State {
         let endpoint = container.endpoints.remove(at);
         if let Networking::Own(attachments) = &mut container.spec.networking {
             attachments.retain(|a| a.network != network);
+        }
+        if container.is_up() {
+            self.hold_on_lans(container.node, (id, &holder(&container.spec.name)), std::slice::from_ref(&endpoint));
         }
         self.release_endpoint(id, &holder(&container.spec.name), &endpoint);
         let start = container.start;

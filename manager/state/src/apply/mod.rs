@@ -8,6 +8,7 @@ mod deploy;
 pub(crate) mod epoch;
 mod file;
 mod guest;
+mod lan;
 mod lease;
 pub(crate) mod member;
 mod network;
@@ -181,6 +182,7 @@ impl State {
             Command::ChangeSnapshots { change } => self.change_snapshots(entry, change),
             Command::ChangeUploads { change } => self.change_uploads(entry, change),
             Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
+            Command::ReportLan { node, report } => self.report_lan(entry, *node, report),
             Command::ReportPaths { reports } => self.note_paths(reports),
             Command::AnnounceRestart { node } => self.announce_restart(entry, *node),
             Command::ConfirmSilence { node, since, lasted } => self.confirm_silence(*node, *since, *lasted),

@@ -172,6 +172,7 @@ impl State {
         self.checkpoints.remove(&id);
         self.confirmed.remove(&id);
         self.forget_volumes_of(id);
+        self.release_given_up_on(id);
         self.nodes.remove(&id);
         Ok(Reply::Done)
     }
@@ -183,6 +184,7 @@ impl State {
             (node.left, node.liveness, node.liveness_since) = (true, Liveness::Down, entry.at);
         }
         self.forget_volumes_of(id);
+        self.release_given_up_on(id);
         Ok(Reply::Done)
     }
 

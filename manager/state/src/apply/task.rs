@@ -302,6 +302,10 @@ impl State {
             return false;
         }
         let why = task.node.map(|node| format!("the task was given up because {} was down", self.hostname(node)));
+        if let Some(node) = task.node {
+            let (name, endpoints) = (format!("task {}", task.name()), task.endpoints.clone());
+            self.hold_on_lans(node, (id, &name), &endpoints);
+        }
         self.change_task(id, |task| {
             task.status.state = TaskState::Orphaned;
             task.status.since = entry.at;

@@ -127,6 +127,7 @@ impl Rights<'_> {
             | Command::Checkpoint { .. }
             | Command::ReportContainers { .. }
             | Command::ReportStatus { .. }
+            | Command::ReportLan { .. }
             | Command::ReportPaths { .. }
             | Command::AnnounceRestart { .. }
             | Command::ConfirmSilence { .. }

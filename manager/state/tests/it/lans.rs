@@ -3,14 +3,16 @@
 use shoal_common::{
     Level, MacAddr, NetworkId, NodeId, WorkloadId,
     container::Attachment,
+    lan::LanReport,
     network::{Driver, MacvlanOptions, NetworkSpec},
-    node::NodeDescription,
+    node::{Liveness, NodeDescription},
+    task::TaskState,
 };
-use shoal_state::{Command, Rejection};
+use shoal_state::{Command, Rejection, TaskChange, assignment};
 
 use crate::{
     containers::create,
-    world::{World, description, network, run},
+    world::{World, description, network, run, service},
 };
 
 const LAN: &str = "198.51.100.0/24";
@@ -97,4 +99,42 @@ fn no_two_endpoints_of_a_link_have_one_mac_address() {
     assert_eq!(next(&mut w, b), 3);
     assert!(refusal(&mut w, with_mac_of(b, 3)).contains("in use"));
     assert!(refusal(&mut w, with_mac_of(b, 1)).contains("gateway"));
+}
+
+#[test]
+fn a_silent_hosts_address_stays_taken_until_its_report_or_its_removal() {
+    for is_removed in [false, true] {
+        let mut w = world(Level::KNOWS_LANS);
+        let lan = macvlan(&mut w, "a", "eth0", Some("198.51.100.8/32"));
+        let web = w.service(service("web", 1, &[lan]));
+        w.orchestrate(vec![w.create(web, 1, Some(3))]);
+        let task = w.task(web, 1);
+        w.report(3, task, TaskState::Running);
+        w.apply(Command::SetLiveness { nodes: vec![(NodeId(3), Liveness::Down)] }).unwrap();
+        assert_eq!(w.orchestrate(vec![TaskChange::Orphan { task }, TaskChange::Forget { task }]), 2);
+        let released = assignment(&w.state, NodeId(3)).unwrap().node.unwrap().given_up;
+        let report =
+            |node| Command::ReportLan { node, report: LanReport { released: released.clone(), answered: [].into() } };
+        w.apply(report(NodeId(2))).unwrap();
+        for wish in [Attachment::to(lan), at(lan, 8)] {
+            assert!(refusal(&mut w, wish).contains("task web.1, which may still run on w3"));
+        }
+        w.apply(if is_removed { Command::RemoveNode { node: NodeId(3), force: false } } else { report(NodeId(3)) })
+            .unwrap();
+        assert_eq!(next(&mut w, lan), 8);
+    }
+}
+
+#[test]
+fn an_automatic_address_makes_way_for_another_machine_and_the_pool_is_never_used_up() {
+    let mut w = world(Level::KNOWS_LANS);
+    let lan = macvlan(&mut w, "a", "eth0", Some("198.51.100.8/31"));
+    let answered = |w: &mut World, id| {
+        let report = LanReport { released: [].into(), answered: [(id, [198, 51, 100, last(w, id)].into())].into() };
+        w.apply(Command::ReportLan { node: NodeId(2), report }).unwrap();
+        last(w, id)
+    };
+    let (fixed, automatic) = (join(&mut w, at(lan, 50)).unwrap(), join(&mut w, Attachment::to(lan)).unwrap());
+    assert_eq!([fixed, automatic, automatic].map(|id| answered(&mut w, id)), [50, 9, 9]);
+    assert_eq!(next(&mut w, lan), 8);
 }

@@ -229,6 +229,12 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
         }
         59 => report_all(Task::is_live, TaskState::Running),
         60 => report_all(Task::is_stopping, TaskState::Shutdown),
+        61 if b % 3 == 0 => {
+            let given_up = state.lans.given_up.keys().map(|(ip, id)| (*id, *ip));
+            let used = state.endpoints().flat_map(|(id, it)| it.addresses().map(move |ip| (id, ip)));
+            let report = shoal_common::lan::LanReport { released: given_up.collect(), answered: used.collect() };
+            Command::ReportLan { node: node(a), report }
+        }
         61 => {
             let paths = PATHS.map(|path| (path.to_owned(), HostPath { exists: n > 0, kind: data_kind(b) })).into();
             Command::ReportPaths { reports: vec![PathsReport { node: node(a), paths }] }

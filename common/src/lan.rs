@@ -1,0 +1,27 @@
+//! What a host reports about the addresses of its workloads on LANs.
+
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, net::IpAddr};
+
+use crate::WorkloadId;
+
+/// Addresses of macvlan networks, each with the workload that has it.
+pub type LanAddresses = BTreeSet<(WorkloadId, IpAddr)>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LanReport {
+    /// The addresses that the managers had given up, and that no link of the host has any more.
+    pub released: LanAddresses,
+    /// The addresses that no link has got, because another machine answers for them.
+    pub answered: LanAddresses,
+}
+
+impl LanReport {
+    /// How many addresses of each kind one report has. The others follow once the managers have acted on it.
+    pub const MAX: usize = 256;
+
+    pub fn is_empty(&self) -> bool {
+        self.released.is_empty() && self.answered.is_empty()
+    }
+}
