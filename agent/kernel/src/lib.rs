@@ -20,6 +20,7 @@ mod error;
 mod firewall;
 pub mod floating;
 mod flows;
+pub mod frame;
 mod handle;
 mod kernel;
 mod modules;

@@ -5,7 +5,10 @@ use rustix::{
     io::Errno,
 };
 use shoal_common::{MacAddr, chain, floating::Duty};
-use shoal_kernel::floating::{Addresses, Link, Survey, packet_socket};
+use shoal_kernel::{
+    floating::{Addresses, Link, Survey, packet_socket},
+    frame,
+};
 use socket2::Socket;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -17,7 +20,6 @@ use std::{
 
 use super::{
     election::{Election, Facts, Op, ROUND},
-    frame,
     orders::{self, Duties},
 };
 

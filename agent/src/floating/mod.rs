@@ -6,7 +6,6 @@
 
 mod agent;
 mod election;
-mod frame;
 pub(crate) mod orders;
 
 use shoal_common::chain;

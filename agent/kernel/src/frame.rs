@@ -5,7 +5,7 @@ use socket2::SockFilter;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Enough for a neighbour advertisement with its first option.
-pub(super) const READ_BYTES: usize = 86;
+pub const READ_BYTES: usize = 86;
 
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
@@ -24,12 +24,12 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const NEXT_HEADER_AT: u8 = 20;
 const ICMPV6_AT: u8 = 54;
 
-pub(super) fn ether_type(ip: IpAddr) -> u16 {
+pub fn ether_type(ip: IpAddr) -> u16 {
     if ip.is_ipv4() { ARP } else { IPV6 }
 }
 
 /// A classic BPF program that passes ARP and neighbour advertisements. All other IPv6 of the link stays in the kernel.
-pub(super) fn filter() -> [SockFilter; 8] {
+pub fn filter() -> [SockFilter; 8] {
     // BPF_LD|BPF_H|BPF_ABS, BPF_LD|BPF_B|BPF_ABS, BPF_JMP|BPF_JEQ|BPF_K and BPF_RET|BPF_K of linux/bpf_common.h.
     let [load_two, load_one, equals, done] = [0x28, 0x30, 0x15, 0x06];
     [
@@ -45,7 +45,7 @@ pub(super) fn filter() -> [SockFilter; 8] {
 }
 
 /// A frame that asks who has the address. It has no source address, so it changes no neighbour's cache.
-pub(super) fn probe(own: MacAddr, ip: IpAddr) -> Vec<u8> {
+pub fn probe(own: MacAddr, ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => arp(own, Ipv4Addr::UNSPECIFIED, ip),
         IpAddr::V6(ip) => {
@@ -57,7 +57,7 @@ pub(super) fn probe(own: MacAddr, ip: IpAddr) -> Vec<u8> {
 }
 
 /// Tells all neighbours that the address is at `own`.
-pub(super) fn announcement(own: MacAddr, ip: IpAddr) -> Vec<u8> {
+pub fn announcement(own: MacAddr, ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => arp(own, ip, ip),
         IpAddr::V6(ip) => {
@@ -69,7 +69,7 @@ pub(super) fn announcement(own: MacAddr, ip: IpAddr) -> Vec<u8> {
 }
 
 /// The address that the sender of a frame announces as its own, and the sender's MAC address.
-pub(super) fn announced(frame: &[u8]) -> Option<(IpAddr, MacAddr)> {
+pub fn announced(frame: &[u8]) -> Option<(IpAddr, MacAddr)> {
     fn at<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
         frame.get(offset..)?.first_chunk().copied()
     }
