@@ -24,7 +24,9 @@ use crate::{
         request::{self, VethEnd},
         route, routing,
     },
-    nft, sysctl,
+    nft,
+    probe::{self, Probe},
+    sysctl,
 };
 
 pub use refusal::{Cause, OpError};
@@ -42,13 +44,22 @@ pub(crate) fn all(kernel: &Namespaces, ops: &[Op]) -> Vec<(usize, OpError)> {
             next += sysctls;
             continue;
         }
-        if let Err(cause) = run.one(next) {
+        if is_on_lan(&ops[next]) && !ops[..next].last().is_some_and(is_on_lan) {
+            run.probe(next);
+        }
+        if !run.failed.contains_key(&next)
+            && let Err(cause) = run.one(next)
+        {
             run.fail(next, cause);
         }
         next += 1;
     }
     run.flush();
     run.failed.into_iter().map(|(at, cause)| (at, OpError { op: ops[at].clone(), cause })).collect()
+}
+
+fn is_on_lan(op: &Op) -> bool {
+    matches!(op, Op::AddLanAddress { .. })
 }
 
 fn sysctl_of(op: &Op, of: Ns) -> Option<(&str, &str)> {
@@ -176,6 +187,21 @@ impl Run<'_> {
         }
     }
 
+    /// Probes all consecutive addresses of LANs together, and fails the ops of those that another machine has.
+    fn probe(&mut self, first: usize) {
+        self.settle();
+        let open = |(at, op): (usize, &Op)| {
+            let Op::AddLanAddress { ns, link, address } = op else { return None };
+            let probe = Probe::open(self.kernel, *ns, link, *address);
+            Some((at, probe.inspect_err(|error| tracing::debug!(%error, %address, "cannot probe the LAN")).ok()?))
+        };
+        let ops = self.ops.iter().enumerate().skip(first).take_while(|(_, op)| is_on_lan(op));
+        let (places, probes): (Vec<usize>, Vec<Probe>) = ops.filter_map(open).unzip();
+        for (at, answer) in places.into_iter().zip(probe::run(probes)) {
+            answer.into_iter().for_each(|(ip, mac)| self.fail(at, Cause::Answered { ip, mac }));
+        }
+    }
+
     fn one(&mut self, at: usize) -> Result<(), Cause> {
         let op = &self.ops[at];
         if op.has_needs() {
@@ -264,7 +290,7 @@ impl Run<'_> {
             }
             Op::SetPort { link, port, .. } => self.put_at(at, link, |index| request::port(index, *port)),
             Op::SetUp { link, up, .. } => self.put_at(at, link, |index| request::set_up(index, *up)),
-            Op::AddAddress { link, address, .. } => {
+            Op::AddAddress { link, address, .. } | Op::AddLanAddress { link, address, .. } => {
                 self.put_at(at, link, |index| request::add_address(index, *address))
             }
             Op::DelAddress { link, address, .. } => {

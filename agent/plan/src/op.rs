@@ -151,6 +151,12 @@ pub enum Op {
         link: LinkName,
         address: IpNet,
     },
+    /// Adds the address to a link that is up, unless another machine of its LAN answers for it.
+    AddLanAddress {
+        ns: Ns,
+        link: LinkName,
+        address: IpNet,
+    },
     DelAddress {
         ns: Ns,
         link: LinkName,
@@ -274,6 +280,7 @@ impl Op {
             | Op::SetPort { ns, .. }
             | Op::SetUp { ns, .. }
             | Op::AddAddress { ns, .. }
+            | Op::AddLanAddress { ns, .. }
             | Op::DelAddress { ns, .. }
             | Op::AddFdb { ns, .. }
             | Op::DelFdb { ns, .. }
@@ -315,6 +322,7 @@ impl Op {
             | Op::SetPort { link, .. }
             | Op::SetUp { link, .. }
             | Op::AddAddress { link, .. }
+            | Op::AddLanAddress { link, .. }
             | Op::DelAddress { link, .. }
             | Op::AddFdb { link, .. }
             | Op::DelFdb { link, .. }

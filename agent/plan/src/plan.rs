@@ -98,6 +98,7 @@ struct Steps {
     attributes: Vec<Op>,
     addresses: Vec<Op>,
     up: Vec<Op>,
+    lan_addresses: Vec<Op>,
     entries: Vec<Op>,
     add_routes: Vec<Op>,
     del_rules: Vec<Op>,
@@ -138,6 +139,8 @@ impl Steps {
             self.attributes,
             self.addresses,
             self.up,
+            // The probe of a LAN needs a link that is up.
+            self.lan_addresses,
             self.entries,
             // Routes come after `up`, because the kernel refuses a route over a link that is down.
             self.add_routes,
@@ -379,7 +382,10 @@ fn differences(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut St
         steps.addresses.push(Op::DelAddress { ns, link: link(), address: *address });
     }
     for address in want.addresses.difference(&have.addresses) {
-        steps.addresses.push(Op::AddAddress { ns, link: link(), address: *address });
+        match matches!(want.kind, LinkKind::Macvlan { .. }) {
+            true => steps.lan_addresses.push(Op::AddLanAddress { ns, link: link(), address: *address }),
+            false => steps.addresses.push(Op::AddAddress { ns, link: link(), address: *address }),
+        }
     }
     if want.up != have.up {
         steps.up.push(Op::SetUp { ns, link: link(), up: want.up });

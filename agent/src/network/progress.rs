@@ -91,7 +91,17 @@ impl Converged {
         let failure = needs(assignment, task).iter().find_map(|ns| self.failures.get(ns)).cloned();
         let failure = failure.or_else(unlistened)?;
         // An assignment newer than the last pass may have removed the cause.
-        Some(Failure { is_permanent: failure.is_permanent && self.seen >= assignment.generation, ..failure })
+        let may_end = self.seen < assignment.generation || self.awaits_address(assignment, assignment.stack(task));
+        Some(Failure { is_permanent: failure.is_permanent && !may_end, ..failure })
+    }
+
+    /// Whether another machine has an automatic address of the workload. The managers then give it another.
+    fn awaits_address(&self, assignment: &Assignment, id: WorkloadId) -> bool {
+        let wishes = || assignment.containers.get(&id).into_iter().flat_map(|it| it.spec.attachments());
+        let mut answered = self.lan.answered.iter().filter(|(of, _)| *of == id).peekable();
+        !assignment.guests.contains_key(&id)
+            && answered.peek().is_some()
+            && answered.all(|(_, ip)| !wishes().any(|wish| wish.names(*ip)))
     }
 }
 

@@ -16,7 +16,7 @@ use shoal_common::{
     lan::LanAddresses,
     tunnel::PublicKey,
 };
-use shoal_kernel::{Kernel, OpError};
+use shoal_kernel::{Kernel, OpError, apply::Cause};
 use shoal_plan::{
     Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network, lost_leads, plan, recognise,
 };
@@ -435,6 +435,11 @@ impl Reconciler {
                 }
             }
         }
+        self.answered.retain(|(id, _)| !scope.contains(&Ns::Task(*id)) && !scope.contains(&Ns::Guest(*id)));
+        self.answered.extend(failed.iter().filter_map(|(_, error)| match (error.op.ns(), &error.cause) {
+            (Ns::Task(id) | Ns::Guest(id), Cause::Answered { ip, .. }) => Some((id, *ip)),
+            _ => None,
+        }));
         self.failed.retain(|op| !scope.contains(&op.ns()));
         self.failed.extend(failed.iter().map(|(_, error)| error.op.clone()));
     }

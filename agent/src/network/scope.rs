@@ -40,6 +40,7 @@ pub(crate) fn is_too_narrow(ops: &[Op], scope: &BTreeSet<Ns>, done: &BTreeSet<Ns
         | Op::SetPort { .. }
         | Op::SetUp { .. }
         | Op::AddAddress { .. }
+        | Op::AddLanAddress { .. }
         | Op::DelAddress { .. }
         | Op::AddFdb { .. }
         | Op::DelFdb { .. }

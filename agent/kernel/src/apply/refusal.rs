@@ -1,9 +1,9 @@
 //! Why an op could not be done, and when a refusal does not matter.
 
 use nix::errno::Errno;
-use shoal_common::LinkName;
+use shoal_common::{LinkName, MacAddr};
 use shoal_plan::{Obstacle, Op};
-use std::{collections::BTreeSet, io};
+use std::{collections::BTreeSet, io, net::IpAddr};
 
 use crate::{error::Error, netlink::Refusal};
 
@@ -42,6 +42,8 @@ pub enum Cause {
         "this kernel does not support {kind} links: it was built without {option}, or the module {module} is missing"
     )]
     NoSuchKind { kind: &'static str, option: &'static str, module: &'static str },
+    #[error("another machine of the LAN, with the MAC address {mac}, answers for {ip}")]
+    Answered { ip: IpAddr, mac: MacAddr },
     #[error("this kernel has no WireGuard, and the user-space implementation has failed")]
     Tunnel(#[source] io::Error),
     #[error("cannot change the firewall of this host")]
@@ -60,6 +62,7 @@ impl OpError {
             | Cause::NotEthernet(_)
             | Cause::NotItsOwn(_)
             | Cause::Narrow { .. }
+            | Cause::Answered { .. }
             | Cause::NoSuchKind { .. } => true,
             Cause::Refused(_)
             | Cause::Netns(_)
@@ -109,6 +112,7 @@ pub(super) fn takes_away(op: &Op) -> bool {
         | Op::SetPort { .. }
         | Op::SetUp { .. }
         | Op::AddAddress { .. }
+        | Op::AddLanAddress { .. }
         | Op::AddFdb { .. }
         | Op::AddBridgeFdb { .. }
         | Op::SetNeighbour { .. }
@@ -124,9 +128,11 @@ pub(super) fn takes_away(op: &Op) -> bool {
 /// existing link may be of another kind.
 pub(super) fn is_true_already(op: &Op, errno: Errno) -> bool {
     match op {
-        Op::AddAddress { .. } | Op::AddFdb { .. } | Op::AddBridgeFdb { .. } | Op::AddRouting { .. } => {
-            errno == Errno::EEXIST
-        }
+        Op::AddAddress { .. }
+        | Op::AddLanAddress { .. }
+        | Op::AddFdb { .. }
+        | Op::AddBridgeFdb { .. }
+        | Op::AddRouting { .. } => errno == Errno::EEXIST,
         Op::DelLink { .. } => errno == Errno::ENODEV,
         Op::DelAddress { .. } => matches!(errno, Errno::EADDRNOTAVAIL | Errno::ENODEV),
         Op::DelFdb { .. } | Op::DelBridgeFdb { .. } | Op::DelNeighbour { .. } => {

@@ -98,6 +98,10 @@ impl fmt::Display for Op {
                 write!(f, "ip -n {ns} addr add {address} dev {link}")?;
                 if address.addr().is_ipv6() { write!(f, " nodad") } else { Ok(()) }
             }
+            Op::AddLanAddress { ns, link, address } => {
+                let add = Op::AddAddress { ns: *ns, link: link.clone(), address: *address };
+                write!(f, "{add} # unless another machine answers for it")
+            }
             Op::DelAddress { ns, link, address } => write!(f, "ip -n {ns} addr del {address} dev {link}"),
             Op::AddFdb { ns, link, entry } => {
                 write!(f, "bridge -n {ns} fdb append {} dev {link} dst {}", entry.mac, entry.dst)
