@@ -191,8 +191,8 @@ impl Run<'_> {
     fn probe(&mut self, first: usize) {
         self.settle();
         let open = |(at, op): (usize, &Op)| {
-            let Op::AddLanAddress { ns, link, address } = op else { return None };
-            let probe = Probe::open(self.kernel, *ns, link, *address);
+            let Op::AddLanAddress { link, address, .. } = op else { return None };
+            let probe = Probe::open(&*self.namespace(op).ok()??, link, *address);
             Some((at, probe.inspect_err(|error| tracing::debug!(%error, %address, "cannot probe the LAN")).ok()?))
         };
         let ops = self.ops.iter().enumerate().skip(first).take_while(|(_, op)| is_on_lan(op));

@@ -2,7 +2,7 @@
 
 use shoal_common::NetworkId;
 use shoal_common::{Mtu, WorkloadId, assignment::GuestAssignment, guest::GuestSpec};
-use shoal_plan::{Backend, Flow, Ns, Op, World, capacity::Capacity, firewall::Ruleset, nft::Family};
+use shoal_plan::{Backend, Flow, Ns, Op, World, announcements, capacity::Capacity, firewall::Ruleset, nft::Family};
 use std::{
     collections::BTreeSet,
     io,
@@ -13,7 +13,7 @@ use std::{
 use tokio::process::{Child, Command};
 
 use crate::{
-    apply,
+    announce, apply,
     blocking::blocking,
     capacity,
     error::Error,
@@ -98,9 +98,16 @@ impl Kernel {
     }
 
     /// Applies all ops in order; a failure does not stop the rest. Returns each failure with its index in `ops`.
+    /// New addresses are announced to their neighbours afterwards.
     pub async fn apply_all(&self, ops: &[Op]) -> Vec<(usize, apply::OpError)> {
         let (inner, ops) = (self.inner.clone(), ops.to_vec());
-        blocking(move || apply::all(&inner, &ops)).await
+        blocking(move || {
+            let failed = apply::all(&inner, &ops);
+            let is_done = |(at, _): &(usize, &Op)| failed.binary_search_by_key(at, |(at, _)| *at).is_err();
+            announce::begin(&inner, announcements(ops.iter().enumerate().filter(is_done).map(|(_, op)| op)));
+            failed
+        })
+        .await
     }
 
     /// Reports changes in the host's namespace and in each one that was observed. There may be only one consumer.

@@ -13,6 +13,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod announce;
 pub mod apply;
 mod blocking;
 mod capacity;

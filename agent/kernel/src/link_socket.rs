@@ -1,10 +1,9 @@
 //! A packet socket on one link of a namespace.
 
 use shoal_common::{LinkName, MacAddr};
-use shoal_plan::Ns;
 use std::io::{self, Read as _};
 
-use crate::{floating::packet_socket, frame, namespaces::Namespaces, netlink::route};
+use crate::{floating::packet_socket, frame, namespace::Namespace, netlink::route};
 
 #[derive(Debug)]
 pub(crate) struct LinkSocket {
@@ -15,8 +14,7 @@ pub(crate) struct LinkSocket {
 
 impl LinkSocket {
     /// With an `ether_type`, it receives the frames of that type that [`frame::filter`] passes. Otherwise it only sends.
-    pub(crate) fn open(kernel: &Namespaces, ns: Ns, link: &LinkName, ether_type: Option<u16>) -> io::Result<Self> {
-        let namespace = kernel.namespace(ns).map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
+    pub(crate) fn open(namespace: &Namespace, link: &LinkName, ether_type: Option<u16>) -> io::Result<Self> {
         let index = route::index(&mut namespace.route(), link.as_str()).map_err(io::Error::other)?;
         let found = route::link(&mut namespace.route(), index).map_err(io::Error::other)?;
         let mac = found.as_ref().and_then(route::mac).ok_or(io::ErrorKind::NotFound)?;

@@ -109,6 +109,11 @@ impl Namespaces {
         Ok(Some(namespace))
     }
 
+    /// The namespace, if it is open. This never opens one again that is being deleted.
+    pub(crate) fn opened(&self, ns: Ns) -> Option<Arc<Namespace>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).get(&ns).cloned()
+    }
+
     pub(crate) fn adopted(&self) -> MutexGuard<'_, BTreeMap<WorkloadId, Adopted>> {
         self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -4,7 +4,6 @@
 
 use ipnet::IpNet;
 use shoal_common::{LinkName, MacAddr};
-use shoal_plan::Ns;
 use std::{
     collections::BTreeSet,
     io,
@@ -13,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{frame, link_socket::LinkSocket, namespaces::Namespaces};
+use crate::{frame, link_socket::LinkSocket, namespace::Namespace};
 
 const TICK: Duration = Duration::from_millis(10);
 /// After this many ticks without an answer, the address is free.
@@ -36,8 +35,8 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    pub(crate) fn open(kernel: &Namespaces, ns: Ns, link: &LinkName, address: IpNet) -> io::Result<Self> {
-        let socket = LinkSocket::open(kernel, ns, link, Some(frame::ether_type(address.addr())))?;
+    pub(crate) fn open(namespace: &Namespace, link: &LinkName, address: IpNet) -> io::Result<Self> {
+        let socket = LinkSocket::open(namespace, link, Some(frame::ether_type(address.addr())))?;
         Ok(Self { socket, address, answers: BTreeSet::new(), answered_at: None })
     }
 

@@ -1,6 +1,7 @@
 //! What to do to this host: [`desired()`] turns an assignment into a [`World`], [`plan()`] turns two worlds into
 //! operations. Pure: no tokio, no I/O, no clock, no randomness.
 
+mod announce;
 pub mod capacity;
 pub mod desired;
 mod expected;
@@ -22,6 +23,7 @@ pub mod self_managed;
 mod shared;
 pub mod world;
 
+pub use announce::{Announcements, announcements};
 pub use desired::{Desired, HostFacts, desired, is_same_network, link_of, mesh_port, route_target};
 pub use expected::{expected, lost_leads, recognise};
 pub use link_record::LinkRecord;
