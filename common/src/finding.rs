@@ -117,6 +117,13 @@ codes! {
         "A host's certificate expires within 7 days. Hosts renew their certificates weeks earlier, so its renewals \
          must be failing.",
         "see the daemon's log on HOST, and check its clock";
+    AddressDoubled: Error,
+        "A container has an address, IP or MAC, that something else has on the same network or LAN. Packets for one may \
+         reach the other.",
+        "create the container again, or run 'shoal service update --force' for its service; it then gets a free address";
+    BridgesOverlap: Error,
+        "Two bridges of one host have overlapping subnets. A published port of one may lead to a container of the other.",
+        "remove one of the networks, and create it again with another subnet";
     NameShared: Warning,
         "Two stacks give the same name on one network. The containers of each find their own, and all others may get \
          either.",

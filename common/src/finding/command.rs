@@ -23,6 +23,8 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::DiskLow, DISK),
     (Code::ClockSkew, "ssh HOST sudo timedatectl set-ntp true"),
     (Code::CertificateExpiring, DAEMON_LOG),
+    (Code::AddressDoubled, "shoal network inspect NAME"),
+    (Code::BridgesOverlap, "shoal network inspect NAME"),
     (Code::NameShared, "shoal network inspect NAME"),
     (Code::AddressesLow, "shoal network inspect NAME"),
     (Code::ConntrackFull, "ssh HOST sudo sysctl net.netfilter.nf_conntrack_count net.netfilter.nf_conntrack_max"),

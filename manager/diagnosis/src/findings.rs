@@ -63,6 +63,7 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     found.all.extend(crate::snapshots::findings(&it.state, rights, it.now));
     found.all.extend(crate::snapshots::room::findings(it, rights));
     found.all.extend(crate::mounts::findings(&it.state, rights));
+    found.all.extend(crate::addresses::findings(&it.state, rights));
     found.all.extend(drops::findings(it, rights));
     if !it.has_quorum {
         // These commands need a leader.

@@ -2,7 +2,7 @@
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Invalid, NodeId, Subnet,
+    Invalid, Level, NodeId, Subnet,
     network::{Driver, NetworkSpec},
     subnet::SubnetSpec,
 };
@@ -12,7 +12,7 @@ use crate::{
     command::ClusterSettings,
     pool::{Pool, overlap},
     reply::Rejection,
-    state::{Cluster, State},
+    state::{Cluster, Network, State},
 };
 
 /// The pools for networks that are local to one host, each with its prefix length. They are Docker's, because users'
@@ -39,6 +39,7 @@ impl State {
         let (mut v4, mut v6) = (None, None);
         for wanted in &spec.subnets {
             let subnet = wanted.settle()?;
+            self.refuse_second_bridge(subnet.net, spec)?;
             self.refuse_overlap(subnet.net, &spec.driver, spec.allow_overlap)?;
             let family = if subnet.net.addr().is_ipv4() { &mut v4 } else { &mut v6 };
             if family.is_some() {
@@ -62,6 +63,26 @@ impl State {
             v6 = Some(Pool::new(self.next_v6(&settings)?));
         }
         Ok(v4.into_iter().chain(v6).collect())
+    }
+
+    /// A bridge of the same host that overlaps this subnet of a bridge. The host has one routing table for both, so what it
+    /// sends to one may reach the other. It forwards nothing to internal ones.
+    pub fn bridge_in_the_way(&self, net: IpNet, spec: &NetworkSpec) -> Option<(&Network, IpNet)> {
+        let others = self.networks.local_to(spec.driver.node()?);
+        let mut others = others.filter(|other| other.spec.name != spec.name && !(other.spec.internal && spec.internal));
+        others.find_map(|other| Some((other, other.subnets().find(|own| overlap(net, own.net))?.net)))
+    }
+
+    fn refuse_second_bridge(&self, net: IpNet, spec: &NetworkSpec) -> Result<(), Invalid> {
+        let Some((bridge, other)) = self.bridge_in_the_way(net, spec).filter(|_| self.level >= Level::KNOWS_LANS)
+        else {
+            return Ok(());
+        };
+        let why = format!(
+            "it overlaps {other} of network {}, a bridge of the same host; choose another subnet",
+            bridge.name()
+        );
+        Err(Invalid::because("subnet", net, why))
     }
 
     /// Refuses a subnet that overlaps a host's own link: the host could not tell a container from a neighbour. (On a

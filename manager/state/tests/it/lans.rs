@@ -4,7 +4,7 @@ use shoal_common::{
     Level, MacAddr, NetworkId, NodeId, WorkloadId,
     container::Attachment,
     lan::LanReport,
-    network::{Driver, MacvlanOptions, NetworkSpec},
+    network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
     node::{Liveness, NodeDescription},
     task::TaskState,
 };
@@ -137,4 +137,26 @@ fn an_automatic_address_makes_way_for_another_machine_and_the_pool_is_never_used
     let (fixed, automatic) = (join(&mut w, at(lan, 50)).unwrap(), join(&mut w, Attachment::to(lan)).unwrap());
     assert_eq!([fixed, automatic, automatic].map(|id| answered(&mut w, id)), [50, 9, 9]);
     assert_eq!(next(&mut w, lan), 8);
+}
+
+#[test]
+fn two_bridges_of_one_host_never_share_a_subnet_that_the_host_forwards_to() {
+    let bridge = |name, node, internal| NetworkSpec {
+        driver: Driver::Bridge(BridgeOptions::on(NodeId(node))),
+        allow_overlap: true,
+        internal,
+        ..network(name, &["10.50.0.0/24"])
+    };
+    for (level, node, internal, is_accepted) in [
+        (Level::KNOWS_LANS, 2, false, false),
+        (Level::KNOWS_LANS, 3, false, true),
+        (Level::KNOWS_LANS, 2, true, true),
+        (Level(6), 2, false, true),
+    ] {
+        let mut w = world(level);
+        w.network(bridge("prod", 2, internal));
+        let outcome = w.apply(Command::CreateNetwork { spec: bridge("test", node, internal) });
+        assert_eq!(outcome.is_ok(), is_accepted);
+        assert!(!outcome.is_err_and(|why| why.to_string().contains("--allow-overlap")));
+    }
 }

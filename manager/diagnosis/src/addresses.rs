@@ -1,0 +1,56 @@
+//! Addresses that have two holders where their packets are delivered. An earlier release gave them out, or a host has got
+//! one since.
+
+use shoal_common::{WorkloadId, finding::Code};
+use shoal_proto::pb;
+use shoal_state::{Lan, Network, Object, Rights, State};
+use std::collections::BTreeMap;
+
+pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
+    let mut found = Vec::new();
+    for network in state.networks.values().filter(|it| rights.sees(Object::Network(it))) {
+        let host = network.spec.driver.node().map(|node| state.hostname(node)).unwrap_or_default();
+        let finding = |code: Code, message| pb::Finding::new(code.as_str(), &host, network.name().as_str(), message);
+        let doubled = on_lan(state, network).into_iter().chain(shared_macs(state, network));
+        found.extend(doubled.map(|message| finding(Code::AddressDoubled, message)));
+        found.extend(overlap(state, network).map(|message| finding(Code::BridgesOverlap, message)));
+    }
+    found
+}
+
+fn endpoints<'a>(
+    state: &'a State,
+    network: &'a Network,
+) -> impl Iterator<Item = (WorkloadId, &'a shoal_common::task::Endpoint)> {
+    let tasks = state.tasks_of_network(network.id).map(|it| (it.id, &it.endpoints));
+    let all = tasks.chain(state.containers_of_network(network.id).map(|it| (it.id, &it.endpoints)));
+    all.filter_map(|(id, endpoints)| Some((id, endpoints.iter().find(|it| it.network == network.id)?)))
+}
+
+fn on_lan(state: &State, network: &Network) -> Vec<String> {
+    let Some(lan) = Lan::of(state, network) else { return Vec::new() };
+    let addresses = endpoints(state, network).flat_map(|(_, endpoint)| endpoint.addresses());
+    let doubled = |ip| {
+        let other = state.described(lan.holder(ip)?, ip);
+        Some(format!("{} has {ip}, and so has {other}", state.holder_of(network.id, ip)))
+    };
+    addresses.filter_map(doubled).collect()
+}
+
+fn shared_macs(state: &State, network: &Network) -> Vec<String> {
+    let mut seen = BTreeMap::new();
+    let doubled = endpoints(state, network).filter_map(|(_, endpoint)| {
+        let own = endpoint.addresses().next()?;
+        let [first, second] = [seen.insert(endpoint.mac, own)?, own].map(|ip| state.holder_of(network.id, ip));
+        Some(format!("{second} has the MAC address {}, and so has {first}", endpoint.mac))
+    });
+    doubled.collect()
+}
+
+/// Only the later of two bridges gets the finding.
+fn overlap(state: &State, network: &Network) -> Option<String> {
+    network.subnets().find_map(|own| {
+        let (other, net) = state.bridge_in_the_way(own.net, &network.spec).filter(|(it, _)| it.id < network.id)?;
+        Some(format!("its subnet {} overlaps {net} of the bridge {}", own.net, other.name()))
+    })
+}
