@@ -55,6 +55,7 @@ pub mod upload;
 pub mod user;
 pub mod version;
 pub mod views;
+pub mod ways;
 pub mod writable;
 
 pub use chain::chain;

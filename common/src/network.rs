@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr};
 
-use crate::{Invalid, LinkName, Mtu, Name, NodeId, name::Labels, subnet::SubnetSpec};
+use crate::{Invalid, LinkName, Mtu, Name, NodeId, name::Labels, subnet::SubnetSpec, ways::Exit};
 
 /// How a network is realised on a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +161,10 @@ pub struct NetworkSpec {
 }
 
 impl NetworkSpec {
+    pub fn exit(&self) -> Exit {
+        Exit::of(self.internal, matches!(self.driver, Driver::Macvlan(_)))
+    }
+
     pub fn is_encrypted(&self) -> bool {
         self.encrypted == Some(true)
     }

@@ -5,6 +5,7 @@ use shoal_common::{
     container::{Kind, RestartMode},
     port::Protocol,
     service::{ContainerSpec, Privileges, Terminal},
+    ways::{self, Exit},
 };
 use shoal_docker::host::name;
 use shoal_proto::pb;
@@ -153,8 +154,8 @@ pub fn refuse_image_volumes(spec: &pb::RunSpec, other: &str, image: &pb::Inspect
     }
 }
 
-/// Returns a warning if published ports cannot reach the container. That happens if its default route is on a macvlan network, or
-/// if all its networks are internal.
+/// Returns a warning if published ports cannot reach the container. That happens if all its networks are internal or
+/// macvlans.
 pub fn unreached(spec: &pb::RunSpec, known: &[pb::Network]) -> Option<String> {
     let is = |n: &&pb::Network, text: &str| {
         NetworkId(n.id).to_string() == text || n.spec.as_ref().is_some_and(|s| s.name == text)
@@ -164,10 +165,10 @@ pub fn unreached(spec: &pb::RunSpec, known: &[pb::Network]) -> Option<String> {
     let find = |a: &pb::Attachment| known.iter().find(|n| is(n, &a.network)).and_then(|n| n.spec.as_ref());
     // Give no warning if a network is unknown: it may have a default route.
     let on: Vec<&pb::NetworkSpec> = wanted.into_iter().map(find).collect::<Option<_>>()?;
-    let way_out = on.iter().find(|n| !n.internal);
-    let (network, why) = match way_out {
-        Some(n) if n.driver == "macvlan" => (n, "is macvlan: use the container's own address there"),
-        Some(_) => return None,
+    let exits = || on.iter().map(|n| (n, Exit::of(n.internal, n.driver == "macvlan")));
+    let (network, why) = match ways::default_route(exits()) {
+        _ if ways::of_ports(exits()).is_some() => return None,
+        Some((n, _)) => (n, "is macvlan: use the container's own address there"),
         None => (on.first()?, "is internal: it takes no connections from outside"),
     };
     let ports: Vec<String> = spec.ports.iter().map(|p| format!("{}/{}", p.container_port, p.protocol)).collect();

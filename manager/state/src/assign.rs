@@ -285,12 +285,12 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
         // Check the task's own networks too: it may belong to an earlier version of the service, which had other networks.
         row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
         if let Some(backend) = host.mesh.as_mut().filter(|_| serves) {
-            let leads_out =
-                |e: &&Endpoint| state.networks.get(&e.network).is_some_and(|network| !network.spec.internal);
-            for endpoint in task.endpoints.iter().filter(leads_out) {
-                backend.has_v4 |= endpoint.v4.is_some();
-                backend.has_v6 |= endpoint.v6.is_some();
-            }
+            let has_way = |has_family: fn(&Endpoint) -> bool| {
+                let networks = task.endpoints.iter().filter(|it| has_family(it)).map(|it| it.network);
+                state.port_way(networks).is_some()
+            };
+            backend.has_v4 |= has_way(|it| it.v4.is_some());
+            backend.has_v6 |= has_way(|it| it.v6.is_some());
         }
     }
     row.routes = routes(state, service);

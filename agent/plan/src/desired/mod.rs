@@ -23,6 +23,7 @@ use shoal_common::{
     guest::Wiring,
     task::Endpoint,
     tunnel::PublicKey,
+    ways::{self, Exit},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -303,15 +304,20 @@ impl<'a> Context<'a> {
         network.mtu.unwrap_or(default)
     }
 
-    /// The endpoint that carries the container's default route for one address family. It is the first endpoint whose
-    /// network has that family and is not internal.
-    fn way_out(&self, endpoints: &'a [Endpoint], is_v4: bool) -> Option<WayOut<'a>> {
-        endpoints.iter().find_map(|endpoint| {
-            let network = self.network(endpoint.network).filter(|n| !n.internal)?;
+    /// The endpoints that have an address of one family.
+    fn ways(&self, endpoints: &'a [Endpoint], is_v4: bool) -> impl Iterator<Item = (WayOut<'a>, Exit)> {
+        endpoints.iter().filter_map(move |endpoint| {
+            let network = self.network(endpoint.network)?;
             let subnet = network.subnets.iter().find(|s| s.net.addr().is_ipv4() == is_v4)?;
             let own = address(endpoint, subnet)?.addr();
-            Some(WayOut { endpoint, network, own, gateway: subnet.gateway })
+            let exit = Exit::of(network.internal, matches!(network.kind, NetworkKind::Macvlan { .. }));
+            Some((WayOut { endpoint, network, own, gateway: subnet.gateway }, exit))
         })
+    }
+
+    /// The endpoint that carries the container's default route for one address family.
+    fn way_out(&self, endpoints: &'a [Endpoint], is_v4: bool) -> Option<WayOut<'a>> {
+        ways::default_route(self.ways(endpoints, is_v4)).map(|(way, _)| way)
     }
 }
 
@@ -328,7 +334,7 @@ impl Context<'_> {
     }
 }
 
-/// A container's endpoint on the network of its default route.
+/// A container's endpoint, with its address and its gateway of one family.
 struct WayOut<'a> {
     endpoint: &'a Endpoint,
     network: &'a NetworkAssignment,

@@ -9,7 +9,10 @@ use shoal_common::{
     service::EndpointMode,
     task::Endpoint,
 };
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+};
 
 use super::{
     Context, Guards, default_route, gateway_mac, gateways, guarded_port, has_v6, members::Members,
@@ -33,7 +36,7 @@ pub(super) struct Inputs {
     here: Vec<(WorkloadId, Endpoint)>,
     vips: Vec<(ServiceId, Option<Ipv4Addr>, Option<Ipv6Addr>)>,
     ports: Shared<Vec<nft::Publication>>,
-    routed: std::collections::BTreeSet<std::net::SocketAddr>,
+    routed: BTreeSet<SocketAddr>,
     /// The policy's rules. `None` unless the network enforces them.
     rules: Option<Rules>,
 }
@@ -195,7 +198,7 @@ pub(super) fn namespace(
         leads: members.leads.clone(),
         here: inputs.here.iter().flat_map(|(_, endpoint)| endpoint.addresses()).collect(),
         ports: inputs.ports.to_vec(),
-        routed: Some((Transit::of(vni).host4.into(), inputs.routed.clone())).filter(|(_, to)| !to.is_empty()),
+        routed: routed(&Transit::of(vni), inputs),
         masquerade: !network.internal,
         pools: network.subnets.iter().map(|s| s.net).collect(),
         alive: members.alive.clone(),
@@ -221,4 +224,11 @@ pub(super) fn namespace(
     }
     ns.tables.extend(ports.map(|table| (nft::Family::Bridge, table.into())));
     ns
+}
+
+fn routed(pair: &Transit, inputs: &Inputs) -> Vec<(IpAddr, BTreeSet<SocketAddr>)> {
+    let (v4, v6) = inputs.routed.iter().partition(|to| to.is_ipv4());
+    let mut both: Vec<(_, BTreeSet<_>)> = vec![(pair.host4.into(), v4), (pair.host6.into(), v6)];
+    both.retain(|(_, to)| !to.is_empty());
+    both
 }

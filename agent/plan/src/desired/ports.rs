@@ -3,6 +3,7 @@
 mod ingress;
 mod routes;
 
+use ipnet::IpNet;
 use shoal_common::{
     LinkName, NetworkId, ServiceId, WorkloadId,
     assignment::{ContainerAssignment, GuestAssignment, IngressAssignment, NetworkKind, TaskAssignment},
@@ -10,6 +11,7 @@ use shoal_common::{
     mesh::NodeIndex,
     port::{Protocol, PublishedPort},
     task::{DesiredState, TaskState},
+    ways::{self, PortWay},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,7 +46,7 @@ pub(super) struct Ports {
     pub(super) sandboxes: BTreeMap<NetworkId, Shared<Vec<Publication>>>,
     /// The same rules, by their target: the port at the sandbox's end of the uplink.
     entrances: BTreeMap<(NetworkId, Way, SocketAddr), u16>,
-    /// The ports of containers on each overlay to which routes lead.
+    /// The ports of containers on each overlay that see their gateway as the client: those of routes, and of detours.
     pub(super) routed: BTreeMap<NetworkId, BTreeSet<SocketAddr>>,
     taken: BTreeSet<(Protocol, SocketAddr)>,
     /// The ports at each address on this host to which the host's own rules lead.
@@ -177,22 +179,25 @@ impl Ports {
     }
 
     fn inwards(&mut self, cx: &Context<'_>, id: WorkloadId, port: u16, is_v4: bool, by: Way) -> Option<LocalTarget> {
-        // Use only the network of the default route, because the answer must return the way that the request came.
-        let way = cx.way_out(cx.local.get(&id)?, is_v4)?;
+        let PortWay { link: way, is_detour } = ways::of_ports(cx.ways(cx.local.get(&id)?, is_v4))?;
         let to = SocketAddr::new(way.own, port);
         let inwards = match &way.network.kind {
             NetworkKind::Overlay { vni, .. } => {
                 let pair = Transit::of(*vni);
                 let transit = if is_v4 { pair.sandbox4.into() } else { pair.sandbox6.into() };
+                if is_detour {
+                    self.routed.entry(way.endpoint.network).or_default().insert(to);
+                }
                 let to = self.by_sandbox(way.endpoint.network, transit, id, by, to)?;
                 LocalTarget { to, link: names::host_uplink(*vni) }
             }
             NetworkKind::Bridge(options) => LocalTarget { to, link: names::bridge_of(way.endpoint.network, options) },
-            // Containers on macvlan networks are reached directly, like the host's neighbours.
             NetworkKind::Macvlan { .. } => return None,
         };
         self.alive.insert(backend(inwards.to));
-        for subnet in cx.unseen_subnets(id, is_v4) {
+        let everybody = IpNet::new_assert(unspecified(is_v4), 0);
+        let unseen = if is_detour { vec![everybody] } else { cx.unseen_subnets(id, is_v4).collect() };
+        for subnet in unseen {
             self.detours.entry(subnet).or_default().insert(inwards.to);
         }
         Some(inwards)

@@ -1,6 +1,6 @@
 //! What users have asked of a container's network namespace itself.
 
-use shoal_common::{LinkName, WorkloadId, assignment::Assignment};
+use shoal_common::{LinkName, WorkloadId, assignment::Assignment, ways};
 use std::collections::BTreeMap;
 
 /// The combined settings of all containers that share one namespace.
@@ -36,10 +36,10 @@ impl Settings {
         self.sysctls.contains_key(path) || is_copy()
     }
 
-    /// Whether a user has switched IPv6 off for this link. The kernel refuses addresses and routes then.
+    /// The managers give such a link no IPv6 address, unless it is of an earlier level, or a container that shares it has the
+    /// sysctl.
     pub(super) fn is_without_ipv6(&self, link: &LinkName) -> bool {
-        let is_off = |of: &&str| self.sysctls.get(&disable_ipv6(of)).is_some_and(|value| value.trim() != "0");
-        ["all", "default", link.as_str()].iter().any(is_off)
+        self.sysctls.iter().any(|sysctl| ways::disables_ipv6(sysctl, link.as_str()))
     }
 }
 

@@ -41,8 +41,8 @@ pub struct HostRules {
 }
 
 /// Connections to published ports whose answers would bypass this host, because the container takes the client for a
-/// neighbour. For each of the container's subnets, it has the targets on this host. The targets of routes are
-/// under `0.0.0.0/0`, because all of their connections are masqueraded.
+/// neighbour. For each of the container's subnets, it has the targets on this host. A prefix of length 0 has
+/// the targets whose connections are all masqueraded: those of routes, and of containers whose default route is a macvlan.
 pub type Detours = BTreeMap<IpNet, BTreeSet<SocketAddr>>;
 
 /// Who may send VXLAN to the cluster's port, and for which network.

@@ -82,8 +82,8 @@ pub struct Sandbox {
     pub here: BTreeSet<IpAddr>,
     /// Published ports of containers. Their connections arrive over the uplink, at its address in the sandbox.
     pub ports: Vec<Publication>,
-    /// The host's end of the uplink, and the ports of containers that proxies reach from there. They see the gateway instead.
-    pub routed: Option<(IpAddr, BTreeSet<SocketAddr>)>,
+    /// The host's addresses on the uplink, each with the ports of containers that see the gateway in its place.
+    pub routed: Vec<(IpAddr, BTreeSet<SocketAddr>)>,
     /// Whether packets that leave over the uplink get the uplink's address.
     pub masquerade: bool,
     /// The network's subnets.
@@ -121,7 +121,7 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
         }
     }
     pre.extend(publish(&of.ports, false));
-    if let Some((host, to)) = &of.routed {
+    for (host, to) in &of.routed {
         post.push(rule(
             [Match::Translated, Match::From([*host].into()), Match::ToOneOf(to.clone())],
             Action::Masquerade,

@@ -9,6 +9,7 @@ use shoal_common::{
     port::{ExposedPort, Protocol, PublishedPort},
     service::IngressPort,
     task::Endpoint,
+    ways::{self, Exit},
 };
 use shoal_proto::pb;
 use shoal_state::{Network, Node, Object, Rights, Service, State, Task};
@@ -149,10 +150,9 @@ impl Route {
     ) -> Result<Self, Verdict> {
         let address = addresses[0];
         let networks: Vec<&Network> = from.endpoints.iter().filter_map(|it| state.networks.get(&it.network)).collect();
-        let way_out = networks.iter().find(|it| !it.spec.internal);
+        let way_out = ways::default_route(networks.iter().map(|it| ((), it.spec.exit())));
         let mut route = Self {
-            leaves_through_host: from.namespace.is_some()
-                && way_out.is_some_and(|it| !matches!(it.spec.driver, Driver::Macvlan(_))),
+            leaves_through_host: from.namespace.is_some() && way_out.is_some_and(|((), exit)| exit == Exit::Host),
             is_neighbour: state
                 .nodes
                 .get(&from.node)

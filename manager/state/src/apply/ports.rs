@@ -1,12 +1,13 @@
 //! Ports of hosts: which are taken, by what, and which ones a new container, task or service gets.
 
 use shoal_common::{
-    Invalid, NodeId, ServiceId,
+    Invalid, NetworkId, NodeId, ServiceId,
     container::{PortSpec, PublishedPort},
     port::Binding,
     route::{HTTP_PORT, HTTPS_PORT},
     service::{IngressPort, Protocol, Publish, PublishMode, ServiceSpec},
     task::Endpoint,
+    ways::{self, PortWay},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,7 @@ use std::{
 use crate::{
     ipam::addresses::guest_holder,
     reply::Rejection,
-    state::{Container, Guest, Node, Service, State, Task},
+    state::{Container, Guest, Network, Node, Service, State, Task},
 };
 
 /// Ports that are taken, each with its holder.
@@ -176,6 +177,11 @@ impl State {
             false => drop(self.publishing.remove(&service.id)),
             true => drop(self.publishing.insert(service.id)),
         }
+    }
+
+    /// The one of these networks over which published ports reach a workload.
+    pub fn port_way(&self, networks: impl IntoIterator<Item = NetworkId>) -> Option<PortWay<&Network>> {
+        ways::of_ports(networks.into_iter().filter_map(|id| self.networks.get(&id)).map(|it| (it, it.spec.exit())))
     }
 
     /// Published ports need a network that is not internal. (A task without networks is on its host's default bridge.)

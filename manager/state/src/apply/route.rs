@@ -4,7 +4,6 @@
 use shoal_common::{
     Invalid, Level, NodeId, ServiceId, TaskId,
     file::FileKind,
-    network::Driver,
     route::{self, HostName, Route, TASK_PORTS},
     service::ServiceSpec,
     text::cut,
@@ -86,11 +85,14 @@ impl State {
     /// Checks what the routes of a spec need by themselves.
     pub(super) fn check_route_targets(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
         let Some(first) = spec.routes.first() else { return Ok(()) };
-        let networks = spec.networks.iter().filter_map(|attachment| self.networks.get(&attachment.network));
-        let mut ways_out = networks.filter(|it| !it.spec.internal && it.subnets().any(|it| it.net.addr().is_ipv4()));
-        if !spec.networks.is_empty() && ways_out.next().is_none_or(|first| first.spec.driver != Driver::Overlay) {
-            let reason =
-                "a proxy reaches a task over its first IPv4 network that is not internal, which must be an overlay";
+        let way = self.port_way(spec.networks.iter().map(|attachment| attachment.network));
+        if !spec.networks.is_empty() && way.is_none_or(|way| way.is_detour && self.level < Level::KNOWS_WAYS) {
+            let reason = match self.level < Level::KNOWS_WAYS {
+                true => {
+                    "a proxy reaches a task over its first IPv4 network that is not internal, which must be an overlay"
+                }
+                false => "a proxy reaches a task over an overlay that is not internal, and the service has none",
+            };
             return Err(Invalid::because("route", first, reason).into());
         }
         let mut secrets = spec.routes.iter().filter_map(|route| route.certificate.as_ref());
