@@ -290,6 +290,7 @@ impl State {
         }
         if from < Level::KNOWS_LANS && to >= Level::KNOWS_LANS {
             self.adopt_endpoints();
+            self.release_all_unusable();
         }
         Ok(Reply::Done)
     }

@@ -381,7 +381,8 @@ impl State {
         let expected = "at most 255 networks for one container";
         let link =
             (0..=u8::MAX).find(|n| !taken.contains(n)).ok_or_else(|| Invalid::new("network", &name, expected))?;
-        let endpoint = self.take_endpoint(container.id, &holder(&container.spec.name), link, wish)?;
+        let mut endpoint = self.take_endpoint(container.id, &holder(&container.spec.name), link, wish)?;
+        self.release_unusable(&mut endpoint, [&container.spec.container]);
         container.endpoints.push(endpoint);
         Ok(())
     }

@@ -1,12 +1,13 @@
 //! Takes and releases the addresses of endpoints and VIPs, and counts how many each holder has.
 
 use shoal_common::{
-    Invalid, Name, NetworkId, WorkloadId,
+    Invalid, Level, Name, NetworkId, WorkloadId,
     container::Attachment,
     guest::GuestSpec,
     network::Driver,
-    service::{EndpointMode, NetworkAttachment, ServiceSpec},
+    service::{ContainerSpec, EndpointMode, NetworkAttachment, ServiceSpec},
     task::Endpoint,
+    ways,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -14,7 +15,7 @@ use super::lan::Holder;
 use crate::{
     pool::Pool,
     reply::Rejection,
-    state::{Network, Service, State, Task, Vip},
+    state::{Container, Network, Service, State, Task, Vip},
 };
 
 /// How many holders a message names; the others are counted.
@@ -81,11 +82,43 @@ impl State {
             let (v4, v6) = self.take_addresses(attachment.network, &holder(&task.service_name), None, None)?;
             // Only a service of the first level can have more networks.
             let (network, link) = (attachment.network, u8::try_from(task.endpoints.len()).unwrap_or(u8::MAX));
-            let endpoint = Endpoint { network, link, mac: self.free_mac(network, v4), v4, v6 };
+            let mut endpoint = Endpoint { network, link, mac: self.free_mac(network, v4), v4, v6 };
+            self.release_unusable(&mut endpoint, task.spec.containers());
             self.index_endpoint(task.id, &endpoint);
             task.endpoints.push(endpoint);
         }
         Ok(())
+    }
+
+    /// Takes the IPv6 address from an endpoint whose containers have switched IPv6 off, so that no name leads to it.
+    pub(crate) fn release_unusable<'a>(
+        &mut self,
+        endpoint: &mut Endpoint,
+        containers: impl IntoIterator<Item = &'a ContainerSpec>,
+    ) {
+        let is_unusable = |_: &mut Ipv6Addr| self.level >= Level::KNOWS_WAYS && !ways::has_ipv6(containers, endpoint.link);
+        let Some(ip) = endpoint.v6.take_if(is_unusable) else { return };
+        let pools = self.networks.get_mut(&endpoint.network).into_iter().flat_map(|network| &mut network.pools);
+        pools.for_each(|pool| _ = pool.release(ip.into()));
+    }
+
+    /// Does that for the workloads of an earlier level. Their links never had these addresses.
+    pub(crate) fn release_all_unusable(&mut self) {
+        let before = self.clone();
+        for task in before.tasks.values().filter(|it| it.endpoints.iter().any(|it| it.v6.is_some())) {
+            let mut endpoints = task.endpoints.clone();
+            endpoints.iter_mut().for_each(|it| self.release_unusable(it, task.spec.containers()));
+            if endpoints != task.endpoints {
+                self.tasks.insert(task.id, Task { endpoints, ..Task::clone(task) }.into());
+            }
+        }
+        for container in before.containers.values() {
+            let mut endpoints = container.endpoints.clone();
+            endpoints.iter_mut().for_each(|it| self.release_unusable(it, [&container.spec.container]));
+            if endpoints != container.endpoints {
+                self.containers.insert(container.id, Container { endpoints, ..Container::clone(container) }.into());
+            }
+        }
     }
 
     /// Releases the task's addresses and ports.

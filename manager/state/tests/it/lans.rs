@@ -160,3 +160,19 @@ fn two_bridges_of_one_host_never_share_a_subnet_that_the_host_forwards_to() {
         assert!(!outcome.is_err_and(|why| why.to_string().contains("--allow-overlap")));
     }
 }
+
+#[test]
+fn a_container_that_switches_ipv6_off_has_no_such_address_from_level_7_on() {
+    for level in [Level(6), Level::KNOWS_WAYS] {
+        let mut w = world(level);
+        let both = w.network(NetworkSpec { ipv6: true, attachable: true, ..network("both", &[]) });
+        let mut spec = run("old", vec![Attachment::to(both)]);
+        spec.container.tuning.sysctls.insert("net.ipv6.conf.all.disable_ipv6".to_owned(), "1".to_owned());
+        let id = create(&mut w, 2, spec).unwrap();
+        assert_eq!(w.state.containers[&id].endpoints[0].v6.is_some(), level == Level(6));
+        let description = NodeDescription { level: Level::KNOWN, ..description("m1") };
+        w.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
+        w.apply(Command::RaiseLevel { level: Level::KNOWS_WAYS }).unwrap();
+        assert_eq!(w.state.containers[&id].endpoints[0].v6, None);
+    }
+}
