@@ -93,6 +93,20 @@ pub(crate) struct Entry<'z> {
     /// Services with this name.
     pub(crate) offers: Vec<Offer<'z>>,
     pub(crate) rank: Rank,
+    /// The stack whose name it is.
+    pub(crate) stack: Option<&'z shoal_common::Name>,
+    pub(crate) presence: Presence,
+}
+
+/// What is behind a name. Within one stack, the first kind answers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Presence {
+    #[default]
+    Running,
+    /// A service or a task that does not serve. It keeps its name, because a program may resolve that only at its start.
+    Idle,
+    /// A standalone container that does not run. It only keeps other stacks from the name.
+    Stopped,
 }
 
 /// A service with named ports, and the endpoints that serve them.
@@ -254,28 +268,67 @@ impl Network {
             .is_some()
     }
 
-    /// The owners of a name that take precedence, with their rank. `None` if the name has no owner.
-    fn owners(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<(Rank, impl Iterator<Item = &NameOwner>)> {
-        let order = move |owner: &NameOwner| Some((self.rank(owner, asks)?, Reverse(owner.precedence)));
-        let owners = self.names.get(name)?;
-        let first = owners.iter().filter_map(order).min()?;
-        Some((first.0, owners.iter().filter(move |owner| owners.len() == 1 || order(owner) == Some(first))))
+    /// The querying container (`asks`) finds itself even before it serves.
+    fn runs(&self, of: OwnerId, asks: Option<WorkloadId>) -> bool {
+        match of {
+            OwnerId::Endpoint(id) => asks == Some(id) || self.endpoints.get(&id).is_some_and(|row| row.is_named()),
+            OwnerId::Service(id) | OwnerId::Tasks(id) => self.instances(id).next().is_some(),
+        }
     }
 
-    /// Looks up a name. `None` if it has no owner. The querying container (`asks`) finds itself even before it serves.
+    fn presence(&self, of: OwnerId, asks: Option<WorkloadId>) -> Presence {
+        match of {
+            _ if self.runs(of, asks) => Presence::Running,
+            OwnerId::Endpoint(id) if self.endpoints.get(&id).is_some_and(|row| row.service.is_none()) => {
+                Presence::Stopped
+            }
+            OwnerId::Endpoint(_) | OwnerId::Service(_) | OwnerId::Tasks(_) => Presence::Idle,
+        }
+    }
+
+    /// The owners that answer for a name, with their rank. `None` if the name has no owner.
+    ///
+    /// Rank and precedence choose the stack, whatever runs. So no name passes to another stack because its owner is down.
+    /// Within that stack, the owners that run come first.
+    fn owners(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<(Rank, Vec<&NameOwner>)> {
+        let all = self.names.get(name)?;
+        let rank = all.iter().filter_map(|owner| self.rank(owner, asks)).min()?;
+        if let [only] = &all[..] {
+            return Some((rank, vec![only]));
+        }
+        let mut owners = Vec::from_iter(all.iter().filter(|owner| self.rank(owner, asks) == Some(rank)));
+        let stack = |owner: &NameOwner| self.stack_of(owner.of).map(|it| &it.stack);
+        let counts = |owner: &&&NameOwner| stack(owner).is_some() || self.presence(owner.of, asks) != Presence::Stopped;
+        if let Some(highest) = owners.iter().filter(counts).map(|owner| owner.precedence).max() {
+            let first = owners.iter().filter(counts).filter(|owner| owner.precedence == highest);
+            let stacks = BTreeSet::from_iter(first.map(|owner| stack(owner)));
+            owners.retain(|owner| stacks.contains(&stack(owner)));
+        }
+        let order = |owner: &NameOwner| (self.presence(owner.of, asks), Reverse(owner.precedence));
+        let first = owners.iter().map(|owner| order(owner)).min()?;
+        owners.retain(|owner| order(owner) == first);
+        Some((rank, owners))
+    }
+
+    /// Looks up a name. `None` if it has no owner.
     pub(crate) fn entry(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<Entry<'_>> {
         let (rank, owners) = self.owners(name, asks)?;
-        let mut entry = Entry { rank, ..Entry::default() };
+        let first = owners.first()?.of;
+        let (stack, presence) = (self.stack_of(first).map(|it| &it.stack), self.presence(first, asks));
+        let mut entry = Entry { rank, stack, presence, ..Entry::default() };
         for owner in owners {
             match owner.of {
                 OwnerId::Endpoint(id) => {
-                    let row = self.endpoints.get(&id).filter(|row| row.is_named() || asks == Some(id));
+                    let row = self.endpoints.get(&id).filter(|_| self.runs(owner.of, asks));
                     row.into_iter().for_each(|row| entry.add(row.endpoint.v4, row.endpoint.v6));
                 }
                 OwnerId::Service(id) | OwnerId::Tasks(id) => {
                     let service = self.services.get(&id)?;
                     if owner.of == OwnerId::Service(id) && service.mode == EndpointMode::Vip {
-                        entry.add(service.vip4, service.vip6);
+                        // Tasks that have switched IPv6 off cannot answer at the VIP of that family.
+                        let has_v6 =
+                            |_: &Ipv6Addr| !self.runs(owner.of, None) || self.instances(id).any(|it| it.v6.is_some());
+                        entry.add(service.vip4, service.vip6.filter(has_v6));
                     } else {
                         self.instances(id).for_each(|instance| entry.add(instance.v4, instance.v6));
                     }

@@ -17,7 +17,7 @@ use std::{
 
 use crate::{
     labels::Labels,
-    network::{Entry, Network, Rank, TASKS},
+    network::{Entry, Network, Presence, Rank, TASKS},
     scope::Scope,
 };
 
@@ -138,12 +138,12 @@ impl Zone {
             let network = self.networks.get(&link.network)?;
             let within = || *network.name == *name.label(end - 1) && *link.alias == *name.wire(skip..end - 1);
             let asked = *link.alias == *name.wire(skip..end) || (end - skip > 1 && within());
-            if asked { network.entry(&link.target, scope.task) } else { None }
+            asked.then(|| network.entry(&link.target, scope.task))?.filter(|entry| entry.presence != Presence::Stopped)
         })
     }
 
-    /// Looks up a name, without its first `skip` labels. If several networks have the name, the entries of the best
-    /// [`Rank`] count, and of those the first that `wanted` accepts.
+    /// Looks up a name, without its first `skip` labels. If several networks have the name, the first entry of
+    /// the best [`Rank`] names the stack. Of that stack's entries, one that runs and that `wanted` accepts comes first.
     pub(crate) fn find<'z>(
         &'z self,
         scope: &'z Scope,
@@ -172,13 +172,18 @@ impl Zone {
         let within_ours = of_name().next().is_some();
         let plain = self.visible(scope).filter_map(|network| network.entry(whole, scope.task));
         for entry in plain.chain(of_name().filter_map(|network| network.entry(name.wire(skip..end - 1), scope.task))) {
-            let order = |entry: &Entry| (entry.rank, !wanted(entry));
-            if order(&entry) == (Rank::Own, false) {
-                return Found::Entry(entry);
+            let order = |entry: &Entry| (entry.rank, entry.presence, !wanted(entry));
+            let gives_way = |first: &Entry| {
+                let is_nobodys = first.stack.is_none() && first.presence == Presence::Stopped;
+                entry.rank < first.rank || ((is_nobodys || entry.stack == first.stack) && order(&entry) < order(first))
+            };
+            let best = first.filter(|first| !gives_way(first)).unwrap_or(entry);
+            if order(&best) == (Rank::Own, Presence::Running, false) {
+                return Found::Entry(best);
             }
-            first = first.filter(|first| order(first) <= order(&entry)).or(Some(entry));
+            first = Some(best);
         }
-        match first {
+        match first.filter(|entry| entry.presence != Presence::Stopped) {
             Some(entry) => Found::Entry(entry),
             None if has_our_shape(name, skip, end) => Found::Nothing,
             // This covers `web.1.blue` and `tasks.web.blue`. A single label before the network's name may be part of a

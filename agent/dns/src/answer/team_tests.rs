@@ -52,6 +52,43 @@ fn ask(of: &Assignment, asker: u64, name: &str, wanted: RecordType) -> String {
     records.iter().filter_map(|record| record.rsplit(' ').next()).collect::<Vec<_>>().join(" ")
 }
 
+fn stop(all: &mut Assignment, id: u64, network: NetworkId) {
+    let row = EndpointAssignment::clone(&all.endpoints[&network][&WorkloadId(id)]);
+    put(all, id, EndpointAssignment { serving: false, ..row });
+}
+
+#[test]
+fn a_stopped_container_hides_nothing_of_its_own_stack_and_passes_no_name_to_another() {
+    for network in [GREEN, BLUE] {
+        let mut all = teams();
+        run(&mut all, 110, team("shop"), network, "c102");
+        run(&mut all, 111, team("shop"), network, "c103");
+        run(&mut all, 112, None, GREEN, "pay.example.com");
+        [102, 103, 112].into_iter().for_each(|id| stop(&mut all, id, GREEN));
+        let found = |all: &Assignment| [(100, "c102"), (101, "c103")].map(|(id, it)| ask(all, id, it, RecordType::A));
+        assert_eq!(found(&all), ["", ""]);
+        assert_eq!(ask(&all, 101, "pay.example.com", RecordType::A), "forward");
+        run(&mut all, 113, team("bank"), network, "c102");
+        run(&mut all, 114, None, network, "c103");
+        assert_eq!(found(&all), [113, 114].map(|id| format!("10.0.{}.{id}", network.0)));
+    }
+}
+
+#[test]
+fn a_service_without_tasks_keeps_its_own_name_and_leaves_a_shared_one() {
+    let mut all = assignment();
+    all.services.get_mut(&(BLUE, ServiceId(3))).unwrap().aliases = vec!["www".parse().unwrap()];
+    assert_eq!(["www", "idle"].map(|name| ask(&all, 21, name, RecordType::A)), ["10.0.1.2", "10.0.1.3"]);
+}
+
+#[test]
+fn a_service_whose_tasks_lack_ipv6_is_not_announced_over_it() {
+    let mut all = assignment();
+    assert_eq!(ask(&all, 21, "web", RecordType::AAAA), "fd00:1::2");
+    (1..=2).for_each(|n| put(&mut all, 10 + n, endpoint(BLUE, 1, &format!("web.{n}"), &format!("10.0.1.1{n}"), true)));
+    assert_eq!(ask(&all, 21, "web", RecordType::AAAA), "");
+}
+
 #[test]
 fn on_the_default_bridge_a_container_finds_only_its_own_team() {
     let mut all = teams();
