@@ -73,7 +73,7 @@ impl Tasks {
         let Some(life) = self.lives.get_mut(&id) else { return };
         let hosts = match assigned {
             Some(Assigned::Container(_)) => {
-                hosts_to_write(life, self.host.runtime(), id, of_stack, container, assignment.generation)
+                hosts_to_write(life, self.host.runtime(), id, of_stack, container, assignment)
             }
             Some(Assigned::Task(_)) | None => None,
         };
@@ -243,8 +243,9 @@ fn hosts_to_write(
     id: WorkloadId,
     stack: Option<Assigned<'_>>,
     container: Option<&ContainerState>,
-    generation: Generation,
+    assignment: &Assignment,
 ) -> Option<(u64, Vec<String>)> {
+    let generation = assignment.generation;
     let Some(&ContainerState::Running { started_at_ms, .. }) = container else { return None };
     let Some(Assigned::Container(of)) = stack else { return None };
     if life.run.hosts_right == Some((started_at_ms, generation)) {
@@ -252,7 +253,11 @@ fn hosts_to_write(
     }
     let status = runtime.status(&containers::id(id)).ok()?;
     // A container keeps the hostname that it had at its start.
-    let hosts = (started_at_ms, config::standalone_hosts(of, &status.hostname));
+    let hostname = match config::has_lost_name(assignment, of, &status.hostname) {
+        true => of.spec.name.as_str(),
+        false => &status.hostname,
+    };
+    let hosts = (started_at_ms, config::standalone_hosts(of, hostname));
     if life.run.hosts.as_ref() == Some(&hosts) {
         life.run.hosts_right = Some((started_at_ms, generation));
         return None;

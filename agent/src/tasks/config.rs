@@ -1,11 +1,12 @@
 //! Builds the runtime's configuration of a container from its assignment.
 
 use shoal_common::{
-    WorkloadId,
+    Alias, WorkloadId,
     assignment::{Assignment, ContainerAssignment, NetworkKind, TaskAssignment},
     container::{Kind, Networking, RunSpec},
     label,
     name::Labels,
+    owner::Owner,
     service::{ContainerSpec, Dns, HostAddress, Mount, MountSource},
     task::{Endpoint, default_hostname},
 };
@@ -119,6 +120,25 @@ pub(crate) fn standalone(
 pub(crate) fn standalone_hosts(container: &ContainerAssignment, hostname: &str) -> Vec<String> {
     let own = hosts(&container.spec.container, &container.endpoints, &container.gateways, hostname);
     own.into_iter().chain(container.links.iter().flat_map(links::hosts)).collect()
+}
+
+/// Whether a renamed container still has its old name as its hostname, and something that runs on its networks has that
+/// name now.
+pub(crate) fn has_lost_name(assignment: &Assignment, container: &ContainerAssignment, hostname: &str) -> bool {
+    let RunSpec { container: spec, name, .. } = &container.spec;
+    let is_taken_on = |own: &Endpoint| {
+        let rows = || assignment.endpoints.get(&own.network).into_iter().flat_map(|rows| rows.values());
+        let team = rows().find(|row| row.endpoint == *own).and_then(|row| Owner::team(row.owner.as_ref()));
+        let mut others = rows().filter(|row| row.is_named() && row.endpoint != *own);
+        others.any(|row| {
+            let service = row.service.and_then(|id| assignment.services.get(&(own.network, id)));
+            let of_service =
+                service.into_iter().flat_map(|it| it.aliases.iter().map(Alias::as_str).chain([it.name.as_str()]));
+            let mut names = row.aliases.iter().chain([&row.task_name]).map(String::as_str).chain(of_service);
+            Owner::team(row.owner.as_ref()) == team && names.any(|it| it.eq_ignore_ascii_case(hostname))
+        })
+    };
+    spec.hostname.is_none() && name.as_str() != hostname && container.endpoints.iter().any(is_taken_on)
 }
 
 /// The settings that a container inherits from its host.
