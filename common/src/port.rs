@@ -109,7 +109,7 @@ pub struct IngressPort {
     pub binding: Option<Binding>,
 }
 
-/// Binds an ingress port to one address of each host.
+/// Binds an ingress port to one address of each host, or with `0.0.0.0` or `::` to all of one family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Binding {
@@ -125,11 +125,21 @@ impl IngressPort {
         self.binding.map(|binding| binding.host_ip)
     }
 
+    /// The port as clients see it on every host.
+    pub fn for_clients(self) -> PublishedPort {
+        PublishedPort {
+            host_ip: self.host_ip(),
+            host_port: self.port,
+            container_port: self.target,
+            protocol: self.protocol,
+        }
+    }
+
     /// The host ports that this ingress port occupies on every host.
     pub fn on_a_host(self) -> impl Iterator<Item = PublishedPort> {
-        let Self { port, target, protocol, binding } = self;
-        let at = |host_ip, host_port| PublishedPort { host_ip, host_port, container_port: target, protocol };
-        std::iter::once(at(self.host_ip(), port)).chain(binding.map(|binding| at(None, binding.mesh_port)))
+        let own = self.for_clients();
+        let of_mesh = self.binding.map(|binding| PublishedPort { host_ip: None, host_port: binding.mesh_port, ..own });
+        Some(own).filter(|own| of_mesh.is_none_or(|it| it.host_port != own.host_port)).into_iter().chain(of_mesh)
     }
 }
 
@@ -214,6 +224,11 @@ pub struct PublishedPort {
 }
 
 impl PublishedPort {
+    /// Whether the port is open at this address, if that is one of its host.
+    pub fn is_at(&self, ip: IpAddr) -> bool {
+        self.host_ip.is_none_or(|own| own == ip || (own.is_unspecified() && own.is_ipv4() == ip.is_ipv4()))
+    }
+
     /// Whether the two ports conflict, so that a host cannot publish both.
     pub fn clashes(&self, other: &PublishedPort) -> bool {
         let same_family = |a: IpAddr, b: IpAddr| a.is_ipv4() == b.is_ipv4();

@@ -7,12 +7,12 @@ use prost::{
     Message,
     encoding::{DecodeContext, decode_key, skip_field},
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::pb;
 
 /// What this build's client sends as the `revision` of an update or a deploy.
-pub const SPEC_REVISION: u32 = 3;
+pub const SPEC_REVISION: u32 = 4;
 
 /// The highest field numbers that a revision has.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +30,7 @@ const REVISIONS: [Known; SPEC_REVISION as usize] = [
     Known { service: 12, container: 29, mount: 9, placement: 9, update: 9, publish: 4 },
     Known { service: 22, container: 50, mount: 22, placement: 11, update: 14, publish: 4 },
     Known { service: 25, container: 66, mount: 22, placement: 12, update: 14, publish: 6 },
+    Known { service: 27, container: 66, mount: 23, placement: 13, update: 14, publish: 6 },
 ];
 
 impl pb::UpdateServiceRequest {
@@ -82,7 +83,12 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
     // Each existing port is matched once, because two ports may differ in nothing but their addresses.
     for publish in &mut spec.publish {
         if let Some(same) = present.publish.iter().position(|other| port(other) == port(publish)) {
-            complete(publish, &present.publish.remove(same), known.publish);
+            let present = present.publish.remove(same);
+            complete(publish, &present, known.publish);
+            // Earlier clients read `0.0.0.0` and `::` as no address, which would open the other family.
+            if publish.host_ip.is_empty() && present.host_ip.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+                publish.host_ip = present.host_ip;
+            }
         }
     }
     for (policy, present) in [(&mut spec.update, present.update), (&mut spec.rollback, present.rollback)] {
@@ -187,6 +193,18 @@ mod tests {
         let mut deploy = pb::DeployStackRequest { services: Vec::from_iter(request.spec), ..Default::default() };
         deploy.complete(|_| Some(with([spelled("127.0.0.1"), spelled("::1")])));
         assert_eq!(deploy.services, [present]);
+    }
+
+    #[test]
+    fn a_client_that_drops_the_address_of_a_whole_family_does_not_open_the_other() {
+        let with = |ip: &str| pb::ServiceSpec {
+            publish: vec![pb::Publish { published: 5432, target: 5432, host_ip: ip.into(), ..Default::default() }],
+            ..rich()
+        };
+        for (revision, present, expected) in [(3, "0.0.0.0", "0.0.0.0"), (3, "127.0.0.1", ""), (4, "0.0.0.0", "")] {
+            let request = pb::UpdateServiceRequest { spec: Some(with("")), version: 7, revision, ..Default::default() };
+            assert_eq!(request.completed_spec(|| with(present)), Some(with(expected)));
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ fn ports(project: &Project, report: &mut Report) {
     for (name, service) in project.services.iter().filter(|(_, service)| !service.networks.contains_key(HOST_NETWORK)) {
         for port in &service.ports {
             let Some(number) = port.published else { continue };
-            let address = port.host_ip.as_ref().map(|ip| ip.value).filter(|ip| !ip.is_unspecified());
+            let address = port.host_ip.as_ref().map(|ip| ip.value).filter(|ip| *ip != std::net::Ipv4Addr::UNSPECIFIED);
             let Some((holder, other)) = taken.insert((number, port.protocol, address), (name, port)) else { continue };
             // Two services may publish the same port in host mode, because their tasks can be on different hosts.
             if holder == name || [port.mode, other.mode].contains(&PublishMode::Ingress) {

@@ -55,6 +55,7 @@ pub(crate) fn is_nowhere(state: &State, ip: IpAddr) -> bool {
         (1..NodeDescription::MAX_LOCAL).contains(&own.len()) && !own.contains(&ip)
     };
     !ip.is_loopback()
+        && !ip.is_unspecified()
         && !state.floating.contains_key(&ip)
         && !state.networks.values().flat_map(|network| network.subnets()).any(|subnet| subnet.gateway == ip)
         && state.nodes.values().all(|node| node.left || lacks_it(node))

@@ -190,6 +190,10 @@ pub(super) fn accepted(
         // The same image has the same platforms, whether or not the client knows them.
         spec.placement.platforms.clone_from(&before.placement.platforms);
     }
+    // Hosts of an earlier release would take the address of a whole family for a single one.
+    for publish in spec.publish.iter_mut().filter(|_| state.level < Level::KNOWS_WAYS) {
+        publish.host_ip.take_if(|ip| ip.is_unspecified());
+    }
     let had: Vec<_> = before.into_iter().flat_map(ServiceSpec::containers).map(|container| &container.labels).collect();
     spec.containers().try_for_each(|container| label::refuse_reserved(&container.labels, &had))?;
     limits::check_size(state, &spec, before)?;

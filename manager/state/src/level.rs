@@ -220,6 +220,7 @@ fn of_service(spec: &ServiceSpec) -> Level {
         && spec.job.is_none()
         && spec.generic.is_empty();
     let own = match is_basic {
+        _ if spec.publish.iter().any(|it| it.host_ip.is_some_and(|ip| ip.is_unspecified())) => Level::KNOWS_WAYS,
         _ if !spec.snapshots.is_unset() => Level::HAS_SNAPSHOTS,
         _ if !spec.routes.is_empty() => Level::HAS_ROUTES,
         _ if spec.placement.replace_after.is_some() => Level::KNOWS_SILENCE,

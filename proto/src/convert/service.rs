@@ -160,10 +160,8 @@ impl From<Publish> for pb::Publish {
     }
 }
 
-/// `0.0.0.0` and `::` are how Docker's users write all addresses.
 fn host_ip(p: &pb::Publish) -> Result<Option<std::net::IpAddr>, Invalid> {
-    let given = (!p.host_ip.is_empty()).then(|| super::field::address("host_ip", &p.host_ip)).transpose()?;
-    Ok(given.filter(|ip| !ip.is_unspecified()))
+    (!p.host_ip.is_empty()).then(|| super::field::address("host_ip", &p.host_ip)).transpose()
 }
 
 impl TryFrom<pb::Publish> for IngressPort {

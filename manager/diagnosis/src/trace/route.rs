@@ -108,7 +108,9 @@ pub fn through_own_host(
     let service = state.find_service(name).filter(|it| from.id.is_none() && rights.sees(*it))?;
     let mut ports = service.all_ingress().filter(|it| it.protocol == protocol(to.is_udp));
     let port = ports.find(|it| to.port.is_none_or(|port| [it.port, it.target].contains(&port)))?;
-    Some((port.host_ip().unwrap_or(state.nodes.get(&from.node)?.description.vtep), port.port))
+    let own = &state.nodes.get(&from.node)?.description;
+    let mut addresses = [own.vtep].into_iter().chain(own.addresses.iter().copied());
+    Some((addresses.find(|ip| port.for_clients().is_at(*ip)).or(port.host_ip())?, port.port))
 }
 
 pub(crate) fn no_backend(state: &State, service: &Service) -> String {
@@ -291,12 +293,9 @@ impl Route {
     fn at_host(&mut self, state: &State, rights: Rights<'_>, node: &Node) -> Result<(), Verdict> {
         let ingress = End::of_node(state, node.id);
         let (address, port, protocol) = (self.address, self.port, protocol(self.is_udp));
-        let fits = |it: &PublishedPort| {
-            (it.host_port, it.protocol) == (port, protocol)
-                && it.host_ip.is_none_or(|ip| ip.is_unspecified() || ip == address)
-        };
+        let fits = |it: &PublishedPort| (it.host_port, it.protocol) == (port, protocol) && it.is_at(address);
         let target = |ports: &[PublishedPort]| ports.iter().find(|it| fits(it)).map(|it| it.container_port);
-        let is_asked = |it: &IngressPort| it.on_a_host().next().is_some_and(|it| fits(&it));
+        let is_asked = |it: &IngressPort| fits(&it.for_clients());
         let of_service = state.publishing().find(|it| rights.sees(*it) && it.all_ingress().any(is_asked));
         let (service, ends) = if let Some(service) = of_service {
             // Each task is reached at the target that its own version names.

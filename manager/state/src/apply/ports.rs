@@ -129,7 +129,9 @@ impl State {
             if let Some(host_ip) = publish.host_ip {
                 let at = |port| publish_at(publish, None, port);
                 let kept = before(publish).filter(|old| old.port == port).filter_map(|old| old.binding);
-                let mesh_port = taken.free(kept.map(|old| old.mesh_port), at)?;
+                // A port of a whole family needs no second number, unless something has the other family.
+                let is_alone = host_ip.is_unspecified() && taken.0[&(publish.protocol, port)].len() == 1;
+                let mesh_port = if is_alone { port } else { taken.free(kept.map(|old| old.mesh_port), at)? };
                 taken.add(at(mesh_port), who.clone());
                 binding = Some(Binding { host_ip, mesh_port });
             }

@@ -169,3 +169,16 @@ fn a_port_at_one_address_has_a_mesh_port_that_all_hosts_may_use() {
         assert!(matches!(create(&mut w, publishing("other", &[taken])), Err(Rejection::PortTaken { .. })));
     }
 }
+
+#[test]
+fn a_port_keeps_its_family_and_needs_a_mesh_port_only_beside_the_other() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::KNOWS_WAYS;
+    let of = |ip: &str| Publish { host_ip: ip.parse().ok(), ..at(Some(8080), Ingress) };
+    let mesh_ports =
+        |w: &World, id| Vec::from_iter(w.state.services[&id].ingress.iter().map(|it| it.binding.unwrap().mesh_port));
+    let web = create(&mut w, publishing("web", &[of("0.0.0.0")])).unwrap();
+    assert_eq!((shown(&w, web), mesh_ports(&w, web)), (vec!["0.0.0.0:8080->80/tcp".to_owned()], vec![8080]));
+    update(&mut w, web, &[of("0.0.0.0"), of("::")]).unwrap();
+    assert_eq!(mesh_ports(&w, web), [30_000, 30_001]);
+}

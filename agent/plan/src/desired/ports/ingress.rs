@@ -72,7 +72,7 @@ impl Ports {
                 .insert(listener, ListenerTargets { publisher: Publisher::Service(service.id), to: behind.clone() });
             let needs_listener = at.is_loopback() && (elsewhere || !is_v4);
             if is_translated && !needs_listener && !cx.host.closed.contains(&listener) {
-                self.ingress.push(balanced(port.port, port.host_ip().map_or(Access::Open, Access::At)));
+                self.ingress.push(balanced(port.port, if at.is_unspecified() { Access::Open } else { Access::At(at) }));
                 here.iter().for_each(|inwards| self.by_loopback(inwards.link.clone(), is_v4));
             }
         }
@@ -121,5 +121,6 @@ pub fn mesh_port(port: &IngressPort) -> u16 {
 /// The published address and port of another host. It is used instead of the mesh if either host has no node index.
 fn published_at(host: &IngressHost, port: &IngressPort, ip: Ip) -> Option<SocketAddr> {
     let address = if ip == Ip::V4 { host.v4.map(IpAddr::V4) } else { host.v6.map(IpAddr::V6) };
-    address.filter(|_| port.binding.is_none()).map(|address| SocketAddr::new(address, port.port))
+    let is_open = |at: &IpAddr| port.host_ip().is_none_or(|own| own == unspecified(at.is_ipv4()));
+    address.filter(is_open).map(|address| SocketAddr::new(address, port.port))
 }

@@ -65,6 +65,9 @@ impl Hosts {
             let place = |port: &pb::Publish| match (port.mode.as_str(), port.host_ip.as_str()) {
                 ("host", _) => "the hosts of its tasks".to_owned(),
                 (_, "") => hosts.join(", "),
+                (_, "0.0.0.0") if !hosts.iter().any(|it| it.contains(':')) => hosts.join(", "),
+                (_, "0.0.0.0") => "the IPv4 addresses of all hosts".to_owned(),
+                (_, "::") => "the IPv6 addresses of all hosts".to_owned(),
                 (_, address) => address.to_owned(),
             };
             for together in ports.chunk_by(|a, b| place(a) == place(b)) {

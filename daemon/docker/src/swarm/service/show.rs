@@ -46,7 +46,8 @@ pub fn shown(service: &pb::Service, networks: &Networks, host: Option<IpAddr>, w
 /// Shoal has no such network, but each host answers at the published port.
 fn ingress_address(service: &pb::Service, host: Option<IpAddr>) -> Option<IpAddr> {
     let port = service.ports.iter().find(|port| port.mode == PublishMode::Ingress.to_string());
-    port.filter(|_| service.vips.is_empty()).and_then(|port| port.host_ip.parse().ok().or(host))
+    port.filter(|_| service.vips.is_empty())
+        .and_then(|port| port.host_ip.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified()).or(host))
 }
 
 /// `docker service create` waits for the tasks with this iteration number. For a scheduled job, all runs have the same
