@@ -3,7 +3,7 @@
 use crate::{
     Verdict,
     diagnostic::Report,
-    keys::UNRESTRICTED,
+    keys::{UNRESTRICTED, USUAL},
     shape::Rule,
     tree::{Node, Value},
 };
@@ -44,7 +44,9 @@ fn stays(rule: &Rule, key: &str, node: &mut Node, report: &mut Report) -> bool {
         return false;
     }
     // `ipam: {driver: default}` is common and changes nothing, so the user gets no note about it.
-    if matches!(rule.verdict, Verdict::Ignored(_)) && node.as_text() == Some("default") {
+    if matches!(rule.verdict, Verdict::Ignored(_))
+        && node.as_text().is_some_and(|text| text == "default" || USUAL.contains(&(key, text)))
+    {
         return false;
     }
     if matches!(rule.verdict, Verdict::Refused(_))

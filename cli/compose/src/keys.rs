@@ -36,6 +36,9 @@ const OWN_NAMESPACE: &str = "each container has its own namespace";
 /// Keys that are normally refused, each with the value that is accepted because it restricts nothing.
 pub(crate) const UNRESTRICTED: [(&str, &str); 1] = [("userns_mode", "host")];
 
+/// Keys that are ignored, each with the value that says what Shoal does anyway.
+pub(crate) const USUAL: [(&str, &str); 1] = [("enable_ipv4", "true")];
+
 pub const KEYS: &[Key] = &[
     key("version", Text, Silent("all versions are read alike")),
     key("name", Text, Done),
@@ -287,7 +290,7 @@ pub const KEYS: &[Key] = &[
     key("networks.*.attachable", Text, Done),
     key("networks.*.driver", Text, Done),
     key("networks.*.driver_opts", Pairs, Done),
-    key("networks.*.enable_ipv4", Text, Done),
+    key("networks.*.enable_ipv4", Text, Ignored("every network has IPv4")),
     key("networks.*.enable_ipv6", Text, Done),
     key("networks.*.external", Text, Done),
     key("networks.*.internal", Text, Done),

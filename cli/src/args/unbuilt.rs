@@ -25,7 +25,7 @@ const FLAGS: &[(&str, &str)] = &[
     ("--ingress", "Shoal has no ingress network: every host answers on the published ports of services"),
     ("--ipam-driver", "IPAM drivers are not supported yet: the managers assign addresses"),
     ("--ipam-opt", "IPAM drivers are not supported yet"),
-    ("--ipv4", "a network has IPv4 unless its only --subnet is an IPv6 one"),
+    ("--ipv4", "every network has IPv4"),
     ("--cert-expiry", "the lifetime of certificates cannot be changed yet"),
     ("--dispatcher-heartbeat", "the heartbeat interval cannot be changed yet"),
     ("--external-ca", "external CAs are not supported yet: Shoal creates its own CA"),
@@ -210,7 +210,7 @@ mod tests {
         for (line, part) in [
             ("shoal run --memory-swappiness 1 busybox", "see --memory-swap"),
             ("shoal service create --isolation hyperv nginx", "Windows"),
-            ("shoal network create --ipv4=false --ipv6 n", "a network has IPv4 unless"),
+            ("shoal network create --ipv4=false --ipv6 n", "every network has IPv4"),
             ("shoal export a", "shoal cp"),
             ("shoal container commit a", "not supported yet"),
         ] {

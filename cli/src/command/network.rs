@@ -39,7 +39,9 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
     match verb {
         Network::Create(c) => {
             let request = pb::CreateNetworkRequest { spec: created, request_id: request_id() };
-            let id = client.hosts().create_host_network(request).await?.into_inner().id;
+            let pb::CreateNetworkReply { id, warnings } =
+                client.hosts().create_host_network(request).await?.into_inner();
+            out::warnings(&warnings);
             let network = NetworkId(id).to_string();
             out::line(&network)?;
             if let Some(policy) = c.policy.filter(|policy| !policy.is_open()) {

@@ -39,14 +39,15 @@ pub(super) async fn create(
             let message = format!("{node} already has {NETWORKS} networks, the most that a worker may create");
             return Err(Refusal::TooMuch(message));
         }
-        Ok((Command::CreateNetwork { spec }, ()))
+        let warnings = shoal_control::network_warnings(&spec);
+        Ok((Command::CreateNetwork { spec }, warnings))
     };
     let names_a_host = spec.macvlan.is_some() || spec.bridge.as_ref().is_some_and(|bridge| !bridge.node.is_empty());
     let first = Some(caller.read_here(manager)).filter(|_| !names_a_host);
-    let (Reply::Network(id), ()) = write_on(manager, caller, request, first, 1, make).await? else {
+    let (Reply::Network(id), warnings) = write_on(manager, caller, request, first, 1, make).await? else {
         return Err(reused(request));
     };
-    Ok(pb::CreateNetworkReply { id: id.0 })
+    Ok(pb::CreateNetworkReply { id: id.0, warnings })
 }
 
 pub(super) async fn list(

@@ -25,9 +25,10 @@ pub(super) async fn create(
     let request = request(&asked.request_id, caller, Call::ControlCreateService, &asked)?;
     let make = |state: &CallerState| {
         let spec = Box::new(spec(state, asked.spec.clone(), manager.node, None)?);
-        let (mut warnings, has_mounts) = (warnings(state, &spec, None), spec.mounts().next().is_some());
+        let mut warnings = warnings(state, &spec, None);
+        let has_consequences = spec.mounts().next().is_some() || !spec.publish.is_empty();
         let command = Command::CreateService { spec };
-        if has_mounts {
+        if has_consequences {
             warnings.extend(consequences::check(state, caller, &command)?);
         }
         Ok((command, warnings))

@@ -18,7 +18,6 @@ keys! {
         pub driver_opts: BTreeMap<String, Spanned<String>>,
         pub attachable: bool,
         pub internal: bool,
-        pub enable_ipv4: Option<Spanned<bool>>,
         pub enable_ipv6: Option<Spanned<bool>>,
         pub ipam: Ipam,
         pub policy: Option<Spanned<String>> as "x-shoal-policy",

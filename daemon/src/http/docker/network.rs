@@ -95,8 +95,9 @@ impl Engine {
 
     pub(super) async fn create_network(&self, body: &[u8]) -> Answer<NetworkCreated> {
         let request = pb::CreateNetworkRequest { spec: Some(network::parse_create(body)?), request_id: request_id() };
-        let id = self.client.hosts().create_host_network(request).await?.into_inner().id;
-        Ok(NetworkCreated { id: id::long(&NetworkId(id).to_string()), warning: String::new() })
+        let pb::CreateNetworkReply { id, warnings } =
+            self.client.hosts().create_host_network(request).await?.into_inner();
+        Ok(NetworkCreated { id: id::long(&NetworkId(id).to_string()), warning: warnings.join("; ") })
     }
 
     pub(super) async fn remove_network(&self, name: &str) -> Answer<()> {

@@ -1,6 +1,7 @@
-//! What a user's change does to data, found by comparing the states before and after it. So the messages do not depend
+//! What a user's change does to data and to ports, found by comparing the states before and after it. So the messages do not depend
 //! on which command has made the change.
 
+pub(crate) mod networks;
 mod schedules;
 mod split;
 mod writers;
@@ -24,8 +25,13 @@ impl Consequences {
         for row in before.services.diff(&after.services) {
             let [old, Some(new)] = sides(&row) else { continue };
             split::check(old, new, after, &mut found);
+            found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
             let earlier = old.or_else(|| renamed(new, before));
             found.warnings.extend(schedules::weakened(earlier, new, before));
+        }
+        for row in before.networks.diff(&after.networks) {
+            let [None, Some(new)] = sides(&row) else { continue };
+            found.warnings.extend(networks::of_network(&new.spec));
         }
         for row in before.deploys.diff(&after.deploys) {
             let Some(name) = sides(&row)[1].map(|_| key_of(&row)) else { continue };

@@ -293,6 +293,16 @@ fn a_renamed_service_without_data_or_ports_serves_until_the_new_one_runs() {
 }
 
 #[test]
+fn a_deploy_says_once_that_a_port_closes_for_one_family() {
+    let mut lab = Lab::new(1);
+    let mut db = database("shop_db");
+    up(&mut lab, &[&db]);
+    db.publish[0].host_ip = "0.0.0.0".parse().ok();
+    has(&up(&mut lab, &[&db]), "at 0.0.0.0 close for IPv6");
+    assert_eq!(up(&mut lab, &[&db]), "");
+}
+
+#[test]
 fn a_schedule_is_kept_or_its_loss_is_named() {
     let mut lab = Lab::new(1);
     let db = |every: Option<u32>, keep_days: Option<u32>| {
