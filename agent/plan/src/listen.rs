@@ -4,7 +4,7 @@
 //! program at that port could not be reached. Therefore a port that another program has must not be published, and no
 //! program may take a published port. So the host listens at each of them. Its socket gets only what the kernel cannot
 //! translate: connections to `::1`, or to 127.0.0.1 for a container of another host, because their answers would not
-//! find the way back; and IPv6 connections to a container that has only IPv4.
+//! find the way back; those with a link-local address; and IPv6 connections to a container that has only IPv4.
 //!
 //! The host does not listen at the ports of guests, because Podman does so itself, after their network is ready. It would
 //! fail with EADDRINUSE.

@@ -1,11 +1,11 @@
 //! The host's own table: separates bridges, translates outgoing and published connections, and accepts VXLAN only from
 //! the kernels of a network's hosts.
 
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_common::Vni;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv6Addr, SocketAddr},
 };
 
 use super::{
@@ -87,7 +87,7 @@ pub fn host(of: &HostRules) -> Table {
             let mut rules = [publish(&of.ports, local), balance(&of.ingress, local)].concat();
             // Each of these rules translates a new connection, so each must tag it.
             rules.iter_mut().filter(|_| of.keeps_idle).for_each(|rule| rule.matches.push(Match::Tag));
-            rules
+            [of.left_to_listeners(), rules].concat()
         };
         chains.push(at(Hook::NatPrerouting, "pre", rules(false)));
         chains.push(at(Hook::NatOutput, "out", rules(true)));
@@ -154,6 +154,14 @@ impl HostRules {
 
     fn publishes(&self) -> bool {
         !self.ports.is_empty() || !self.ingress.is_empty() || self.mesh.is_some()
+    }
+
+    /// A router forwards no packet with a link-local address (RFC 4291 §2.5.6), so these connections stay untranslated.
+    fn left_to_listeners(&self) -> Vec<Rule> {
+        let mut targets = self.ports.iter().map(|port| &port.to).chain(self.ingress.iter().flat_map(|port| &port.to));
+        let link_local = IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0), 10));
+        let rules = [Match::FromNet(link_local), Match::ToNet(link_local)].map(|it| rule([it], Action::Accept));
+        if targets.any(SocketAddr::is_ipv6) { rules.into() } else { Vec::new() }
     }
 
     /// The names of the bridges that satisfy the predicate `holds`.
