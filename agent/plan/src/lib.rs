@@ -21,6 +21,7 @@ pub mod plan;
 pub mod routing;
 pub mod self_managed;
 mod shared;
+mod transit;
 pub mod world;
 
 pub use announce::{Announcements, announcements};

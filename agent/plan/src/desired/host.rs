@@ -8,9 +8,8 @@ use super::{
     on_host::{ContainerParts, HostBuilder},
     overlay,
     ports::Ports,
-    transit::Transit,
 };
-use crate::{names, nft, ns::Ns, world::Namespace};
+use crate::{names, nft, ns::Ns, transit::Transit, world::Namespace};
 
 pub(super) fn namespace(
     cx: &Context<'_>,

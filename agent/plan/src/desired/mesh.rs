@@ -8,13 +8,14 @@ use shoal_common::{
 };
 use std::collections::BTreeSet;
 
-use super::{Context, on_host::HostBuilder, sysctls, transit::Transit};
+use super::{Context, on_host::HostBuilder, sysctls};
 use crate::{
     mesh::{self, Side},
     names,
     nft::{self, Ip},
     ns::Ns,
     routing::Routing,
+    transit::Transit,
     world::{Fdb, Link, LinkKind, Namespace, Neighbour, PortFlags},
 };
 

@@ -13,7 +13,6 @@ mod policy;
 mod ports;
 mod same;
 mod settings;
-mod transit;
 mod tunnel;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};

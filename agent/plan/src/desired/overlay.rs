@@ -16,13 +16,14 @@ use std::{
 
 use super::{
     Context, Guards, default_route, gateway_mac, gateways, guarded_port, has_v6, members::Members,
-    on_host::HostBuilder, policy::Rules, ports::Ports, sysctls, transit::Transit,
+    on_host::HostBuilder, policy::Rules, ports::Ports, sysctls,
 };
 use crate::{
     names, nft,
     ns::Ns,
     routing::Routing,
     shared::Shared,
+    transit::Transit,
     world::{Link, LinkKind, Namespace, Neighbour, PortFlags},
 };
 

@@ -19,12 +19,13 @@ use std::{
     sync::Arc,
 };
 
-use super::{Context, transit::Transit};
+use super::Context;
 use crate::{
     listen::{Listener, ListenerTargets, Listeners, Publisher},
     names,
     nft::{Backend, Balanced, Detours, Publication, backend, targets_here},
     shared::{Set, Shared},
+    transit::Transit,
     world::Forwards,
 };
 

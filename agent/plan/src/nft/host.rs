@@ -119,9 +119,15 @@ pub fn host(of: &HostRules) -> Table {
         chains.push(at(Hook::FilterOutput, "send", sent));
     }
     let backends = of.ports.iter().map(|p| p.to).chain(of.ingress.iter().flat_map(|p| p.to.iter().copied()));
-    let asked_here = of.ingress.iter().filter(|p| !matches!(p.access, Access::Mesh(_)));
-    let open = of.ports.iter().map(|p| (p.transport, p.port)).chain(asked_here.map(|p| (p.transport, p.port)));
-    table(chains, backends.map(backend).collect(), Flows { alive: Set::new(), pools, open: open.collect() })
+    let of_services = of.ingress.iter().filter_map(|port| match port.access {
+        Access::Open => Some((port.transport, port.port, None)),
+        Access::At(ip) => Some((port.transport, port.port, Some(ip))),
+        Access::Mesh(_) => None,
+    });
+    let relayed =
+        of.ingress.iter().filter(|port| port.access == Access::Open).map(|it| (it.transport, it.port)).collect();
+    let open = of.ports.iter().map(|port| (port.transport, port.port, port.host_ip)).chain(of_services).collect();
+    table(chains, backends.map(backend).collect(), Flows { alive: Set::new(), pools, open, relayed })
 }
 
 /// Marks the answers of published ports for the table of the address that the client has asked. Such a table has no route

@@ -135,7 +135,7 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
     chains.push(at(Hook::FilterInput, "in", input).into());
     let mut leads = of.leads.clone();
     leads.extend(of.ports.iter().map(|port| backend(port.to)));
-    table(chains, leads, Flows { alive: of.alive.clone(), pools: of.pools.clone(), open: BTreeSet::new() })
+    table(chains, leads, Flows { alive: of.alive.clone(), pools: of.pools.clone(), ..Flows::default() })
 }
 
 /// The table that undoes the sandbox's TTL decrement for packets on the uplink. An overlay then seems one hop from the

@@ -7,7 +7,10 @@ use std::{
 };
 
 use super::{Chain, Protocol};
-use crate::shared::{Set, Shared};
+use crate::{
+    shared::{Set, Shared},
+    transit::Transit,
+};
 
 /// One nftables table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,11 +33,27 @@ pub struct Flows {
     /// Backends whose established connections may go on. That includes backends that get no new connections while they
     /// finish the ones they have.
     pub alive: Set<Backend>,
-    /// The subnets of the backends' addresses. Connections to other addresses do not belong to this table, unless they
-    /// came to a port in `open`.
+    /// The subnets of the backends' addresses on this host.
     pub pools: BTreeSet<IpNet>,
-    /// Ports that the table translates. A UDP flow to one of them that is not translated is older than the table.
-    pub open: BTreeSet<(Protocol, u16)>,
+    /// Ports that the table translates, each with its address unless it has all. A UDP flow to one of them that is not
+    /// translated is older than the table.
+    pub open: BTreeSet<(Protocol, u16, Option<IpAddr>)>,
+    /// The ports of services, which a host outside the routing mesh translates to the same port of another host.
+    pub relayed: BTreeSet<(Protocol, u16)>,
+}
+
+impl Flows {
+    fn is_open(&self, flow: &Flow) -> bool {
+        [None, Some(flow.to.ip())].iter().any(|ip| self.open.contains(&(flow.transport, flow.to.port(), *ip)))
+    }
+
+    /// Whether this table, or an earlier one of ours, has translated the flow to a target outside the pools. The number of
+    /// the port does not tell: another program may forward the same one.
+    fn leads_elsewhere(&self, flow: &Flow) -> bool {
+        let (target, port) = (flow.answers, flow.to.port());
+        let is_relayed = target.port() == port && self.relayed.contains(&(flow.transport, port));
+        self.is_open(flow) && (is_relayed || Transit::pools().iter().any(|pool| pool.contains(&target.ip())))
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,12 +84,11 @@ impl Table {
     /// that reuses its source port in that time goes the same way. Once the flow is deleted, the table decides about
     /// the next packet. If that belongs to an established connection, the backend that gets it answers with a reset.
     pub fn is_stray(&self, flow: &Flow) -> bool {
-        let came_to = (flow.transport, flow.to.port());
         if flow.answers == flow.to {
-            return flow.transport == Protocol::Udp && self.flows.open.contains(&came_to);
+            return flow.transport == Protocol::Udp && self.flows.is_open(flow);
         }
         let is_ours = self.flows.pools.iter().any(|pool| pool.contains(&flow.answers.ip()));
-        if !is_ours && !self.flows.open.contains(&came_to) {
+        if !is_ours && !self.flows.leads_elsewhere(flow) {
             return false;
         }
         let is_led = self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers));
@@ -82,5 +100,30 @@ impl Table {
             Protocol::Tcp | Protocol::Sctp => (may_open || !flow.opening) && holds(&self.flows.alive, flow.answers),
         };
         !is_led && !may_finish
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{HostRules, Publication, host},
+        *,
+    };
+
+    #[test]
+    fn a_connection_that_another_program_forwards_at_the_same_port_is_not_ours() {
+        let flow = |to: &str, answers: &str| Flow {
+            transport: Protocol::Tcp,
+            to: to.parse().unwrap(),
+            answers: answers.parse().unwrap(),
+            opening: false,
+        };
+        for host_ip in [None, "127.0.0.1".parse().ok()] {
+            let port =
+                Publication { host_ip, transport: Protocol::Tcp, port: 8443, to: "240.0.0.3:1".parse().unwrap() };
+            let table = host(&HostRules { ports: vec![port].into(), ..HostRules::default() });
+            assert!(!table.is_stray(&flow("192.0.2.1:8443", "192.168.122.5:8443")));
+            assert!(table.is_stray(&flow("127.0.0.1:8443", "240.0.0.5:1")));
+        }
     }
 }

@@ -10,11 +10,11 @@ use std::{
 /// The pair of addresses between a sandbox and its host. They never leave the host, so they come from blocks that no
 /// other network uses: 240.0.0.0/4 (RFC 1112 §4, reserved; Linux routes it), and a ULA prefix of our own. They are
 /// unique for each network because the VNI is.
-pub(super) struct Transit {
-    pub(super) host4: Ipv4Addr,
-    pub(super) sandbox4: Ipv4Addr,
-    pub(super) host6: Ipv6Addr,
-    pub(super) sandbox6: Ipv6Addr,
+pub(crate) struct Transit {
+    pub(crate) host4: Ipv4Addr,
+    pub(crate) sandbox4: Ipv4Addr,
+    pub(crate) host6: Ipv6Addr,
+    pub(crate) sandbox6: Ipv6Addr,
 }
 
 const TRANSIT4: u32 = 0xf000_0000;
@@ -22,7 +22,7 @@ const TRANSIT4: u32 = 0xf000_0000;
 const TRANSIT6: u128 = 0xfd73_686f_616c_0000_0000_0000_0000_0000;
 
 impl Transit {
-    pub(super) fn of(vni: Vni) -> Self {
+    pub(crate) fn of(vni: Vni) -> Self {
         let offset = vni.get() * 2;
         let v4 = TRANSIT4 | offset;
         let v6 = TRANSIT6 | u128::from(offset);
@@ -30,7 +30,7 @@ impl Transit {
     }
 
     /// The address blocks that contain all such pairs.
-    pub(super) fn pools() -> [IpNet; 2] {
+    pub(crate) fn pools() -> [IpNet; 2] {
         [
             IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::from_bits(TRANSIT4), 4)),
             IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::from_bits(TRANSIT6), 48)),
@@ -44,15 +44,15 @@ impl Transit {
 
     /// A fixed MAC address. udev would replace one that the kernel has chosen, shortly after the link appears
     /// (`MACAddressPolicy`).
-    pub(super) fn host_mac(&self) -> MacAddr {
+    pub(crate) fn host_mac(&self) -> MacAddr {
         MacAddr::of_v4(self.host4)
     }
 
-    pub(super) fn host_addresses(&self) -> BTreeSet<IpNet> {
+    pub(crate) fn host_addresses(&self) -> BTreeSet<IpNet> {
         Self::both(self.host4, self.host6)
     }
 
-    pub(super) fn sandbox_addresses(&self) -> BTreeSet<IpNet> {
+    pub(crate) fn sandbox_addresses(&self) -> BTreeSet<IpNet> {
         Self::both(self.sandbox4, self.sandbox6)
     }
 }
