@@ -5,7 +5,7 @@ use ipnet::IpNet;
 use shoal_common::{MacAddr, Name};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
 use super::{
@@ -54,8 +54,28 @@ pub fn ports(of: &[Port], mut chain: impl FnMut(&Port) -> Shared<Chain>) -> Opti
             |ports: Vec<Match>| rule([ports, vec![Match::NotTo(Receiver::Host)]].concat(), Action::Drop);
         chains.push(at(Hook::BridgeForward, "across", apart.into_iter().map(past_the_host).collect()).into());
     }
+    chains.extend(requests(of).map(Into::into));
     chains.extend(of.iter().map(&mut chain));
     Some(guard(chains))
+}
+
+/// A neighbour may connect directly from one of [`super::RETURN_PORTS`]. The [`answers`] go through the host then, so its own
+/// packets must do so too: a firewall drops an answer to a request that the host has not seen.
+fn requests(ports: &[Port]) -> Option<Chain> {
+    let mut targets: BTreeMap<(MacAddr, bool), BTreeSet<SocketAddr>> = BTreeMap::new();
+    for (port, bridge) in ports.iter().filter_map(|port| Some((port, port.bridge?))) {
+        let numbers = port.published.iter().filter(|(transport, _)| *transport == Protocol::Tcp);
+        for (_, number) in numbers {
+            for ip in port.v4.map(IpAddr::V4).into_iter().chain(port.v6.map(IpAddr::V6)) {
+                targets.entry((bridge, ip.is_ipv6())).or_default().insert(SocketAddr::new(ip, *number));
+            }
+        }
+    }
+    targets.first_key_value()?;
+    let to_host = |((bridge, _), to)| rule([Match::FromReturnPort, Match::ToOneOf(to)], Action::TakeIn(bridge));
+    let rules =
+        [rule([Match::NotTo(Receiver::Other)], Action::Accept)].into_iter().chain(targets.into_iter().map(to_host));
+    Some(at(Hook::BridgePrerouting, "requests", rules.collect()))
 }
 
 /// Extends a table to mark the IPv6 fragments that leave these subnets, for [`crate::routing::Routing::Narrow`].

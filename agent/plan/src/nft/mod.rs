@@ -247,6 +247,7 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::RouterAdvertisement
                 | Match::Redirect
                 | Match::Answers(_)
+                | Match::FromReturnPort
                 | Match::FindsNeighbours
                 | Match::VxlanFrom(_)
                 | Match::Tag

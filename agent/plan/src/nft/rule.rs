@@ -16,7 +16,7 @@ pub use shoal_common::port::Protocol;
 
 /// Source ports for containers that connect to a neighbour through an address of their host. An answer to such a port
 /// must go through the host, which alone can undo the translation. These ports lie below Linux's ephemeral range
-/// (ip-sysctl, `ip_local_port_range`), so no client gets one by chance. They outnumber the ephemeral ports, so they
+/// (ip-sysctl, `ip_local_port_range`), so few clients get one by chance. They outnumber the ephemeral ports, so they
 /// never run out first.
 pub const RETURN_PORTS: RangeInclusive<u16> = 1024..=32_767;
 
@@ -254,6 +254,8 @@ pub enum Match {
     Class(u16),
     /// The packet goes from one of these ports to one of [`RETURN_PORTS`].
     Answers(BTreeSet<(Protocol, u16)>),
+    /// TCP from one of [`RETURN_PORTS`].
+    FromReturnPort,
     /// On a bridge, the frame is not addressed to this receiver.
     NotTo(Receiver),
     /// An ICMP or ICMPv6 error: destination unreachable.

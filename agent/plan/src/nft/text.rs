@@ -162,6 +162,7 @@ impl fmt::Display for Match {
                 let all = join(these.iter(), |(transport, port)| format!("{transport} . {port}"));
                 write!(f, "meta l4proto . th sport {{ {all} }} th dport {}", port_range(&RETURN_PORTS))
             }
+            Match::FromReturnPort => write!(f, "tcp sport {}", port_range(&RETURN_PORTS)),
             Match::NotTo(Receiver::Host) => f.write_str("meta pkttype != host"),
             Match::NotTo(Receiver::Other) => f.write_str("meta pkttype != other"),
             Match::Unreachable(Ip::V4) => f.write_str("icmp type destination-unreachable"),

@@ -239,6 +239,12 @@ impl Expressions<'_> {
                 self.ordered(NFT_CMP_GTE, &RETURN_PORTS.start().to_be_bytes());
                 self.ordered(NFT_CMP_LTE, &RETURN_PORTS.end().to_be_bytes());
             }
+            Match::FromReturnPort => {
+                self.of_transport(protocol(Protocol::Tcp));
+                self.payload(2, 0, 2, REG_1);
+                self.ordered(NFT_CMP_GTE, &RETURN_PORTS.start().to_be_bytes());
+                self.ordered(NFT_CMP_LTE, &RETURN_PORTS.end().to_be_bytes());
+            }
             Match::NotTo(receiver) => {
                 const PACKET_OTHERHOST: u8 = 3;
                 self.meta(NFT_META_PKTTYPE, REG_1);
