@@ -99,6 +99,7 @@ impl Agent {
         let (session_state, session_state_rx) = watch::channel(SessionState::default());
         let (lost, lost_rx) = watch::channel(String::new());
         let (converged, converged_rx) = watch::channel(Converged::default());
+        host.follow_networks(converged_rx.clone());
         let (reports, departures) = (Reports::default(), Departures::default());
 
         let facts = HostFacts {

@@ -32,6 +32,7 @@ use crate::{
     boot::Boot,
     floating,
     health::HealthReport,
+    network::Converged,
     network_check::Checks,
     resolver::Client,
     shutdown,
@@ -132,6 +133,8 @@ struct Inner {
     released: watch::Sender<BTreeSet<GuestKey>>,
     /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
+    /// How far that agent has brought the networks.
+    converged: Mutex<watch::Receiver<Converged>>,
 }
 
 impl Host {
@@ -185,6 +188,7 @@ impl Host {
             shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
+            converged: Mutex::new(watch::channel(Converged::default()).1),
         })))
     }
 
@@ -206,6 +210,14 @@ impl Host {
 
     pub(crate) fn assignments(&self) -> watch::Receiver<Arc<Assignment>> {
         lock(&self.0.assignment).clone()
+    }
+
+    pub(crate) fn converged(&self) -> watch::Receiver<Converged> {
+        lock(&self.0.converged).clone()
+    }
+
+    pub(crate) fn follow_networks(&self, converged: watch::Receiver<Converged>) {
+        *lock(&self.0.converged) = converged;
     }
 
     /// Uses this assignment from now on. Each agent must call this when it starts.

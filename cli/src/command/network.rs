@@ -2,6 +2,7 @@
 
 use shoal_client::{
     Client,
+    containers::wiring,
     networks::{checked, list, remove},
     request_id,
 };
@@ -148,8 +149,7 @@ async fn connect(client: &Client, c: &Connect, wish: Option<pb::Attachment>) -> 
     let container = pb::ContainerRef { container: c.container.clone(), node: c.on.node.clone() };
     let request =
         pb::ConnectContainerRequest { container: Some(container), attachment: wish, request_id: request_id() };
-    client.hosts().connect_container(request).await?;
-    Ok(())
+    Ok(wiring::connect(client, request).await?)
 }
 
 async fn disconnect(client: &Client, d: &Disconnect) -> Result<(), Failure> {
@@ -159,8 +159,7 @@ async fn disconnect(client: &Client, d: &Disconnect) -> Result<(), Failure> {
         network: d.network.clone(),
         request_id: request_id(),
     };
-    client.hosts().disconnect_container(request).await?;
-    Ok(())
+    Ok(wiring::disconnect(client, request).await?)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 pub mod life;
 pub mod session;
 pub mod wait;
+pub mod wiring;
 
 use futures::future::join_all;
 use shoal_common::{

@@ -264,10 +264,14 @@ impl node_containers_server::NodeContainers for Sessions {
     ) -> Result<Response<pb::DescribeContainersReply>, Status> {
         self.check(&request)?;
         let (runtime, asked) = (self.host.runtime().clone(), request.into_inner().containers);
-        let assignment = self.host.assignment();
+        let (assignment, converged) = (self.host.assignment(), self.host.converged());
         // Describing a container reads and parses a file, which blocks.
         let described = tokio::task::spawn_blocking(move || {
-            asked.into_iter().map(|asked| describe::container(&runtime, &assignment, asked)).collect()
+            let described = |asked: pb::Asked| {
+                let wiring = describe::wiring(&assignment, &converged.borrow(), WorkloadId(asked.container));
+                pb::Description { wiring, ..describe::container(&runtime, &assignment, asked) }
+            };
+            asked.into_iter().map(described).collect()
         });
         let containers = described.await.map_err(|e| Status::internal(format!("cannot describe containers: {e}")))?;
         Ok(Response::new(pb::DescribeContainersReply { containers }))

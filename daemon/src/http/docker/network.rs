@@ -1,7 +1,7 @@
 //! Networks.
 
 use futures::future::join_all;
-use shoal_client::{networks, request_id};
+use shoal_client::{containers::wiring, networks, request_id};
 use shoal_common::NetworkId;
 use shoal_docker::{
     filters::{Filters, network::fits},
@@ -106,13 +106,13 @@ impl Engine {
 
     pub(super) async fn connect(&self, name: &str, body: &[u8]) -> Answer<()> {
         let request = pb::ConnectContainerRequest { request_id: request_id(), ..network::parse_connect(body, name)? };
-        Ok(self.client.hosts().connect_container(request).await.map(drop)?)
+        Ok(wiring::connect(&self.client, request).await?)
     }
 
     pub(super) async fn disconnect(&self, name: &str, body: &[u8]) -> Answer<()> {
         let request =
             pb::DisconnectContainerRequest { request_id: request_id(), ..network::parse_disconnect(body, name)? };
-        Ok(self.client.hosts().disconnect_container(request).await.map(drop)?)
+        Ok(wiring::disconnect(&self.client, request).await?)
     }
 }
 
