@@ -109,6 +109,29 @@ pub struct IngressPort {
     pub binding: Option<Binding>,
 }
 
+/// At which addresses of its host a port is open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BoundTo {
+    Everything,
+    /// `0.0.0.0` or `::`.
+    Family,
+    Loopback,
+    Address,
+}
+
+impl BoundTo {
+    pub const ALL: [Self; 4] = [Self::Everything, Self::Family, Self::Loopback, Self::Address];
+
+    pub fn of(host_ip: Option<IpAddr>) -> Self {
+        match host_ip {
+            None => Self::Everything,
+            Some(ip) if ip.is_unspecified() => Self::Family,
+            Some(ip) if ip.is_loopback() => Self::Loopback,
+            Some(_) => Self::Address,
+        }
+    }
+}
+
 /// Binds an ingress port to one address of each host, or with `0.0.0.0` or `::` to all of one family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -32,7 +32,7 @@ use crate::{
     boot::Boot,
     floating,
     health::HealthReport,
-    network::Converged,
+    network::progress::Converged,
     network_check::Checks,
     resolver::Client,
     shutdown,

@@ -1,7 +1,7 @@
 //! Takes the next step of one container, and reports its state to the managers.
 
 use shoal_common::{
-    Generation, WorkloadId,
+    WorkloadId,
     assignment::Assignment,
     container::{Phase, RestartMode, Wanted},
     health::Health,

@@ -8,6 +8,7 @@ mod many;
 mod one_host;
 mod operations;
 mod outside;
+mod sequences;
 mod services;
 mod terminal;
 

@@ -5,7 +5,7 @@ use shoal_image::Images;
 use shoal_proto::pb;
 use shoal_runtime::{ContainerState, Error, Image, Runtime};
 
-use crate::{containers, network::Converged};
+use crate::{containers, network::progress::Converged};
 
 pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::Asked) -> pb::Description {
     let pb::Asked { container, image: reference, with_settings } = asked;

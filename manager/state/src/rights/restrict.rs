@@ -81,6 +81,8 @@ impl Rights<'_> {
             keys: _,
             audit: _,
             former_stacks: _,
+            lans: _,
+            other_macs: _,
             former_services: _,
             upload_owners: _,
             removed_files: _,

@@ -4,7 +4,7 @@
 use shoal_common::{
     ServiceId, WorkloadId,
     assignment::{IngressAssignment, IngressHost, IngressIndex, TaskAssignment},
-    port::{IngressPort, Protocol},
+    port::{BoundTo, IngressPort, Protocol},
 };
 use std::net::{IpAddr, SocketAddr};
 
@@ -32,7 +32,7 @@ impl Ports {
         let has_others = ingress.hosts.keys().any(|on| *on != cx.node.id);
         for port in ingress.all_ports() {
             self.balance(cx, &service, port);
-            if has_others && !port.host_ip().is_some_and(|ip| ip.is_loopback()) {
+            if has_others && BoundTo::of(port.host_ip()) != BoundTo::Loopback {
                 self.forwarded.insert((port.protocol, port.port));
             }
         }
@@ -72,7 +72,11 @@ impl Ports {
                 .insert(listener, ListenerTargets { publisher: Publisher::Service(service.id), to: behind.clone() });
             let needs_listener = at.is_loopback() && (elsewhere || !is_v4);
             if is_translated && !needs_listener && !cx.host.closed.contains(&listener) {
-                self.ingress.push(balanced(port.port, if at.is_unspecified() { Access::Open } else { Access::At(at) }));
+                let access = match BoundTo::of(port.host_ip()) {
+                    BoundTo::Everything | BoundTo::Family => Access::Open,
+                    BoundTo::Loopback | BoundTo::Address => Access::At(at),
+                };
+                self.ingress.push(balanced(port.port, access));
                 here.iter().for_each(|inwards| self.by_loopback(inwards.link.clone(), is_v4));
             }
         }

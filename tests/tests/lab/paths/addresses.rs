@@ -1,0 +1,72 @@
+//! Addresses on a LAN that Shoal does not own, and on links whose neighbours remember earlier holders.
+
+use shoal_tests::{in_shared_lab, scenarios};
+
+use super::*;
+
+#[test]
+fn addresses_have_one_holder() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 0 },
+        scenarios![
+            no_container_takes_the_address_of_a_host_or_of_a_machine_that_answers,
+            a_fixed_address_answers_from_its_new_container_while_neighbours_remember_the_old_one,
+            a_connect_that_the_host_cannot_carry_out_fails_and_changes_nothing,
+        ],
+    )
+}
+
+fn no_container_takes_the_address_of_a_host_or_of_a_machine_that_answers(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    lab.at_switch(["ip", "address", "add", "172.31.0.10/24", "dev", "br0"])?.success()?;
+    ensure!(
+        sh(lab, "m1", &format!("shoal network create {LAN} whole; shoal network rm whole"))?.contains("--ip-range")
+    );
+    sh(lab, "m1", &format!("shoal network create {LAN} --ip-range 172.31.0.8/29 lan"))?;
+    let shown = "for n in 1 2 3 4 5 6 7 8; do shoal run --rm --network lan page ip -o -4 address show eth0; done";
+    let shown = sh(lab, "m1", shown)?;
+    ensure!(shown.lines().count() == 8 && !shown.contains(".0.10/") && !shown.contains(".0.11/"), "{shown}");
+    for (ip, holder) in [("172.31.0.10", "another machine"), ("172.31.0.11", "host m1")] {
+        let said = sh(lab, "m1", &format!("! shoal run --rm --network lan --ip {ip} page true"))?;
+        ensure!(said.contains(holder), "{said}");
+    }
+    Ok(())
+}
+
+fn a_fixed_address_answers_from_its_new_container_while_neighbours_remember_the_old_one(
+    lab: &Lab,
+) -> anyhow::Result<()> {
+    lab.import("page")?;
+    sh(lab, "m1", "shoal network create --subnet 10.70.0.0/24 --subnet fd70::/64 fixed")?;
+    // Without an announcement, the old entries would outlast the test.
+    sh(lab, "m1", "for time in /proc/sys/net/ipv[46]/neigh/shb*/base_reachable_time_ms; do echo 600000 >$time; done")?;
+    for n in 1..=2 {
+        let addresses = format!("--ip 10.70.0.9 --ip6 fd70::9 --mac-address 02:00:00:00:00:0{n}");
+        sh(lab, "m1", &format!("shoal run -d --name c{n} --network fixed {addresses} -p 8080:80 page serve"))?;
+        for at in of_link(lab, "m1", "global")? {
+            eventually("it answers", SETTLE_TIMEOUT, || {
+                let url = format!("http://{}/", SocketAddr::new(at, 8080));
+                ensure!(lab.at_switch(["curl", "-gsS", "--max-time", "1", &url])?.success()? == format!("c{n}\n"));
+                Ok(())
+            })?;
+        }
+        sh(lab, "m1", &format!("shoal rm -f c{n}"))?;
+    }
+    Ok(())
+}
+
+fn a_connect_that_the_host_cannot_carry_out_fails_and_changes_nothing(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    sh(lab, "m1", "shoal network create -d macvlan -o parent=nosuch0 --subnet 10.71.0.0/24 astray")?;
+    sh(lab, "m1", "shoal network create spare; shoal run -d --name box -p 8081:80 page serve")?;
+    let said = sh(lab, "m1", "! shoal network connect --gw-priority 1 astray box")?;
+    ensure!(said.contains("nosuch0") && !sh(lab, "m1", "shoal inspect box")?.contains("astray"), "{said}");
+    eventually("its port answers", SETTLE_TIMEOUT, || sh(lab, "m1", "curl -sSf --max-time 1 127.0.0.1:8081"))?;
+    let has_link = format!("nsenter --net=/run/shoal/netns/{} ip link show eth1", id(lab, "box")?);
+    sh(
+        lab,
+        "m1",
+        &format!("shoal network connect spare box; {has_link}; shoal network disconnect spare box; ! {has_link}"),
+    )
+    .map(drop)
+}
