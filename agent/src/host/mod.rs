@@ -32,7 +32,6 @@ use crate::{
     boot::Boot,
     floating,
     health::HealthReport,
-    network::progress::Converged,
     network_check::Checks,
     resolver::Client,
     shutdown,
@@ -133,8 +132,12 @@ struct Inner {
     released: watch::Sender<BTreeSet<GuestKey>>,
     /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
-    /// How far that agent has brought the networks.
-    converged: Mutex<watch::Receiver<Converged>>,
+    networks: Mutex<Option<Box<dyn Networks>>>,
+}
+
+/// How far the running agent has brought the networks of its containers.
+pub(crate) trait Networks: std::fmt::Debug + Send {
+    fn wiring(&self, assignment: &Assignment, container: WorkloadId) -> Option<shoal_proto::pb::Wiring>;
 }
 
 impl Host {
@@ -188,7 +191,7 @@ impl Host {
             shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
-            converged: Mutex::new(watch::channel(Converged::default()).1),
+            networks: Mutex::default(),
         })))
     }
 
@@ -212,12 +215,13 @@ impl Host {
         lock(&self.0.assignment).clone()
     }
 
-    pub(crate) fn converged(&self) -> watch::Receiver<Converged> {
-        lock(&self.0.converged).clone()
+    pub(crate) fn wiring(&self, container: WorkloadId) -> Option<shoal_proto::pb::Wiring> {
+        let assignment = self.assignment();
+        lock(&self.0.networks).as_ref()?.wiring(&assignment, container)
     }
 
-    pub(crate) fn follow_networks(&self, converged: watch::Receiver<Converged>) {
-        *lock(&self.0.converged) = converged;
+    pub(crate) fn follow_networks(&self, networks: impl Networks + 'static) {
+        *lock(&self.0.networks) = Some(Box::new(networks));
     }
 
     /// Uses this assignment from now on. Each agent must call this when it starts.

@@ -10,10 +10,12 @@ use shoal_common::{
 };
 use shoal_kernel::OpError;
 use shoal_plan::{Ns, Publisher};
+use shoal_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::watch;
 
 use super::tunnels;
-use crate::containers;
+use crate::{containers, host::Networks};
 
 /// The result of the reconciler's last pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -102,6 +104,20 @@ impl Converged {
         !assignment.guests.contains_key(&id)
             && answered.peek().is_some()
             && answered.all(|(_, ip)| !wishes().any(|wish| wish.names(*ip)))
+    }
+}
+
+impl Networks for watch::Receiver<Converged> {
+    fn wiring(&self, assignment: &Assignment, id: WorkloadId) -> Option<pb::Wiring> {
+        let (container, converged) = (assignment.containers.get(&id)?, self.borrow());
+        let failure = converged.failure(assignment, id);
+        Some(pb::Wiring {
+            name: container.spec.name.to_string(),
+            networks: container.endpoints.iter().map(|endpoint| endpoint.network.0).collect(),
+            is_done: converged.seen >= assignment.generation && failure.is_none(),
+            is_permanent: failure.as_ref().is_some_and(|it| it.is_permanent),
+            failure: failure.map(|it| it.why).unwrap_or_default(),
+        })
     }
 }
 

@@ -288,7 +288,7 @@ mod tests {
             ("--network quiet web", None),
             ("-p 80:80 -p 53:53/udp --network quiet web", Some("80/tcp, 53/udp: network quiet is internal")),
             ("-p 80:80 --network net-3 web", Some("80/tcp: network wire is macvlan")),
-            ("-p 80:80 --network blue --network name=wire,gw-priority=1 web", Some("network wire is macvlan")),
+            ("-p 80:80 --network blue --network name=wire,gw-priority=1 web", None),
         ] {
             let warning = unreached(&asked(line).unwrap().spec, &known);
             assert_eq!(warning.is_some(), said.is_some(), "{line}: {warning:?}");

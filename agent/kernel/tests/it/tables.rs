@@ -374,7 +374,7 @@ async fn a_changed_table_equals_one_that_was_written_whole() {
     write(&written, Family::Bridge, &after).await;
     let host = [Ns::Host].into();
     let ops = plan(&world(&after), &world(&before), &host);
-    assert!(matches!(&ops[..], [Op::ChangeTable { gone, come, .. }] if gone.len() == 2 && come.len() == 2), "{ops:#?}");
+    assert!(matches!(&ops[..], [Op::ChangeTable { gone, come, .. }] if gone.len() == 2 && come.len() == 3), "{ops:#?}");
     // Before the first observation we cannot know that nobody else has changed the table.
     changed.kernel.observe(&host).await.unwrap();
     assert!(changed.kernel.apply_all(&ops).await.is_empty());

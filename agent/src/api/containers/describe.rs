@@ -5,7 +5,7 @@ use shoal_image::Images;
 use shoal_proto::pb;
 use shoal_runtime::{ContainerState, Error, Image, Runtime};
 
-use crate::{containers, network::progress::Converged};
+use crate::containers;
 
 pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::Asked) -> pb::Description {
     let pb::Asked { container, image: reference, with_settings } = asked;
@@ -35,17 +35,6 @@ pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::A
         settings,
         wiring: None,
     }
-}
-
-pub(super) fn wiring(assignment: &Assignment, converged: &Converged, id: WorkloadId) -> Option<pb::Wiring> {
-    let (container, failure) = (assignment.containers.get(&id)?, converged.failure(assignment, id));
-    Some(pb::Wiring {
-        name: container.spec.name.to_string(),
-        networks: container.endpoints.iter().map(|endpoint| endpoint.network.0).collect(),
-        is_done: converged.seen >= assignment.generation && failure.is_none(),
-        is_permanent: failure.as_ref().is_some_and(|it| it.is_permanent),
-        failure: failure.map(|it| it.why).unwrap_or_default(),
-    })
 }
 
 /// Derives a task's health from its state. A task with a health check counts as running only after its first success.

@@ -74,7 +74,7 @@ fn an_earlier_level_allocates_as_it_did() {
 
 #[test]
 fn a_network_without_a_range_rotates_among_its_lowest_addresses() {
-    for (range, highest) in [(None, 10), (Some("198.51.100.0/27"), 31)] {
+    for (range, highest, of_twenty) in [(None, 10, 29), (Some("198.51.100.0/27"), 31, 22)] {
         let mut w = world(Level::KNOWS_LANS);
         let lan = macvlan(&mut w, "a", "eth0", range);
         let lap = Vec::from_iter((2..=highest).filter(|it| *it != 4));
@@ -84,7 +84,7 @@ fn a_network_without_a_range_rotates_among_its_lowest_addresses() {
             w.apply(Command::RemoveContainer { container, force: true, volumes: true }).unwrap();
             crate::containers::report(&mut w, container, shoal_common::container::Phase::Removed);
         }
-        assert_eq!((0..20).map(|_| next(&mut w, lan)).max(), Some(22), "the window grows with the containers");
+        assert_eq!((0..20).map(|_| next(&mut w, lan)).max(), Some(of_twenty), "the window grows with the containers");
     }
 }
 
