@@ -83,15 +83,17 @@ impl Table {
     /// its client sends. An unanswered TCP flow lives 120 s (`nf_conntrack_tcp_timeout_syn_sent`), and a connection
     /// that reuses its source port in that time goes the same way. Once the flow is deleted, the table decides about
     /// the next packet. If that belongs to an established connection, the backend that gets it answers with a reset.
-    pub fn is_stray(&self, flow: &Flow) -> bool {
+    ///
+    /// `before` is the table that this one replaces. Its targets may be on a network that the host no longer has.
+    pub fn is_stray(&self, flow: &Flow, before: Option<&Table>) -> bool {
         if flow.answers == flow.to {
             return flow.transport == Protocol::Udp && self.flows.is_open(flow);
         }
         let is_ours = self.flows.pools.iter().any(|pool| pool.contains(&flow.answers.ip()));
-        if !is_ours && !self.flows.leads_elsewhere(flow) {
+        let was_led = before.is_some_and(|before| before.leads_to(flow)) && self.flows.is_open(flow);
+        if !is_ours && !was_led && !self.flows.leads_elsewhere(flow) {
             return false;
         }
-        let is_led = self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers));
         // A handshake with another host may finish: its answer may be on the way, and that host finds another task if
         // needed.
         let may_open = crate::mesh::contains(flow.answers.ip()) || !is_ours;
@@ -99,7 +101,11 @@ impl Table {
             Protocol::Udp => false,
             Protocol::Tcp | Protocol::Sctp => (may_open || !flow.opening) && holds(&self.flows.alive, flow.answers),
         };
-        !is_led && !may_finish
+        !self.leads_to(flow) && !may_finish
+    }
+
+    fn leads_to(&self, flow: &Flow) -> bool {
+        self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers))
     }
 }
 
@@ -122,8 +128,8 @@ mod tests {
             let port =
                 Publication { host_ip, transport: Protocol::Tcp, port: 8443, to: "240.0.0.3:1".parse().unwrap() };
             let table = host(&HostRules { ports: vec![port].into(), ..HostRules::default() });
-            assert!(!table.is_stray(&flow("192.0.2.1:8443", "192.168.122.5:8443")));
-            assert!(table.is_stray(&flow("127.0.0.1:8443", "240.0.0.5:1")));
+            assert!(!table.is_stray(&flow("192.0.2.1:8443", "192.168.122.5:8443"), None));
+            assert!(table.is_stray(&flow("127.0.0.1:8443", "240.0.0.5:1"), None));
         }
     }
 }

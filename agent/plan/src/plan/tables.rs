@@ -27,7 +27,8 @@ pub(super) fn tables(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Ste
         if before.is_none_or(|b| b.digest != table.digest) {
             replace(ns, *family, table, before.map(|before| &**before), steps);
         }
-        let flows: BTreeSet<Flow> = have.flows.iter().filter(|flow| table.is_stray(flow)).copied().collect();
+        let flows: BTreeSet<Flow> =
+            have.flows.iter().filter(|flow| table.is_stray(flow, before.map(|it| &**it))).copied().collect();
         if *family == Family::Inet && !flows.is_empty() {
             steps.forget_flows.push(Op::ForgetFlows { ns, flows });
         }

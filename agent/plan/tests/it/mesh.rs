@@ -39,8 +39,8 @@ fn a_connection_outlives_the_way_that_it_took() {
             opening: false,
         };
         let host = &after.namespaces[&Ns::Host];
-        assert!(!host.tables[&Family::Inet].is_stray(&open));
-        assert!(!host.tables[&Family::Inet].is_stray(&Flow { opening: true, ..open }));
+        assert!(!host.tables[&Family::Inet].is_stray(&open, None));
+        assert!(!host.tables[&Family::Inet].is_stray(&Flow { opening: true, ..open }, None));
         let has_neighbour = host.links[&mesh::link()].neighbours.iter().any(|it| it.ip == open.answers.ip());
         assert_eq!(has_neighbour, mesh::contains(open.answers.ip()));
     }
