@@ -253,7 +253,8 @@ fn hosts_to_write(
     }
     let status = runtime.status(&containers::id(id)).ok()?;
     // A container keeps the hostname that it had at its start.
-    let hostname = match config::has_lost_name(assignment, of, &status.hostname) {
+    life.run.is_renamed = of.spec.container.hostname.is_none() && of.spec.name.as_str() != status.hostname;
+    let hostname = match life.run.is_renamed && config::is_taken(assignment, of, &status.hostname) {
         true => of.spec.name.as_str(),
         false => &status.hostname,
     };

@@ -122,10 +122,8 @@ pub(crate) fn standalone_hosts(container: &ContainerAssignment, hostname: &str) 
     own.into_iter().chain(container.links.iter().flat_map(links::hosts)).collect()
 }
 
-/// Whether a renamed container still has its old name as its hostname, and something that runs on its networks has that
-/// name now.
-pub(crate) fn has_lost_name(assignment: &Assignment, container: &ContainerAssignment, hostname: &str) -> bool {
-    let RunSpec { container: spec, name, .. } = &container.spec;
+/// Whether something else of the container's team runs on its networks under this name.
+pub(crate) fn is_taken(assignment: &Assignment, container: &ContainerAssignment, hostname: &str) -> bool {
     let is_taken_on = |own: &Endpoint| {
         let rows = || assignment.endpoints.get(&own.network).into_iter().flat_map(|rows| rows.values());
         let team = rows().find(|row| row.endpoint == *own).and_then(|row| Owner::team(row.owner.as_ref()));
@@ -138,7 +136,7 @@ pub(crate) fn has_lost_name(assignment: &Assignment, container: &ContainerAssign
             Owner::team(row.owner.as_ref()) == team && names.any(|it| it.eq_ignore_ascii_case(hostname))
         })
     };
-    spec.hostname.is_none() && name.as_str() != hostname && container.endpoints.iter().any(is_taken_on)
+    container.endpoints.iter().any(is_taken_on)
 }
 
 /// The settings that a container inherits from its host.

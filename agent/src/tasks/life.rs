@@ -118,6 +118,8 @@ pub(super) struct Run {
     pub(super) hosts: Option<(u64, Vec<String>)>,
     /// The start time and the generation for which `/etc/hosts` is known to be correct.
     pub(super) hosts_right: Option<(u64, Generation)>,
+    /// Whether its hostname is an earlier name. Its hosts file then depends on the names of others.
+    pub(super) is_renamed: bool,
 }
 
 /// How the other containers on the same network stack affect one container.
@@ -186,6 +188,7 @@ impl Run {
             by_user: false,
             hosts: None,
             hosts_right: None,
+            is_renamed: false,
         }
     }
 

@@ -354,7 +354,7 @@ impl Tasks {
             self.advance(id, &assignment, &containers, &sharing, kept.contains(&id));
             self.explain(id, &assignment, containers.get(&id));
             if let Some(life) = self.lives.get_mut(&id) {
-                life.steady = steady.filter(|_| is_quiet && life.waits);
+                life.steady = steady.filter(|_| is_quiet && life.waits && !life.run.is_renamed);
             }
         }
         // This also stops serving containers that were served by an earlier daemon and have ended since.

@@ -12,6 +12,7 @@ fn addresses_have_one_holder() -> anyhow::Result<()> {
             no_container_takes_the_address_of_a_host_or_of_a_machine_that_answers,
             a_fixed_address_answers_from_its_new_container_while_neighbours_remember_the_old_one,
             a_connect_that_the_host_cannot_carry_out_fails_and_changes_nothing,
+            a_renamed_container_reaches_the_successor_that_has_its_old_name,
         ],
     )
 }
@@ -69,4 +70,19 @@ fn a_connect_that_the_host_cannot_carry_out_fails_and_changes_nothing(lab: &Lab)
         &format!("shoal network connect spare box; {has_link}; shoal network disconnect spare box; ! {has_link}"),
     )
     .map(drop)
+}
+
+fn a_renamed_container_reaches_the_successor_that_has_its_old_name(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    sh(lab, "m1", "shoal network create own; shoal run -d --name pg --network own page serve; shoal rename pg pg-old")?;
+    let asked = |expected: &str| {
+        eventually("pg answers", SETTLE_TIMEOUT, || {
+            let page = sh(lab, "m1", "shoal exec pg-old wget -qO- http://pg")?;
+            ensure!(page.trim() == expected, "{page}");
+            Ok(())
+        })
+    };
+    asked("pg")?;
+    sh(lab, "m1", "shoal run -d --name pg --hostname next --network own page serve")?;
+    asked("next")
 }
