@@ -190,15 +190,23 @@ impl Run<'_> {
     /// Probes all consecutive addresses of LANs together, and fails the ops of those that another machine has.
     fn probe(&mut self, first: usize) {
         self.settle();
-        let open = |(at, op): (usize, &Op)| {
-            let Op::AddLanAddress { link, address, .. } = op else { return None };
-            let probe = Probe::open(&*self.namespace(op).ok()??, link, *address);
-            Some((at, probe.inspect_err(|error| tracing::debug!(%error, %address, "cannot probe the LAN")).ok()?))
-        };
-        let ops = self.ops.iter().enumerate().skip(first).take_while(|(_, op)| is_on_lan(op));
-        let (places, probes): (Vec<usize>, Vec<Probe>) = ops.filter_map(open).unzip();
-        for (at, answer) in places.into_iter().zip(probe::run(probes)) {
-            answer.into_iter().for_each(|(ip, mac)| self.fail(at, Cause::Answered { ip, mac }));
+        let (host, mut probes, mut held) = (self.kernel.namespace(Ns::Host).ok().flatten(), Vec::new(), Vec::new());
+        for (at, op) in self.ops.iter().enumerate().skip(first).take_while(|(_, op)| is_on_lan(op)) {
+            let Op::AddLanAddress { link, parent, address, .. } = op else { continue };
+            let ip = address.addr();
+            held.extend(host.as_ref().and_then(|host| Some((at, (ip, probe::own_holder(host, ip)?)))));
+            // The container's link does not hear a machine with its own MAC address, which follows from the IP address
+            // under Docker too. The parent does not hear the other macvlans of its host.
+            let ends = [(self.namespace(op).ok().flatten(), link), (host.clone(), parent)];
+            for opened in ends.into_iter().filter_map(|(ns, link)| Some(Probe::open(&*ns?, link, *address))) {
+                let opened = opened.inspect_err(|error| tracing::debug!(%error, %address, "cannot probe the LAN"));
+                probes.extend(opened.ok().map(|probe| (at, probe)));
+            }
+        }
+        let (places, probes): (Vec<usize>, Vec<Probe>) = probes.into_iter().unzip();
+        held.extend(places.into_iter().zip(probe::run(probes)).filter_map(|(at, answer)| Some((at, answer?))));
+        for (at, (ip, mac)) in BTreeMap::from_iter(held) {
+            self.fail(at, Cause::Answered { ip, mac });
         }
     }
 

@@ -84,6 +84,13 @@ pub fn announced(frame: &[u8]) -> Option<(IpAddr, MacAddr)> {
     }
 }
 
+/// Whether this is an ARP reply to one machine's request that was no probe. A router with proxy ARP answers an
+/// announcement up to a second late, when the next holder of the address may be probing.
+pub fn answers_another_question(frame: &[u8]) -> bool {
+    let is_reply = frame.get(12..14) == Some(&ARP.to_be_bytes()) && frame.get(20..22) == Some(&[0, 2]);
+    is_reply && frame[0] & 1 == 0 && frame.get(38..42) != Some(&[0; 4])
+}
+
 fn arp(own: MacAddr, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     let ethernet = [&[0xff; 6][..], &own.0, &ARP.to_be_bytes()].concat();
     [&ethernet[..], &ARP_HEADER, &ARP_REQUEST, &own.0, &sender.octets(), &[0; 6], &target.octets()].concat()

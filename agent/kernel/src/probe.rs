@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{frame, link_socket::LinkSocket, namespace::Namespace};
+use crate::{frame, link_socket::LinkSocket, namespace::Namespace, netlink::route};
 
 const TICK: Duration = Duration::from_millis(10);
 /// After this many ticks without an answer, the address is free.
@@ -46,7 +46,8 @@ impl Probe {
 
     fn step(&mut self, tick: u32) {
         let (ip, controls) = (self.address.addr(), controls(self.address));
-        let announced = self.socket.frames().take(FRAMES_MAX).filter_map(|it| frame::announced(&it));
+        let frames = self.socket.frames().take(FRAMES_MAX).filter(|it| !frame::answers_another_question(it));
+        let announced = frames.filter_map(|it| frame::announced(&it));
         self.answers.extend(announced.filter(|(of, _)| *of == ip || controls.contains(of)));
         let is_answered = self.answers.iter().any(|(of, _)| *of == ip);
         let asked = match self.answered_at {
@@ -74,6 +75,13 @@ pub(crate) fn run(mut probes: Vec<Probe>) -> Vec<Option<(IpAddr, MacAddr)>> {
     // Closing a packet socket waits for the kernel's RCU grace period.
     drop(thread::Builder::new().name("probe".to_owned()).spawn(move || drop(probes)));
     found
+}
+
+/// The MAC address of the host's own link with this address. A macvlan cannot ask its own host.
+pub(crate) fn own_holder(host: &Namespace, ip: IpAddr) -> Option<MacAddr> {
+    let all = route::addresses(&mut host.route()).ok()?;
+    let index = all.iter().find(|it| route::own_address(it) == Some(ip))?.header.index;
+    route::mac(&route::link(&mut host.route(), index).ok()??)
 }
 
 /// A router with proxy ARP answers for every address, and has none of them.

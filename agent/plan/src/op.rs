@@ -155,6 +155,8 @@ pub enum Op {
     AddLanAddress {
         ns: Ns,
         link: LinkName,
+        /// The host's link on the same LAN.
+        parent: LinkName,
         address: IpNet,
     },
     DelAddress {

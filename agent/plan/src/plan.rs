@@ -382,9 +382,10 @@ fn differences(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut St
         steps.addresses.push(Op::DelAddress { ns, link: link(), address: *address });
     }
     for address in want.addresses.difference(&have.addresses) {
-        match matches!(want.kind, LinkKind::Macvlan { .. }) {
-            true => steps.lan_addresses.push(Op::AddLanAddress { ns, link: link(), address: *address }),
-            false => steps.addresses.push(Op::AddAddress { ns, link: link(), address: *address }),
+        if let LinkKind::Macvlan { parent, .. } = &want.kind {
+            steps.lan_addresses.push(Op::AddLanAddress { ns, link: link(), parent: parent.clone(), address: *address });
+        } else {
+            steps.addresses.push(Op::AddAddress { ns, link: link(), address: *address });
         }
     }
     if want.up != have.up {

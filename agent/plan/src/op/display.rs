@@ -98,7 +98,7 @@ impl fmt::Display for Op {
                 write!(f, "ip -n {ns} addr add {address} dev {link}")?;
                 if address.addr().is_ipv6() { write!(f, " nodad") } else { Ok(()) }
             }
-            Op::AddLanAddress { ns, link, address } => {
+            Op::AddLanAddress { ns, link, address, .. } => {
                 let add = Op::AddAddress { ns: *ns, link: link.clone(), address: *address };
                 write!(f, "{add} # unless another machine answers for it")
             }

@@ -27,7 +27,12 @@ fn no_container_takes_the_address_of_a_host_or_of_a_machine_that_answers(lab: &L
     let shown = "for n in 1 2 3 4 5 6 7 8; do shoal run --rm --network lan page ip -o -4 address show eth0; done";
     let shown = sh(lab, "m1", shown)?;
     ensure!(shown.lines().count() == 8 && !shown.contains(".0.10/") && !shown.contains(".0.11/"), "{shown}");
-    for (ip, holder) in [("172.31.0.10", "another machine"), ("172.31.0.11", "host m1")] {
+    // Docker's containers derive their MAC addresses as Shoal's do. The managers do not know the host's new address yet.
+    let twin = "ip link add link br0 name twin address 02:42:ac:1f:00:3c up type macvlan; ip address add 172.31.0.60/32 dev twin";
+    lab.at_switch(["sh", "-ec", &format!("sysctl -qw net.ipv4.conf.br0.arp_ignore=1; {twin}")])?.success()?;
+    sh(lab, "m1", "ip address add 172.31.0.61/32 dev eth0")?;
+    let holders = [(61, "172.31.0.61"), (10, "another machine"), (11, "host m1"), (60, "02:42:ac:1f:00:3c")];
+    for (ip, holder) in holders.map(|(last, holder)| (format!("172.31.0.{last}"), holder)) {
         let said = sh(lab, "m1", &format!("! shoal run --rm --network lan --ip {ip} page true"))?;
         ensure!(said.contains(holder), "{said}");
     }
