@@ -13,8 +13,9 @@ use shoal_common::{
     network::Driver,
     node::NodeDescription,
     policy::{Allowed, PolicyMode},
-    service::{ContainerSpec, Device, EndpointMode, Sidecar},
+    service::{ContainerSpec, Device, EndpointMode, ServiceSpec, Sidecar},
     task::{Endpoint, TaskState},
+    ways,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -249,12 +250,16 @@ pub(crate) fn services(
 pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -> ServiceAssignment {
     let vip = service.vips.get(&network).copied();
     let attachment = service.attachment(network);
+    let has_ipv6 = |spec: &ServiceSpec| {
+        let link = spec.networks.iter().position(|it| it.network == network).and_then(|at| u8::try_from(at).ok());
+        link.is_some_and(|link| ways::has_ipv6(spec.containers(), link))
+    };
     ServiceAssignment {
         name: service.spec.name.clone(),
         aliases: attachment.map(|a| a.aliases.clone()).unwrap_or_default(),
         mode: if vip.is_some() { EndpointMode::Vip } else { EndpointMode::DnsRr },
         vip4: vip.and_then(|vip| vip.v4),
-        vip6: vip.and_then(|vip| vip.v6),
+        vip6: vip.and_then(|vip| vip.v6).filter(|_| service.specs().any(has_ipv6)),
         ports: service.spec.container.ports.clone(),
         allowed: match state.policy_of(network) {
             PolicyMode::Enforce => service.allowed(),

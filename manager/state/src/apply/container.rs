@@ -91,6 +91,14 @@ impl State {
         for attachment in container.spec.attachments().to_vec() {
             self.join(&mut container, &attachment)?;
         }
+        // A sysctl of the network holds for all containers that share it.
+        if let Some(mut owner) = container.spec.networking.shared().and_then(|id| self.living_container(id).ok()) {
+            let had = owner.endpoints.clone();
+            owner.endpoints.iter_mut().for_each(|it| self.release_unusable(it, [&container.spec.container]));
+            if owner.endpoints != had {
+                self.containers.insert(owner.id, Arc::new(owner));
+            }
+        }
         let id = container.id;
         self.containers_by_node.insert((node, id));
         self.containers.insert(id, Arc::new(container));
@@ -382,7 +390,8 @@ impl State {
         let link =
             (0..=u8::MAX).find(|n| !taken.contains(n)).ok_or_else(|| Invalid::new("network", &name, expected))?;
         let mut endpoint = self.take_endpoint(container.id, &holder(&container.spec.name), link, wish)?;
-        self.release_unusable(&mut endpoint, [&container.spec.container]);
+        let sharing = Vec::from_iter(self.sharing(container).filter(|_| endpoint.v6.is_some()).map(|it| it.spec.container.clone()));
+        self.release_unusable(&mut endpoint, sharing.iter().chain([&container.spec.container]));
         container.endpoints.push(endpoint);
         Ok(())
     }

@@ -114,7 +114,8 @@ impl State {
         }
         for container in before.containers.values() {
             let mut endpoints = container.endpoints.clone();
-            endpoints.iter_mut().for_each(|it| self.release_unusable(it, [&container.spec.container]));
+            let specs = || before.sharing(container).chain([&**container]).map(|it| &it.spec.container);
+            endpoints.iter_mut().filter(|it| it.v6.is_some()).for_each(|it| self.release_unusable(it, specs()));
             if endpoints != container.endpoints {
                 self.containers.insert(container.id, Container { endpoints, ..Container::clone(container) }.into());
             }

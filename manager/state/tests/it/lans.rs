@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Level, MacAddr, NetworkId, NodeId, WorkloadId,
-    container::Attachment,
+    container::{Attachment, Networking, RunSpec},
     lan::LanReport,
     network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
     node::{Liveness, NodeDescription},
@@ -168,11 +168,15 @@ fn a_container_that_switches_ipv6_off_has_no_such_address_from_level_7_on() {
         let both = w.network(NetworkSpec { ipv6: true, attachable: true, ..network("both", &[]) });
         let mut spec = run("old", vec![Attachment::to(both)]);
         spec.container.tuning.sysctls.insert("net.ipv6.conf.all.disable_ipv6".to_owned(), "1".to_owned());
-        let id = create(&mut w, 2, spec).unwrap();
-        assert_eq!(w.state.containers[&id].endpoints[0].v6.is_some(), level == Level(6));
+        let pod = create(&mut w, 2, run("pod", vec![Attachment::to(both)])).unwrap();
+        let member = RunSpec { name: "member".parse().unwrap(), networking: Networking::Of(pod), ..spec.clone() };
+        create(&mut w, 2, member).unwrap();
+        let ids = [create(&mut w, 2, spec).unwrap(), pod];
+        let have_v6 = |w: &World| ids.map(|id| w.state.containers[&id].endpoints[0].v6.is_some());
+        assert_eq!(have_v6(&w), [level == Level(6); 2]);
         let description = NodeDescription { level: Level::KNOWN, ..description("m1") };
         w.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
         w.apply(Command::RaiseLevel { level: Level::KNOWS_WAYS }).unwrap();
-        assert_eq!(w.state.containers[&id].endpoints[0].v6, None);
+        assert_eq!(have_v6(&w), [false; 2]);
     }
 }
