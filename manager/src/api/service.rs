@@ -26,6 +26,7 @@ pub(super) async fn create(
     let make = |state: &CallerState| {
         let spec = Box::new(spec(state, asked.spec.clone(), manager.node, None)?);
         let mut warnings = warnings(state, &spec, None);
+        warnings.extend(asked.spec.as_ref().and_then(|it| opened_for_both(state, it)));
         let has_consequences = spec.mounts().next().is_some() || !spec.publish.is_empty();
         let command = Command::CreateService { spec };
         if has_consequences {
@@ -57,6 +58,7 @@ pub(super) async fn update(
             check_rollback(service, &spec)?;
         }
         let mut warnings = warnings(state, &spec, Some(&service.spec));
+        warnings.extend(asked.spec.as_ref().and_then(|it| opened_for_both(state, it)));
         let command = Command::UpdateService { service: service.id, version, spec, rollback };
         warnings.extend(match rollback {
             true => consequences::warnings(state, caller, &command),
@@ -162,6 +164,17 @@ fn warnings(state: &CallerState, spec: &ServiceSpec, before: Option<&ServiceSpec
     };
     let known = before.map(of).unwrap_or_default();
     of(spec).into_iter().filter(|warning| !known.contains(warning)).collect()
+}
+
+/// Says so if [`accepted`] opens a port of one address family for both.
+pub(super) fn opened_for_both(state: &State, asked: &pb::ServiceSpec) -> Option<String> {
+    let mut addresses = asked.publish.iter().filter_map(|it| it.host_ip.parse::<std::net::IpAddr>().ok());
+    let ip = addresses.find(|ip| ip.is_unspecified() && state.level < Level::KNOWS_WAYS)?;
+    Some(format!(
+        "the ports of {} at {ip} are open over IPv4 and IPv6, because not all hosts have this version of Shoal; deploy it \
+         again once they have",
+        asked.name
+    ))
 }
 
 /// Converts the spec, and resolves the names of its networks. `before` is the spec of the service that is updated.

@@ -38,6 +38,7 @@ pub(super) async fn deploy(
     // Below this level, all stacks keep their volumes without a name.
     let unnamed = asked.unnamed_volumes().filter(|_| state.level >= shoal_common::Level::KNOWS_MOUNTS);
     let needed = asked.needed_volumes.clone();
+    let opened = Vec::from_iter(asked.services.iter().filter_map(|it| super::service::opened_for_both(&state, it)));
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
@@ -52,6 +53,7 @@ pub(super) async fn deploy(
         .chain(of_snapshots)
         .chain(of_policies)
         .chain(of_names)
+        .chain(opened)
         .collect();
     let command = Command::DeployStack { name, spec, prune, unnamed };
     consequences::need_volumes(manager, caller, &command, &needed).await?;

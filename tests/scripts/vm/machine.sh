@@ -62,6 +62,7 @@ packages() {
 # give_packages NAME…: copies the files of packages into the machine, and the libraries that their programs need.
 give_packages() {
     local name file libraries
+    [ $# -gt 0 ] || return 0
     libraries=$(find "$cache/packages" -name '*.so.*' -printf '%h\n' | sort -u | tr '\n' :)
     for name in "$@"; do
         cp -a "$cache/packages/$name/." "$work/root/"
