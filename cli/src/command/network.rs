@@ -149,7 +149,8 @@ async fn connect(client: &Client, c: &Connect, wish: Option<pb::Attachment>) -> 
     let container = pb::ContainerRef { container: c.container.clone(), node: c.on.node.clone() };
     let request =
         pb::ConnectContainerRequest { container: Some(container), attachment: wish, request_id: request_id() };
-    Ok(wiring::connect(client, request).await?)
+    out::warnings(wiring::connect(client, request).await?.as_slice());
+    Ok(())
 }
 
 async fn disconnect(client: &Client, d: &Disconnect) -> Result<(), Failure> {
@@ -159,7 +160,8 @@ async fn disconnect(client: &Client, d: &Disconnect) -> Result<(), Failure> {
         network: d.network.clone(),
         request_id: request_id(),
     };
-    Ok(wiring::disconnect(client, request).await?)
+    out::warnings(wiring::disconnect(client, request).await?.as_slice());
+    Ok(())
 }
 
 #[cfg(test)]

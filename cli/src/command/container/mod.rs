@@ -82,7 +82,9 @@ pub(super) async fn run(daemon: &Connection, verb: &Container) -> Result<ExitCod
         Container::Prune(a) => super::prune::containers(&client().await?, a).await?,
         Container::Rename(a) => {
             let client = client().await?;
-            life::rename(&client, &one(&client, &a.container, &a.on.node).await?, a.name.as_str()).await?;
+            let pending =
+                life::rename(&client, &one(&client, &a.container, &a.on.node).await?, a.name.as_str()).await?;
+            crate::out::warnings(pending.as_slice());
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -192,12 +192,12 @@ pub async fn remove(client: &Client, of: &pb::Container, force: bool, volumes: b
     try_join_all(removals.collect::<Vec<_>>()).await.map(drop)
 }
 
-pub async fn rename(client: &Client, of: &pb::Container, name: &str) -> Result<(), Status> {
+pub async fn rename(client: &Client, of: &pb::Container, name: &str) -> Result<Option<super::wiring::Pending>, Status> {
     let request = pb::RenameContainerRequest { container: reference(of), name: name.into(), request_id: request_id() };
     client.hosts().rename_container(request).await?;
     match super::wiring::carried_out(client, of.id, &NodeId(of.node).to_string()).await {
         // A network that the container lacked before has nothing to do with its name.
-        Err(failed) if failed.code() == Code::FailedPrecondition => Ok(()),
+        Err(failed) if failed.code() == Code::FailedPrecondition => Ok(None),
         other => other,
     }
 }

@@ -14,8 +14,16 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The shortest and the longest pause between two questions.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
 
+/// A sentence that names the host which has not done a recorded change yet.
+pub type Pending = String;
+
+/// For callers that cannot pass a warning on.
+pub fn done(pending: Option<Pending>) -> Result<(), Status> {
+    pending.map_or(Ok(()), |why| Err(Status::internal(why)))
+}
+
 /// A container that cannot get the link stays as it was.
-pub async fn connect(client: &Client, request: pb::ConnectContainerRequest) -> Result<(), Status> {
+pub async fn connect(client: &Client, request: pb::ConnectContainerRequest) -> Result<Option<Pending>, Status> {
     let (container, network) = (request.container.clone(), request.attachment.as_ref().map(|it| it.network.clone()));
     let node = container.as_ref().map(|it| it.node.clone()).unwrap_or_default();
     let id = client.hosts().connect_container(request).await?.into_inner().id;
@@ -28,31 +36,31 @@ pub async fn connect(client: &Client, request: pb::ConnectContainerRequest) -> R
     // The failure may have another cause than this network, and then stays.
     match disconnect(client, undo).await {
         Err(other) if other.code() != Code::FailedPrecondition => Err(other),
-        Ok(()) | Err(_) => Err(failed),
+        Ok(_) | Err(_) => Err(failed),
     }
 }
 
-pub async fn disconnect(client: &Client, request: pb::DisconnectContainerRequest) -> Result<(), Status> {
+pub async fn disconnect(client: &Client, request: pb::DisconnectContainerRequest) -> Result<Option<Pending>, Status> {
     let node = request.container.as_ref().map(|it| it.node.clone()).unwrap_or_default();
     let id = client.hosts().disconnect_container(request).await?.into_inner().id;
     carried_out(client, id, &node).await
 }
 
 /// Waits until the container's host has what the managers have. `FailedPrecondition` says that it never will.
-pub(super) async fn carried_out(client: &Client, id: u64, node: &str) -> Result<(), Status> {
+pub(super) async fn carried_out(client: &Client, id: u64, node: &str) -> Result<Option<Pending>, Status> {
     let begun = Instant::now();
     loop {
         let containers = vec![WorkloadId(id).to_string()];
         let request = pb::ListContainersRequest { containers, node: node.to_owned(), ..Default::default() };
         let listed = client.hosts().list_containers(request).await?.into_inner().containers;
-        let Some(wanted) = listed.first().filter(|it| it.phase() == Some(Phase::Running)) else { return Ok(()) };
+        let Some(wanted) = listed.first().filter(|it| it.phase() == Some(Phase::Running)) else { return Ok(None) };
         let (host, name) = (&wanted.node_name, wanted.spec.as_ref().map_or("", |spec| &spec.name));
         let networks = BTreeSet::from_iter(wanted.endpoints.iter().map(|it| it.network));
         let is_current = |it: &pb::Wiring| it.name == name && networks == it.networks.iter().copied().collect();
         let why = match described(client, wanted).await.map(|it| it.wiring) {
             None => "has not answered".to_owned(),
-            Some(None) => return Ok(()),
-            Some(Some(it)) if is_current(&it) && it.is_done => return Ok(()),
+            Some(None) => return Ok(None),
+            Some(Some(it)) if is_current(&it) && it.is_done => return Ok(None),
             Some(Some(it)) if is_current(&it) && it.is_permanent => {
                 return Err(Status::failed_precondition(format!("{host} cannot connect {name}: {}", it.failure)));
             }
@@ -60,7 +68,7 @@ pub(super) async fn carried_out(client: &Client, id: u64, node: &str) -> Result<
             Some(Some(_)) => "has not finished".to_owned(),
         };
         if wanted.host_down || begun.elapsed() >= TIMEOUT {
-            return Err(Status::deadline_exceeded(format!(
+            return Ok(Some(format!(
                 "the change of {name} is recorded, but its host {host} {why}; it takes effect as soon as that host can"
             )));
         }

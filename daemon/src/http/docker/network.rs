@@ -106,13 +106,13 @@ impl Engine {
 
     pub(super) async fn connect(&self, name: &str, body: &[u8]) -> Answer<()> {
         let request = pb::ConnectContainerRequest { request_id: request_id(), ..network::parse_connect(body, name)? };
-        Ok(wiring::connect(&self.client, request).await?)
+        Ok(wiring::connect(&self.client, request).await.and_then(wiring::done)?)
     }
 
     pub(super) async fn disconnect(&self, name: &str, body: &[u8]) -> Answer<()> {
         let request =
             pb::DisconnectContainerRequest { request_id: request_id(), ..network::parse_disconnect(body, name)? };
-        Ok(wiring::disconnect(&self.client, request).await?)
+        Ok(wiring::disconnect(&self.client, request).await.and_then(wiring::done)?)
     }
 }
 

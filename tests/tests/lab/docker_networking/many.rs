@@ -77,7 +77,8 @@ fn a_network_joined_while_the_daemon_was_down_is_in_the_hosts_file() -> anyhow::
         }
         run(lab, "w1", "box", &["--network", "net1"], &["idle"])?;
         lab.lab(["kill", "w1"])?.success()?;
-        lab.shoal("m1", ["network", "connect", "--node", "w1", "net2", "box"])?.success()?;
+        let said = lab.shoal("m1", ["network", "connect", "--node", "w1", "net2", "box"])?;
+        ensure!(said.status.success() && said.stderr.contains("its host w1 has not answered"), "{said}");
         lab.lab(["start", "w1"])?.success()?;
         eventually("the hosts file contains both networks", SETTLE_TIMEOUT, || {
             let text = lab.shoal("w1", ["exec", "box", "cat", "/etc/hosts"])?.success()?;

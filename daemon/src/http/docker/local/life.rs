@@ -65,7 +65,7 @@ impl Engine {
     pub(super) async fn rename(&self, name: &str, query: &Query) -> Answer<StatusCode> {
         let found = self.one_container(name).await?;
         let new = shoal_docker::id::stored_name(query.text("name").trim_start_matches('/'));
-        changed(name, life::rename(&self.client, &found, &new).await)
+        changed(name, life::rename(&self.client, &found, &new).await.and_then(shoal_client::containers::wiring::done))
     }
 
     pub(super) async fn remove_container(&self, name: &str, query: &Query) -> Answer<StatusCode> {
