@@ -390,7 +390,9 @@ impl State {
         let link =
             (0..=u8::MAX).find(|n| !taken.contains(n)).ok_or_else(|| Invalid::new("network", &name, expected))?;
         let mut endpoint = self.take_endpoint(container.id, &holder(&container.spec.name), link, wish)?;
-        let sharing = Vec::from_iter(self.sharing(container).filter(|_| endpoint.v6.is_some()).map(|it| it.spec.container.clone()));
+        let sharing = Vec::from_iter(
+            self.sharing(container).filter(|_| endpoint.v6.is_some()).map(|it| it.spec.container.clone()),
+        );
         self.release_unusable(&mut endpoint, sharing.iter().chain([&container.spec.container]));
         container.endpoints.push(endpoint);
         Ok(())

@@ -96,7 +96,8 @@ impl State {
         endpoint: &mut Endpoint,
         containers: impl IntoIterator<Item = &'a ContainerSpec>,
     ) {
-        let is_unusable = |_: &mut Ipv6Addr| self.level >= Level::KNOWS_WAYS && !ways::has_ipv6(containers, endpoint.link);
+        let is_unusable =
+            |_: &mut Ipv6Addr| self.level >= Level::KNOWS_WAYS && !ways::has_ipv6(containers, endpoint.link);
         let Some(ip) = endpoint.v6.take_if(is_unusable) else { return };
         let pools = self.networks.get_mut(&endpoint.network).into_iter().flat_map(|network| &mut network.pools);
         pools.for_each(|pool| _ = pool.release(ip.into()));

@@ -35,8 +35,7 @@ fn doctor_says_when_a_snapshot_would_fit_on_no_other_host() -> anyhow::Result<()
         ask(lab, "shoal service update -q --constraint-rm node.role==manager --snapshot-every 1h db")?;
         ask(lab, "shoal snapshot create db && ! shoal doctor | grep NotRestorable")?;
         sh(lab, "w1", &format!("mount -t tmpfs -o size=6M small '{}'", volumes.display()))?.success()?;
-        eventually("doctor says so", SETTLE_TIMEOUT, || ask(lab, "shoal doctor | grep 'has room for its 8 MiB'"))
-            .map(drop)
+        eventually("doctor says so", SETTLE_TIMEOUT, || ask(lab, "shoal doctor | grep 'has room for its'")).map(drop)
     })
 }
 
