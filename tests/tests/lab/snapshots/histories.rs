@@ -30,7 +30,7 @@ fn doctor_says_when_a_snapshot_would_fit_on_no_other_host() -> anyhow::Result<()
         lab.import("page")?;
         fs::write(lab.dir("m1")?.join("keys"), Storage::VARIABLES)?;
         create(lab, "db", "rows")?;
-        ask(lab, "shoal exec db.1 dd if=/dev/zero of=/d/rows bs=1M count=8")?;
+        ask(lab, "shoal exec db.1 dd if=/dev/urandom of=/d/rows bs=1M count=8")?;
         ask(lab, &format!("shoal snapshot setup {} --env-file keys", storage.url()))?;
         ask(lab, "shoal service update -q --constraint-rm node.role==manager --snapshot-every 1h db")?;
         ask(lab, "shoal snapshot create db && ! shoal doctor | grep NotRestorable")?;
