@@ -166,7 +166,8 @@ async fn half_closed(wait: Duration) {
     now.send(()).unwrap();
     assert_eq!(answer(&mut stream).unwrap(), b"late");
 
-    // This port is published here, and served by another host.
+    // This port is published here, and served by another host. The bridge has left its closed connection behind.
+    a.run(Ns::Host, "conntrack -F 2>/dev/null");
     let elsewhere = ingress(only(11, BLUE), PUBLISHED, &[(2, THERE)]);
     let mut elsewhere = elsewhere;
     elsewhere.members.retain(|_, member| member.service != WEB);
