@@ -1,4 +1,4 @@
-//! Who reaches whom, and who has which address. The judges are packets: each server answers with its own name.
+//! Which paths are open, and which container has which address. The judges are packets: each server answers with its name.
 
 mod addresses;
 
