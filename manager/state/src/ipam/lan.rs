@@ -32,28 +32,34 @@ pub struct Lan<'a> {
     state: &'a State,
     /// The other macvlan networks that have the same parent link on some host.
     pub(crate) others: Vec<&'a Network>,
+    /// The macvlan networks that have no host in common with this one. Nothing tells whether they are on its LAN, so
+    /// automatic addresses avoid theirs, and a user may still name one.
+    elsewhere: Vec<&'a Network>,
 }
 
 impl<'a> Lan<'a> {
     /// `None` unless the network is a macvlan.
     pub fn of(state: &'a State, network: &Network) -> Option<Self> {
         let Driver::Macvlan(own) = &network.spec.driver else { return None };
-        let is_beside = |other: &&Network| match &other.spec.driver {
-            Driver::Macvlan(theirs) => other.id != network.id && share_a_parent(own, theirs),
-            Driver::Overlay | Driver::Bridge(_) => false,
-        };
-        Some(Self { state, others: state.networks.with(NetworkKey::Host(None)).filter(is_beside).collect() })
+        let (mut others, mut elsewhere) = (Vec::new(), Vec::new());
+        for other in state.networks.with(NetworkKey::Host(None)).filter(|it| it.id != network.id) {
+            match &other.spec.driver {
+                Driver::Macvlan(theirs) if share_a_parent(own, theirs) => others.push(other),
+                Driver::Macvlan(theirs) if !share_a_host(own, theirs) => elsewhere.push(other),
+                Driver::Macvlan(_) | Driver::Overlay | Driver::Bridge(_) => {}
+            }
+        }
+        Some(Self { state, others, elsewhere })
     }
 
     /// The one answer to who else has this address.
     pub fn holder(&self, ip: IpAddr) -> Option<Holder<'a>> {
         let state = self.state;
-        let has_it = |other: &&&Network| other.pools.iter().any(|pool| pool.subnet().gateway == ip || pool.is_used(ip));
         let mut given_up = state.lans.given_up.range((ip, WorkloadId(0))..=(ip, WorkloadId(u64::MAX)));
         (state.nodes.with(NodeKey::Address(ip)).next().map(Holder::Host))
             .or_else(|| state.floating.contains_key(&ip).then_some(Holder::Floating))
             .or_else(|| given_up.next().map(|((_, id), it)| Holder::GivenUp(*id, it)))
-            .or_else(|| self.others.iter().find(has_it).map(|other| Holder::Network(other)))
+            .or_else(|| self.others.iter().find(|other| uses(other, ip)).map(|other| Holder::Network(other)))
     }
 
     /// The next automatic address. One that another machine has answered for is the last resort, because that machine may
@@ -63,7 +69,9 @@ impl<'a> Lan<'a> {
     }
 
     pub(crate) fn next_unanswered(&self, pool: &Pool) -> Option<IpAddr> {
-        self.next(pool, &|ip| !self.state.lans.answered.contains_key(&ip))
+        let is_unanswered = |ip| !self.state.lans.answered.contains_key(&ip);
+        self.next(pool, &|ip| is_unanswered(ip) && !self.elsewhere.iter().any(|other| uses(other, ip)))
+            .or_else(|| self.next(pool, &is_unanswered))
     }
 
     fn next(&self, pool: &Pool, allowed: &dyn Fn(IpAddr) -> bool) -> Option<IpAddr> {
@@ -72,6 +80,15 @@ impl<'a> Lan<'a> {
             |ip| allowed(ip) && self.holder(ip).is_none() && subnets().all(|it| it.aux.values().all(|aux| *aux != ip));
         pool.next_among_lowest(if pool.subnet().ip_range.is_some() { usize::MAX } else { WINDOW }, &is_free)
     }
+}
+
+fn uses(network: &Network, ip: IpAddr) -> bool {
+    network.pools.iter().any(|pool| pool.subnet().gateway == ip || pool.is_used(ip))
+}
+
+fn share_a_host(a: &MacvlanOptions, b: &MacvlanOptions) -> bool {
+    let mut named = a.parents.keys().chain(b.parents.keys());
+    (a.parent.is_some() && b.parent.is_some()) || named.any(|node| a.parent_on(*node).and(b.parent_on(*node)).is_some())
 }
 
 fn share_a_parent(a: &MacvlanOptions, b: &MacvlanOptions) -> bool {

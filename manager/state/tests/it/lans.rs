@@ -66,6 +66,20 @@ fn no_container_gets_an_address_of_a_host_or_of_another_network_on_its_lan() {
 }
 
 #[test]
+fn networks_without_a_common_host_avoid_each_others_addresses_unless_a_user_names_one() {
+    let mut w = world(Level::KNOWS_LANS);
+    let [a, b] = [("a", 2), ("b", 3)].map(|(name, node)| {
+        let parents = [(NodeId(node), "eth0".parse().unwrap())].into();
+        let driver = Driver::Macvlan(MacvlanOptions { parent: None, parents, mode: Default::default() });
+        w.network(NetworkSpec { driver, allow_overlap: true, ..network(name, &[LAN]) })
+    });
+    assert_eq!(next(&mut w, a), 2);
+    let automatic = create(&mut w, 3, run("automatic", vec![Attachment::to(b)])).unwrap();
+    let named = create(&mut w, 3, run("named", vec![at(b, 2)])).unwrap();
+    assert_eq!([automatic, named].map(|id| last(&w, id)), [3, 2]);
+}
+
+#[test]
 fn an_earlier_level_allocates_as_it_did() {
     let mut w = world(Level(6));
     let lan = macvlan(&mut w, "a", "eth0", None);
