@@ -91,15 +91,17 @@ fn holder(address: IpNet, answers: &BTreeSet<(IpAddr, MacAddr)>) -> Option<MacAd
     answers.iter().filter(|(ip, _)| *ip == address.addr()).map(|(_, mac)| *mac).find(|mac| !is_proxy(mac))
 }
 
-/// Up to two other addresses of the subnet, far from the address and from each other. One machine hardly has all three.
+/// The addresses at the same place in the other eighths of the subnet. A server may have a block of addresses, but hardly
+/// one that spans its LAN.
 fn controls(address: IpNet) -> Vec<IpAddr> {
     let host_bits = address.max_prefix_len() - address.prefix_len();
-    let flipped = |quarters: u8| match address.addr() {
-        IpAddr::V4(ip) => IpAddr::from(Ipv4Addr::from_bits(ip.to_bits() ^ (u32::from(quarters) << (host_bits - 2)))),
-        IpAddr::V6(ip) => IpAddr::from(Ipv6Addr::from_bits(ip.to_bits() ^ (u128::from(quarters) << (host_bits - 2)))),
+    let part_bits = host_bits.min(3);
+    let shift = host_bits - part_bits;
+    let flipped = |part: u8| match address.addr() {
+        IpAddr::V4(ip) => IpAddr::from(Ipv4Addr::from_bits(ip.to_bits() ^ (u32::from(part) << shift))),
+        IpAddr::V6(ip) => IpAddr::from(Ipv6Addr::from_bits(ip.to_bits() ^ (u128::from(part) << shift))),
     };
-    let others = (1..=3).filter(|_| host_bits >= 2).map(flipped);
-    others.filter(|ip| ![address.network(), address.broadcast()].contains(ip)).take(2).collect()
+    (1..1 << part_bits).map(flipped).filter(|ip| ![address.network(), address.broadcast()].contains(ip)).collect()
 }
 
 #[cfg(test)]
@@ -118,6 +120,16 @@ mod tests {
             assert_eq!(holder(address, &answers), None);
             answers.insert((address.addr(), printer));
             assert_eq!(holder(address, &answers), Some(printer));
+        }
+    }
+
+    #[test]
+    fn a_machine_with_several_addresses_holds_them() {
+        let server = MacAddr([2, 0, 0, 0, 0, 1]);
+        for (prefix, own) in [(28, Vec::from_iter(2..=10)), (29, vec![2, 4, 6]), (24, vec![2, 66, 130]), (32, vec![2])]
+        {
+            let answers = own.into_iter().map(|last: u8| (IpAddr::from([192, 0, 2, last]), server)).collect();
+            assert_eq!(holder(format!("192.0.2.2/{prefix}").parse().unwrap(), &answers), Some(server), "/{prefix}");
         }
     }
 }
