@@ -168,6 +168,8 @@ async fn a_published_port_avoids_a_dead_task_and_a_dead_host() {
     let elsewhere = published(Cluster::default().bridge(BRIDGE), &[1, 9]);
     let [c, d] = Host::pair();
     converge(&c, &elsewhere.assignment(1)).await;
+    // Its MAC address is still known. Unanswered ARP would end the connection after 3 s, which races with the pass below.
+    c.run(Ns::Host, "ip neigh add 192.0.2.9 lladdr 2:0:0:0:0:9 $(ip -o route get 192.0.2.9 | grep -o 'dev [^ ]*')");
     let (waiting, begun) = (connect(&d, Ns::Host, SOURCE, (HERE, PUBLISHED)), Instant::now());
     eventually("it is tracked", async || tracked(&c, Ns::Host, "--state SYN_SENT").contains("src=192.0.2.9")).await;
     let here = published(Cluster::default().with(13, 1, WEB, &[BRIDGE]), &[1]);
