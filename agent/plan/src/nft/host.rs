@@ -124,8 +124,8 @@ pub fn host(of: &HostRules) -> Table {
         Access::At(ip) => Some((port.transport, port.port, Some(ip))),
         Access::Mesh(_) => None,
     });
-    let is_relayed = |port: &&Balanced| port.elsewhere && port.to.iter().any(|to| !crate::mesh::contains(to.ip()));
-    let relayed = of.ingress.iter().filter(is_relayed).map(|it| (it.transport, it.port)).collect();
+    let relayed =
+        of.ingress.iter().filter(|port| port.access == Access::Open).map(|it| (it.transport, it.port)).collect();
     let open = of.ports.iter().map(|port| (port.transport, port.port, port.host_ip)).chain(of_services).collect();
     table(chains, backends.map(backend).collect(), Flows { alive: Set::new(), pools, open, relayed })
 }

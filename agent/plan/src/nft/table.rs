@@ -38,7 +38,7 @@ pub struct Flows {
     /// Ports that the table translates, each with its address unless it has all. A UDP flow to one of them that is not
     /// translated is older than the table.
     pub open: BTreeSet<(Protocol, u16, Option<IpAddr>)>,
-    /// The ports that the table translates to the same port of another host, because one of the two is outside the routing mesh.
+    /// The ports of services, which a host outside the routing mesh translates to the same port of another host.
     pub relayed: BTreeSet<(Protocol, u16)>,
 }
 
@@ -112,7 +112,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{Access, Balanced, HostRules, Publication, host},
+        super::{HostRules, Publication, host},
         *,
     };
 
@@ -127,10 +127,7 @@ mod tests {
         for host_ip in [None, "127.0.0.1".parse().ok()] {
             let port =
                 Publication { host_ip, transport: Protocol::Tcp, port: 8443, to: "240.0.0.3:1".parse().unwrap() };
-            let (transport, to) = (Protocol::Tcp, vec![port.to]);
-            let of_service = Balanced { transport, port: 8443, to, elsewhere: false, access: Access::Open };
-            let table =
-                host(&HostRules { ports: vec![port].into(), ingress: vec![of_service].into(), ..HostRules::default() });
+            let table = host(&HostRules { ports: vec![port].into(), ..HostRules::default() });
             assert!(!table.is_stray(&flow("192.0.2.1:8443", "192.168.122.5:8443"), None));
             assert!(table.is_stray(&flow("127.0.0.1:8443", "240.0.0.5:1"), None));
         }
