@@ -4,6 +4,7 @@
 //! an earlier request creates. If the requested state already holds (the address exists, the route is gone), the op
 //! counts as done.
 
+mod lan;
 mod links;
 mod refusal;
 mod tunnels;
@@ -24,11 +25,10 @@ use crate::{
         request::{self, VethEnd},
         route, routing,
     },
-    nft,
-    probe::{self, Probe},
-    sysctl,
+    nft, sysctl,
 };
 
+use lan::is_on_lan;
 pub use refusal::{Cause, OpError};
 use refusal::{is_true_already, takes_away};
 
@@ -56,10 +56,6 @@ pub(crate) fn all(kernel: &Namespaces, ops: &[Op]) -> Vec<(usize, OpError)> {
     }
     run.flush();
     run.failed.into_iter().map(|(at, cause)| (at, OpError { op: ops[at].clone(), cause })).collect()
-}
-
-fn is_on_lan(op: &Op) -> bool {
-    matches!(op, Op::AddLanAddress { .. })
 }
 
 fn sysctl_of(op: &Op, of: Ns) -> Option<(&str, &str)> {
@@ -184,29 +180,6 @@ impl Run<'_> {
                     self.fail(at, self.namespace(&self.ops[at]).err().unwrap_or_else(same));
                 }
             }
-        }
-    }
-
-    /// Probes all consecutive addresses of LANs together, and fails the ops of those that another machine has.
-    fn probe(&mut self, first: usize) {
-        self.settle();
-        let (host, mut probes, mut held) = (self.kernel.namespace(Ns::Host).ok().flatten(), Vec::new(), Vec::new());
-        for (at, op) in self.ops.iter().enumerate().skip(first).take_while(|(_, op)| is_on_lan(op)) {
-            let Op::AddLanAddress { link, parent, address, .. } = op else { continue };
-            let ip = address.addr();
-            held.extend(host.as_ref().and_then(|host| Some((at, (ip, probe::own_holder(host, ip)?)))));
-            // The container's link does not hear a machine with its own MAC address, which follows from the IP address
-            // under Docker too. The parent does not hear the other macvlans of its host.
-            let ends = [(self.namespace(op).ok().flatten(), link), (host.clone(), parent)];
-            for opened in ends.into_iter().filter_map(|(ns, link)| Some(Probe::open(&*ns?, link, *address))) {
-                let opened = opened.inspect_err(|error| tracing::debug!(%error, %address, "cannot probe the LAN"));
-                probes.extend(opened.ok().map(|probe| (at, probe)));
-            }
-        }
-        let (places, probes): (Vec<usize>, Vec<Probe>) = probes.into_iter().unzip();
-        held.extend(places.into_iter().zip(probe::run(probes)).filter_map(|(at, answer)| Some((at, answer?))));
-        for (at, (ip, mac)) in BTreeMap::from_iter(held) {
-            self.fail(at, Cause::Answered { ip, mac });
         }
     }
 

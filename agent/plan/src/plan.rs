@@ -186,14 +186,18 @@ fn same_kind(want: &LinkKind, have: &LinkKind) -> bool {
     }
 }
 
+fn can_become(have: &Link, want: &Link) -> bool {
+    // A link keeps the link-local address of its first MAC address, and on a LAN that one may now be another's.
+    let is_renumbered = matches!(want.kind, LinkKind::Macvlan { .. }) && want.mac.is_some() && want.mac != have.mac;
+    same_kind(&want.kind, &have.kind) && !is_renumbered
+}
+
 fn surplus_links(ns: Ns, want: &Namespace, now: &mut World, steps: &mut Steps) {
     let Some(have) = now.namespaces.get(&ns) else { return };
     let surplus: Vec<LinkName> = have
         .links
         .iter()
-        .filter(|(name, link)| {
-            is_ours(ns, name) && !want.links.get(*name).is_some_and(|w| same_kind(&w.kind, &link.kind))
-        })
+        .filter(|(name, link)| is_ours(ns, name) && !want.links.get(*name).is_some_and(|want| can_become(link, want)))
         .map(|(name, _)| name.clone())
         .collect();
     for name in surplus {

@@ -101,7 +101,7 @@ impl Run<'_> {
         }
     }
 
-    fn host_link(&self, name: &LinkName) -> Option<LinkMessage> {
+    pub(super) fn host_link(&self, name: &LinkName) -> Option<LinkMessage> {
         let links = route::links(&mut self.kernel.host().route()).ok()?;
         links.into_iter().find(|link| route::name(link) == Some(name.as_str()))
     }

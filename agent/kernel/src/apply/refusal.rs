@@ -44,6 +44,10 @@ pub enum Cause {
     NoSuchKind { kind: &'static str, option: &'static str, module: &'static str },
     #[error("another machine of the LAN, with the MAC address {mac}, answers for {ip}")]
     Answered { ip: IpAddr, mac: MacAddr },
+    #[error("link {parent} of this host, or another container on it, has the MAC address {mac}")]
+    MacTaken { mac: MacAddr, parent: LinkName },
+    #[error("link {0} has no carrier, so its LAN cannot be asked whether the address is free")]
+    NoCarrier(LinkName),
     #[error("this kernel has no WireGuard, and the user-space implementation has failed")]
     Tunnel(#[source] io::Error),
     #[error("cannot change the firewall of this host")]
@@ -63,11 +67,13 @@ impl OpError {
             | Cause::NotItsOwn(_)
             | Cause::Narrow { .. }
             | Cause::Answered { .. }
+            | Cause::MacTaken { .. }
             | Cause::NoSuchKind { .. } => true,
             Cause::Refused(_)
             | Cause::Netns(_)
             | Cause::Sysctl(_)
             | Cause::Premature
+            | Cause::NoCarrier(_)
             | Cause::Tunnel(_)
             | Cause::Firewall(_)
             | Cause::Namespace(_) => false,
