@@ -109,7 +109,8 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
         Some(Err(invalid)) => left_out("paths", 0, &invalid),
         None => {}
     }
-    match asked.lan.map(|it| LanReport::try_from(it).map(|report| state.lan_news(node, report))) {
+    match asked.lan.map(|it| LanReport::try_from(it).map(|report| state.lan_news(node, report, shoal_rt::clock::now())))
+    {
         Some(Ok(news)) => rows.lans.extend((!news.is_empty()).then_some((node, news))),
         Some(Err(invalid)) => left_out("addresses", 0, &invalid),
         None => {}

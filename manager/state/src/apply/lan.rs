@@ -1,19 +1,23 @@
 //! Addresses on LANs whose holders the pools do not show: workloads that were given up, and other machines.
 
 use shoal_common::{
-    NetworkId, NodeId, WorkloadId,
+    NetworkId, NodeId, Timestamp, WorkloadId,
     lan::{LanAddresses, LanReport},
     node::Liveness,
-    task::Endpoint,
+    task::{Endpoint, TaskState},
 };
-use std::{net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use super::Entry;
 use crate::{
+    TaskReport,
     ipam::macs::has_other_mac,
     reply::{Outcome, Reply},
     state::{GivenUp, Lans, State},
 };
+
+/// How long an answer keeps a waiting workload from trying that address again. Each try costs an entry of the log.
+const ANSWER_HOLDS: Duration = Duration::from_secs(300);
 
 impl State {
     /// Keeps the addresses of these endpoints from others, if they are on a LAN and their host is silent. The caller
@@ -44,24 +48,33 @@ impl State {
     }
 
     /// The part of a host's report that would change the state.
-    pub fn lan_news(&self, node: NodeId, mut report: LanReport) -> LanReport {
+    pub fn lan_news(&self, node: NodeId, mut report: LanReport, now: Timestamp) -> LanReport {
         report.released.retain(|(id, ip)| self.lans.given_up.get(&(*ip, *id)).is_some_and(|it| it.node == node));
         report.answered.retain(|(id, ip)| {
             self.lan_endpoint(node, *id, *ip).is_some_and(|endpoint| {
-                !self.lans.answered.contains_key(ip) || self.other_address(*id, endpoint.network, *ip).is_some()
+                !self.lans.answered.contains_key(ip)
+                    || self.must_end(*id)
+                    || self.other_address(*id, endpoint.network, *ip, now).is_some()
             })
         });
         report
     }
 
     pub(super) fn report_lan(&mut self, entry: Entry, node: NodeId, report: &LanReport) -> Outcome {
-        let LanReport { released, answered } = self.lan_news(node, report.clone());
+        let LanReport { released, answered } = self.lan_news(node, report.clone(), entry.at);
         for (id, ip) in &released {
             self.lans.given_up.remove(&(*ip, *id));
         }
         for (id, ip) in &answered {
-            self.lans.answered.insert(*ip, entry.index);
-            self.renumber(node, *id, *ip);
+            self.lans.answered.insert(*ip, entry.at);
+            if self.must_end(*id) {
+                let message = format!("another machine of the LAN has taken its address {ip}");
+                self.note(
+                    entry,
+                    &TaskReport { node, task: *id, state: TaskState::Unhealthy, message, exit_code: None },
+                );
+            }
+            self.renumber(node, *id, *ip, entry.at);
         }
         while self.lans.answered.len() > Lans::ANSWERED_MAX
             && let Some((oldest, _)) = self.lans.answered.iter().min_by_key(|(_, at)| **at).map(|(ip, at)| (*ip, *at))
@@ -81,18 +94,25 @@ impl State {
         endpoints.find(|it| it.addresses().any(|own| own == ip) && self.is_on_a_lan(it.network))
     }
 
-    /// The address that the workload gets instead of `ip`. It keeps one that its user has named, that a task has used
-    /// already, or that the runtime of a guest knows.
-    fn other_address(&self, id: WorkloadId, network: NetworkId, ip: IpAddr) -> Option<IpAddr> {
-        let may_change = self.tasks.get(&id).is_some_and(|task| !task.has_run())
-            || self.containers.get(&id).is_some_and(|it| !it.spec.attachments().iter().any(|wish| wish.names(ip)));
-        let network = self.networks.get(&network).filter(|_| may_change)?;
-        self.lan_of(network)?.next_unanswered(network.pools.iter().find(|pool| pool.subnet().net.contains(&ip))?)
+    /// Whether the workload is a task that runs, and so cannot change its address.
+    fn must_end(&self, id: WorkloadId) -> bool {
+        self.tasks.get(&id).is_some_and(|task| task.status.state == TaskState::Running)
     }
 
-    fn renumber(&mut self, node: NodeId, id: WorkloadId, old: IpAddr) -> Option<()> {
+    /// The address that the workload gets instead of `ip`. It keeps one that its user has named, that a task has used
+    /// already, or that the runtime of a guest knows.
+    fn other_address(&self, id: WorkloadId, network: NetworkId, ip: IpAddr, now: Timestamp) -> Option<IpAddr> {
+        let task = self.tasks.get(&id).filter(|task| !task.has_run());
+        let container = self.containers.get(&id).filter(|it| !it.spec.attachments().iter().any(|wish| wish.names(ip)));
+        let created = task.map(|it| it.created).or(container.map(|it| it.created))?;
+        let network = self.networks.get(&network)?;
+        let pool = network.pools.iter().find(|pool| pool.subnet().net.contains(&ip))?;
+        self.lan_of(network)?.next_to_try(pool, created.max(now - ANSWER_HOLDS))
+    }
+
+    fn renumber(&mut self, node: NodeId, id: WorkloadId, old: IpAddr, now: Timestamp) -> Option<()> {
         let before = self.lan_endpoint(node, id, old)?.clone();
-        let (new, mut endpoint) = (self.other_address(id, before.network, old)?, before.clone());
+        let (new, mut endpoint) = (self.other_address(id, before.network, old, now)?, before.clone());
         let pools = &mut self.networks.get_mut(&before.network)?.pools;
         let pool = pools.iter_mut().find(|pool| pool.subnet().net.contains(&old))?;
         assert!(pool.take_exactly(new) && pool.release(old), "{new} was free, and {old} in use");

@@ -20,7 +20,7 @@ impl State {
 
     /// Applies a task report. A new task state must be allowed by the transition table. A report of the same state may
     /// only change the message, such as the progress of a pull.
-    fn note(&mut self, entry: Entry, report: &TaskReport) -> bool {
+    pub(super) fn note(&mut self, entry: Entry, report: &TaskReport) -> bool {
         let Some(task) = self.tasks.get(&report.task).filter(|t| t.node == Some(report.node)) else { return false };
         let status = &task.status;
         let moves = status.state.may_become(report.state, Actor::Agent);

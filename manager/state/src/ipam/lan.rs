@@ -2,7 +2,7 @@
 //! addresses and other macvlan networks get packets there too.
 
 use shoal_common::{
-    Level, WorkloadId,
+    Level, Timestamp, WorkloadId,
     network::{Driver, MacvlanOptions},
 };
 use std::net::IpAddr;
@@ -68,7 +68,13 @@ impl<'a> Lan<'a> {
         self.next_unanswered(pool).or_else(|| self.next(pool, &|_| true))
     }
 
-    pub(crate) fn next_unanswered(&self, pool: &Pool) -> Option<IpAddr> {
+    /// The next address to try instead of an answered one. An answer from before `since` does not count.
+    pub(crate) fn next_to_try(&self, pool: &Pool, since: Timestamp) -> Option<IpAddr> {
+        let is_old = |ip| self.state.lans.answered.get(&ip).is_some_and(|at| *at < since);
+        self.next_unanswered(pool).or_else(|| self.next(pool, &is_old))
+    }
+
+    fn next_unanswered(&self, pool: &Pool) -> Option<IpAddr> {
         let is_unanswered = |ip| !self.state.lans.answered.contains_key(&ip);
         self.next(pool, &|ip| is_unanswered(ip) && !self.elsewhere.iter().any(|other| uses(other, ip)))
             .or_else(|| self.next(pool, &is_unanswered))

@@ -1,7 +1,7 @@
 //! What the managers know of the LANs of macvlan networks, besides their pools.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{LogIndex, MacAddr, NodeId, WorkloadId};
+use shoal_common::{MacAddr, NodeId, Timestamp, WorkloadId};
 use std::net::IpAddr;
 
 use crate::table::Table;
@@ -13,8 +13,8 @@ pub struct Lans {
     /// The addresses of workloads that were given up while their hosts were silent. Nothing fences such a workload on a
     /// LAN, so it holds them until its host reports its end, or is removed.
     pub given_up: Table<(IpAddr, WorkloadId), GivenUp>,
-    /// The addresses for which another machine has answered a host's probe, each with the entry that reported it.
-    pub(crate) answered: Table<IpAddr, LogIndex>,
+    /// The addresses for which another machine has answered a host's probe, each with the time of that report.
+    pub(crate) answered: Table<IpAddr, Timestamp>,
     /// Workloads up to this id got their addresses by the rules of an earlier level.
     pub(crate) unchecked_up_to: u64,
 }

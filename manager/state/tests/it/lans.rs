@@ -143,14 +143,38 @@ fn a_silent_hosts_address_stays_taken_until_its_report_or_its_removal() {
 fn an_automatic_address_makes_way_for_another_machine_and_the_pool_is_never_used_up() {
     let mut w = world(Level::KNOWS_LANS);
     let lan = macvlan(&mut w, "a", "eth0", Some("198.51.100.8/31"));
-    let answered = |w: &mut World, id| {
-        let report = LanReport { released: [].into(), answered: [(id, [198, 51, 100, last(w, id)].into())].into() };
-        w.apply(Command::ReportLan { node: NodeId(2), report }).unwrap();
-        last(w, id)
-    };
     let (fixed, automatic) = (join(&mut w, at(lan, 50)).unwrap(), join(&mut w, Attachment::to(lan)).unwrap());
-    assert_eq!([fixed, automatic, automatic].map(|id| answered(&mut w, id)), [50, 9, 9]);
+    assert_eq!([fixed, automatic, automatic].map(|id| answer_for(&mut w, id)), [50, 9, 9]);
     assert_eq!(next(&mut w, lan), 8);
+}
+
+fn answer_for(w: &mut World, id: WorkloadId) -> u8 {
+    let report = LanReport { released: [].into(), answered: [(id, [198, 51, 100, last(w, id)].into())].into() };
+    w.apply(Command::ReportLan { node: NodeId(2), report }).unwrap();
+    last(w, id)
+}
+
+#[test]
+fn an_old_answer_keeps_no_container_from_an_address() {
+    let mut w = world(Level::KNOWS_LANS);
+    let lan = macvlan(&mut w, "a", "eth0", Some("198.51.100.8/31"));
+    let waiting = join(&mut w, Attachment::to(lan)).unwrap();
+    assert_eq!([(); 3].map(|()| answer_for(&mut w, waiting)), [9, 9, 9]);
+    // Each entry takes a second.
+    w.state.applied.0 += 301;
+    assert_eq!([(); 3].map(|()| answer_for(&mut w, waiting)), [8, 8, 8]);
+}
+
+#[test]
+fn a_running_task_whose_address_another_machine_has_taken_fails() {
+    let mut w = world(Level::KNOWS_LANS);
+    let lan = macvlan(&mut w, "a", "eth0", None);
+    let web = w.service(service("web", 1, &[lan]));
+    w.orchestrate(vec![w.create(web, 1, Some(2))]);
+    let task = w.task(web, 1);
+    w.report(2, task, TaskState::Running);
+    assert_eq!(answer_for(&mut w, task), 2);
+    assert_eq!(w.state.tasks[&task].status.state, TaskState::Unhealthy);
 }
 
 #[test]
