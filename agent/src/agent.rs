@@ -251,7 +251,7 @@ impl Agent {
     /// The containers of other runtimes on this host.
     pub fn guests(&self) -> Guests {
         let Self { assignment, converged, served, .. } = self.clone();
-        Guests { assignment, converged, served }
+        Guests { assignment, converged, served, answered: self.host.answered().subscribe() }
     }
 
     /// Waits until no task of a service is assigned to this host, so none runs.

@@ -7,6 +7,7 @@ use shoal_common::{
     assignment::{Assignment, GuestAssignment, NetworkKind},
     chain,
     guest::{GuestKey, Wiring},
+    lan::LanAddresses,
     task::Endpoint,
 };
 use shoal_dns::{Page, RESOLVER_ADDRESS, Scope, Zone, mesos_page};
@@ -131,6 +132,7 @@ pub struct Guests {
     pub(crate) assignment: watch::Receiver<Arc<Assignment>>,
     pub(crate) converged: watch::Receiver<Converged>,
     pub(crate) served: watch::Receiver<BTreeSet<WorkloadId>>,
+    pub(crate) answered: watch::Receiver<LanAddresses>,
 }
 
 impl Guests {
@@ -151,6 +153,12 @@ impl Guests {
             assignment.guests.get(id).is_some_and(|other| other.spec.key.container == found.spec.key.container)
         };
         self.served.wait_for(|served| served.iter().any(is_same)).await.ok().map(drop)
+    }
+
+    /// Waits until the managers know that another machine has an address of the guest, and returns that address.
+    pub async fn wait_until_answered(&mut self, guest: WorkloadId) -> Option<IpAddr> {
+        let own = |all: &LanAddresses| all.iter().find(|(id, _)| *id == guest).map(|(_, ip)| *ip);
+        own(&*self.answered.wait_for(|all| own(all).is_some()).await.ok()?)
     }
 
     /// Waits until the host has removed the guest's links.

@@ -17,7 +17,10 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{sync::Mutex, time::timeout};
+use tokio::{
+    sync::Mutex,
+    time::{sleep_until, timeout},
+};
 use tonic::{Code, Request, Response, Status};
 
 use crate::{local::whole, membership::Cluster, plugin::journal::Journal};
@@ -153,23 +156,39 @@ impl GuestService {
         released.map_err(|_| Status::unavailable("no manager answers"))?.map(drop)
     }
 
+    /// Tries other addresses for as long as other machines of a LAN answer for them.
     async fn connect(&self, spec: pb::GuestSpec) -> Result<pb::AttachGuestReply, Status> {
         let mut guests = self.cluster.guests().await?;
-        let request = pb::TakeGuestRequest { spec: Some(spec) };
-        let taken = timeout(ATTACH_LIMIT, self.managers.clone().take_guest(request)).await;
-        let taken = taken.map_err(|_| Status::unavailable("no manager answers"))??.into_inner();
-        let id = WorkloadId(taken.id);
-        if timeout(ATTACH_LIMIT, guests.wait_until_connected(id)).await.ok().flatten().is_some()
-            && let Some(guest) = guests.describe(id)
-        {
-            return Ok(pb::AttachGuestReply { mtu: taken.mtu, ..guest });
+        let (mut tried, mut end) = (BTreeSet::new(), None);
+        loop {
+            let request = pb::TakeGuestRequest { spec: Some(spec.clone()) };
+            let taken = timeout(ATTACH_LIMIT, self.managers.clone().take_guest(request)).await;
+            let taken = taken.map_err(|_| Status::unavailable("no manager answers"))??.into_inner();
+            let (id, mut watcher) = (WorkloadId(taken.id), guests.clone());
+            let end = *end.get_or_insert_with(|| Instant::now() + ATTACH_LIMIT);
+            let answered = tokio::select! {
+                Some(()) = guests.wait_until_connected(id) => match guests.describe(id) {
+                    Some(guest) => return Ok(pb::AttachGuestReply { mtu: taken.mtu, ..guest }),
+                    None => None,
+                },
+                Some(ip) = watcher.wait_until_answered(id) => Some(ip),
+                () = sleep_until(end.into()) => None,
+            };
+            let why =
+                guests.obstacle(id).unwrap_or_else(|| "this host receives no assignments from the managers".to_owned());
+            // Release the guest here, because not every runtime releases a container that it could not connect.
+            let released = self.release(pb::ReleaseGuestsRequest { ids: vec![id.0], ..Default::default() }).await;
+            match answered {
+                Some(ip) if tried.insert(ip) && released.is_ok() => {
+                    let _ = timeout(DETACH_LIMIT, guests.wait_until_disconnected(id)).await;
+                }
+                Some(_) => return Err(Status::unavailable(format!("the container could not be connected: {why}"))),
+                None => {
+                    let why = format!("the container could not be connected within {ATTACH_LIMIT:?}: {why}");
+                    return Err(Status::unavailable(why));
+                }
+            }
         }
-        let why =
-            guests.obstacle(id).unwrap_or_else(|| "this host receives no assignments from the managers".to_owned());
-        // Release the guest here, because not every runtime releases a container that it could not connect.
-        let request = pb::ReleaseGuestsRequest { ids: vec![id.0], ..Default::default() };
-        let _ = self.release(request).await;
-        Err(Status::unavailable(format!("the container could not be connected within {ATTACH_LIMIT:?}: {why}")))
     }
 }
 

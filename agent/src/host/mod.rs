@@ -6,6 +6,7 @@ use shoal_common::{
     Invalid, Level, Mtu, NetworkId, WorkloadId,
     assignment::{Assignment, GuestAssignment},
     guest::{GuestKey, Wiring},
+    lan::LanAddresses,
     node::{DefaultBridge, NodeDescription},
     service::Amount,
 };
@@ -130,6 +131,8 @@ struct Inner {
     shuts_down: AtomicBool,
     /// Guests that their runtimes have released, and that are still assigned.
     released: watch::Sender<BTreeSet<GuestKey>>,
+    /// The addresses for which another machine has answered, as the managers have last acknowledged them.
+    answered: watch::Sender<LanAddresses>,
     /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
     networks: Mutex<Option<Box<dyn Networks>>>,
@@ -190,6 +193,7 @@ impl Host {
             repairs: AtomicU64::new(0),
             shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
+            answered: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
             networks: Mutex::default(),
         })))
@@ -232,6 +236,10 @@ impl Host {
     /// The guests to disconnect: their runtimes have released them, but the managers do not know that yet.
     pub fn released(&self) -> &watch::Sender<BTreeSet<GuestKey>> {
         &self.0.released
+    }
+
+    pub(crate) fn answered(&self) -> &watch::Sender<LanAddresses> {
+        &self.0.answered
     }
 
     /// Compares the kernel with what a network needs. Returns the commands that would remove the differences.

@@ -91,6 +91,7 @@ impl Session {
                 Ok(_) => {
                     self.reports.acknowledged(&batch);
                     volumes.acknowledged(new_volumes);
+                    self.host.answered().send_replace(lan.answered.clone());
                     sent_lan = lan;
                     backoff.reset();
                     failures = 0;

@@ -8,17 +8,17 @@ use shoal_state::State;
 
 /// What the creator of this network has to know.
 pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
-    let (name, v4) = (&spec.name, spec.subnets.iter().find(|it| it.net.addr().is_ipv4()));
-    let warning = match (&spec.driver, v4) {
-        (Driver::Macvlan(_), Some(subnet)) if subnet.ip_range.is_none() => Some(format!(
+    let name = &spec.name;
+    let whole = spec.subnets.iter().filter(|it| matches!(spec.driver, Driver::Macvlan(_)) && it.ip_range.is_none());
+    let whole = whole.map(|subnet| {
+        format!(
             "network {name} may use every address of {}, also that of a machine which is switched off; --ip-range, or \
              ip_range in a stack file, gives it a part that nothing else uses",
             subnet.net
-        )),
-        (_, None) if !spec.subnets.is_empty() => Some(format!("network {name} gets an IPv4 subnet too")),
-        (_, _) => None,
-    };
-    Vec::from_iter(warning)
+        )
+    });
+    let lacks_v4 = !spec.subnets.is_empty() && spec.subnets.iter().all(|it| it.net.addr().is_ipv6());
+    whole.chain(lacks_v4.then(|| format!("network {name} gets an IPv4 subnet too"))).collect()
 }
 
 /// What a change does to the ports of a service.

@@ -1,6 +1,6 @@
 //! Addresses on a LAN that Shoal does not own, and on links whose neighbours remember earlier holders.
 
-use shoal_tests::{in_shared_lab, scenarios};
+use shoal_tests::{in_shared_lab, runtimes::Plugin, scenarios};
 
 use super::*;
 
@@ -10,6 +10,9 @@ fn addresses_have_one_holder() -> anyhow::Result<()> {
         Shape { managers: 1, workers: 0 },
         scenarios![
             no_container_takes_the_address_of_a_host_or_of_a_machine_that_answers,
+            an_address_is_used_only_after_its_lan_could_be_asked,
+            a_task_whose_address_was_taken_while_its_link_was_gone_is_replaced,
+            containers_and_guests_make_way_for_other_containers_of_their_host,
             a_fixed_address_answers_from_its_new_container_while_neighbours_remember_the_old_one,
             a_connect_that_the_host_cannot_carry_out_fails_and_changes_nothing,
             a_renamed_container_reaches_the_successor_that_has_its_old_name,
@@ -20,9 +23,10 @@ fn addresses_have_one_holder() -> anyhow::Result<()> {
 fn no_container_takes_the_address_of_a_host_or_of_a_machine_that_answers(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
     lab.at_switch(["ip", "address", "add", "172.31.0.10/24", "dev", "br0"])?.success()?;
-    ensure!(
-        sh(lab, "m1", &format!("shoal network create {LAN} whole; shoal network rm whole"))?.contains("--ip-range")
-    );
+    for flags in [LAN, "-d macvlan -o parent=eth0 --subnet fd72::/64"] {
+        let said = sh(lab, "m1", &format!("shoal network create {flags} whole; shoal network rm whole"))?;
+        ensure!(said.contains("--ip-range"), "{said}");
+    }
     sh(lab, "m1", &format!("shoal network create {LAN} --ip-range 172.31.0.8/29 lan"))?;
     let shown = "for n in 1 2 3 4 5 6 7 8; do shoal run --rm --network lan page ip -o -4 address show eth0; done";
     let shown = sh(lab, "m1", shown)?;
@@ -37,6 +41,75 @@ fn no_container_takes_the_address_of_a_host_or_of_a_machine_that_answers(lab: &L
         ensure!(said.contains(holder), "{said}");
     }
     Ok(())
+}
+
+/// Gives m1 the link `side0`. Its other end, `far0`, is a machine in the namespace `far`.
+const SIDE: &str = "ip link add side0 up type veth peer far0 netns far";
+
+fn side_lan(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    let network = "shoal network create -d macvlan -o parent=side0 --subnet 10.72.0.0/24 --ip-range 10.72.0.8/29 side";
+    sh(lab, "m1", &format!("ip netns del far || true; ip link del side0 || true; ip netns add far; {SIDE}; {network}"))
+        .map(drop)
+}
+
+fn answers_far(lab: &Lab, at: &str, name: &str) -> anyhow::Result<()> {
+    eventually(&format!("{name} answers at {at}"), SETTLE_TIMEOUT, || {
+        let page = sh(lab, "m1", &format!("ip netns exec far curl -sS --max-time 1 {at}"))?;
+        ensure!(page.trim() == name, "{page}");
+        Ok(())
+    })
+}
+
+const FAR_TAKES_8: &str = "ip -n far address add 10.72.0.8/24 dev far0; ip -n far link set far0 up";
+
+fn an_address_is_used_only_after_its_lan_could_be_asked(lab: &Lab) -> anyhow::Result<()> {
+    side_lan(lab)?;
+    sh(
+        lab,
+        "m1",
+        "shoal service create -d --no-resolve-image --name early --hostname early --network side page serve",
+    )?;
+    eventually("it says why it waits", SETTLE_TIMEOUT, || {
+        sh(lab, "m1", "shoal service ps --no-trunc early | grep carrier")
+    })?;
+    sh(lab, "m1", FAR_TAKES_8)?;
+    answers_far(lab, "10.72.0.9", "early")
+}
+
+fn a_task_whose_address_was_taken_while_its_link_was_gone_is_replaced(lab: &Lab) -> anyhow::Result<()> {
+    side_lan(lab)?;
+    sh(lab, "m1", "ip -n far address add 10.72.0.1/24 dev far0; ip -n far link set far0 up")?;
+    let service = "--update-monitor 0s --restart-delay 0s --stop-grace-period 0s --name moved --hostname moved";
+    sh(lab, "m1", &format!("shoal service create -q --no-resolve-image {service} --network side page serve"))?;
+    let first = sh(lab, "m1", "shoal exec moved.1 hostname -i")?;
+    let taken = format!("ip -n far address add {}/24 dev far0; ip -n far link set far0 up", first.trim());
+    sh(lab, "m1", &format!("ip link del side0; {SIDE}; {taken}"))?;
+    let second = eventually("it has another address", SETTLE_TIMEOUT, || {
+        let now = sh(lab, "m1", "shoal exec moved.1 hostname -i")?;
+        ensure!(now != first, "{now}");
+        Ok(now)
+    })?;
+    answers_far(lab, second.trim(), "moved")
+}
+
+fn containers_and_guests_make_way_for_other_containers_of_their_host(lab: &Lab) -> anyhow::Result<()> {
+    side_lan(lab)?;
+    sh(lab, "m1", "ip -n far address add 10.72.0.1/24 dev far0; ip -n far link set far0 up")?;
+    // Docker's containers have such links. Only .14 and .15 are left.
+    let twins =
+        "for n in 8 9 a b c d; do ip link add link side0 name twin$n address 02:42:0a:48:00:0$n up type macvlan; done";
+    sh(lab, "m1", &format!("{twins}; ip netns add pod"))?;
+    let plugin = Plugin::on(lab, "m1");
+    plugin.add("pod", &plugin.config("side", &serde_json::json!({}))?)?;
+    let added = sh(lab, "m1", "ip -n pod -o -4 address show eth0")?;
+    ensure!(added.contains("inet 10.72.0.14/24"), "{added}");
+    sh(lab, "m1", "shoal run -d --name last --hostname last --network side page serve")?;
+    answers_far(lab, "10.72.0.15", "last")?;
+    let said =
+        sh(lab, "m1", "! shoal run --rm --network side --ip 10.72.0.99 --mac-address 02:42:0a:48:00:08 page true")?;
+    ensure!(said.contains("has the MAC address 02:42:0a:48:00:08"), "{said}");
+    sh(lab, "m1", "ip netns del pod").map(drop)
 }
 
 fn a_fixed_address_answers_from_its_new_container_while_neighbours_remember_the_old_one(
