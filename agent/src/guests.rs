@@ -11,7 +11,7 @@ use shoal_common::{
     task::Endpoint,
 };
 use shoal_dns::{Page, RESOLVER_ADDRESS, Scope, Zone, mesos_page};
-use shoal_plan::{Ns, names};
+use shoal_plan::{Ns, Op, names};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -99,6 +99,11 @@ impl GuestNames {
         let mut right = true;
         for (guest, (address, scope)) in wanted {
             if self.serving.get(&guest).is_some_and(|serving| serving.is_alive(&scope)) {
+                continue;
+            }
+            // A socket that is bound while `lo` is down answers from 127.0.0.1, and so in vain. The reconciler may come later.
+            if guest != HOST && !self.host.kernel().apply_all(&[Op::LoopbackUp { ns: address.ns }]).await.is_empty() {
+                right = false;
                 continue;
             }
             match self.names.serve(address, guest, scope).await {

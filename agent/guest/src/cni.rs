@@ -12,6 +12,7 @@ mod conflist;
 mod environment;
 mod failure;
 mod ipam;
+mod mesos;
 mod network;
 mod request;
 mod success;

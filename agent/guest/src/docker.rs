@@ -182,7 +182,7 @@ const V6: &str = "AddressIPv6";
 
 fn endpoint(body: &Fields<'_>) -> Result<Endpoint, Invalid> {
     let (interface, options) = (body.object("Interface")?, body.object("Options")?);
-    Ok(Endpoint {
+    let endpoint = Endpoint {
         network: id(body, "NetworkID")?,
         id: id(body, "EndpointID")?,
         v4: address(&interface, "Address", "an IPv4 address")?,
@@ -190,7 +190,10 @@ fn endpoint(body: &Fields<'_>) -> Result<Endpoint, Invalid> {
         mac: interface.mac("MacAddress")?,
         names: names(options.text(NAME)?),
         ports: ports(&options)?,
-    })
+    };
+    interface.refuse_unread(&[])?;
+    // Docker applies its own options itself, or repeats in them what `Interface` has.
+    options.refuse_unread(&["com.docker.network."]).map(|()| endpoint)
 }
 
 /// Parses the published ports. Docker sends the protocol as its IP number, and a range with its last port.

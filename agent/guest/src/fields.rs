@@ -5,6 +5,7 @@
 
 use serde_json::{Map, Value};
 use shoal_common::{Invalid, MacAddr, text};
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
 /// How much of an unacceptable value an error repeats, in bytes.
 const SHOWN_BYTES: usize = 100;
@@ -25,17 +26,40 @@ pub(crate) fn parse(stdin: &[u8]) -> Result<Map<String, Value>, Invalid> {
 pub(crate) struct Fields<'a> {
     path: String,
     map: Option<&'a Map<String, Value>>,
+    /// The keys that were looked up.
+    read: Rc<RefCell<BTreeSet<&'a str>>>,
 }
 
 impl<'a> Fields<'a> {
     pub(crate) fn root(map: &'a Map<String, Value>) -> Self {
-        Self { path: String::new(), map: Some(map) }
+        Self::at(String::new(), Some(map))
+    }
+
+    fn at(path: String, map: Option<&'a Map<String, Value>>) -> Self {
+        Self { path, map, read: Rc::default() }
     }
 
     /// The value of a key, also if it is `null`. The exact key takes precedence over similar ones.
     pub(crate) fn raw(&self, key: &str) -> Option<&'a Value> {
         let map = self.map?;
-        map.get(key).or_else(|| map.iter().find(|(other, _)| is_same(other, key)).map(|(_, value)| value))
+        let (key, value) = map.get_key_value(key).or_else(|| map.iter().find(|(other, _)| is_same(other, key)))?;
+        self.read.borrow_mut().insert(key);
+        Some(value)
+    }
+
+    /// Refuses a key with a value that nothing has looked up, so that no request goes unheard. An `ignored` name that ends
+    /// with a dot stands for all keys that begin with it.
+    pub(crate) fn refuse_unread(&self, ignored: &[&str]) -> Result<(), Invalid> {
+        let is_ignored =
+            |key: &str| ignored.iter().any(|it| is_same(it, key) || (it.ends_with('.') && key.starts_with(it)));
+        let mut unread = self.map.into_iter().flatten().filter(|(key, _)| !self.read.borrow().contains(key.as_str()));
+        match unread.find(|(key, value)| is_set(value) && !is_ignored(key)) {
+            Some((key, value)) => {
+                let field = text::cut(self.path(key), 2 * SHOWN_BYTES);
+                Err(invalid(field, value.to_string(), "no value, because Shoal does not support this field"))
+            }
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&'a Value> {
@@ -61,11 +85,11 @@ impl<'a> Fields<'a> {
 
     /// The object under this key, without keys if it is absent.
     pub(crate) fn object(&self, key: &str) -> Result<Fields<'a>, Invalid> {
-        Ok(Fields { path: self.path(key), map: self.typed(key, "a JSON object", Value::as_object)? })
+        Ok(Self::at(self.path(key), self.typed(key, "a JSON object", Value::as_object)?))
     }
 
     pub(crate) fn objects(&self, key: &str) -> Result<Vec<Fields<'a>>, Invalid> {
-        self.items(key, "a JSON object", |path, value| Some(Fields { path, map: Some(value.as_object()?) }))
+        self.items(key, "a JSON object", |path, value| Some(Self::at(path, Some(value.as_object()?))))
     }
 
     pub(crate) fn texts(&self, key: &str) -> Result<Vec<&'a str>, Invalid> {
@@ -117,6 +141,18 @@ fn invalid(field: String, value: String, expected: &str) -> Invalid {
     Invalid::new(field, text::cut(value, SHOWN_BYTES), expected)
 }
 
+/// Whether a value is more than what programs in Go write for an unset one.
+fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(value) => *value,
+        Value::Number(number) => number.as_u64() != Some(0),
+        Value::String(text) => !text.is_empty(),
+        Value::Array(list) => !list.is_empty(),
+        Value::Object(map) => !map.is_empty(),
+    }
+}
+
 fn is_same(a: &str, b: &str) -> bool {
     let letters = |key| str::bytes(key).filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase());
     letters(a).eq(letters(b))
@@ -152,7 +188,7 @@ mod tests {
         let text = format!(r#"{{"a": {{"list": [{{"b": "{long}"}}, 7], "n": 65536}}}}"#);
         let map = parse(text.as_bytes()).unwrap();
         let a = Fields::root(&map).object("a").unwrap();
-        let list = &a.items("list", "", |path, value| Some(Fields { path, map: value.as_object() })).unwrap()[0];
+        let list = &a.items("list", "", |path, value| Some(Fields::at(path, value.as_object()))).unwrap()[0];
         let error = list.port("b").unwrap_err();
         assert_eq!(error.field, "a.list[0].b");
         assert!(error.value.len() <= SHOWN_BYTES, "{error}");

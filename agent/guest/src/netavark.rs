@@ -79,7 +79,7 @@ const CONTAINER: &str = "the id of a container";
 fn wish(input: &Fields<'_>, netns: String) -> Result<Wish, Invalid> {
     let options = input.object("network_options")?;
     let addresses = Addresses::read(&options.path("static_ips"), options.texts("static_ips")?)?;
-    Ok(Wish {
+    let wish = Wish {
         network: network(&input.object("network")?)?,
         container: input.required("container_id", CONTAINER)?.to_owned(),
         link: link(&options)?,
@@ -90,7 +90,10 @@ fn wish(input: &Fields<'_>, netns: String) -> Result<Wish, Invalid> {
         mac: options.mac("static_mac")?,
         ports: ports(input, "port_mappings")?,
         only_addresses: false,
-    })
+        after: None,
+    };
+    options.refuse_unread(&[])?;
+    input.refuse_unread(&["container_hostname", "dns_servers"]).map(|()| wish)
 }
 
 fn link(options: &Fields<'_>) -> Result<LinkName, Invalid> {

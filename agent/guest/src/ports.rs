@@ -33,6 +33,7 @@ pub(crate) fn ports(fields: &Fields<'_>, key: &str) -> Result<Vec<PortSpec>, Inv
                 host_port_last: None,
             }));
         }
+        mapping.refuse_unread(&[])?;
     }
     Ok(ports.into_iter().collect())
 }

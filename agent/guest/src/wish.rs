@@ -24,4 +24,6 @@ pub struct Wish {
     pub ports: Vec<PortSpec>,
     /// Whether another plugin creates the link, and only asks for its addresses.
     pub only_addresses: bool,
+    /// A link of the same container that the runtime is adding at the same time, and that should come first.
+    pub after: Option<LinkName>,
 }

@@ -6,8 +6,12 @@
 use serde_json::Value;
 use shoal_common::Invalid;
 
-use super::{Code, Environment, Failure, ipam, network::network};
+use super::{Code, Environment, Failure, ipam, mesos, network::network};
 use crate::{Wish, addresses::Addresses, fields::Fields, names::names, ports::ports};
+
+/// The keys of `runtimeConfig` that ask nothing of a link. The managers choose the subnet, the runtime writes `resolv.conf`, and
+/// the others describe the container.
+const IGNORED: [&str; 4] = ["ipRanges", "dns", "cgroupPath", "io.kubernetes."];
 
 pub(super) fn wish(environment: &Environment, config: &Fields<'_>) -> Result<Wish, Failure> {
     let (container, link, netns) = (environment.container()?, environment.link()?, environment.netns()?);
@@ -20,12 +24,13 @@ pub(super) fn wish(environment: &Environment, config: &Fields<'_>) -> Result<Wis
     let args = config.object("args")?.object("cni")?;
 
     let ips = |fields: &Fields<'_>| Addresses::read(&fields.path("ips"), fields.texts("ips")?);
-    let addresses = ips(&runtime)?.or(ips(&args)?).or(environment.addresses()?);
+    let mesos = mesos::network_info(config, &link)?;
+    let addresses = ips(&runtime)?.or(ips(&args)?).or(mesos.addresses).or(environment.addresses()?);
 
-    let name = [environment.arg("K8S_POD_NAME"), mesos_name(config)?];
+    let name = [environment.arg("K8S_POD_NAME"), mesos.name];
     let aliases = aliases(&runtime, config.text("name")?.unwrap_or_default())?;
     let only_addresses = ipam::is_meant(config)?;
-    Ok(Wish {
+    let wish = Wish {
         network: if only_addresses { ipam::network(config)? } else { network(config)? },
         container,
         link,
@@ -35,9 +40,16 @@ pub(super) fn wish(environment: &Environment, config: &Fields<'_>) -> Result<Wis
         v6: addresses.v6,
         mac: runtime.mac("mac")?.or(args.mac("mac")?).or(environment.mac()?),
         // If another plugin creates the link, publishing ports is the job of a further plugin.
-        ports: if only_addresses { Vec::new() } else { ports(&runtime, "portMappings")? },
+        ports: if only_addresses { Vec::new() } else { [ports(&runtime, "portMappings")?, mesos.ports].concat() },
         only_addresses,
-    })
+        after: mesos.after.filter(|_| !only_addresses),
+    };
+    // The other fields are then for that plugin too.
+    if !only_addresses {
+        runtime.refuse_unread(&IGNORED)?;
+        args.refuse_unread(&["labels"])?;
+    }
+    Ok(wish)
 }
 
 /// Refuses bandwidth limits, because Shoal would not enforce them. Burst sizes are accepted: containerd always sends
@@ -59,15 +71,4 @@ fn aliases<'a>(runtime: &Fields<'a>, name: &str) -> Result<Vec<&'a str>, Invalid
         Some(Value::Object(_)) => runtime.object("aliases")?.texts(name),
         _ => runtime.texts("aliases"),
     }
-}
-
-/// Mesos sends no name. The user of a framework can choose one with the label `shoal.name`.
-fn mesos_name<'a>(config: &Fields<'a>) -> Result<Option<&'a str>, Invalid> {
-    let info = config.object("args")?.object("org.apache.mesos")?.object("network_info")?;
-    for label in info.object("labels")?.objects("labels")? {
-        if label.text("key")? == Some("shoal.name") {
-            return label.text("value");
-        }
-    }
-    Ok(None)
 }

@@ -48,6 +48,7 @@ fn plain() -> Wish {
         mac: None,
         ports: Vec::new(),
         only_addresses: false,
+        after: None,
     }
 }
 
@@ -107,6 +108,25 @@ fn mesos_sends_no_version_and_reads_the_old_form() {
         "args": {"org.apache.mesos": {"network_info": {"name": "blue", "labels": {"labels": labels}}}}});
     assert_eq!(call(&[], &stdin).version, Version::V0_1_0);
     assert_eq!(add(&[], &stdin), Ok(Wish { names: vec!["chronos-1".parse().unwrap()], ..plain() }));
+}
+
+#[test]
+fn a_task_of_mesos_gets_its_address_and_its_ports_or_a_refusal() {
+    let of = |info: Value| config(json!({"args": {"org.apache.mesos": {"network_info": info}}}));
+    let info = json!({"ip_addresses": [{"protocol": "IPv4", "ip_address": "10.20.0.77"}, {"protocol": "IPv6"}],
+        "port_mappings": [{"host_port": 8080, "container_port": 80, "protocol": "udp"}], "groups": []});
+    let wish = add(&[("CNI_IFNAME", "eth1")], &of(info)).unwrap();
+    assert_eq!((wish.v4, wish.after), ("10.20.0.77".parse().ok(), "eth0".parse().ok()));
+    assert_eq!(wish.ports, [port("", 8080, 80, Protocol::Udp)]);
+    for (config, field) in [
+        (of(json!({"groups": ["secret"]})), "network_info.groups"),
+        (of(json!({"ip_addresses": [{}, {}]})), "network_info.ip_addresses"),
+        (config(json!({"runtimeConfig": {"deviceID": "0000:04:00.5"}})), "runtimeConfig.deviceID"),
+        (config(json!({"args": {"cni": {"mtu": 9000}}})), "args.cni.mtu"),
+    ] {
+        let said = add(&[], &config).unwrap_err().json(Version::LATEST);
+        assert!(said.contains(field), "{said}");
+    }
 }
 
 #[test]

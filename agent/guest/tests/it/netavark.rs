@@ -50,6 +50,7 @@ fn wish() -> Wish {
         mac: Some("aa:bb:cc:dd:aa:00".parse().unwrap()),
         ports: [Protocol::Tcp, Protocol::Udp].map(port).into(),
         only_addresses: false,
+        after: None,
     }
 }
 
