@@ -98,6 +98,7 @@ pub(crate) fn row(id: u64, node: NodeId, serving: bool) -> Arc<EndpointAssignmen
         aliases: vec![],
         serving,
         early: false,
+        is_host: false,
     })
 }
 

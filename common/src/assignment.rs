@@ -6,6 +6,8 @@
 mod ingress;
 mod routes;
 mod tables;
+#[cfg(test)]
+mod tests;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -210,9 +212,17 @@ pub struct EndpointAssignment {
     pub early: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// Whether this is the endpoint of the host itself, on a network with host access. It has no names.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_host: bool,
 }
 
 impl EndpointAssignment {
+    /// The key of a host's own endpoint. No workload has it, because ids are unique over all kinds.
+    pub fn key_of_host(node: NodeId) -> WorkloadId {
+        WorkloadId(node.0)
+    }
+
     pub fn is_named(&self) -> bool {
         self.serving || self.early
     }
@@ -381,6 +391,12 @@ impl Assignment {
         task.or_else(container).or_else(guest).unwrap_or_default()
     }
 
+    /// The endpoint of this host itself, on a network with host access.
+    pub fn host_endpoint(&self, network: NetworkId) -> Option<&Endpoint> {
+        let row = self.endpoints.get(&network)?.get(&EndpointAssignment::key_of_host(self.node.as_ref()?.id))?;
+        row.is_host.then_some(&row.endpoint)
+    }
+
     /// Whether a guest gets default routes through its network. A container with several interfaces has one guest for
     /// each. The first of them that can have default routes gets them.
     pub fn routes_guest(&self, id: WorkloadId) -> bool {
@@ -430,74 +446,5 @@ impl Assignment {
         self.fold_rows(&delta);
         (self.generation, self.node) = (delta.to, delta.node);
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(generation: u64, networks: &[(u64, u32)]) -> Assignment {
-        let net = |vni: u32| NetworkAssignment {
-            name: "n".parse().expect("a name"),
-            kind: NetworkKind::Overlay { vni: vni.try_into().expect("a vni"), encrypted: false },
-            subnets: vec![],
-            internal: false,
-            mtu: None,
-            underlay: None,
-            policy: Default::default(),
-        };
-        Assignment {
-            generation: Generation(generation),
-            networks: networks.iter().map(|(k, v)| (NetworkId(*k), net(*v))).collect(),
-            ..Assignment::default()
-        }
-    }
-
-    fn node() -> NodeAssignment {
-        NodeAssignment {
-            proxy: Default::default(),
-            claimed: Default::default(),
-            snapshots: Default::default(),
-            id: NodeId(1),
-            role: Role::Worker,
-            data_path_port: 4789,
-            managers: BTreeMap::new(),
-            key_turn: None,
-            trust: Default::default(),
-            reports_mounts: false,
-            given_up: Default::default(),
-            views: Views::default(),
-            hostname: String::new(),
-            labels: Labels::new(),
-            floating: Default::default(),
-            mesh: None,
-        }
-    }
-
-    #[test]
-    fn a_delta_turns_the_old_into_the_new() {
-        let (old, new) = (at(3, &[(1, 10), (2, 20)]), at(7, &[(2, 21), (3, 30)]));
-        let delta = AssignmentDelta::between(&old, &new);
-        assert_eq!(delta.networks.remove, [NetworkId(1)]);
-        let mut got = old;
-        assert_eq!(got.fold(delta), Ok(()));
-        assert_eq!(got, new);
-    }
-
-    #[test]
-    fn a_host_never_moves_backwards_nor_over_a_gap() {
-        let mut have = at(5, &[]);
-        assert!(matches!(have.replace(at(4, &[])), Err(Refused::Older { .. })));
-        // A host that has lost its stored assignment only knows the generation, and accepts what it gets.
-        assert_eq!(have.clone().replace(at(5, &[(1, 10)])), Ok(()));
-        have.node = Some(node());
-        assert!(matches!(have.replace(at(5, &[(1, 10)])), Err(Refused::Other { .. })));
-        assert_eq!(have.replace(have.clone()), Ok(()));
-        let gap = AssignmentDelta::between(&at(6, &[]), &at(8, &[]));
-        assert!(matches!(have.fold(gap), Err(Refused::Gap { .. })));
-        let old = AssignmentDelta::between(&at(2, &[]), &at(4, &[]));
-        assert!(matches!(have.fold(old), Err(Refused::Older { .. })));
-        assert_eq!(have, Assignment { node: Some(node()), ..at(5, &[]) });
     }
 }

@@ -124,6 +124,10 @@ codes! {
     BridgesOverlap: Error,
         "Two bridges of one host have overlapping subnets. A published port of one may lead to a container of the other.",
         "remove one of the networks, and create it again with another subnet";
+    HostAccessMissing: Error,
+        "A network has host access, and a host with its containers has no address there. Probes of Kubernetes and its \
+         Services fail on that host.",
+        "free an address of the network, or remove the route or link of HOST that overlaps its subnet";
     NameShared: Warning,
         "Two stacks give the same name on one network. The containers of each find their own, and all others may get \
          either.",

@@ -158,6 +158,9 @@ pub struct NetworkSpec {
     /// default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
+    /// Whether each host with containers on this overlay has an address there too (`--opt host-access`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub host_access: bool,
 }
 
 impl NetworkSpec {

@@ -77,7 +77,8 @@ impl Level {
     /// floating addresses, policies, and names for tasks that start. 6: slots keep their last good version, hosts prepare
     /// for any replacement, tasks of silent hosts are unknown, leases of writers, directories of hosts as data, rights that
     /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots. 7: hosts report the mounts of
-    /// tasks, data keeps its history and its owner, an address has one holder on its LAN, and a port keeps its address family.
+    /// tasks, data keeps its history and its owner, an address has one holder on its LAN, a port keeps its address family, and
+    /// hosts can be members of overlays.
     pub const KNOWN: Self = Self(7 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
@@ -119,6 +120,7 @@ impl Level {
     pub const TAKES_OVER: Self = Self(7);
     pub const KNOWS_LANS: Self = Self(7);
     pub const KNOWS_WAYS: Self = Self(7);
+    pub const HAS_HOST_ACCESS: Self = Self(7);
 }
 
 impl fmt::Display for Level {

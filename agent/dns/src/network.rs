@@ -351,6 +351,9 @@ fn vips(service: &ServiceAssignment) -> impl Iterator<Item = IpAddr> + use<> {
 
 /// The DNS names of an endpoint. Skips aliases that are not valid domain names, because no query can contain them.
 fn names_of(id: WorkloadId, row: &EndpointAssignment) -> Vec<(Labels, NameOwner)> {
+    if row.is_host {
+        return Vec::new();
+    }
     let owner = |precedence, is_dotted| NameOwner { precedence, of: OwnerId::Endpoint(id), is_dotted };
     let mut names = Vec::from_iter(Labels::parse(&row.task_name).map(|name| (name, owner(Precedence::Task, false))));
     // A task without a hostname from its user gets the default one.

@@ -23,6 +23,8 @@ pub const POLICY_TABLE: &str = "shoal_policy";
 
 /// Prefix of the host's ends of the sandboxes' uplinks.
 pub const HOST_LINK_PREFIX: &str = LinkName::OWN_UPLINK;
+/// Prefix of the host's own links on overlays. It extends that of uplinks, so all rules about those hold for them too.
+pub const ACCESS_PREFIX: &str = "shxh";
 /// Prefix of the ports of the host's bridges.
 const HOST_PORT_PREFIX: &str = LinkName::OWN_PORT;
 /// Prefix of the host's bridges, unless the user named them.
@@ -126,11 +128,12 @@ pub fn sysctl_link(path: &str) -> Option<&str> {
 pub fn is_ours(link: &LinkName) -> bool {
     let name = link.as_str();
     let digits = |prefix, radix| name.strip_prefix(prefix).and_then(|d| u64::from_str_radix(d, radix).ok());
-    let uplink = digits(HOST_LINK_PREFIX, 16).and_then(|n| Vni::try_from(u32::try_from(n).ok()?).ok());
+    let vni = |prefix| digits(prefix, 16).and_then(|n| Vni::try_from(u32::try_from(n).ok()?).ok());
     let bridge = digits(HOST_BRIDGE_PREFIX, 10).is_some_and(|id| host_bridge(NetworkId(id)) == *link);
     name.starts_with(PASSING_PREFIX)
         || bridge
-        || uplink.is_some_and(|vni| host_uplink(vni) == *link)
+        || vni(HOST_LINK_PREFIX).is_some_and(|vni| host_uplink(vni) == *link)
+        || vni(ACCESS_PREFIX).is_some_and(|vni| host_access(vni) == *link)
         || is_host_port(link)
 }
 
@@ -182,6 +185,16 @@ pub fn uplink() -> LinkName {
 /// The host's end of a sandbox's uplink: `shx` and the VNI, hex.
 pub fn host_uplink(vni: Vni) -> LinkName {
     link(format!("{HOST_LINK_PREFIX}{:x}", vni.get()))
+}
+
+/// The host's own link on an overlay with host access.
+pub fn host_access(vni: Vni) -> LinkName {
+    link(format!("{ACCESS_PREFIX}{:x}", vni.get()))
+}
+
+/// The other end of [`host_access`]: a port of the sandbox's bridge.
+pub fn access_port() -> LinkName {
+    link("host0".to_owned())
 }
 
 /// The bridge of a bridge network: `shb` and the network's number, base 36 when decimal would not fit.
@@ -272,6 +285,8 @@ mod tests {
         for (name, ours) in [
             ("shx1000", true),
             ("shxffffff", true),
+            ("shxh1000", true),
+            ("shxh", false),
             ("shx", false),
             ("shx0", false),
             ("shx01", false),

@@ -54,6 +54,7 @@ pub fn spec(c: &Create) -> Result<pb::NetworkSpec, Usage> {
         macvlan: options.macvlan,
         labels: map(&c.label),
         encrypted: options.encrypted,
+        host_access: options.host_access,
     };
     // Check the spec as the managers will. Node ids are not known here, so any node passes.
     network_spec(spec.clone(), |_| Ok::<_, Invalid>(NodeId(1)))?;
@@ -175,7 +176,7 @@ mod tests {
             ("-d overlay -o encrypted=perhaps n", "opt encrypted: \"perhaps\" is invalid: expected true or false"),
             ("-o encrypted n", "expected an option of bridge networks"),
             ("-o parent=eth0 n", "opt parent"),
-            ("-d overlay -o com.docker.network.bridge.name=x n", "mtu or encrypted"),
+            ("-d overlay -o com.docker.network.bridge.name=x n", "mtu, encrypted or host-access"),
             ("-d macvlan n", "parent@HOST"),
             ("-d macvlan -o parent@w1=a/b n", "parent@w1"),
             ("-d macvlan -o parent=eth0 -o macvlan_mode=x n", "macvlan_mode"),

@@ -38,6 +38,7 @@ pub(super) async fn run(daemon: &Connection, a: &Export) -> Result<(), Failure> 
     let socket = socket.to_str().filter(|socket| *socket != DEFAULT_SOCKET);
     match a.runtime.as_str() {
         "cni" => {
+            out::warnings(lacks_host_access(&spec).as_slice());
             let list = cni::conflist(&spec.name, &spec.name, socket);
             if !a.write {
                 return out::line(list);
@@ -71,6 +72,20 @@ pub(super) async fn run(daemon: &Connection, a: &Export) -> Result<(), Failure> 
             out::line(format!("podman network create --driver {PLUGIN}{socket} {}", spec.name))
         }
     }
+}
+
+fn lacks_host_access(spec: &pb::NetworkSpec) -> Option<String> {
+    let name = &spec.name;
+    let remedy = match spec.driver.as_str() {
+        "overlay" if spec.host_access => return None,
+        "overlay" if !spec.internal => format!("run 'shoal network update --host-access {name}'"),
+        "overlay" | "macvlan" => "use an overlay with --opt host-access".to_owned(),
+        _ => return None,
+    };
+    Some(format!(
+        "a host cannot reach its containers on {name}, so the probes and Services of Kubernetes and the tasks of Mesos fail; \
+         for them, {remedy}"
+    ))
 }
 
 fn refuse_closed(spec: &pb::NetworkSpec) -> Result<(), Failure> {

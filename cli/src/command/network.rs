@@ -46,8 +46,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
             let network = NetworkId(id).to_string();
             out::line(&network)?;
             if let Some(policy) = c.policy.filter(|policy| !policy.is_open()) {
-                let request =
-                    pb::UpdateNetworkRequest { network, policy: policy.to_string(), request_id: request_id() };
+                let request = pb::UpdateNetworkRequest { policy: policy.to_string(), ..update(&network) };
                 client.control().update_network(request).await?;
             }
             Ok(())
@@ -58,9 +57,12 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
         Network::Export(_) => Err(Failure::usage(crate::args::unbuilt::ONLY_A_CLIENT)),
         Network::Ls(a) => ls(client, a).await,
         Network::Update(u) => {
-            let (network, policy) = (u.network.clone(), u.policy.to_string());
-            let request = pb::UpdateNetworkRequest { network, policy, request_id: request_id() };
-            out::warnings(&client.control().update_network(request).await?.into_inner().warnings);
+            let policy = u.policy.map(|it| pb::UpdateNetworkRequest { policy: it.to_string(), ..update(&u.network) });
+            let access =
+                u.host_access.map(|it| pb::UpdateNetworkRequest { host_access: Some(it), ..update(&u.network) });
+            for request in policy.into_iter().chain(access) {
+                out::warnings(&client.control().update_network(request).await?.into_inner().warnings);
+            }
             out::line(&u.network)
         }
         Network::Inspect(i) => {
@@ -108,6 +110,11 @@ pub(super) async fn inspected(client: &Client, name: &str, on: &On) -> Result<Ve
         all.push(value(&shown(&network, &heard)));
     }
     Ok(all)
+}
+
+/// A request that changes nothing yet.
+fn update(network: &str) -> pb::UpdateNetworkRequest {
+    pb::UpdateNetworkRequest { network: network.to_owned(), request_id: request_id(), ..Default::default() }
 }
 
 async fn ls(client: &Client, a: &Ls) -> Result<(), Failure> {

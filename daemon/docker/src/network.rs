@@ -102,6 +102,9 @@ pub struct Network {
     pub policy: String,
     pub hosts: BTreeMap<String, HostCheck>,
     pub leases: BTreeMap<String, Lease>,
+    /// The addresses of the hosts, if the network has host access.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_addresses: BTreeMap<String, Lease>,
     pub services: BTreeMap<String, VirtualIps>,
 }
 
@@ -195,7 +198,8 @@ pub fn inspected(n: &pb::Network, checks: &NetworkChecks) -> Network {
     let has_v4 = n.subnets.iter().any(|s| s.subnet.parse::<IpNet>().is_ok_and(|net| net.addr().is_ipv4()));
     let vips = n.users.iter().filter(|u| u.kind == "vip");
     let leases = n.users.iter().filter(|u| u.kind == "lease");
-    let containers = n.users.iter().filter(|u| !["vip", "lease"].contains(&u.kind.as_str()));
+    let members = n.users.iter().filter(|u| u.kind == "host");
+    let containers = n.users.iter().filter(|u| !["vip", "lease", "host"].contains(&u.kind.as_str()));
     Network {
         options: options(&spec),
         name: spec.name,
@@ -220,6 +224,7 @@ pub fn inspected(n: &pb::Network, checks: &NetworkChecks) -> Network {
         policy: n.policy.clone(),
         hosts: checks.iter().map(|(name, reply)| (name.clone(), host_check(reply.clone()))).collect(),
         leases: leases.map(|u| (u.name.clone(), Lease { ipv4: u.v4.clone(), ipv6: u.v6.clone() })).collect(),
+        host_addresses: members.map(|u| (u.name.clone(), Lease { ipv4: u.v4.clone(), ipv6: u.v6.clone() })).collect(),
         services: vips.map(|u| (u.name.clone(), VirtualIps { v4: u.v4.clone(), v6: u.v6.clone() })).collect(),
     }
 }
@@ -277,6 +282,7 @@ fn options(spec: &pb::NetworkSpec) -> BTreeMap<String, String> {
     if let Some(encrypted) = spec.encrypted {
         option("encrypted", if encrypted { "true" } else { "false" });
     }
+    option("host-access", if spec.host_access { "true" } else { "" });
     if let Some(macvlan) = &spec.macvlan {
         option("parent", &macvlan.parent);
         option("macvlan_mode", &macvlan.mode);

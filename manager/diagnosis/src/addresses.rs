@@ -1,5 +1,5 @@
-//! Addresses that have two holders where their packets are delivered. An earlier release gave them out, or a host has got
-//! one since.
+//! Addresses that have two holders where their packets are delivered, because an earlier release gave them out or a host has
+//! got one since. And hosts that lack an address on a network with host access.
 
 use shoal_common::{WorkloadId, finding::Code};
 use shoal_proto::pb;
@@ -14,6 +14,10 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
         let doubled = on_lan(state, network).into_iter().chain(shared_macs(state, network));
         found.extend(doubled.map(|message| finding(Code::AddressDoubled, message)));
         found.extend(overlap(state, network).map(|message| finding(Code::BridgesOverlap, message)));
+        for (node, why) in state.hosts_without_access(network) {
+            let (code, message) = (Code::HostAccessMissing.as_str(), format!("the host has no address there: {why}"));
+            found.push(pb::Finding::new(code, &state.hostname(node), network.name().as_str(), message));
+        }
     }
     found
 }

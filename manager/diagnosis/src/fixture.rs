@@ -39,6 +39,7 @@ pub(crate) fn cluster() -> State {
     apply(&mut state, Command::SetLiveness { nodes });
     let blue = NetworkSpec {
         encrypted: None,
+        host_access: false,
         name: "blue".parse().unwrap(),
         driver: Driver::Overlay,
         subnets: vec![],

@@ -25,11 +25,26 @@ pub(super) async fn set(
     asked: pb::UpdateNetworkRequest,
 ) -> Result<pb::UpdateNetworkReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlUpdateNetwork, &asked)?;
-    let mode: PolicyMode = asked.policy.parse()?;
+    let mode = match asked.host_access {
+        None => Some(asked.policy.parse::<PolicyMode>()?),
+        Some(_) if asked.policy.is_empty() => None,
+        Some(_) => return Err(Invalid::new("policy", &asked.policy, "nothing in a request with host_access").into()),
+    };
     let state = caller.read(manager).await?;
     let network = known(&state, caller, &asked.network)?;
-    write(manager, caller, request, Command::SetPolicy { network: network.id, mode }).await?;
-    Ok(pb::UpdateNetworkReply { warnings: warnings::of_network(state.whole(), state.rights(), network, mode) })
+    let is_on = asked.host_access == Some(true);
+    let (command, warnings) = match mode {
+        Some(mode) => (
+            Command::SetPolicy { network: network.id, mode },
+            warnings::of_network(state.whole(), state.rights(), network, mode),
+        ),
+        None => (
+            Command::SetHostAccess { network: network.id, is_on },
+            Vec::from_iter(warnings::of_hosts(network, state.policy_of(network.id)).filter(|_| is_on)),
+        ),
+    };
+    write(manager, caller, request, command).await?;
+    Ok(pb::UpdateNetworkReply { warnings })
 }
 
 pub(super) async fn suggest(

@@ -120,7 +120,7 @@ fn subnets(network: &Network) -> Vec<pb::Subnet> {
     network.pools.iter().map(subnet).collect()
 }
 
-/// The holders of addresses on a network: VIPs first, then tasks, containers, leases and guests.
+/// The holders of addresses on a network: VIPs first, then tasks, containers, leases, guests and hosts.
 pub(super) fn users(state: &State, network: NetworkId) -> Vec<pb::NetworkUser> {
     let user =
         |kind: &str, name: String, id: u64| pb::NetworkUser { kind: kind.to_owned(), name, id, ..Default::default() };
@@ -147,7 +147,10 @@ pub(super) fn users(state: &State, network: NetworkId) -> Vec<pb::NetworkUser> {
         let GuestAssignment { spec, endpoint, .. } = &*guest.assigned;
         at(user("guest", spec.name().to_owned(), guest.id.0), Some(guest.node), std::slice::from_ref(endpoint))
     });
-    vips.chain(tasks).chain(containers).chain(leases).chain(guests).collect()
+    let hosts = state.hosts_of_network(network).filter_map(|(node, endpoint)| {
+        at(user("host", state.node_name(node), node.0), Some(node), std::slice::from_ref(endpoint))
+    });
+    vips.chain(tasks).chain(containers).chain(leases).chain(guests).chain(hosts).collect()
 }
 
 pub(super) fn container(state: &State, container: &Container) -> pb::Container {

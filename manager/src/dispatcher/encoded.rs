@@ -91,6 +91,7 @@ mod tests {
             aliases: vec![],
             serving,
             early: false,
+            is_host: false,
         })
     }
 

@@ -155,15 +155,32 @@ fn link_assignment(state: &State, of: &Container, link: &ContainerLink) -> Optio
     })
 }
 
-/// One task, container or guest, as every node on the network sees it.
+/// One task, container, guest or host, as every node on the network sees it.
 pub(crate) fn endpoint(state: &State, network: NetworkId, id: WorkloadId) -> Option<EndpointAssignment> {
     if let Some(task) = state.tasks.get(&id) {
         return task_endpoint(state, network, task);
     }
-    match state.containers.get(&id) {
-        Some(container) => container_endpoint(state, network, container),
-        None => guest_endpoint(state, state.guests.get(&id).filter(|g| g.assigned.endpoint.network == network)?),
+    match (state.containers.get(&id), state.guests.get(&id)) {
+        (Some(container), _) => container_endpoint(state, network, container),
+        (None, Some(guest)) => guest_endpoint(state, guest).filter(|row| row.endpoint.network == network),
+        (None, None) => host_endpoint(state, network, state.nodes.get(&NodeId(id.0))?),
     }
+}
+
+fn host_endpoint(state: &State, network: NetworkId, node: &Node) -> Option<EndpointAssignment> {
+    Some(EndpointAssignment {
+        endpoint: state.host_endpoints.get(&(network, node.id))?.clone(),
+        node: node.id,
+        vtep: node.description.vtep,
+        service: None,
+        task_name: node.id.to_string(),
+        aliases: Vec::new(),
+        serving: false,
+        early: false,
+        is_host: true,
+        may_filter: true,
+        owner: None,
+    })
 }
 
 /// The names and the ID of a guest are only aliases, so that they never hide a container or a service of Shoal.
@@ -180,6 +197,7 @@ fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
         aliases: spec.attachment.aliases.iter().map(Name::to_string).chain([id]).collect(),
         serving: true,
         early: false,
+        is_host: false,
         may_filter: state.level >= Level::PROBES_PATHS,
         owner: None,
     })
@@ -203,6 +221,7 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
             .collect(),
         serving: task.gets_traffic(),
         early: task.spec.resolve_early && task.is_live() && !task.gets_traffic(),
+        is_host: false,
         may_filter: state.level >= Level::PROBES_PATHS
             && (task.spec.container.may_filter() || task.spec.sidecars.iter().any(|s| s.container.may_filter())),
         owner: state.owner_of_task(task).cloned(),
@@ -224,6 +243,7 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         aliases: aliases.collect(),
         serving: container.is_serving(),
         early: false,
+        is_host: false,
         // The containers of a pod may set up a firewall in its network stack.
         may_filter: state.level >= Level::PROBES_PATHS
             && (container.spec.container.may_filter() || container.spec.kind == shoal_common::container::Kind::Pod),

@@ -139,6 +139,9 @@ impl State {
             Command::CreateNetwork { spec } => spec.name.to_string(),
             Command::RemoveNetwork { network } => self.networks.get(network)?.name().to_string(),
             Command::SetPolicy { network, mode } => format!("{} {mode}", self.networks.get(network)?.name()),
+            Command::SetHostAccess { network, is_on } => {
+                format!("{} {}", self.networks.get(network)?.name(), if *is_on { "on" } else { "off" })
+            }
             Command::CreateAddress { address, .. } | Command::RemoveAddress { address } => address.to_string(),
             Command::CreateFile { kind, name, .. } | Command::UpdateFile { kind, name, .. } => format!("{kind} {name}"),
             Command::RemoveFiles { kind, names } => format!("{kind} {}", listed(names)),

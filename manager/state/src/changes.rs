@@ -3,7 +3,10 @@
 //! After each entry, every changed row is projected from the old and from the new state. A node is touched only if the
 //! two projections differ. So no kind of change can be forgotten, and the streams of other nodes do nothing.
 
-use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId, network::Driver, node::Role};
+use shoal_common::{
+    Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId, assignment::EndpointAssignment, network::Driver,
+    node::Role,
+};
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
@@ -106,6 +109,9 @@ impl State {
                 touched.nodes.insert(guest.node);
                 stale.endpoints.insert((guest.assigned.endpoint.network, guest.id));
             }
+        }
+        for (network, node) in before.host_endpoints.diff(&self.host_endpoints).map(|row| key(&row)) {
+            stale.endpoints.insert((network, EndpointAssignment::key_of_host(node)));
         }
         for row in before.preparations_by_node.diff(&self.preparations_by_node) {
             touched.nodes.insert(key(&row).0);
@@ -289,7 +295,8 @@ impl State {
         };
         let vtep = |node: Option<&Node>| node.map(|n| n.description.vtep);
         if vtep(old) != vtep(new) {
-            stale.endpoints.extend(on_it());
+            let own = self.endpoints_of_host(id).map(|it| (it.network, EndpointAssignment::key_of_host(id)));
+            stale.endpoints.extend(on_it().chain(own));
         }
         // The node's underlay limits the MTU of its networks.
         let mtu = |node: Option<&Node>| node.map(|n| n.description.underlay_mtu);

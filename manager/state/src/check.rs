@@ -8,6 +8,7 @@ use std::{
 };
 
 use crate::{
+    apply::host_access,
     ipam::{
         addresses::{guest_holder, lease_holder},
         lan::{Holder, Lan},
@@ -28,6 +29,7 @@ pub fn violations(state: &State) -> Vec<String> {
     networks(state, &mut found);
     addresses(state, &mut found);
     lans(state, &mut found);
+    hosts(state, &mut found);
     tasks(state, &mut found);
     ports(state, &mut found);
     routes(state, &mut found);
@@ -181,7 +183,7 @@ fn addresses(state: &State, found: &mut Vec<String>) {
         .containers
         .values()
         .flat_map(|c| c.endpoints.iter().flat_map(move |e| e.addresses().map(move |ip| (e.network, ip))));
-    let guests = state.guests.values().map(|guest| &guest.assigned.endpoint);
+    let guests = state.guests.values().map(|guest| &guest.assigned.endpoint).chain(state.host_endpoints.values());
     let guests = guests.flat_map(|e| e.addresses().map(move |ip| (e.network, ip)));
     let leases = state.leases.iter().flat_map(|((on, _), lease)| lease.addresses().map(move |ip| (*on, ip)));
     for (network, ip) in endpoints.chain(standalone).chain(guests).chain(leases).chain(vips) {
@@ -243,6 +245,20 @@ fn lans(state: &State, found: &mut Vec<String>) {
     }
     for ((ip, _), given_up) in state.lans.given_up.iter().filter(|(_, it)| !state.nodes.contains_key(&it.node)) {
         found.push(format!("{ip} is held for {}, which is gone", given_up.node));
+    }
+}
+
+/// A host has an endpoint of its own only beside another one, and lacks it only for a reason.
+fn hosts(state: &State, found: &mut Vec<String>) {
+    for (id, node) in state.host_endpoints.keys() {
+        let is_open = state.networks.get(id).is_some_and(|it| it.spec.host_access);
+        if !is_open || !state.visible().endpoints(*id).values().any(|it| it.node == *node && !it.is_host) {
+            found.push(format!("{node} has an endpoint on {id}, and needs none"));
+        }
+    }
+    for network in state.networks.values().filter(|it| it.pools.iter().all(|pool| pool.free() > 0)) {
+        let lacking = state.hosts_without_access(network).into_iter().filter(|(_, why)| why == host_access::FULL);
+        found.extend(lacking.map(|(node, _)| format!("{node} has no endpoint on {}, and one is free", network.id)));
     }
 }
 
@@ -367,11 +383,9 @@ fn indexes(state: &State, found: &mut Vec<String>) {
     let containers = || state.containers.values();
     let standalone: BTreeSet<(NodeId, WorkloadId)> = containers().map(|c| (c.node, c.id)).collect();
     agree("containers by node", &standalone, state.containers_by_node.iter(), found);
-    let by_network = tasks().flat_map(|t| t.endpoints.iter().map(|e| (e.network, t.id)));
     let guests = || state.guests.values();
     agree("guests by node", &guests().map(|g| (g.node, g.id)).collect(), state.guests_by_node.iter(), found);
-    let by_network = by_network.chain(containers().flat_map(|c| c.endpoints.iter().map(|e| (e.network, c.id))));
-    let by_network = by_network.chain(guests().map(|g| (g.assigned.endpoint.network, g.id))).collect();
+    let by_network = state.endpoints().map(|(id, it)| (it.network, id)).collect();
     agree("tasks by network", &by_network, state.tasks_by_network.iter(), found);
     let services =
         state.services.values().flat_map(|s| s.networks().into_iter().map(|network| (network, s.id))).collect();
@@ -395,6 +409,9 @@ fn indexes(state: &State, found: &mut Vec<String>) {
     }
     let ends = state.leases.iter().map(|(row, lease)| (lease.until, row.clone())).collect();
     agree("ends of leases", &ends, state.lease_ends.iter(), found);
+    for (network, _) in state.host_endpoints.keys() {
+        *places.entry((*network, host_access::HOLDER.to_owned())).or_default() += 1;
+    }
     for guest in guests() {
         *places.entry((guest.assigned.endpoint.network, guest_holder(&guest.assigned.spec))).or_default() += 1;
     }

@@ -171,6 +171,10 @@ pub enum Command {
         network: NetworkId,
         mode: PolicyMode,
     },
+    SetHostAccess {
+        network: NetworkId,
+        is_on: bool,
+    },
     /// A host has observed connections that need these rules. Skipped unless the network's policy is `learn`.
     #[serde(rename = "LearnTalks")]
     LearnFlows {

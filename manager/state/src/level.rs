@@ -38,6 +38,11 @@ impl Command {
             }
             Command::DeployStack { unnamed: Some(_), .. } => Level::KNOWS_MOUNTS,
             Command::ReportLan { .. } => Level::KNOWS_LANS,
+            Command::SetHostAccess { .. } => Level::HAS_HOST_ACCESS,
+            Command::CreateNetwork { spec } if spec.host_access => Level::HAS_HOST_ACCESS,
+            Command::DeployStack { spec, .. } if spec.networks.iter().any(|it| it.host_access) => {
+                Level::HAS_HOST_ACCESS
+            }
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
             Command::ChangeRoutes { .. } => Level::HAS_ROUTES,
@@ -160,6 +165,7 @@ impl Command {
             Command::CreateNetwork { .. } => "CreateNetwork",
             Command::RemoveNetwork { .. } => "RemoveNetwork",
             Command::SetPolicy { .. } => "SetPolicy",
+            Command::SetHostAccess { .. } => "SetHostAccess",
             Command::LearnFlows { .. } => "LearnTalks",
             Command::CreateAddress { .. } => "CreateAddress",
             Command::PlaceAddress { .. } => "PlaceAddress",

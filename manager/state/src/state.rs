@@ -51,7 +51,7 @@ use shoal_common::{
         HostVolumes,
         generic::{Given, Need, Offer},
     },
-    task::Slot,
+    task::{Endpoint, Slot},
     trust::Trust,
     tunnel::Turn,
     user::{KeyDigest, Stacks},
@@ -227,13 +227,16 @@ pub struct State {
     pub(crate) lease_ends: Index<(Timestamp, (NetworkId, String))>,
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) guests_by_node: Index<(NodeId, WorkloadId)>,
-    /// Tasks, containers and guests that hold an address of the network.
+    /// Tasks, containers, guests and hosts that hold an address of the network.
     pub(crate) tasks_by_network: Index<(NetworkId, WorkloadId)>,
     /// The MAC addresses of endpoints that do not follow from their IPv4 addresses. Empty before level 7.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) other_macs: Index<(MacAddr, NetworkId)>,
     #[serde(default, skip_serializing_if = "Lans::is_unused")]
     pub lans: Lans,
+    /// The endpoints of hosts, on networks with host access. Empty before level 7.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub host_endpoints: Table<(NetworkId, NodeId), Endpoint>,
     /// Services whose spec names the network.
     pub(crate) services_by_network: Index<(NetworkId, ServiceId)>,
     /// Services that have ports on every host, or routes.

@@ -70,14 +70,26 @@ fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId
         serving: e.serving,
         may_filter: e.may_filter,
         early: e.early,
+        is_host: e.is_host,
         owner: e.owner.map(Owner::try_from).transpose()?,
     };
     Ok((id("task", e.task, WorkloadId)?, Arc::new(value)))
 }
 
 fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::EndpointAssignment {
-    let EndpointAssignment { endpoint, node, vtep, service, task_name, aliases, serving, may_filter, early, owner } =
-        Arc::unwrap_or_clone(e);
+    let EndpointAssignment {
+        endpoint,
+        node,
+        vtep,
+        service,
+        task_name,
+        aliases,
+        serving,
+        may_filter,
+        early,
+        owner,
+        is_host,
+    } = Arc::unwrap_or_clone(e);
     let is_derived = derived(endpoint.v4, endpoint.v6) == Some(endpoint.mac);
     pb::EndpointAssignment {
         task: task.0,
@@ -93,6 +105,7 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         serving,
         may_filter,
         early,
+        is_host,
         owner: owner.map(Into::into),
     }
 }
@@ -162,6 +175,7 @@ mod tests {
             aliases: vec![],
             serving: true,
             early: false,
+            is_host: false,
             owner: Some(Owner { stack: "shop".parse().unwrap(), is_team: true }),
         })
     }

@@ -208,6 +208,7 @@ fn whole(n: pb::NetworkSpec, driver: Driver) -> Result<NetworkSpec, Invalid> {
             mtu: mtu("mtu", n.mtu)?,
             labels: labels("labels", n.labels)?,
             encrypted: n.encrypted,
+            host_access: n.host_access,
         })
     }
 }
@@ -241,6 +242,7 @@ impl From<NetworkSpec> for pb::NetworkSpec {
             mtu: n.mtu.map_or(0, Mtu::get),
             labels: n.labels,
             encrypted: n.encrypted,
+            host_access: n.host_access,
         }
     }
 }

@@ -15,7 +15,7 @@ use std::{
 };
 
 use super::{
-    Context, Guards, default_route, gateway_mac, gateways, guarded_port, has_v6, members::Members,
+    Context, Guards, address, default_route, gateway_mac, gateways, guarded_port, has_v6, members::Members,
     on_host::HostBuilder, policy::Rules, ports::Ports, sysctls,
 };
 use crate::{
@@ -35,6 +35,8 @@ pub(super) struct Inputs {
     endpoints: Endpoints,
     /// The network's endpoints on this host.
     here: Vec<(WorkloadId, Endpoint)>,
+    /// The endpoint of this host itself.
+    host: Option<Endpoint>,
     vips: Vec<(ServiceId, Option<Ipv4Addr>, Option<Ipv6Addr>)>,
     ports: Shared<Vec<nft::Publication>>,
     routed: BTreeSet<SocketAddr>,
@@ -50,6 +52,7 @@ impl Inputs {
             id,
             endpoints: cx.endpoints(id),
             here: cx.on(id).map(|(task, endpoint)| (task, endpoint.clone())).collect(),
+            host: cx.assignment.host_endpoint(id).cloned(),
             vips: vips.map(|((_, service), s)| (*service, s.vip4, s.vip6)).collect(),
             ports: ports.sandboxes.get(&id).cloned().unwrap_or_default(),
             routed: ports.routed.get(&id).cloned().unwrap_or_default(),
@@ -116,7 +119,25 @@ pub(super) fn on_host(
         }
         host.add(name, link);
     }
+    if let Some(endpoint) = cx.assignment.host_endpoint(id) {
+        access(cx, endpoint, network, vni, host);
+    }
     true
+}
+
+/// Adds the host's own link on the overlay. The kernel adds the routes to its subnets.
+fn access(cx: &Context<'_>, own: &Endpoint, network: &NetworkAssignment, vni: Vni, host: &mut HostBuilder<'_>) {
+    let kind = LinkKind::Veth { peer: Some((Ns::Sandbox(own.network), names::access_port())) };
+    let (name, mut link) = (names::host_access(vni), Link::new(kind, cx.mtu(network)));
+    link.mac = Some(own.mac);
+    link.addresses = network.subnets.iter().filter_map(|subnet| address(own, subnet)).collect();
+    // The answers to what other programs have translated arrive here.
+    host.set(names::forwarding_v4(name.as_str()), "1");
+    host.set(names::accept_ra(name.as_str()), "0");
+    host.set(format!("net/ipv6/conf/{name}/accept_dad"), "0");
+    host.set(format!("net/ipv6/conf/{name}/disable_ipv6"), if own.v6.is_some() { "0" } else { "1" });
+    host.table.has_access = true;
+    host.add(name, link);
 }
 
 fn is_encrypted(network: &NetworkAssignment) -> bool {
@@ -177,6 +198,11 @@ pub(super) fn namespace(
         let port = names::port(*task);
         guarded.push(guarded_port(&port, endpoint, network));
         ns.links.insert(port, Link::port(cx.to(*task, endpoint), mtu, names::bridge(), endpoint.mac).into());
+    }
+    if let Some(own) = &inputs.host {
+        let (port, kind) = (names::access_port(), LinkKind::Veth { peer: Some((Ns::Host, names::host_access(vni))) });
+        guarded.push(guarded_port(&port, own, network));
+        ns.links.insert(port, Link::port(kind, mtu, names::bridge(), own.mac).into());
     }
 
     if !network.internal {

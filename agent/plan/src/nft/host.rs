@@ -36,6 +36,8 @@ pub struct HostRules {
     pub loopback: BTreeSet<String>,
     /// The address blocks of the sandboxes' uplinks.
     pub transits: BTreeSet<IpNet>,
+    /// Whether the host has a link of its own on an overlay.
+    pub has_access: bool,
     /// Whether this kernel supports our own timeout for idle connections ([`super::idle`]).
     pub keeps_idle: bool,
 }
@@ -147,6 +149,10 @@ fn uplinks() -> Interface {
     Interface::Prefixed(names::HOST_LINK_PREFIX.to_owned())
 }
 
+fn access_links() -> Interface {
+    Interface::Prefixed(names::ACCESS_PREFIX.to_owned())
+}
+
 impl Vxlan {
     fn port(&self) -> Match {
         Match::Port(Protocol::Udp, self.port)
@@ -237,6 +243,8 @@ fn forward(of: &HostRules) -> Vec<Rule> {
     }
     if is_stateful {
         rules.push(rule([Match::UnderWay], Action::Accept));
+        // A container must not use the host's address on its overlay as a gateway.
+        rules.extend(of.has_access.then(|| rule([Match::In(access_links())], Action::Drop)));
         let internal = || of.which(|b| b.internal);
         rules.extend(about(internal(), |these| rule([Match::In(Interface::OneOf(these))], Action::Drop)));
         rules.extend(about(internal(), into));
@@ -269,7 +277,8 @@ fn between_teams(bridge: &str, teams: &[Addresses]) -> Vec<Rule> {
 }
 
 fn post(of: &HostRules) -> Vec<Rule> {
-    let mut rules = Vec::new();
+    // Answers find this host only by its own address on the overlay.
+    let mut rules = Vec::from_iter(of.has_access.then(|| rule([Match::Out(access_links())], Action::Masquerade)));
     // The answer of a host that is reached at its published port must return through this host.
     let elsewhere = of.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to).map(SocketAddr::ip);
     let (v4, v6): (Addresses, Addresses) =
@@ -342,6 +351,12 @@ fn input(of: &HostRules) -> Vec<Rule> {
         |these| rule([Match::In(Interface::OneOf(these)), Match::ToNet(loopback()), Match::Fresh], Action::Drop);
     rules.extend(about(of.loopback.clone(), to_loopback));
     rules.extend(of.mesh.is_some().then(|| rule([Match::In(mesh::link()), Match::Fresh], Action::Drop)));
+    // Host access leads one way. Otherwise containers would reach the ports of other hosts, past the firewalls between them.
+    if of.has_access {
+        let needed = [Match::UnderWay, Match::FindsNeighbours];
+        rules.extend(needed.map(|it| rule([Match::In(access_links()), it], Action::Accept)));
+        rules.push(rule([Match::In(access_links())], Action::Drop));
+    }
     // VXLAN of a network is accepted only from the other hosts of that network. This host's own address is not among
     // them, because it sends nothing to itself.
     if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| vxlan.overlays) {

@@ -15,7 +15,7 @@ pub enum Network {
     /// List the networks of the cluster and of this host
     #[command(visible_alias = "list")]
     Ls(Ls),
-    /// Set whether an overlay network enforces the allow rules of its services
+    /// Change the policy or the host access of an overlay network
     Update(Update),
     /// Connect a running or stopped container to a network
     Connect(Connect),
@@ -64,8 +64,8 @@ pub struct Create {
     /// Label: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value)]
     pub label: Vec<KeyValue>,
-    /// Driver option. All drivers: mtu=BYTES. overlay: encrypted. macvlan: parent=LINK, parent@HOST=LINK,
-    /// macvlan_mode=MODE. bridge: com.docker.network.bridge.name, .enable_icc, .enable_ip_masquerade,
+    /// Driver option. All drivers: mtu=BYTES. overlay: encrypted, host-access. macvlan: parent=LINK,
+    /// parent@HOST=LINK, macvlan_mode=MODE. bridge: com.docker.network.bridge.name, .enable_icc, .enable_ip_masquerade,
     /// .host_binding_ipv4; repeatable
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub opt: Vec<KeyValue>,
@@ -139,11 +139,15 @@ pub struct Rm {
 
 /// `network update`.
 #[derive(Debug, Args)]
+#[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
 pub struct Update {
     /// open (allow all connections), learn (allow all, and record them for 'policy suggest'), or enforce (drop all that
     /// no service allows with --allow-from or --allow-to)
-    #[arg(long, value_name = "MODE")]
-    pub policy: shoal_common::policy::PolicyMode,
+    #[arg(long, value_name = "MODE", group = "change")]
+    pub policy: Option<shoal_common::policy::PolicyMode>,
+    /// Let each host with containers on the network reach all of its addresses; =false ends that
+    #[arg(long, value_name = "BOOL", group = "change", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub host_access: Option<bool>,
     /// Name or id
     pub network: String,
 }

@@ -180,6 +180,7 @@ fn network_spec(
         macvlan: options.macvlan,
         labels: network.labels.clone(),
         encrypted: options.encrypted,
+        host_access: options.host_access,
         ..Default::default()
     };
     // Only a bridge network names a node, so any node id will do for this check.

@@ -9,6 +9,7 @@ const BRIDGE: &str = "com.docker.network.bridge.";
 pub struct DriverOptions {
     pub mtu: u32,
     pub encrypted: Option<bool>,
+    pub host_access: bool,
     pub bridge: Option<pb::BridgeOptions>,
     pub macvlan: Option<pb::MacvlanOptions>,
 }
@@ -25,6 +26,7 @@ impl DriverOptions {
         let mut out = Self {
             mtu: 0,
             encrypted: None,
+            host_access: false,
             bridge: (driver == "bridge").then(|| pb::BridgeOptions { node: node.to_owned(), ..Default::default() }),
             macvlan: (driver == "macvlan").then(pb::MacvlanOptions::default),
         };
@@ -32,7 +34,7 @@ impl DriverOptions {
             let bad = |expected: &str| Invalid::new(key, value, expected);
             let yes = || match value.as_str() {
                 // As in Docker, `--opt encrypted` needs no value.
-                "" if key == "encrypted" => Ok(true),
+                "" if key == "encrypted" || key == "host-access" => Ok(true),
                 "true" | "1" => Ok(true),
                 "false" | "0" => Ok(false),
                 _ => Err(bad("true or false")),
@@ -43,6 +45,7 @@ impl DriverOptions {
                         value.parse().ok().filter(|n| *n > 0).ok_or_else(|| bad("a number from 1280 to 65535"))?;
                 }
                 ("encrypted", out) if driver == "overlay" => out.encrypted = Some(yes()?),
+                ("host-access", out) if driver == "overlay" => out.host_access = yes()?,
                 ("parent", Self { macvlan: Some(macvlan), .. }) => value.clone_into(&mut macvlan.parent),
                 ("macvlan_mode", Self { macvlan: Some(macvlan), .. }) => value.clone_into(&mut macvlan.mode),
                 (key, Self { macvlan: Some(macvlan), .. }) if key.starts_with("parent@") => {
@@ -66,7 +69,7 @@ fn known(driver: &str) -> String {
     let known = match driver {
         "bridge" => "mtu, com.docker.network.bridge.name, .enable_icc, .enable_ip_masquerade or .host_binding_ipv4",
         "macvlan" => "mtu, parent, parent@HOST or macvlan_mode",
-        _ => "mtu or encrypted",
+        _ => "mtu, encrypted or host-access",
     };
     format!("an option of {driver} networks: {known}")
 }

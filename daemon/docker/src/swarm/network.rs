@@ -69,6 +69,7 @@ fn spelled_options(spec: &pb::NetworkSpec) -> Option<Labels> {
     let macvlan = |options: &pb::MacvlanOptions| (options.parent.clone(), options.parents.len());
     let is_same = meant.mtu == spec.mtu
         && meant.encrypted.is_none_or(|encrypted| encrypted == spec.encrypted.unwrap_or(false))
+        && meant.host_access == spec.host_access
         && meant.bridge == spec.bridge
         && meant.macvlan.as_ref().map(macvlan) == spec.macvlan.as_ref().map(macvlan);
     is_same.then_some(sent)
@@ -90,7 +91,7 @@ pub fn parse_create(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
         return Err(sent.invalid("EnableIPv4", "true"));
     }
     let (mut labels, options): (Labels, Labels) = (sent.get("Labels")?, sent.get("Options")?);
-    let DriverOptions { mtu, encrypted, bridge, macvlan } = DriverOptions::read(&driver, "", &options)
+    let DriverOptions { mtu, encrypted, host_access, bridge, macvlan } = DriverOptions::read(&driver, "", &options)
         .map_err(|invalid| invalid.clone().at(format!("Options.{}", invalid.field)))?;
     labels.remove(spelling::LABEL);
     // Keep the client's spelling of the options in a label. Not for a stack: `shoal stack deploy` would see a change.
@@ -110,6 +111,7 @@ pub fn parse_create(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
         bridge,
         macvlan,
         encrypted,
+        host_access,
     };
     sent.refuse_unread().map(|()| spec)
 }

@@ -123,6 +123,7 @@ impl Lab {
     pub fn network_by(&mut self, driver: Driver, name: &str, net: &str) -> NetworkAttachment {
         let spec = NetworkSpec {
             encrypted: None,
+            host_access: false,
             name: name.parse().unwrap(),
             driver,
             subnets: vec![SubnetSpec {

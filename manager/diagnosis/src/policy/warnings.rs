@@ -25,6 +25,7 @@ pub fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: Po
     let mut all = vec![
         listed(containers.chain(guests))
             .map(|them| format!("rules can only name services, so enforce cuts off these containers: {them}")),
+        of_hosts(network, PolicyMode::Enforce).filter(|_| network.spec.host_access),
     ];
     if mode == PolicyMode::Enforce {
         let has_learned = state.policies.get(&network.id).is_some_and(|policy| policy.learned_since.is_some());
@@ -54,6 +55,13 @@ pub fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: Po
     }
     let unmatched = specs.iter().flat_map(|spec| unmatched(state, rights, spec, &[]));
     all.into_iter().flatten().chain(unmatched.take(MAX_NAMED)).collect()
+}
+
+/// What a policy does to the host access of a network.
+pub fn of_hosts(network: &Network, mode: PolicyMode) -> Option<String> {
+    let name = network.name();
+    (mode == PolicyMode::Enforce)
+        .then(|| format!("rules can only name services, so enforce cuts the hosts off from {name}"))
 }
 
 /// A network of a service, and the mode that it is going to have.

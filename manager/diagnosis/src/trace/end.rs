@@ -1,8 +1,8 @@
 //! The source or the destination of a trace.
 
 use shoal_common::{
-    Invalid, Name, NodeId, WorkloadId, container::Networking, owner::Owner, service::ContainerSpec, task::Endpoint,
-    user::Right,
+    Invalid, Name, NetworkId, NodeId, WorkloadId, container::Networking, owner::Owner, service::ContainerSpec,
+    task::Endpoint, user::Right,
 };
 use shoal_state::{Container, Object, Rejection, Rights, State, Task};
 use std::{fmt, net::IpAddr};
@@ -33,6 +33,12 @@ impl End {
             Some(container) => container.owner.as_ref(),
             None => state.owner_of_task(state.task_with(self.id?)?),
         }
+    }
+
+    /// The networks on which this end has an address. In the host's namespace, these are the ones with host access.
+    pub(crate) fn networks(&self, state: &State) -> Vec<NetworkId> {
+        let of_host = state.endpoints_of_host(self.node).filter(|_| self.namespace.is_none());
+        self.endpoints.iter().chain(of_host).map(|it| it.network).collect()
     }
 
     pub fn of_node(state: &State, node: NodeId) -> Self {

@@ -22,5 +22,5 @@ pub use destination::{Destination, Target};
 pub use end::End;
 pub use evidence::Evidence;
 pub use judge::judge;
-pub use route::{Route, through_own_host};
+pub use route::{Route, through_host_access, through_own_host};
 pub use verdict::Verdict;

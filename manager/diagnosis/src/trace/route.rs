@@ -96,8 +96,7 @@ fn protocol(is_udp: bool) -> Protocol {
     if is_udp { Protocol::Udp } else { Protocol::Tcp }
 }
 
-/// Returns the address and the published port at which a host reaches a service. A host is on no overlay, so it cannot
-/// use the VIP.
+/// Returns the address and the published port at which a host reaches a service. See also [`through_host_access`].
 pub fn through_own_host(
     state: &State,
     rights: Rights<'_>,
@@ -111,6 +110,20 @@ pub fn through_own_host(
     let own = &state.nodes.get(&from.node)?.description;
     let mut addresses = [own.vtep].into_iter().chain(own.addresses.iter().copied());
     Some((addresses.find(|ip| port.for_clients().is_at(*ip)).or(port.host_ip())?, port.port))
+}
+
+/// Returns the addresses of a service on a network where the host of the source has an address too: the VIP, or those of its
+/// tasks. The host's own resolver does not know the name.
+pub fn through_host_access(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Option<Vec<IpAddr>> {
+    let service = state.find_service(name).filter(|it| from.namespace.is_none() && rights.sees(*it))?;
+    let network =
+        from.networks(state).into_iter().find(|id| service.spec.networks.iter().any(|it| it.network == *id))?;
+    let tasks = state.tasks_of_service(service.id).filter(|it| it.gets_traffic()).flat_map(|it| &it.endpoints);
+    let addresses: Vec<IpAddr> = match service.vips.get(&network) {
+        Some(vip) => vip.v4.into_iter().map(IpAddr::V4).collect(),
+        None => tasks.filter(|it| it.network == network).filter_map(|it| it.v4.map(IpAddr::V4)).collect(),
+    };
+    (!addresses.is_empty()).then_some(addresses)
 }
 
 pub(crate) fn no_backend(state: &State, service: &Service) -> String {
@@ -151,7 +164,7 @@ impl Route {
         is_udp: bool,
     ) -> Result<Self, Verdict> {
         let address = addresses[0];
-        let networks: Vec<&Network> = from.endpoints.iter().filter_map(|it| state.networks.get(&it.network)).collect();
+        let networks: Vec<&Network> = from.networks(state).iter().filter_map(|id| state.networks.get(id)).collect();
         let way_out = ways::default_route(networks.iter().map(|it| ((), it.spec.exit())));
         let mut route = Self {
             leaves_through_host: from.namespace.is_some() && way_out.is_some_and(|((), exit)| exit == Exit::Host),
@@ -272,6 +285,18 @@ impl Route {
             let hop = hop("source", &self.from.host, format!("it shares a network with {to}"));
             return Err(Verdict::broken(hop, Code::NoCommonNetwork, message));
         }
+        let mut hosts =
+            state.hosts_of_network(network.id).filter(|(_, it)| it.addresses().any(|ip| ip == self.address));
+        if let Some((node, _)) = hosts.find(|(node, _)| self.from.namespace.is_some() || *node != self.from.node) {
+            let (address, host) = (self.address, state.hostname(node));
+            let message =
+                format!("{address} is the address of host {host} on {}, and takes no connections", network.name());
+            return Err(Verdict::broken(
+                hop("backend", "", format!("a container has {address}")),
+                Code::NoBackend,
+                message,
+            ));
+        }
         let is_held =
             network.pools.iter().any(|pool| pool.is_used(self.address) || pool.subnet().gateway == self.address);
         if !self.backends.is_empty() {
@@ -353,7 +378,7 @@ impl Route {
         if !self.has_port {
             (self.port, self.has_port) = (OUTSIDE_PORT, true);
         }
-        let own = || self.from.endpoints.iter().map(|it| it.network);
+        let own = || self.from.networks(state).into_iter();
         // A host can reach its own bridges, but its containers cannot reach each other's.
         let is_apart = |it: &Network| {
             it.vni.is_some() || (it.spec.driver.node() == Some(self.from.node) && self.from.namespace.is_some())
@@ -368,7 +393,12 @@ impl Route {
         let own = Some(network_names(state, own()).join(", "))
             .filter(|it| !it.is_empty())
             .unwrap_or_else(|| "no network".to_owned());
-        let message = format!("{} is on {own}, and {} on {}", self.from.name, self.address, other.name());
+        let access = match (self.from.namespace, other.spec.host_access) {
+            (Some(_), _) => "",
+            (None, false) => ", which has no host access",
+            (None, true) => ", where only hosts with its containers have an address",
+        };
+        let message = format!("{} is on {own}, and {} on {}{access}", self.from.name, self.address, other.name());
         Err(Verdict::broken(
             hop("source", &self.from.host, format!("it is on {}", other.name())),
             Code::NoCommonNetwork,

@@ -145,6 +145,7 @@ fn create_network(dice: &mut Dice) -> Command {
     let name = format!("net-{}", dice.below(4));
     let spec = NetworkSpec {
         encrypted: None,
+        host_access: false,
         name: name.parse().expect("this is a name"),
         driver: Driver::Overlay,
         subnets: Vec::new(),

@@ -258,6 +258,7 @@ pub(crate) fn proposal(command: Command) -> Proposal {
 pub(crate) fn network(name: &str) -> Proposal {
     let spec = NetworkSpec {
         encrypted: None,
+        host_access: false,
         name: name.parse().unwrap(),
         driver: Driver::Overlay,
         subnets: Vec::new(),

@@ -1,7 +1,9 @@
 //! Carries out a trace: it has the hosts of a route send and capture packets. [`shoal_diagnosis::trace`] makes the decisions.
 
 use futures::{StreamExt as _, future::join_all, stream};
-use shoal_diagnosis::trace::{Destination, End, Evidence, Route, Target, Verdict, judge, name, through_own_host};
+use shoal_diagnosis::trace::{
+    Destination, End, Evidence, Route, Target, Verdict, judge, name, through_host_access, through_own_host,
+};
 use shoal_proto::pb;
 use shoal_state::State;
 use std::{collections::BTreeMap, time::Duration};
@@ -52,6 +54,7 @@ pub(super) async fn trace(
                 shown.to += &format!(", at its published port {published}");
                 vec![address]
             }
+            None if let Some(addresses) = through_host_access(state, rights, &from, name) => addresses,
             None => {
                 let expected = name::expected(state, rights, &from, name);
                 if expected.is_outside() {

@@ -55,6 +55,8 @@ impl State {
         let assigned = Arc::new(GuestAssignment { spec: spec.clone(), endpoint, ports });
         self.guests_by_node.insert((node, id));
         self.guests.insert(id, Guest { id, node, created: entry.at, assigned });
+        // Its runtime takes the answer for a promise that the host reaches it.
+        self.settle_host(wish.network, node)?;
         Ok(Reply::Guest(id))
     }
 

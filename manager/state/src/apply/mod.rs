@@ -8,6 +8,7 @@ mod deploy;
 pub(crate) mod epoch;
 mod file;
 mod guest;
+pub(crate) mod host_access;
 mod lan;
 mod lease;
 pub(crate) mod member;
@@ -72,6 +73,7 @@ impl State {
             self.settle_owners(&before, proposal.by.map(|by| before.rights(by.principal)));
             self.keep_owners(&before, entry);
             self.settle_snapshots(&before, entry, record.as_ref().map(|_| &proposal.command));
+            self.settle_host_access(&before);
             self.note_changes(&before, index);
             self.note_events(&before, entry, record.clone());
             // While `before` exists, each change to `self` has to copy a path of a shared tree.
@@ -137,6 +139,7 @@ impl State {
             Command::CreateNetwork { spec } => self.create_network(entry, spec),
             Command::RemoveNetwork { network } => self.remove_network(*network),
             Command::SetPolicy { network, mode } => self.set_policy(entry, *network, *mode),
+            Command::SetHostAccess { network, is_on } => self.set_host_access(*network, *is_on),
             Command::LearnFlows { network, flows } => self.learn_flows(*network, flows),
             Command::CreateAddress { address, spec } => self.create_address(entry, *address, spec),
             Command::PlaceAddress { address, hosts } => self.place_address(*address, hosts),

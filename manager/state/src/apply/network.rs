@@ -62,7 +62,9 @@ impl State {
             cluster.keys = KeyTurn { turn: Turn(1), since: entry.at };
         }
         let id = NetworkId(self.next_id());
-        self.networks.insert(id, Network { id, spec, vni, pools, created: entry.at });
+        let network = Network { id, spec, vni, pools, created: entry.at };
+        self.check_host_access(&network)?;
+        self.networks.insert(id, network);
         Ok(Reply::Network(id))
     }
 
@@ -87,6 +89,8 @@ impl State {
         }
         let users: BTreeSet<String> = self.users_of_network(id).collect();
         if users.is_empty() {
+            let hosts = Vec::from_iter(self.hosts_of_network(id).map(|(node, _)| node));
+            hosts.into_iter().for_each(|node| self.release_host(id, node));
             self.networks.remove(&id);
             self.policies.remove(&id);
             return Ok(Reply::Done);
@@ -169,8 +173,10 @@ impl State {
         wanted.map_or(Ok(()), |spec| self.create_network(entry, &spec).map(drop))
     }
 
-    /// Removes the networks that are local to this host.
+    /// Removes the networks that are local to this host, and its own endpoints on the others.
     pub(super) fn forget_networks_of(&mut self, node: NodeId) {
+        let joined = Vec::from_iter(self.endpoints_of_host(node).map(|it| it.network));
+        joined.into_iter().for_each(|network| self.release_host(network, node));
         let gone: Vec<NetworkId> = self.networks.local_to(node).map(|n| n.id).collect();
         for id in gone {
             let leases: Vec<String> = self.leases_of(id).map(|(key, _)| key.to_owned()).collect();
@@ -198,6 +204,7 @@ fn default_bridge_spec(node: NodeId, wanted: DefaultBridge) -> Result<NetworkSpe
     let link: LinkName = BridgeOptions::DEFAULT_LINK.parse()?;
     Ok(NetworkSpec {
         encrypted: None,
+        host_access: false,
         name: BridgeOptions::DEFAULT_NAME.parse()?,
         driver: Driver::Bridge(BridgeOptions { link: Some(link), is_default: true, ..BridgeOptions::on(node) }),
         subnets: v4.into_iter().chain(v6).collect(),

@@ -216,8 +216,12 @@ impl State {
         let there = self.networks.named(spec.name.as_str(), None);
         let mut did = Did::Created;
         if let Some((id, old)) = there.map(|network| (network.id, network.spec.clone())) {
-            if old == (NetworkSpec { encrypted: self.encrypts(spec)?, ..spec.clone() }) {
+            if old == (NetworkSpec { encrypted: self.encrypts(spec)?, host_access: old.host_access, ..spec.clone() }) {
                 self.leaving.remove(&id);
+                // Like a policy, host access that the file does not name stays as an admin has set it.
+                if spec.host_access && !old.host_access {
+                    return self.set_host_access(id, true).map(|_| (id, Did::Changed));
+                }
                 return Ok((id, Did::Kept));
             }
             self.remove_network(id)?;

@@ -242,7 +242,13 @@ impl State {
         let guest = || self.guests_of_network(id).find(|guest| guest.has(ip)).map(|g| guest_holder(&g.assigned.spec));
         let lease = || self.leases_of(id).find(|(_, lease)| lease.addresses().any(|a| a == ip)).map(|(key, _)| key);
         let lease = || lease().map(lease_holder);
-        task.or_else(container).or_else(guest).or_else(lease).unwrap_or_else(|| "a service's VIP".to_owned())
+        let host = || self.hosts_of_network(id).find(|(_, it)| it.addresses().any(|own| own == ip));
+        let host = || host().map(|(node, _)| format!("host {}", self.hostname(node)));
+        task.or_else(container)
+            .or_else(guest)
+            .or_else(lease)
+            .or_else(host)
+            .unwrap_or_else(|| "a service's VIP".to_owned())
     }
 
     pub(crate) fn rename_holder(&mut self, id: NetworkId, old: &str, new: &str) {

@@ -1,6 +1,6 @@
 //! MAC addresses are unique on a network, and among the macvlan networks of one LAN.
 
-use shoal_common::{Level, MacAddr, NetworkId, WorkloadId, task::Endpoint};
+use shoal_common::{Level, MacAddr, NetworkId, WorkloadId, assignment::EndpointAssignment, task::Endpoint};
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::{
@@ -56,7 +56,11 @@ impl State {
         let tasks = self.tasks_of_network(id).map(|t| (t.name(), &t.endpoints));
         let holder = containers.chain(tasks).find(|(_, all)| all.iter().any(|e| e.network == id && e.mac == mac));
         let guest = || self.guests_of_network(id).find(|guest| guest.assigned.endpoint.mac == mac);
-        holder.map(|(holder, _)| holder).or_else(|| guest().map(|guest| guest.assigned.spec.name().to_owned()))
+        let host = || self.hosts_of_network(id).find(|(_, it)| it.mac == mac).map(|(node, _)| self.hostname(node));
+        holder
+            .map(|(holder, _)| holder)
+            .or_else(|| guest().map(|guest| guest.assigned.spec.name().to_owned()))
+            .or_else(host)
     }
 
     /// Enters an endpoint in the indexes.
@@ -74,11 +78,12 @@ impl State {
         }
     }
 
-    /// The endpoints of all tasks, containers and guests.
+    /// The endpoints of all tasks, containers, guests and hosts.
     pub fn endpoints(&self) -> impl Iterator<Item = (WorkloadId, &Endpoint)> {
         let tasks = self.tasks.values().flat_map(|it| it.endpoints.iter().map(|endpoint| (it.id, endpoint)));
         let containers = self.containers.values().flat_map(|it| it.endpoints.iter().map(|endpoint| (it.id, endpoint)));
-        tasks.chain(containers).chain(self.guests.values().map(|it| (it.id, &it.assigned.endpoint)))
+        let hosts = self.host_endpoints.iter().map(|((_, node), it)| (EndpointAssignment::key_of_host(*node), it));
+        tasks.chain(containers).chain(self.guests.values().map(|it| (it.id, &it.assigned.endpoint))).chain(hosts)
     }
 
     /// Takes the endpoints of an earlier level as they are. Findings name those that share an address.

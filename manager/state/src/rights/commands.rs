@@ -109,6 +109,7 @@ impl Rights<'_> {
             | Command::TurnKeys { .. }
             | Command::ShowNames { .. }
             | Command::LimitHistory { .. }
+            | Command::SetHostAccess { .. }
             | Command::LearnFlows { .. }
             | Command::CreateAddress { .. }
             | Command::PlaceAddress { .. }

@@ -90,6 +90,7 @@ impl<'a> Rights<'a> {
             tasks_by_network: _,
             other_macs: _,
             lans: _,
+            host_endpoints: _,
             services_by_network: _,
             publishing: _,
             slots: _,

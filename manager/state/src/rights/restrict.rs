@@ -45,6 +45,7 @@ impl Rights<'_> {
             deploys,
             policies,
             leases,
+            host_endpoints,
             claims,
             volumes,
             instances,
@@ -153,7 +154,9 @@ impl Rights<'_> {
         });
         own.leaving = among(leaving, |id| own.networks.contains_key(id));
         own.policies = filtered(policies, |id, _| own.networks.contains_key(id));
-        own.leases = filtered(leases, |(id, _), _| networks.get(id).is_some_and(|it| self.sees(Object::Network(it))));
+        let is_seen = |id: &NetworkId| networks.get(id).is_some_and(|it| self.sees(Object::Network(it)));
+        own.leases = filtered(leases, |(id, _), _| is_seen(id));
+        own.host_endpoints = filtered(host_endpoints, |(id, _), _| is_seen(id));
         Some(own)
     }
 

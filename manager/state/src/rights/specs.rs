@@ -208,8 +208,12 @@ impl Rights<'_> {
             mtu: _,
             labels: _,
             encrypted: _,
+            host_access,
         } = spec;
         self.need(Right::Deploy, object, &format_args!("network {name}"))?;
+        if *host_access {
+            self.need(Right::Admin, Object::All, &format_args!("host access to network {name}"))?;
+        }
         match driver {
             Driver::Overlay => Ok(()),
             Driver::Bridge(_) | Driver::Macvlan(_) => {

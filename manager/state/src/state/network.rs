@@ -45,6 +45,7 @@ pub enum NetworkKey {
     Host(Option<NodeId>),
     Vni(Vni),
     Subnet(IpNet),
+    HostAccess,
 }
 
 impl Row for Network {
@@ -54,6 +55,7 @@ impl Row for Network {
     fn keys(&self) -> Vec<NetworkKey> {
         let mut keys = vec![NetworkKey::Name(self.name().as_str().into()), NetworkKey::Host(self.spec.driver.node())];
         keys.extend(self.vni.map(NetworkKey::Vni));
+        keys.extend(self.spec.host_access.then_some(NetworkKey::HostAccess));
         keys.extend(self.subnets().map(|subnet| NetworkKey::Subnet(subnet.net.trunc())));
         keys
     }

@@ -8,6 +8,7 @@ mod epoch;
 mod files;
 mod guests;
 mod history;
+mod host_access;
 mod lans;
 mod leases;
 mod level;

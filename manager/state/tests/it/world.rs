@@ -158,6 +158,7 @@ pub(crate) fn network(name: &str, subnets: &[&str]) -> NetworkSpec {
     let subnet = |s: &&str| SubnetSpec { net: s.parse().unwrap(), gateway: None, ip_range: None, aux: BTreeMap::new() };
     NetworkSpec {
         encrypted: None,
+        host_access: false,
         name: name.parse().unwrap(),
         driver: Driver::Overlay,
         subnets: subnets.iter().map(subnet).collect(),

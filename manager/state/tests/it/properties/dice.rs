@@ -410,6 +410,7 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
                 NodeDescription { supports_mesh: n > 0, own, underlay, underlay_mtu, level: Level::KNOWN, ..known };
             Command::DescribeNode { node: node(a), description }
         }
+        54 if b % 2 == 0 => Command::SetHostAccess { network: net(a), is_on: n > 0 },
         54 => Command::SetPolicy {
             network: net(a),
             mode: [PolicyMode::Open, PolicyMode::Learn, PolicyMode::Enforce][n as usize % 3],

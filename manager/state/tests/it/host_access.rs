@@ -1,0 +1,93 @@
+//! A host has an address on an overlay with host access, for as long as it has a container there.
+
+use shoal_common::{
+    Level, NetworkId, NodeId, WorkloadId,
+    container::{Attachment, Phase},
+    network::{BridgeOptions, Driver, NetworkSpec},
+    node::NodeDescription,
+};
+use shoal_state::{Command, assignment};
+
+use crate::{
+    containers::{create, report},
+    world::{World, description, network, run},
+};
+
+fn spec(name: &str, subnet: &str) -> NetworkSpec {
+    NetworkSpec { attachable: true, allow_overlap: true, host_access: true, ..network(name, &[subnet]) }
+}
+
+fn world(subnet: &str) -> (World, NetworkId) {
+    let mut w = World::three_nodes();
+    w.state.level = Level::HAS_HOST_ACCESS;
+    let blue = w.network(spec("blue", subnet));
+    (w, blue)
+}
+
+fn start(w: &mut World, node: u64, network: NetworkId) -> WorkloadId {
+    create(w, node, run(&format!("c{}", w.state.applied), vec![Attachment::to(network)])).unwrap()
+}
+
+fn remove(w: &mut World, container: WorkloadId) {
+    w.apply(Command::RemoveContainer { container, force: true, volumes: true }).unwrap();
+    report(w, container, Phase::Removed);
+}
+
+fn members(w: &World, network: NetworkId) -> Vec<u64> {
+    let is_member = |node: &u64| assignment(&w.state, NodeId(*node)).unwrap().host_endpoint(network).is_some();
+    (1..=3).filter(is_member).collect()
+}
+
+fn route(w: &mut World, to: &[&str]) {
+    let routes = to.iter().map(|it| it.parse().unwrap()).collect();
+    let description = NodeDescription { routes, level: Level::KNOWN, ..description("w2") };
+    w.apply(Command::DescribeNode { node: NodeId(2), description }).unwrap();
+}
+
+#[test]
+fn hosts_come_and_go_with_their_containers_and_with_the_option() {
+    let (mut w, blue) = world("10.20.0.0/24");
+    let [first, second, _] = [2, 2, 3].map(|node| start(&mut w, node, blue));
+    for (is_on, expected) in [(true, &[2, 3][..]), (false, &[]), (true, &[2, 3])] {
+        w.apply(Command::SetHostAccess { network: blue, is_on }).unwrap();
+        assert_eq!(members(&w, blue), expected);
+    }
+    remove(&mut w, first);
+    assert_eq!(members(&w, blue), [2, 3]);
+    remove(&mut w, second);
+    assert_eq!(members(&w, blue), [3]);
+}
+
+#[test]
+fn a_host_waits_for_a_free_address_and_for_the_end_of_an_overlapping_route() {
+    let (mut w, blue) = world("10.20.0.0/29");
+    let [first, ..] = [3, 3, 3, 2].map(|node| start(&mut w, node, blue));
+    let lacking = |w: &World| w.state.hosts_without_access(&w.state.networks[&blue]);
+    assert_eq!(lacking(&w), [(NodeId(2), "no address is free".to_owned())]);
+    remove(&mut w, first);
+    assert_eq!(members(&w, blue), [2, 3]);
+    route(&mut w, &["10.20.0.0/16"]);
+    assert_eq!(members(&w, blue), [3]);
+    assert!(lacking(&w)[0].1.contains("10.20.0.0/16, a route of host w2"));
+    route(&mut w, &[]);
+    assert_eq!(members(&w, blue), [2, 3]);
+}
+
+#[test]
+fn no_host_gets_two_ways_to_one_address() {
+    let (mut w, _) = world("10.20.0.0/24");
+    route(&mut w, &["10.30.0.0/16"]);
+    let bridge = Driver::Bridge(BridgeOptions::on(NodeId(3)));
+    for (spec, why) in [
+        (spec("n", "10.20.0.0/16"), "of network blue, which has host access"),
+        (NetworkSpec { driver: bridge.clone(), host_access: false, ..spec("n", "10.20.0.0/25") }, "of network blue"),
+        (spec("n", "10.30.1.0/24"), "a route of host w2"),
+        (NetworkSpec { internal: true, ..spec("n", "10.40.0.0/24") }, "an internal network"),
+        (NetworkSpec { driver: bridge, ..spec("n", "10.40.0.0/24") }, "only overlay networks"),
+    ] {
+        let refusal = w.apply(Command::CreateNetwork { spec }).unwrap_err().to_string();
+        assert!(refusal.contains(why), "{refusal}");
+    }
+    let network = w.network(NetworkSpec { host_access: false, ..spec("closed", "10.20.0.0/24") });
+    assert!(w.apply(Command::SetHostAccess { network, is_on: true }).is_err());
+}
