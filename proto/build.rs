@@ -1,6 +1,7 @@
 //! Compiles `shoal/v1/*.proto` with `protox`, so the machine needs no `protoc`. The same descriptors give the list of
 //! all calls; `src/access.rs` says who may make them.
 
+use protox::prost::Message as _;
 use std::{
     error::Error,
     fmt::Write as _,
@@ -65,6 +66,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let out = std::env::var("OUT_DIR")?;
     std::fs::write(Path::new(&out).join("calls.rs"), list(&calls)?)?;
+    std::fs::write(Path::new(&out).join("descriptors.bin"), descriptors.encode_to_vec())?;
 
     let as_json = r#"#[derive(serde::Serialize)] #[serde(rename_all = "PascalCase")]"#;
     SHOWN

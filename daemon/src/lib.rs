@@ -6,6 +6,7 @@
 mod access;
 mod config;
 mod dial;
+mod discovery;
 mod disk;
 mod format;
 mod forward;
@@ -187,6 +188,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
                 .max_decoding_message_size(MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(MAX_MESSAGE_BYTES),
         );
+    let routes = discovery::add_to(routes, cluster.handle(), &tasks)?;
     let server_for = |user| access::server().layer(Gate::of_socket(cluster.handle(), user)).add_routes(routes.clone());
     let server = server_for(Principal::Root)
         .serve_with_incoming_shutdown(UnixListenerStream::new(listener), tasks.shutdown().cancelled_owned());

@@ -64,7 +64,7 @@ impl<'a> Cluster<'a> {
         let subnets = vec![pb::SubnetSpec { subnet: subnet.to_owned(), ..Default::default() }];
         let spec =
             pb::NetworkSpec { name: name.to_owned(), driver: "overlay".to_owned(), subnets, ..Default::default() };
-        let request = pb::CreateNetworkRequest { spec: Some(spec), request_id: String::new() };
+        let request = pb::CreateNetworkRequest { spec: Some(spec), ..Default::default() };
         self.answer(self.control.clone().create_network(request)).map(drop)
     }
 
@@ -77,7 +77,7 @@ impl<'a> Cluster<'a> {
             container: Some(pb::ContainerSpec { image: "simulated".to_owned(), ..Default::default() }),
             ..Default::default()
         };
-        let request = pb::CreateServiceRequest { spec: Some(spec), request_id: String::new() };
+        let request = pb::CreateServiceRequest { spec: Some(spec), ..Default::default() };
         self.answer(self.control.clone().create_service(request)).map(drop)
     }
 

@@ -87,7 +87,8 @@ async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
         pinned(client, &container.image).await.map_err(or_without_digest)?.put_into(&mut spec);
     }
     let publishes = !spec.publish.is_empty();
-    let request = pb::CreateServiceRequest { spec: Some(spec), request_id: request_id() };
+    let request =
+        pb::CreateServiceRequest { spec: Some(spec), request_id: request_id(), revision: shoal_proto::SPEC_REVISION };
     let r = client.control().create_service(request).await?.into_inner();
     out::warnings(&r.warnings);
     if publishes {

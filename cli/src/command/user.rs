@@ -2,15 +2,21 @@
 
 use serde::Serialize;
 use shoal_client::{Client, request_id};
-use shoal_common::user::{Grant, KeyKind};
+use shoal_common::user::{Grant, KeyDigest, KeyKind};
 use shoal_docker::text::rfc3339;
 use shoal_flags::args::{
     Listing,
     user::{Invite, Token, User},
 };
 use shoal_proto::pb;
-use shoal_rt::{UserKey, token::CaDigest};
-use std::time::Duration;
+use shoal_rt::{PemKey, UserKey, peer::MANAGER_NAME, token::CaDigest};
+use std::{
+    fs,
+    io::{self, Write as _},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    path::Path,
+    time::Duration,
+};
 
 use super::{each, show};
 use crate::{
@@ -85,7 +91,8 @@ pub(super) async fn run(client: &Client, verb: &User) -> Result<(), Failure> {
 
 pub(super) async fn token(client: &Client, verb: &Token) -> Result<(), Failure> {
     match verb {
-        Token::Create { user, ttl } => {
+        Token::Create { user, ttl, pem: Some(directory) } => write_pem(client, user, *ttl, directory).await,
+        Token::Create { user, ttl, pem: None } => {
             let (key, endpoints) = add_key(client, user, KeyKind::Token, *ttl).await?;
             let first = endpoints.first().map_or("", String::as_str);
             out::note(format!("This is shown only once. Put it into SHOAL_TOKEN, and set SHOAL_HOST={first}"));
@@ -156,14 +163,7 @@ async fn add_key(
 ) -> Result<(UserKey, Vec<String>), Failure> {
     // The CA's digest is a placeholder until the managers' answer brings the real one.
     let mut key = UserKey::generate(kind, CaDigest([0; 32]));
-    let request = pb::AddKeyRequest {
-        user: user.to_owned(),
-        digest: key.digest().to_string(),
-        invitation: kind == KeyKind::Invitation,
-        life_ms: u64::try_from(life.as_millis()).unwrap_or(u64::MAX),
-        request_id: request_id(),
-    };
-    let reply = client.users().add_key(request).await?.into_inner();
+    let reply = register(client, user, key.digest(), kind, life).await?;
     key.ca = CaDigest(
         reply
             .ca_sha256
@@ -171,4 +171,51 @@ async fn add_key(
             .map_err(|_| Failure::new(Exit::General, "the manager's answer lacks the digest of its CA"))?,
     );
     Ok((key, reply.managers.iter().map(|address| format!("tls://{address}")).collect()))
+}
+
+async fn register(
+    client: &Client,
+    user: &str,
+    digest: KeyDigest,
+    kind: KeyKind,
+    life: Duration,
+) -> Result<pb::AddKeyReply, Failure> {
+    let request = pb::AddKeyRequest {
+        user: user.to_owned(),
+        digest: digest.to_string(),
+        invitation: kind == KeyKind::Invitation,
+        life_ms: u64::try_from(life.as_millis()).unwrap_or(u64::MAX),
+        request_id: request_id(),
+    };
+    Ok(client.users().add_key(request).await?.into_inner())
+}
+
+/// Creates a token as three files, and prints its id. It replaces no file, because Docker's own keys have the same names.
+async fn write_pem(client: &Client, user: &str, life: Duration, directory: &Path) -> Result<(), Failure> {
+    let paths = ["ca.pem", "cert.pem", "key.pem"].map(|name| directory.join(name));
+    if let Some(taken) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
+        return Err(Failure::usage(format!("pem: {} exists; name another directory", taken.display())));
+    }
+    let key = PemKey::generate()?;
+    let reply = register(client, user, key.digest, KeyKind::Token, life).await?;
+    let write = || {
+        if reply.ca_pem.is_empty() {
+            return Err(io::Error::other("the manager is of an earlier release, and accepts only Shoal's own client"));
+        }
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        paths.iter().zip([&reply.ca_pem, &key.certificate, &key.private]).try_for_each(|(path, text)| {
+            fs::File::options().write(true).create_new(true).mode(0o600).open(path)?.write_all(text.as_bytes())
+        })
+    };
+    let digest = key.digest.to_string();
+    if let Err(error) = write() {
+        // Nobody could use the key, so it does no harm if this fails.
+        let _ = client.users().remove_key(pb::RemoveKeyRequest { digest, request_id: request_id() }).await;
+        return Err(Failure::new(
+            Exit::General,
+            format!("cannot write the files into {}: {error}", directory.display()),
+        ));
+    }
+    out::note(format!("Connect to {}, with the server name {MANAGER_NAME}", reply.managers.join(" or ")));
+    out::line(&digest[..ID_DIGITS])
 }

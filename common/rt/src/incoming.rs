@@ -215,10 +215,13 @@ fn count(connections: &Connections, addr: SocketAddr, stream: &TlsStream<TcpStre
     let session = stream.get_ref().1;
     let certificate = session.peer_certificates().and_then(<[_]>::first);
     // No CA has signed a user's certificate, so the names in it mean nothing.
-    if session.alpn_protocol() == Some(tls::user::PROTOCOL) {
-        let user = UserPeer { key: tls::user::key_of(certificate?)?, admitted: Arc::default() };
+    if let Some(key) = certificate.and_then(|certificate| tls::user::key_of(certificate)) {
+        let user = UserPeer { key, admitted: Arc::default() };
         let peer = Peer { addr, identity: None, expired: None, user: Some(user) };
         return Some((peer.clone(), connections.open(peer, None, None)?));
+    }
+    if session.alpn_protocol() == Some(tls::user::PROTOCOL) {
+        return None;
     }
     let (identity, expires) = certificate.and_then(|certificate| peer_identity(certificate)).unzip();
     let is_expired = expires.is_some_and(|at| at <= clock::now());

@@ -45,4 +45,4 @@ pub use removed::Removed;
 pub use tasks::{Fatal, Tasks};
 pub use tempo::Tempo;
 pub use token::JoinToken;
-pub use user_key::UserKey;
+pub use user_key::{PemKey, UserKey};

@@ -76,8 +76,8 @@ fn chain(identity: &Identity) -> Vec<CertificateDer<'static>> {
 }
 
 /// The server's TLS configuration. It accepts a client with no certificate (a joining host) or an expired one (a host
-/// that was off for long). The calls of such clients are limited later ([`crate::Peer::identity`] is `None`). A client
-/// with any other invalid certificate is refused.
+/// that was off for long). The calls of such clients are limited later ([`crate::Peer::identity`] is `None`). It also
+/// accepts a user's certificate, whose connection goes to the server for users. Any other invalid certificate is refused.
 pub fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(identity.roots()).map_err(setup)?, provider())
         .allow_unauthenticated()
@@ -86,24 +86,28 @@ pub fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(setup)?
-        .with_client_cert_verifier(Arc::new(AlsoExpired(verifier)))
+        .with_client_cert_verifier(Arc::new(Lenient(verifier)))
         .with_single_cert(chain(identity), identity.key())
         .map_err(setup)?;
     config.alpn_protocols = Purpose::ALL.map(Purpose::protocol).into();
     Ok(Arc::new(config))
 }
 
-/// Accepts the certificates that the wrapped verifier accepts, and also those whose only fault is that they have expired.
+/// Accepts the certificates that the wrapped verifier accepts, those whose only fault is that they have expired, and those of
+/// users.
 #[derive(Debug)]
-struct AlsoExpired(Arc<dyn ClientCertVerifier>);
+struct Lenient(Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for AlsoExpired {
+impl ClientCertVerifier for Lenient {
     fn verify_client_cert(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
+        if user::key_of(end_entity).is_some() {
+            return Ok(ClientCertVerified::assertion());
+        }
         let verified = self.0.verify_client_cert(end_entity, intermediates, now);
         let expired = matches!(
             verified,
@@ -123,8 +127,9 @@ impl ClientCertVerifier for AlsoExpired {
         self.0.client_auth_mandatory()
     }
 
+    /// If the server named its CA, clients in Go and Java would withhold a self-signed certificate.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
+        &[]
     }
 
     fn verify_tls12_signature(

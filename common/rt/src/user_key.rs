@@ -58,6 +58,33 @@ impl UserKey {
     }
 }
 
+/// A key for a program with an ordinary TLS library. It is on the curve P-256, which all of them have.
+#[derive(Clone)]
+pub struct PemKey {
+    pub digest: KeyDigest,
+    /// A self-signed certificate. Only the managers decide how long the key is valid.
+    pub certificate: String,
+    /// PKCS #8.
+    pub private: String,
+}
+
+impl PemKey {
+    pub fn generate() -> io::Result<Self> {
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "a user of Shoal");
+        let certificate = params.self_signed(&pair).map_err(io::Error::other)?.pem();
+        let digest = KeyDigest(Sha256::digest(pair.subject_public_key_info()).into());
+        Ok(Self { digest, certificate, private: pair.serialize_pem() })
+    }
+}
+
+impl fmt::Debug for PemKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (secret)", self.digest)
+    }
+}
+
 fn prefix(kind: KeyKind) -> &'static str {
     match kind {
         KeyKind::Invitation => "SHOAL-INVITATION-1-",

@@ -134,8 +134,9 @@ impl Gate {
         Ok(calling)
     }
 
-    async fn with_key(&self, attempt: &mut Attempt, request: &mut Request) -> Result<Calling, Status> {
-        let peer = request.extensions().get::<Peer>().and_then(|peer| Some((peer.addr.ip(), peer.user.clone()?)));
+    /// The key and the address of the caller, and the newest state.
+    async fn look_up(&self, peer: Option<Peer>) -> Result<(UserPeer, IpAddr, Manager, Arc<State>), Status> {
+        let peer = peer.and_then(|peer| Some((peer.addr.ip(), peer.user?)));
         let (address, user) = peer.ok_or_else(|| Status::unauthenticated("this call needs a user's key"))?;
         let (address, manager) = (address.to_canonical(), self.handle.manager_once_known().await?);
         let is_known = manager.consensus.state().borrow().keys.contains_key(&user.key);
@@ -143,10 +144,15 @@ impl Gate {
             return Err(unknown_key());
         }
         let state = manager.consensus.read().await.map_err(refused)?;
+        Ok((user, address, manager, state))
+    }
+
+    async fn with_key(&self, attempt: &mut Attempt, request: &mut Request) -> Result<Calling, Status> {
+        let (user, address, manager, state) = self.look_up(request.extensions().get().cloned()).await?;
         let principal = state.keys.get(&user.key).map_or(Principal::Stranger, |key| Principal::User(key.user));
         let (call, calling) = (attempt.call, Calling { principal, origin: Origin::Address(address) });
         attempt.calling = Some(calling);
-        authenticate(&state, &user, call)?;
+        authenticate(&state, &user, call.needs() == Needs::Key)?;
         let rights = state.rights(principal);
         let permitted = permit(rights, call).map_err(refused);
         // These requests are read even for a refusal, so that its record has a target. None of them is a stream.
@@ -208,6 +214,13 @@ impl Gate {
 impl Middleware for Gate {
     async fn handle(self, request: Request, next: Next) -> Result<Response, Status> {
         let path = request.uri().path();
+        if shoal_proto::is_standard(path) {
+            if self.socket.is_none() {
+                let (user, .., state) = self.look_up(request.extensions().get().cloned()).await?;
+                authenticate(&state, &user, false)?;
+            }
+            return Ok(next.run(request).await);
+        }
         let call =
             Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("this daemon does not know {path}")))?;
         let mut attempt = Attempt { call, calling: None, target: String::new() };
@@ -226,12 +239,12 @@ impl Middleware for Gate {
     }
 }
 
-fn authenticate(state: &State, user: &UserPeer, call: Call) -> Result<(), Status> {
+fn authenticate(state: &State, user: &UserPeer, takes_invitation: bool) -> Result<(), Status> {
     let key = state.keys.get(&user.key).ok_or_else(unknown_key)?;
     if key.has_expired(clock::now()) {
         return Err(Status::unauthenticated(format!("this {} has expired: ask an admin for a new one", key.kind)));
     }
-    if key.kind == KeyKind::Invitation && call.needs() != Needs::Key {
+    if key.kind == KeyKind::Invitation && !takes_invitation {
         return Err(Status::unauthenticated("this is an invitation: use it with 'shoal context create --invitation'"));
     }
     user.admitted.get_or_init(|| state.applied);

@@ -158,6 +158,18 @@ pub(super) fn pinned_ca(state: &State) -> Result<CaDigest, Refusal> {
     }
 }
 
+/// The certificates of the CAs under which managers may have their own, as an ordinary TLS client reads them.
+pub(super) fn trusted_pem(state: &State) -> Result<String, Refusal> {
+    let cluster = state.cluster.as_ref().ok_or(Rejection::NotInitialised)?;
+    let mut roots = Vec::from_iter(cluster.trust.roots.iter().map(|root| root.0.clone()));
+    if roots.is_empty() {
+        let der = ca::certificate_der(&cluster.settings).map_err(|e| Refusal::BadCertificate(e.to_string()))?;
+        roots.push(der);
+    }
+    let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+    Ok(roots.into_iter().map(|der| pem::encode_config(&pem::Pem::new("CERTIFICATE", der), lines)).collect())
+}
+
 fn settings(state: &State) -> Result<&ClusterSettings, Rejection> {
     state.cluster.as_ref().map(|c| &c.settings).ok_or(Rejection::NotInitialised)
 }

@@ -24,8 +24,11 @@ pub(super) async fn create(
 ) -> Result<pb::CreateServiceReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlCreateService, &asked)?;
     let make = |state: &CallerState| {
-        let spec = Box::new(spec(state, asked.spec.clone(), manager.node, None)?);
+        let mut filled = asked.spec.clone();
+        let zeros = filled.as_mut().and_then(|it| it.fill_defaults(asked.revision, || None));
+        let spec = Box::new(spec(state, filled, manager.node, None)?);
         let mut warnings = warnings(state, &spec, None);
+        warnings.extend(zeros);
         warnings.extend(asked.spec.as_ref().and_then(|it| opened_for_both(state, it)));
         let has_consequences = spec.mounts().next().is_some() || !spec.publish.is_empty();
         let command = Command::CreateService { spec };
@@ -51,13 +54,16 @@ pub(super) async fn update(
     let make = |state: &CallerState| {
         let service = state.service_to_change(&asked.service)?;
         let version = if asked.version == 0 { service.version } else { LogIndex(asked.version) };
-        let completed = asked.completed_spec(|| service.spec.clone().into());
+        let present = || pb::ServiceSpec::from(service.spec.clone());
+        let mut completed = asked.completed_spec(present);
+        let zeros = completed.as_mut().and_then(|it| it.fill_defaults(asked.revision, || Some(present())));
         let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
         let rollback = asked.rollback && state.level >= Level::HAS_GUESTS;
         if rollback && asked.revision == 0 {
             check_rollback(service, &spec)?;
         }
         let mut warnings = warnings(state, &spec, Some(&service.spec));
+        warnings.extend(zeros);
         warnings.extend(asked.spec.as_ref().and_then(|it| opened_for_both(state, it)));
         let command = Command::UpdateService { service: service.id, version, spec, rollback };
         warnings.extend(match rollback {

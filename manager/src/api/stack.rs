@@ -30,7 +30,7 @@ use crate::{Manager, refusal::Refusal};
 pub(super) async fn deploy(
     manager: &Manager,
     caller: Caller,
-    asked: pb::DeployStackRequest,
+    mut asked: pb::DeployStackRequest,
 ) -> Result<pb::StackReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlDeployStack, &asked)?;
     let state = caller.read(manager).await?;
@@ -39,6 +39,10 @@ pub(super) async fn deploy(
     let unnamed = asked.unnamed_volumes().filter(|_| state.level >= shoal_common::Level::KNOWS_MOUNTS);
     let needed = asked.needed_volumes.clone();
     let opened = Vec::from_iter(asked.services.iter().filter_map(|it| super::service::opened_for_both(&state, it)));
+    let zeros = Vec::from_iter(asked.services.iter_mut().filter_map(|it| {
+        let present = state.find_service(&it.name);
+        it.fill_defaults(asked.revision, || present.map(|service| service.spec.clone().into()))
+    }));
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
@@ -54,6 +58,7 @@ pub(super) async fn deploy(
         .chain(of_policies)
         .chain(of_names)
         .chain(opened)
+        .chain(zeros)
         .collect();
     let command = Command::DeployStack { name, spec, prune, unnamed };
     consequences::need_volumes(manager, caller, &command, &needed).await?;

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     caller::Caller,
-    cluster::pinned_ca,
+    cluster::{pinned_ca, trusted_pem},
     find,
     write::{request, write},
 };
@@ -109,7 +109,11 @@ impl users_server::Users for Users {
         .await?;
         let (_, state) = self.newest().await?;
         let managers = state.managers().map(|manager| manager.description.control_addr.to_string()).collect();
-        Ok(Response::new(pb::AddKeyReply { ca_sha256: pinned_ca(&state)?.0.to_vec(), managers }))
+        Ok(Response::new(pb::AddKeyReply {
+            ca_sha256: pinned_ca(&state)?.0.to_vec(),
+            managers,
+            ca_pem: trusted_pem(&state)?,
+        }))
     }
 
     async fn remove_key(&self, r: Request<pb::RemoveKeyRequest>) -> Answer<pb::UserReply> {
@@ -138,6 +142,7 @@ impl users_server::Users for Users {
             name: state.name_of(principal),
             grants,
             ca_sha256: pinned_ca(&state)?.0.to_vec(),
+            ca_pem: trusted_pem(&state)?,
             cluster: state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default(),
         }))
     }

@@ -15,7 +15,7 @@ impl TryFrom<pb::RestartPolicy> for RestartPolicy {
     fn try_from(p: pb::RestartPolicy) -> Result<Self, Invalid> {
         let policy = Self {
             condition: parsed("condition", &p.condition)?,
-            delay: Duration::from_millis(p.delay_ms),
+            delay: Duration::from_millis(p.delay_ms.unwrap_or(0)),
             max_attempts: p.max_attempts,
             window: Duration::from_millis(p.window_ms),
         };
@@ -28,7 +28,7 @@ impl From<RestartPolicy> for pb::RestartPolicy {
     fn from(p: RestartPolicy) -> Self {
         Self {
             condition: p.condition.to_string(),
-            delay_ms: millis(p.delay),
+            delay_ms: Some(millis(p.delay)),
             max_attempts: p.max_attempts,
             window_ms: millis(p.window),
         }
@@ -83,7 +83,7 @@ impl TryFrom<pb::UpdatePolicy> for UpdatePolicy {
     fn try_from(p: pb::UpdatePolicy) -> Result<Self, Invalid> {
         let usual = Self::default();
         Ok(Self {
-            parallelism: p.parallelism,
+            parallelism: p.parallelism.unwrap_or(0),
             delay: Duration::from_millis(p.delay_ms),
             order: parsed_unless_empty("order", &p.order)?,
             monitor: p.monitor_ms.map_or(usual.monitor, Duration::from_millis),
@@ -97,7 +97,7 @@ impl TryFrom<pb::UpdatePolicy> for UpdatePolicy {
 impl From<UpdatePolicy> for pb::UpdatePolicy {
     fn from(p: UpdatePolicy) -> Self {
         Self {
-            parallelism: p.parallelism,
+            parallelism: Some(p.parallelism),
             delay_ms: millis(p.delay),
             order: p.order.to_string(),
             monitor_ms: Some(millis(p.monitor)),
@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn a_limit_of_restarts_that_could_never_be_reached_is_refused() {
         let refused = |delay_ms, max_attempts, window_ms| {
-            let on_wire = pb::RestartPolicy { condition: "any".to_owned(), delay_ms, max_attempts, window_ms };
+            let on_wire =
+                pb::RestartPolicy { condition: "any".to_owned(), delay_ms: Some(delay_ms), max_attempts, window_ms };
             RestartPolicy::try_from(on_wire).err().map(|e| e.to_string())
         };
         for (delay_ms, max_attempts, window_ms) in

@@ -69,6 +69,9 @@ pub enum Token {
         /// How long it is valid, such as 1h or 90d; at most 366 days
         #[arg(long, value_parser = duration)]
         ttl: Duration,
+        /// Write ca.pem, cert.pem and key.pem into this directory instead, for a program with its own gRPC library
+        #[arg(long, value_name = "DIRECTORY")]
+        pem: Option<std::path::PathBuf>,
     },
     /// List the tokens, invitations and certificates of all users
     #[command(visible_alias = "list")]

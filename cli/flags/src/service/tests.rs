@@ -48,7 +48,7 @@ fn each_flag_of_create_sets_its_field_alone() {
                 vec!["node.role==worker".into(), "node.labels.disk!=hdd".into()];
         }),
         ("--restart-condition on-failure", |s| s.restart.as_mut().expect("some").condition = "on-failure".into()),
-        ("--restart-delay 1m30s", |s| s.restart.as_mut().expect("some").delay_ms = 90_000),
+        ("--restart-delay 1m30s", |s| s.restart.as_mut().expect("some").delay_ms = Some(90_000)),
         ("--restart-max-attempts 4", |s| s.restart.as_mut().expect("some").max_attempts = 4),
         ("--restart-window 1h", |s| s.restart.as_mut().expect("some").window_ms = 3_600_000),
         ("--limit-cpu 0.5", |s| r(s).limits.as_mut().expect("some").nano_cpus = 500_000_000),
@@ -104,7 +104,7 @@ fn each_flag_of_create_sets_its_field_alone() {
         ("--add-host nas:192.0.2.9", |s| {
             c(s).extra_hosts = vec![pb::ExtraHost { name: "nas".into(), address: "192.0.2.9".into() }];
         }),
-        ("--stop-grace-period 2s", |s| c(s).stop_grace_ms = 2000),
+        ("--stop-grace-period 2s", |s| c(s).stop_grace_ms = Some(2000)),
         ("--health-cmd 'curl -f localhost' --health-interval 1s --health-retries 2", |s| {
             let test = ["CMD-SHELL", "curl -f localhost"].map(String::from).to_vec();
             c(s).health = Some(pb::HealthCheck { test, interval_ms: 1000, retries: 2, ..Default::default() });
@@ -116,7 +116,7 @@ fn each_flag_of_create_sets_its_field_alone() {
         ("--replace-after 2m", |s| s.placement.as_mut().expect("some").replace_after = "120s".into()),
         ("--replace-after never", |s| s.placement.as_mut().expect("some").replace_after = "never".into()),
         ("--replicas-max-per-node 2", |s| s.placement.as_mut().expect("some").max_replicas_per_node = 2),
-        ("--update-parallelism 0", |s| s.update.as_mut().expect("some").parallelism = 0),
+        ("--update-parallelism 0", |s| s.update.as_mut().expect("some").parallelism = Some(0)),
         ("--update-delay 10s", |s| s.update.as_mut().expect("some").delay_ms = 10_000),
         ("--update-order start-first --update-monitor 1m --update-timeout 0s", |s| {
             let update = s.update.as_mut().expect("some");
@@ -128,7 +128,7 @@ fn each_flag_of_create_sets_its_field_alone() {
         }),
         ("--rollback-parallelism 0 --rollback-failure-action continue", |s| {
             let rollback = s.rollback.as_mut().expect("some");
-            (rollback.parallelism, rollback.failure_action) = (0, "continue".into());
+            (rollback.parallelism, rollback.failure_action) = (Some(0), "continue".into());
         }),
         ("--placement-pref spread=node.labels.zone", |s| {
             s.placement.as_mut().expect("some").preferences = vec!["spread=node.labels.zone".into()];
@@ -225,7 +225,7 @@ fn an_update_changes_what_it_names_and_nothing_else() {
     want.networks = vec![pb::NetworkAttachment { network: "red".into(), aliases: vec![] }];
     want.placement = Some(pb::Placement { constraints: vec!["node.hostname==w1".into()], ..Default::default() });
     want.restart.as_mut().expect("some").condition = "none".into();
-    want.update.as_mut().expect("some").parallelism = 2;
+    want.update.as_mut().expect("some").parallelism = Some(2);
     want.resources.as_mut().and_then(|r| r.limits.as_mut()).expect("some").nano_cpus = 1_000_000_000;
     let c = want.container.as_mut().expect("some");
     c.image = "nginx:2".into();

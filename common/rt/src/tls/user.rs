@@ -2,7 +2,8 @@
 //! it needs no revocation, and outlives a rotation of the CA.
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, Error as TlsError, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error as TlsError, ServerConfig,
+    SignatureScheme,
     client::danger::HandshakeSignatureValid,
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
@@ -16,7 +17,8 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::{SetupError, chain, pinned::pinned, provider, setup};
 use crate::{Identity, token::CaDigest};
 
-/// The ALPN name that marks a user's connection on the port of the hosts. The protocol is HTTP/2.
+/// The ALPN name with which Shoal's own client connects to the port of the hosts. The protocol is HTTP/2. Other clients offer
+/// `h2`, as hosts do.
 pub(crate) const PROTOCOL: &[u8] = b"shoal-user";
 
 pub(crate) fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {
@@ -38,9 +40,14 @@ pub(crate) fn client(pair: &rcgen::KeyPair, ca: CaDigest) -> Result<Arc<ClientCo
     Ok(Arc::new(config))
 }
 
+/// The key of a user's certificate, which is one that names itself as its issuer. A node's certificate names the CA.
+///
+/// The handshake and the choice of a server both ask this function. So a certificate that no CA has signed never counts as a
+/// node's, whatever names it has.
 pub(crate) fn key_of(certificate: &[u8]) -> Option<KeyDigest> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    Some(KeyDigest(Sha256::digest(certificate.public_key().raw).into()))
+    let is_own = certificate.issuer().as_raw() == certificate.subject().as_raw();
+    is_own.then(|| KeyDigest(Sha256::digest(certificate.public_key().raw).into()))
 }
 
 /// Only checks that the client has the private key of its certificate.
@@ -50,11 +57,11 @@ struct AnyKey(Arc<CryptoProvider>);
 impl ClientCertVerifier for AnyKey {
     fn verify_client_cert(
         &self,
-        _: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
-        Ok(ClientCertVerified::assertion())
+        key_of(certificate).map(|_| ClientCertVerified::assertion()).ok_or(CertificateError::UnknownIssuer.into())
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -80,6 +87,6 @@ impl ClientCertVerifier for AnyKey {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![SignatureScheme::ED25519]
+        vec![SignatureScheme::ED25519, SignatureScheme::ECDSA_NISTP256_SHA256]
     }
 }

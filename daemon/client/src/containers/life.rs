@@ -34,8 +34,12 @@ pub async fn create(client: &Client, node: &str, mut spec: pb::RunSpec) -> Resul
         if is_unnamed {
             spec.name = name::name(rand::random());
         }
-        let request =
-            pb::CreateContainerRequest { node: node.to_owned(), spec: Some(spec.clone()), request_id: request_id() };
+        let request = pb::CreateContainerRequest {
+            node: node.to_owned(),
+            spec: Some(spec.clone()),
+            request_id: request_id(),
+            revision: shoal_proto::SPEC_REVISION,
+        };
         match client.hosts().create_container(request).await {
             Err(status) if status.code() == Code::AlreadyExists && is_unnamed && attempts < MAX_NAME_ATTEMPTS => {}
             created => return Ok(WorkloadId(created?.into_inner().id)),
@@ -132,7 +136,9 @@ pub async fn restart(client: &Client, of: &pb::Container, grace: Option<Duration
 /// than the caller allows.
 fn needs_own_stop<'a>(all: impl Iterator<Item = &'a pb::Container> + Clone, grace: Duration) -> Result<bool, Status> {
     let own = |of: &pb::Container| {
-        Duration::from_millis(of.spec.as_ref().and_then(|spec| spec.container.as_ref()).map_or(0, |c| c.stop_grace_ms))
+        Duration::from_millis(
+            of.spec.as_ref().and_then(|spec| spec.container.as_ref()).map_or(0, |c| c.stop_grace_ms()),
+        )
     };
     let mut running = all.filter(|container| container.is_up());
     let Some(auto_removed) = running.clone().find(|container| container.is_auto_removed()) else {
@@ -248,7 +254,7 @@ mod tests {
     #[test]
     fn a_restart_never_stops_a_container_that_a_stop_would_remove() {
         let running = |auto_remove: &bool| {
-            let container = Some(pb::ContainerSpec { stop_grace_ms: 10_000, ..Default::default() });
+            let container = Some(pb::ContainerSpec { stop_grace_ms: Some(10_000), ..Default::default() });
             let spec = Some(pb::RunSpec { auto_remove: *auto_remove, container, ..Default::default() });
             pb::Container { spec, wanted: Wanted::Running.to_string(), ..Default::default() }
         };

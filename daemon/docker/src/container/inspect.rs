@@ -301,7 +301,7 @@ pub fn inspected(
             labels: merged.labels,
             healthcheck: Some((&merged.health).into()),
             stop_signal: merged.stop_signal,
-            stop_timeout: container.stop_grace_ms / 1000,
+            stop_timeout: container.stop_grace_ms() / 1000,
             ..Config::default()
         },
         network_settings: NetworkSettings {

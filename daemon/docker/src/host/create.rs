@@ -157,7 +157,7 @@ fn process(config: &Object, sent: &mut ClientConfig) -> Result<pb::ContainerSpec
         tty: config.get("Tty")?,
         stdin: config.get("OpenStdin")?,
         stop_signal: config.get("StopSignal")?,
-        stop_grace_ms: grace_ms(config.optional("StopTimeout")?.unwrap_or(usual_grace)),
+        stop_grace_ms: Some(grace_ms(config.optional("StopTimeout")?.unwrap_or(usual_grace))),
         health: health(&config.object("Healthcheck")?)?,
         ..Default::default()
     })

@@ -311,7 +311,7 @@ impl From<pb::ServiceSpec> for ServiceSpec {
                 resources: spec.resources.unwrap_or_default().into(),
                 restart_policy: RestartPolicy {
                     condition: restart.condition,
-                    delay: nanos(restart.delay_ms),
+                    delay: nanos(restart.delay_ms.unwrap_or(0)),
                     max_attempts: restart.max_attempts,
                     window: nanos(restart.window_ms),
                 },
@@ -396,7 +396,7 @@ impl From<pb::ContainerSpec> for ContainerSpec {
             user: c.user,
             tty: c.tty,
             read_only: c.read_only,
-            stop_grace_period: nanos(c.stop_grace_ms),
+            stop_grace_period: nanos(c.stop_grace_ms.unwrap_or(0)),
             stop_signal: c.stop_signal,
             capability_add: c.cap_add,
             capability_drop: c.cap_drop,

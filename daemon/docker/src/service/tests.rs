@@ -21,7 +21,7 @@ fn web() -> pb::Service {
         env: map("A", "b"),
         hostname: Some("box".into()),
         labels: map("c", "d"),
-        stop_grace_ms: 10_000,
+        stop_grace_ms: Some(10_000),
         ports: vec![pb::NamedPort { name: "http".into(), port: 80, protocol: "tcp".into() }],
         health: Some(pb::HealthCheck { test: vec!["NONE".into()], interval_ms: 1, ..Default::default() }),
         ..Default::default()
@@ -38,7 +38,12 @@ fn web() -> pb::Service {
             reservations: None,
             pids_limit: 7,
         }),
-        restart: Some(pb::RestartPolicy { condition: "any".into(), delay_ms: 5_000, max_attempts: 2, window_ms: 1 }),
+        restart: Some(pb::RestartPolicy {
+            condition: "any".into(),
+            delay_ms: Some(5_000),
+            max_attempts: 2,
+            window_ms: 1,
+        }),
         placement: Some(pb::Placement {
             constraints: vec!["node.role==worker".into()],
             max_replicas_per_node: 1,
@@ -47,7 +52,7 @@ fn web() -> pb::Service {
             replace_after: String::new(),
             platforms: Vec::new(),
         }),
-        update: Some(pb::UpdatePolicy { parallelism: 1, delay_ms: 2, ..Default::default() }),
+        update: Some(pb::UpdatePolicy { parallelism: Some(1), delay_ms: 2, ..Default::default() }),
         publish: vec![port(0, "ingress")],
         sidecars: vec![pb::Sidecar {
             name: "log".into(),

@@ -81,8 +81,15 @@ impl Engine {
         let request_id = request_id();
         let spec = service::parse_create(body, &format!("service-{}", &request_id[..8]))?;
         let login = self.keep_login(headers, &spec).await;
-        let reply =
-            self.client.control().create_service(pb::CreateServiceRequest { spec: Some(spec), request_id }).await;
+        let reply = self
+            .client
+            .control()
+            .create_service(pb::CreateServiceRequest {
+                spec: Some(spec),
+                request_id,
+                revision: shoal_proto::SPEC_REVISION,
+            })
+            .await;
         let pb::CreateServiceReply { id, mut warnings, .. } = reply?.into_inner();
         warnings.extend(login);
         Ok(Written { id: id::long(&ServiceId(id).to_string()), warnings })

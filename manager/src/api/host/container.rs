@@ -37,7 +37,8 @@ pub(super) async fn create(
             state.node_name(node)
         )));
     }
-    let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a container"))?;
+    let mut spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a container"))?;
+    spec.fill_defaults(asked.revision);
     let network = |name: &str| state.network_for(Right::Use, name, node).map(|n| n.id);
     let container = |name: &str| {
         let found = either(&state, name, node, false)?;

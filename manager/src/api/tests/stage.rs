@@ -86,7 +86,8 @@ impl Stage {
 
     /// Creates a service on the network blue.
     pub(super) async fn create(&self, name: &str, request_id: &str) -> Result<pb::CreateServiceReply, Status> {
-        let request = pb::CreateServiceRequest { spec: Some(spec(name)), request_id: request_id.into() };
+        let request =
+            pb::CreateServiceRequest { spec: Some(spec(name)), request_id: request_id.into(), ..Default::default() };
         self.control.create_service(Request::new(request)).await.map(Response::into_inner)
     }
 

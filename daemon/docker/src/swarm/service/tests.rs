@@ -73,7 +73,7 @@ fn what_was_sent_comes_back_and_changes_nothing_when_it_is_sent_again() {
 #[test]
 fn a_spelling_that_means_something_else_is_ignored() {
     let mut spec = create(&unusual()).unwrap();
-    spec.rollback.as_mut().unwrap().parallelism = 7;
+    spec.rollback.as_mut().unwrap().parallelism = Some(7);
     assert_eq!(shown_spec(&spec), plain(&spec));
     // The next client that writes back what it has read would add the mount.
     let mount = json!({ "Mounts": [{ "Type": "bind", "Source": "/", "Target": "/host" }] });
