@@ -55,6 +55,11 @@ missing_for_test() {
     have iptables || echo iptables
     # A client of Docker's API: tests/tests/lab/engine.rs.
     /usr/bin/python3 -c 'import docker' 2>/dev/null || echo python3-docker
+    # An ordinary gRPC client: docs/api.md.
+    /usr/bin/python3 -c 'import grpc' 2>/dev/null || echo python3-grpcio
+    /usr/bin/python3 -c 'import google.protobuf' 2>/dev/null || echo python3-protobuf
+    have protoc || echo protobuf-compiler
+    have grpc_python_plugin || echo protobuf-compiler-grpc
     [ -e /usr/lib/cni/tuning ] || echo containernetworking-plugins
     # Images and registries.
     have skopeo || echo skopeo

@@ -103,6 +103,14 @@ program() {
     package=$(PACKAGE_DIR=$work "$package_sh" "$1") || fail "cannot package $1"
 }
 
+# apt would only say that some dependency is unmet.
+check_glibc() {
+    needed=$(dpkg-deb --field "$package" Depends 2>/dev/null | tr , '\n' | sed -n 's/^ *libc6 (>= \([0-9.]*\).*/\1/p' | sort -V | tail -n1)
+    present=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)
+    dpkg --compare-versions "$present" ge "$needed" ||
+        fail "the package needs glibc $needed, and this host has $present: run package.sh on a system as old as this one"
+}
+
 # apt may not read this script, which can be its standard input.
 apt_install() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --reinstall --allow-downgrades \
@@ -132,12 +140,14 @@ main() {
     # apt takes a name without a slash for that of a package in its lists.
     package=$(realpath "$package")
 
+    check_glibc
     preflight
     # A fresh machine has no package lists. They are only needed if a library is missing.
     apt_install || { apt-get update -qq && apt_install; } || fail "apt cannot install $package"
+    version=$(shoal --version 2>&1) || fail "the program does not start on this host: $version"
     systemctl enable --now --quiet shoal || fail "the daemon does not start: journalctl -u shoal"
 
-    echo "$(shoal --version) runs on this host."
+    echo "$version runs on this host."
     if [ -e /var/lib/shoal/cluster.json ]; then
         echo "It is in its cluster:  shoal node ls"
     else

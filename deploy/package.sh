@@ -47,6 +47,16 @@ root=$work/root
 manual=$work/manual
 mkdir -p "$root" "$manual" "$out"
 
+# The newest version of glibc that the program names. The loader demands it even for a weak symbol.
+have readelf || install_packages binutils >&2
+glibc=$(readelf --version-info --wide "$program" | sed -n 's/.*Name: GLIBC_\([0-9.]*\).*/\1/p' | sort -V | tail -n1)
+# The oldest system that docs/install.md names for this kind of package.
+case $kind in deb) oldest=(2.36 "Debian 12") ;; rpm) oldest=(2.34 "RHEL 9") ;; esac
+if [ "$(printf '%s\n' "$glibc" "${oldest[0]}" | sort -V | tail -n1)" != "${oldest[0]}" ]; then
+    echo "package: warning: this build needs glibc $glibc, so it does not install on ${oldest[1]}, which has ${oldest[0]}." >&2
+    echo "package: for such hosts, run this script on ${oldest[1]}, for example in a container or a virtual machine." >&2
+fi
+
 # --- The files of both packages
 
 put() { install -D -m "$1" "$2" "$root$3"; }
@@ -60,6 +70,7 @@ put 644 deploy/package/90-shoal.conf /usr/lib/NetworkManager/conf.d/90-shoal.con
 put 644 deploy/package/daemon.toml /etc/shoal/daemon.toml
 put 644 deploy/prometheus/alerts.yml /usr/share/shoal/alerts.yml
 put 644 deploy/prometheus/dashboard.json /usr/share/shoal/dashboard.json
+for file in proto/shoal/v1/*.proto; do put 644 "$file" "/usr/share/shoal/$file"; done
 
 program manual "$manual"
 gzip -9n "$manual"/*.1
@@ -93,7 +104,7 @@ Version: $version
 Architecture: $architecture
 Maintainer: The Shoal authors <shoal@example.invalid>
 Installed-Size: $(du -sk "$root" | cut -f1)
-Depends: $libraries, ca-certificates, init-system-helpers, kmod
+Depends: ${glibc:+libc6 (>= $glibc), }$libraries, ca-certificates, init-system-helpers, kmod
 Recommends: apparmor, restic
 Section: admin
 Priority: optional

@@ -29,6 +29,9 @@ find %{buildroot} -type f -printf '/%%P\n' | sed 's,^/etc/,%%config(noreplace) /
 %dir /usr/lib/shoal
 %dir /usr/share/licenses/shoal
 %dir /usr/share/shoal
+%dir /usr/share/shoal/proto
+%dir /usr/share/shoal/proto/shoal
+%dir /usr/share/shoal/proto/shoal/v1
 
 # The argument of each script says how many versions of the package are installed when it has ended.
 

@@ -19,6 +19,13 @@ in_root shoal config check
 for file in man1/shoal.1.gz man1/shoal-service-create.1.gz completions/shoal _shoal shoal.fish shoal-shutdown.service; do
     in_root dpkg --listfiles shoal | grep "/$file\$"
 done
+diff -r "$(dirname "$0")/../../../proto/shoal" "$dir/root/usr/share/shoal/proto/shoal"
+# A package of a newer system is refused with its cause, before apt changes anything.
+mkdir -p "$dir/newer/DEBIAN" "$dir/root/run/systemd/system"
+dpkg-deb --field "$2" | sed 's/libc6 (>= [0-9.]*)/libc6 (>= 9.1)/' >"$dir/newer/DEBIAN/control"
+dpkg-deb --build "$dir/newer" "$dir/root/newer.deb"
+in_root sh -s -- --package /newer.deb <"$(dirname "$0")/../../../deploy/install.sh" 2>&1 | grep 'needs glibc 9.1'
+rmdir "$dir/root/run/systemd/system"
 echo 'mtu = 1400' >>"$dir/root/etc/shoal/daemon.toml"
 
 in_root dpkg --install "$3"
