@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tries Shoal with programs that Debian 12 does not have: Podman 5, Kubernetes' kubelet, CoreDNS, Traefik, rclone, and
+# Tries Shoal with programs that Debian 12 does not have: Podman 5, Kubernetes, CoreDNS, grpcurl, Traefik, rclone, and
 # Docker's command 29. They come from conda-forge, into target/newer, as does OpenTofu for clients.sh. Needs micromamba and root.
 # With --fetch, it only downloads them.
 set -euo pipefail
@@ -8,12 +8,12 @@ cd "$(dirname "$0")/../.."
 deps
 
 dir=$PWD/target/newer
-if [ ! -e "$dir/bin/kubelet" ] || [ ! -e "$dir/bin/rclone" ]; then
-    micromamba create -y -q -p "$dir" -c conda-forge podman=5 kubernetes-node=1.34 coredns traefik=3 \
-        docker-cli=29 opentofu=1 terraform-provider-docker=4 rclone=1
+if [ ! -e "$dir/bin/kube-apiserver" ] || [ ! -e "$dir/bin/rclone" ]; then
+    micromamba create -y -q -p "$dir" -c conda-forge podman=5 kubernetes-{server,node,client}=1.34 etcd coredns \
+        grpcurl traefik=3 docker-cli=29 opentofu=1 terraform-provider-docker=4 rclone=1
 fi
 [ "$*" != --fetch ] || exit 0
 # The same packages as in deploy/test.sh, so that nothing is compiled twice.
 cargo build --locked --workspace --bins --tests --examples --quiet
 cargo test --locked --workspace --test it -- --ignored --test-threads 1 lab::guests::newer lab::engine lab::guides::traefik \
-    lab::sockets lab::api_cluster::command lab::guides::tutorial
+    lab::sockets lab::api_cluster::command lab::guides::tutorial lab::guides::api lab::guides::kubernetes

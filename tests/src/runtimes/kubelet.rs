@@ -1,10 +1,13 @@
-//! A kubelet that runs the pods of a directory, without the rest of Kubernetes.
+//! A kubelet, which runs the pods of a directory or those of an API server.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use serde_json::json;
 
-use super::{Containerd, newer};
+use super::{Containerd, Kubernetes, newer};
 use crate::Lab;
 
 /// A kubelet on one host, with containerd.
@@ -18,6 +21,18 @@ impl Kubelet {
     /// would ask DNS for it, and wait.
     pub fn on(lab: &Lab, host: &str, address: &str, network: &str) -> anyhow::Result<Self> {
         Containerd::on(lab, host, network)?;
+        Self::start(lab, host, address, "")
+    }
+
+    /// Starts it as a node of the cluster that `config` names. The host must have a [`Containerd`].
+    pub(super) fn joining(lab: &Lab, host: &str, address: &str, config: &Path) -> anyhow::Result<Self> {
+        let (config, dns) = (config.display(), Kubernetes::DNS);
+        let flags =
+            format!("--kubeconfig {config} --address {address} --cluster-dns {dns} --cluster-domain cluster.local");
+        Self::start(lab, host, address, &flags)
+    }
+
+    fn start(lab: &Lab, host: &str, address: &str, flags: &str) -> anyhow::Result<Self> {
         let dir = lab.dir(host)?.join("runtimes");
         let pods = dir.join("pods");
         fs::create_dir_all(&pods)?;
@@ -40,10 +55,10 @@ impl Kubelet {
         });
         fs::write(dir.join("kubelet.json"), settings.to_string())?;
         let start = r#"setsid "$1" --config "$0/kubelet.json" --root-dir "$0/kubelet" --cert-dir "$0/kubelet/pki" \
-            --hostname-override "$2" --node-ip "$3" >"$0/kubelet.log" 2>&1 </dev/null &"#;
+            --hostname-override "$2" --node-ip "$3" $4 >"$0/kubelet.log" 2>&1 </dev/null &"#;
         let program = newer("kubelet")?;
         let line = ["sh".as_ref(), "-c".as_ref(), start.as_ref(), dir.as_os_str(), program.as_os_str()];
-        let line = line.into_iter().chain([host.as_ref(), address.as_ref()]);
+        let line = line.into_iter().chain([host.as_ref(), address.as_ref(), flags.as_ref()]);
         lab.exec(host, line)?.success()?;
         Ok(Self { pods })
     }

@@ -8,6 +8,7 @@ mod containerd;
 mod cri;
 mod docker;
 mod kubelet;
+mod kubernetes;
 mod plugin;
 mod podman;
 
@@ -24,6 +25,7 @@ pub use containerd::Containerd;
 pub use cri::{Cri, Pod};
 pub use docker::Docker;
 pub use kubelet::Kubelet;
+pub use kubernetes::Kubernetes;
 pub use plugin::{Plugin, netns};
 pub use podman::Podman;
 

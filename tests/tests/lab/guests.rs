@@ -3,6 +3,7 @@
 mod containerd;
 mod docker;
 mod faults;
+mod host_access;
 mod kinds;
 mod leases;
 mod mesos;
