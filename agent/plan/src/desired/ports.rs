@@ -84,13 +84,15 @@ impl Inputs {
             publishing.map(|(id, row)| (*id, cx.local.contains_key(id), Arc::clone(row))).collect()
         }
         let ingress = &cx.assignment.ingress;
+        let publishing = cx.assignment.guests.values().filter(|it| !it.ports.is_empty());
+        let publishing = BTreeSet::from_iter(publishing.map(|it| &it.spec.key.container));
         Self {
             ingress: ingress.clone(),
             containers: rows(cx, &cx.assignment.containers, |it| !it.ports.is_empty()),
             tasks: rows(cx, &cx.assignment.tasks, |it| {
                 !it.ports.is_empty() || !it.route_ports.is_empty() || ingress.contains_key(&it.service)
             }),
-            guests: rows(cx, &cx.assignment.guests, |it| !it.ports.is_empty()),
+            guests: rows(cx, &cx.assignment.guests, |it| publishing.contains(&it.spec.key.container)),
             closed: cx.host.closed.clone(),
             index: cx.node.mesh.map(|own| own.index),
             serves: cx.mesh.as_ref().is_some_and(|mesh| mesh.serves()),
@@ -181,6 +183,8 @@ impl Ports {
 
     fn inwards(&mut self, cx: &Context<'_>, id: WorkloadId, port: u16, is_v4: bool, by: Way) -> Option<LocalTarget> {
         let PortWay { link: way, is_detour } = ways::of_ports(cx.ways(cx.local.get(&id)?, is_v4))?;
+        // Another guest of the same container may have its default route.
+        let is_detour = is_detour || !cx.may_route(id);
         let to = SocketAddr::new(way.own, port);
         let inwards = match &way.network.kind {
             NetworkKind::Overlay { vni, .. } => {
