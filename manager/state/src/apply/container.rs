@@ -76,6 +76,7 @@ impl State {
             unstarted: false,
         };
         let mut container = Container {
+            connected_late: Vec::new(),
             id: WorkloadId(self.next_id()),
             node,
             spec,
@@ -118,6 +119,7 @@ impl State {
         container.wanted = Wanted::Running;
         container.stop_grace = None;
         container.start += 1;
+        container.connected_late.clear();
         let start = container.start;
         self.containers.insert(id, Arc::new(container));
         Ok(Reply::Container(id, start))
@@ -230,6 +232,9 @@ impl State {
             return Err(Rejection::NeverConnected { container: container.spec.name, stack: stack.to_owned() });
         }
         self.join(&mut container, attachment)?;
+        if self.level >= shoal_common::Level::KNOWS_LANS && !container.connected_late.contains(&attachment.network) {
+            container.connected_late.push(attachment.network);
+        }
         let start = container.start;
         self.containers.insert(id, Arc::new(container));
         Ok(Reply::Container(id, start))

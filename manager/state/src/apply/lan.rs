@@ -2,6 +2,7 @@
 
 use shoal_common::{
     NetworkId, NodeId, Timestamp, WorkloadId,
+    container::RestartMode,
     lan::{LanAddresses, LanReport},
     node::Liveness,
     task::{Endpoint, TaskState},
@@ -53,7 +54,7 @@ impl State {
         report.answered.retain(|(id, ip)| {
             self.lan_endpoint(node, *id, *ip).is_some_and(|endpoint| {
                 !self.lans.answered.contains_key(ip)
-                    || self.must_end(*id)
+                    || self.must_end(*id, endpoint.network)
                     || self.other_address(*id, endpoint.network, *ip, now).is_some()
             })
         });
@@ -67,12 +68,8 @@ impl State {
         }
         for (id, ip) in &answered {
             self.lans.answered.insert(*ip, entry.at);
-            if self.must_end(*id) {
-                let message = format!("another machine of the LAN has taken its address {ip}");
-                self.note(
-                    entry,
-                    &TaskReport { node, task: *id, state: TaskState::Unhealthy, message, exit_code: None },
-                );
+            if self.lan_endpoint(node, *id, *ip).is_some_and(|endpoint| self.must_end(*id, endpoint.network)) {
+                self.end_without_address(entry, node, *id, *ip);
             }
             self.renumber(node, *id, *ip, entry.at);
         }
@@ -94,9 +91,21 @@ impl State {
         endpoints.find(|it| it.addresses().any(|own| own == ip) && self.is_on_a_lan(it.network))
     }
 
-    /// Whether the workload is a task that runs, and so cannot change its address.
-    fn must_end(&self, id: WorkloadId) -> bool {
+    /// Whether the workload runs. Its program may have bound the address, and its names lead to the other machine.
+    fn must_end(&self, id: WorkloadId, network: NetworkId) -> bool {
         self.tasks.get(&id).is_some_and(|task| task.status.state == TaskState::Running)
+            || self.containers.get(&id).is_some_and(|it| it.is_serving() && !it.connected_late.contains(&network))
+    }
+
+    /// A task is replaced. A container starts again if it has a restart policy, and stops otherwise.
+    fn end_without_address(&mut self, entry: Entry, node: NodeId, id: WorkloadId, ip: IpAddr) {
+        let message = format!("another machine of the LAN has taken its address {ip}");
+        // A refusal leaves the container as it is, and its host reports it again.
+        match self.containers.get(&id).map(|container| container.spec.restart) {
+            None => _ = self.note(entry, &TaskReport { node, task: id, state: TaskState::Unhealthy, message, exit_code: None }),
+            Some(RestartMode::No) => _ = self.stop_container(id, None),
+            Some(_) => _ = self.start_container(id, true),
+        }
     }
 
     /// The address that the workload gets instead of `ip`. It keeps one that its user has named, that a task has used

@@ -1,6 +1,6 @@
 //! MAC addresses are unique on a network, and among the macvlan networks of one LAN.
 
-use shoal_common::{Level, MacAddr, NetworkId, WorkloadId, assignment::EndpointAssignment, task::Endpoint};
+use shoal_common::{Invalid, network::{Driver, MacvlanMode}, Level, MacAddr, NetworkId, WorkloadId, assignment::EndpointAssignment, task::Endpoint};
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::{
@@ -38,7 +38,11 @@ impl State {
 
     /// Refuses a MAC address that a user asks for, if something else has it.
     pub(crate) fn refuse_mac_on(&self, network: NetworkId, mac: MacAddr) -> Result<(), Rejection> {
-        let on_lan = self.networks.get(&network).is_some_and(|it| self.lan_of(it).is_some());
+        let lan = self.networks.get(&network).filter(|it| self.lan_of(it).is_some());
+        if lan.is_some_and(|it| matches!(&it.spec.driver, Driver::Macvlan(options) if options.mode == MacvlanMode::Passthru)) {
+            return Err(Invalid::because("mac-address", mac, "a passthru link has the MAC address of its parent").into());
+        }
+        let on_lan = lan.is_some();
         let given_up = || self.lans.given_up.values().find(|it| on_lan && it.mac == mac).map(|it| it.name.clone());
         let holder = self.on_same_link(network).into_iter().find_map(|it| self.holder_of_mac(it, mac));
         holder
