@@ -4,7 +4,7 @@
 use shoal_common::{WorkloadId, finding::Code};
 use shoal_proto::pb;
 use shoal_state::{Lan, Network, Object, Rights, State};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
     let mut found = Vec::new();
@@ -28,12 +28,15 @@ fn endpoints<'a>(
 ) -> impl Iterator<Item = (WorkloadId, &'a shoal_common::task::Endpoint)> {
     let tasks = state.tasks_of_network(network.id).map(|it| (it.id, &it.endpoints));
     let all = tasks.chain(state.containers_of_network(network.id).map(|it| (it.id, &it.endpoints)));
-    all.filter_map(|(id, endpoints)| Some((id, endpoints.iter().find(|it| it.network == network.id)?)))
+    let own = all.filter_map(|(id, endpoints)| Some((id, endpoints.iter().find(|it| it.network == network.id)?)));
+    own.chain(state.guests_of_network(network.id).map(|it| (it.id, &it.assigned.endpoint)))
 }
 
 fn on_lan(state: &State, network: &Network) -> Vec<String> {
     let Some(lan) = Lan::of(state, network) else { return Vec::new() };
     let addresses = endpoints(state, network).flat_map(|(_, endpoint)| endpoint.addresses());
+    let leases = state.leases.range((network.id, String::new())..).take_while(|((of, _), _)| *of == network.id);
+    let addresses = addresses.chain(leases.flat_map(|(_, it)| it.v4.map(IpAddr::V4).into_iter().chain(it.v6.map(IpAddr::V6))));
     let doubled = |ip| {
         let other = state.described(lan.holder(ip)?, ip);
         Some(format!("{} has {ip}, and so has {other}", state.holder_of(network.id, ip)))
