@@ -166,6 +166,16 @@ impl Guests {
         own(&*self.answered.wait_for(|all| own(all).is_some()).await.ok()?)
     }
 
+    /// An address of the guest that another machine of its LAN has, if another program creates its link. The reconciler
+    /// asks for all others.
+    pub async fn answered_for_theirs(&self, host: &Host, id: WorkloadId) -> Option<IpAddr> {
+        let assignment = self.assignment.borrow().clone();
+        let guest = assignment.guests.get(&id).filter(|guest| guest.spec.wiring == Wiring::Theirs)?;
+        let NetworkKind::Macvlan { parent, .. } = &assignment.networks.get(&guest.endpoint.network)?.kind else { return None };
+        let addresses = self.describe(id)?.addresses.into_iter().filter_map(|address| address.net.parse().ok());
+        host.kernel().answered(parent.clone(), addresses.collect()).await
+    }
+
     /// Waits until the host has removed the guest's links.
     pub async fn wait_until_disconnected(&mut self, guest: WorkloadId) {
         // This fails only if the agent has ended.

@@ -161,21 +161,24 @@ impl GuestService {
         let mut guests = self.cluster.guests().await?;
         let (mut tried, mut end) = (BTreeSet::new(), None);
         loop {
-            let request = pb::TakeGuestRequest { spec: Some(spec.clone()) };
+            let request = pb::TakeGuestRequest { spec: Some(spec.clone()), only_ports: false };
             let taken = timeout(ATTACH_LIMIT, self.managers.clone().take_guest(request)).await;
             let taken = taken.map_err(|_| Status::unavailable("no manager answers"))??.into_inner();
             let (id, mut watcher) = (WorkloadId(taken.id), guests.clone());
             let end = *end.get_or_insert_with(|| Instant::now() + ATTACH_LIMIT);
             let answered = tokio::select! {
                 Some(()) = guests.wait_until_connected(id) => match guests.describe(id) {
-                    Some(guest) => return Ok(pb::AttachGuestReply { mtu: taken.mtu, ..guest }),
+                    Some(guest) => match guests.answered_for_theirs(self.cluster.host(), id).await {
+                        None => return Ok(pb::AttachGuestReply { mtu: taken.mtu, ..guest }),
+                        answered => answered,
+                    },
                     None => None,
                 },
                 Some(ip) = watcher.wait_until_answered(id) => Some(ip),
                 () = sleep_until(end.into()) => None,
             };
-            let why =
-                guests.obstacle(id).unwrap_or_else(|| "this host receives no assignments from the managers".to_owned());
+            let why = guests.obstacle(id).or_else(|| answered.map(|ip| format!("another machine of the LAN has {ip}")));
+            let why = why.unwrap_or_else(|| "this host receives no assignments from the managers".to_owned());
             // Release the guest here, because not every runtime releases a container that it could not connect.
             let released = self.release(pb::ReleaseGuestsRequest { ids: vec![id.0], ..Default::default() }).await;
             match answered {

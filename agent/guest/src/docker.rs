@@ -58,6 +58,11 @@ pub enum Call {
     Join {
         endpoint: String,
     },
+    /// The endpoint has become the container's way out, and so gets its ports. With none, it has ceased to be that.
+    Publish {
+        endpoint: String,
+        ports: Vec<PortSpec>,
+    },
     DeleteEndpoint {
         endpoint: String,
     },
@@ -126,9 +131,12 @@ pub fn read(path: &str, body: &[u8]) -> Result<Option<Call>, Invalid> {
         "/IpamDriver.ReleasePool"
         | "/NetworkDriver.Leave"
         | "/NetworkDriver.DiscoverNew"
-        | "/NetworkDriver.DiscoverDelete"
-        | "/NetworkDriver.ProgramExternalConnectivity"
-        | "/NetworkDriver.RevokeExternalConnectivity" => Call::Fixed(Answer::Done),
+        | "/NetworkDriver.DiscoverDelete" => Call::Fixed(Answer::Done),
+        "/NetworkDriver.ProgramExternalConnectivity" => match ports(&body.object("Options")?)? {
+            ports if ports.is_empty() => Call::Fixed(Answer::Done),
+            ports => Call::Publish { endpoint: id(&body, "EndpointID")?, ports },
+        },
+        "/NetworkDriver.RevokeExternalConnectivity" => Call::Publish { endpoint: id(&body, "EndpointID")?, ports: Vec::new() },
         _ => return Ok(None),
     }))
 }

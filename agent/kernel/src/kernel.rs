@@ -12,7 +12,10 @@ use std::{
 };
 use tokio::process::{Child, Command};
 
-use crate::{
+use ipnet::IpNet;
+use shoal_common::LinkName;
+
+use crate::{probe::{self, Probe}, 
     announce, apply,
     blocking::blocking,
     capacity,
@@ -106,6 +109,16 @@ impl Kernel {
             let is_done = |(at, _): &(usize, &Op)| failed.binary_search_by_key(at, |(at, _)| *at).is_err();
             announce::begin(&inner, announcements(ops.iter().enumerate().filter(is_done).map(|(_, op)| op)));
             failed
+        })
+        .await
+    }
+
+    /// Asks the LAN behind a link of the host for these addresses. Returns one that another machine has.
+    pub async fn answered(&self, link: LinkName, addresses: Vec<IpNet>) -> Option<IpAddr> {
+        let inner = self.inner.clone();
+        blocking(move || {
+            let probes = addresses.into_iter().filter_map(|address| Probe::open(inner.host(), &link, address).ok());
+            probe::run(probes.collect()).into_iter().flatten().map(|(ip, _)| ip).next()
         })
         .await
     }

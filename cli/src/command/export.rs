@@ -55,6 +55,9 @@ pub(super) async fn run(daemon: &Connection, a: &Export) -> Result<(), Failure> 
                     "write: run the printed command instead, after the daemon has docker-plugin",
                 ));
             }
+            if spec.driver == "macvlan" {
+                return Err(Failure::usage(shoal_common::guest::NO_MOVED_MACVLAN));
+            }
             let has_v6 = network.subnets.iter().any(|subnet| subnet.subnet.contains(':'));
             let subnets = network.subnets.iter().map(|s| format!(" --subnet {} --gateway {}", s.subnet, s.gateway));
             let subnets = has_v6.then(|| " --ipv6".to_owned()).into_iter().chain(subnets).collect::<String>();

@@ -9,7 +9,7 @@ use axum::{
     http::{StatusCode, Uri},
 };
 use ipnet::IpNet;
-use shoal_common::{Invalid, guest::Wiring};
+use shoal_common::{Invalid, guest::Wiring, port::PortSpec};
 use shoal_guest::docker::{self, Answer, Call, Endpoint, Pool};
 use shoal_proto::pb;
 use shoal_rt::durable;
@@ -167,6 +167,11 @@ impl Plugin {
                 let gateways = guest.addresses.iter().filter_map(|address| address.gateway).collect();
                 return Ok(Answer::Joined { link: guest.host_link, gateways });
             }
+            // A container must be able to stop without managers. Its ports end with its endpoint at the latest.
+            Call::Publish { endpoint, ports } if ports.is_empty() => {
+                let _ = timeout(RELEASE_TIMEOUT, publish(&self.daemon.clone().patiently(Duration::ZERO), endpoint, &[])).await;
+            }
+            Call::Publish { endpoint, ports } => publish(&self.daemon, endpoint, &ports).await?,
             Call::DeleteEndpoint { endpoint } => self.daemon.detach(&endpoint, &LINK.parse()?).await?,
         }
         Ok(Answer::Done)
@@ -257,6 +262,16 @@ impl Plugin {
         let family = if pool.is_v6 { "IPv6" } else { "IPv4" };
         let none = || refused(format!("network {} has no {family} subnet", pool.network));
         found.map(|subnet| (subnet.net, subnet.gateway)).ok_or_else(none)
+    }
+}
+
+async fn publish(daemon: &Daemon, endpoint: String, ports: &[PortSpec]) -> Result<(), CallError> {
+    let ports = ports.iter().copied().map(Into::into).collect();
+    let spec = pb::GuestSpec { container: endpoint, link: LINK.to_owned(), ports, ..Default::default() };
+    match daemon.managers().await?.take_guest(pb::TakeGuestRequest { spec: Some(spec), only_ports: true }).await {
+        // A manager of an earlier release takes this for an incomplete guest. The endpoint has had its ports all along.
+        Err(status) if status.code() != tonic::Code::InvalidArgument => Err(status.into()),
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 

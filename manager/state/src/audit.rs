@@ -168,6 +168,7 @@ impl State {
             | Command::ReserveAddress { .. }
             | Command::ReleaseAddress { .. }
             | Command::TakeGuest { .. }
+            | Command::PublishGuest { .. }
             | Command::ReleaseGuests { .. }
             // No user sends these commands.
             | Command::ChangeUploads { .. }

@@ -40,6 +40,7 @@ impl State {
             | Command::StopContainer { .. }
             | Command::RemoveContainer { .. }
             | Command::TakeGuest { .. }
+            | Command::PublishGuest { .. }
             | Command::ReleaseGuests { .. } => true,
             _ => false,
         };

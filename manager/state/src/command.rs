@@ -338,6 +338,11 @@ pub enum Command {
         node: NodeId,
         spec: Box<GuestSpec>,
     },
+    /// Replaces the published ports of a guest.
+    PublishGuest {
+        guest: WorkloadId,
+        ports: Vec<shoal_common::port::PortSpec>,
+    },
     ReleaseGuests {
         node: NodeId,
         guests: Vec<WorkloadId>,

@@ -38,6 +38,7 @@ impl Command {
             }
             Command::DeployStack { unnamed: Some(_), .. } => Level::KNOWS_MOUNTS,
             Command::ReportLan { .. } => Level::KNOWS_LANS,
+            Command::PublishGuest { .. } => Level::KNOWS_WAYS,
             Command::SetHostAccess { .. } => Level::HAS_HOST_ACCESS,
             Command::CreateNetwork { spec } if spec.host_access => Level::HAS_HOST_ACCESS,
             Command::DeployStack { spec, .. } if spec.networks.iter().any(|it| it.host_access) => {
@@ -209,6 +210,7 @@ impl Command {
             Command::ReserveAddress { .. } => "ReserveAddress",
             Command::ReleaseAddress { .. } => "ReleaseAddress",
             Command::TakeGuest { .. } => "TakeGuest",
+            Command::PublishGuest { .. } => "PublishGuest",
             Command::ReleaseGuests { .. } => "ReleaseGuests",
             Command::ReportContainers { .. } => "ReportContainers",
             Command::ReportStatus { .. } => "ReportStatus",

@@ -1,6 +1,6 @@
 //! Registers and releases a host's containers of other runtimes.
 
-use shoal_common::{Invalid, Mtu, NodeId, WorkloadId};
+use shoal_common::{Level, guest::{GuestKey, GuestSpec, NO_MOVED_MACVLAN, Wiring}, network::Driver, port::PortSpec, Invalid, Mtu, NodeId, WorkloadId};
 use shoal_proto::{convert::guest_spec, pb};
 use shoal_state::{Command, Reply, State, network_mtu};
 
@@ -22,12 +22,27 @@ pub(super) async fn take(
 ) -> Result<pb::TakeGuestReply, Refusal> {
     let (node, request) = (caller.node, new_request());
     let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a guest"))?;
+    if asked.only_ports {
+        return publish(manager, caller, spec).await;
+    }
     let make = |state: &CallerState| {
         if state.guests_of_node(node).count() >= CONTAINERS {
             let node = state.node_name(node);
             return Err(Refusal::TooMuch(format!("{node} already has {CONTAINERS} containers of other runtimes")));
         }
-        let spec = guest_spec(spec.clone(), |name| find::network(state, name, node).map(|n| n.id))?;
+        let mut spec = guest_spec(spec.clone(), |name| find::network(state, name, node).map(|n| n.id))?;
+        if spec.wiring == Wiring::Moved {
+            let network = state.networks.get(&spec.attachment.network);
+            if let Some(network) = network.filter(|it| matches!(it.spec.driver, Driver::Macvlan(_))) {
+                return Err(Invalid::because("network", network.name(), NO_MOVED_MACVLAN).into());
+            }
+            // Docker repeats a container's ports for each of its networks, and does not say which container it means.
+            // It names them again for the endpoint that should have them, and a real conflict shows then.
+            let has_them = |other: &GuestSpec| other.wiring == spec.wiring && other.ports == spec.ports && other.key != spec.key;
+            if state.level >= Level::KNOWS_WAYS && state.guests_of_node(node).any(|it| has_them(&it.assigned.spec)) {
+                spec.ports.clear();
+            }
+        }
         Ok((Command::TakeGuest { node, spec: Box::new(spec) }, ()))
     };
     let (Reply::Guest(id), ()) = write_on(manager, caller, request, Some(caller.read_here(manager)), 1, make).await?
@@ -38,6 +53,20 @@ pub(super) async fn take(
     let network = state.guests.get(&id).and_then(|g| state.networks.get(&g.assigned.endpoint.network));
     let mtu = network.and_then(|network| network_mtu(&state, network));
     Ok(pb::TakeGuestReply { id: id.0, mtu: mtu.map_or(0, Mtu::get) })
+}
+
+/// Below level 7, a guest keeps the ports that it was taken with.
+async fn publish(manager: &Manager, caller: Caller, spec: pb::GuestSpec) -> Result<pb::TakeGuestReply, Refusal> {
+    let key = GuestKey { container: spec.container.parse()?, link: spec.link.parse()? };
+    let ports = spec.ports.into_iter().map(PortSpec::try_from).collect::<Result<Vec<_>, _>>()?;
+    let state = caller.read(manager).await?;
+    let guest = state.find_guest(caller.node, &key).ok_or_else(|| find::unknown("guest", &key.to_string()))?;
+    let id = guest.id;
+    if state.level >= Level::KNOWS_WAYS && guest.assigned.spec.ports != ports {
+        let make = |_: &CallerState| Ok((Command::PublishGuest { guest: id, ports: ports.clone() }, ()));
+        write_on(manager, caller, new_request(), Some(caller.read_here(manager)), 1, make).await?;
+    }
+    Ok(pb::TakeGuestReply { id: id.0, mtu: 0 })
 }
 
 pub(super) async fn release(

@@ -5,6 +5,7 @@ use shoal_common::{
     assignment::GuestAssignment,
     guest::{GuestKey, GuestSpec, Wiring},
     network::Driver,
+    port::PortSpec,
 };
 use std::{net::IpAddr, sync::Arc};
 
@@ -57,6 +58,21 @@ impl State {
         self.guests.insert(id, Guest { id, node, created: entry.at, assigned });
         // Its runtime takes the answer for a promise that the host reaches it.
         self.settle_host(wish.network, node)?;
+        Ok(Reply::Guest(id))
+    }
+
+    pub(super) fn publish_guest(&mut self, id: WorkloadId, ports: &[PortSpec]) -> Outcome {
+        let mut guest = self.guests.get(&id).cloned().ok_or_else(|| not_found("guest", id))?;
+        if guest.assigned.spec.ports == ports || !self.leads_in(guest.assigned.endpoint.network) {
+            return Ok(Reply::Guest(id));
+        }
+        // Its own ports must not be in the way.
+        Arc::make_mut(&mut guest.assigned).ports.clear();
+        self.guests.insert(id, guest.clone());
+        let assigned = Arc::make_mut(&mut guest.assigned);
+        assigned.ports = self.guest_ports(guest.node, ports, &assigned.endpoint, &guest_holder(&assigned.spec))?;
+        assigned.spec.ports = ports.to_vec();
+        self.guests.insert(id, guest);
         Ok(Reply::Guest(id))
     }
 

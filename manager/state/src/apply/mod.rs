@@ -196,6 +196,7 @@ impl State {
             }
             Command::RollBackStack { name } => self.roll_back_stack(entry, name),
             Command::RemoveStack { name } => self.remove_stack(entry, name),
+            Command::PublishGuest { guest, ports } => self.publish_guest(*guest, ports),
             Command::TakeGuest { node, spec } => self.take_guest(entry, *node, spec),
             Command::ReleaseGuests { node, guests } => self.release_guests(*node, guests),
             Command::RaiseLevel { level } => self.raise_level(*level),

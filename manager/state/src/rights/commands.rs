@@ -123,6 +123,7 @@ impl Rights<'_> {
             | Command::SetQuota { .. }
             | Command::ChangeRoutes { .. }
             | Command::TakeGuest { .. }
+            | Command::PublishGuest { .. }
             | Command::ReleaseGuests { .. }
             | Command::RaiseLevel { .. }
             | Command::Checkpoint { .. }

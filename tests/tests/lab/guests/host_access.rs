@@ -45,7 +45,7 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
             answers(lab, "m1", &curl(place))?;
         }
         let trace = sh(lab, "m1", "shoal trace node:w1 web:80")?;
-        ensure!(trace.contains("WireGuard"), "{trace}");
+        ensure!(trace.contains("out through wg"), "{trace}");
 
         let rules = format!(
             "table ip kube {{ chain pre {{ type nat hook prerouting priority -110; jump services; }}
