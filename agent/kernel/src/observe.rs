@@ -112,13 +112,17 @@ impl Reading {
             }
         }
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            // We add no route to the host's main table, so there is none to read.
-            for route in if named.is_empty() || ns == Ns::Host {
+            // The host's main table may be huge, and matters only for host access.
+            let matters = |(name, _): &(LinkName, _)| ns != Ns::Host || names::is_host_access(name);
+            for route in if !named.values().any(matters) {
                 Vec::new()
             } else {
                 route::routes(&mut socket, family).map_err(failed("routes"))?
             } {
-                reading.seen.routes.extend(route_of(&route, |index| named.get(&index).map(|(name, _)| name.clone())));
+                reading
+                    .seen
+                    .routes
+                    .extend(route_of(&route, |index| Some(named.get(&index).filter(|it| matters(it))?.0.clone())));
             }
         }
         if shoal_plan::routing::link(ns).is_some() {

@@ -192,6 +192,10 @@ pub fn host_access(vni: Vni) -> LinkName {
     link(format!("{ACCESS_PREFIX}{:x}", vni.get()))
 }
 
+pub fn is_host_access(link: &LinkName) -> bool {
+    link.as_str().starts_with(ACCESS_PREFIX) && is_ours(link)
+}
+
 /// The other end of [`host_access`]: a port of the sandbox's bridge.
 pub fn access_port() -> LinkName {
     link("host0".to_owned())

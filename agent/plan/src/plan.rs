@@ -434,12 +434,9 @@ fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
         let come = want.routing.difference(&have.routing);
         steps.add_routes.extend(come.map(|new| Op::AddRouting { ns, link: link.clone(), routing: *new }));
     }
-    // The main routing table belongs to the host's operator. We add no route there, and delete none.
-    if ns == Ns::Host {
-        return;
-    }
+    // The main routing table belongs to the host's operator. We delete no route there, and add only those of host access.
     let is_replaced = |old: &&Route| want.routes.iter().any(|new| new.to == old.to);
-    let gone = have.routes.difference(&want.routes).filter(|old| is_ours(ns, &old.link));
+    let gone = have.routes.difference(&want.routes).filter(|old| ns != Ns::Host && is_ours(ns, &old.link));
     for route in gone.filter(|old| !is_replaced(old)) {
         steps.del_routes.push(Op::DelRoute { ns, route: route.clone() });
     }

@@ -176,10 +176,7 @@ pub(super) fn ip(bytes: &[u8]) -> Option<IpAddr> {
 /// A unicast route of the main table over one of our links, unless the kernel created it itself.
 pub(super) fn route_of(message: &RouteMessage, name: impl Fn(u32) -> Option<LinkName>) -> Option<Route> {
     let header = &message.header;
-    if header.table != RouteHeader::RT_TABLE_MAIN
-        || header.kind != RouteType::Unicast
-        || matches!(header.protocol, RouteProtocol::Kernel | RouteProtocol::Ra | RouteProtocol::IcmpRedirect)
-    {
+    if header.table != RouteHeader::RT_TABLE_MAIN || header.kind != RouteType::Unicast {
         return None;
     }
     let any = match header.address_family {
@@ -200,5 +197,9 @@ pub(super) fn route_of(message: &RouteMessage, name: impl Fn(u32) -> Option<Link
             _ => {}
         }
     }
-    Some(Route { to: IpNet::new(to, header.destination_prefix_length).ok()?, via, link: link? })
+    let is_automatic =
+        matches!(header.protocol, RouteProtocol::Kernel | RouteProtocol::Ra | RouteProtocol::IcmpRedirect);
+    let is_link_local = matches!(to, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    let link = link.filter(|link| !is_automatic || (shoal_plan::names::is_host_access(link) && !is_link_local))?;
+    Some(Route { to: IpNet::new(to, header.destination_prefix_length).ok()?, via, link })
 }

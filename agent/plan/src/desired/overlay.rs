@@ -125,7 +125,7 @@ pub(super) fn on_host(
     true
 }
 
-/// Adds the host's own link on the overlay. The kernel adds the routes to its subnets.
+/// Adds the host's own link on the overlay.
 fn access(cx: &Context<'_>, own: &Endpoint, network: &NetworkAssignment, vni: Vni, host: &mut HostBuilder<'_>) {
     let kind = LinkKind::Veth { peer: Some((Ns::Sandbox(own.network), names::access_port())) };
     let (name, mut link) = (names::host_access(vni), Link::new(kind, cx.mtu(network)));
@@ -136,6 +136,12 @@ fn access(cx: &Context<'_>, own: &Endpoint, network: &NetworkAssignment, vni: Vn
     host.set(names::accept_ra(name.as_str()), "0");
     host.set(format!("net/ipv6/conf/{name}/accept_dad"), "0");
     host.set(format!("net/ipv6/conf/{name}/disable_ipv6"), if own.v6.is_some() { "0" } else { "1" });
+    // The kernel adds these routes with the addresses, but does not bring back one that was deleted.
+    host.namespace.routes.extend(link.addresses.iter().map(|it| crate::world::Route {
+        to: it.trunc(),
+        via: None,
+        link: name.clone(),
+    }));
     host.table.has_access = true;
     host.add(name, link);
 }

@@ -44,6 +44,8 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
             answers(lab, "w1", &curl(place))?;
             answers(lab, "m1", &curl(place))?;
         }
+        sh(lab, "w1", "ip route del 10.20.0.0/24")?;
+        answers(lab, "w1", &curl(&web))?;
         let trace = sh(lab, "m1", "shoal trace node:w1 web:80")?;
         ensure!(trace.contains("out through wg"), "{trace}");
 
