@@ -90,6 +90,12 @@ impl Pool {
         unused.filter(|_| lowest.len() < window).or(oldest).map(|offset| self.address(offset))
     }
 
+    /// The highest free address of the range.
+    pub(crate) fn highest_free(&self) -> Option<IpAddr> {
+        let range = self.subnet.ip_range.unwrap_or(self.subnet.net);
+        range.hosts().rev().find(|ip| !self.is_used(*ip) && !self.reserved().contains(ip))
+    }
+
     /// Takes this address. It may be outside of the range, which limits only automatic addresses. Returns false, and
     /// changes nothing, if it is in use, reserved, or not in the subnet.
     pub fn take_exactly(&mut self, ip: IpAddr) -> bool {

@@ -5,7 +5,7 @@ use shoal_common::{
     Invalid, NetworkId, NodeId, WorkloadId, assignment::EndpointAssignment, container::Attachment, network::Driver,
     task::Endpoint,
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::{
     pool::overlap,
@@ -97,7 +97,16 @@ impl State {
             self.release_host(network, node);
         } else if !self.host_endpoints.contains_key(&(network, node)) {
             let id = EndpointAssignment::key_of_host(node);
-            let endpoint = self.take_endpoint(id, HOLDER, 0, &Attachment::to(network))?;
+            // Users name low addresses for their containers.
+            let mut wish = Attachment::to(network);
+            for ip in self.networks.get(&network).iter().flat_map(|it| &it.pools).filter_map(|pool| pool.highest_free())
+            {
+                match ip {
+                    IpAddr::V4(ip) => wish.v4 = Some(ip),
+                    IpAddr::V6(ip) => wish.v6 = Some(ip),
+                }
+            }
+            let endpoint = self.take_endpoint(id, HOLDER, 0, &wish)?;
             self.host_endpoints.insert((network, node), endpoint);
         }
         Ok(())

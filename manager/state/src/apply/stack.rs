@@ -48,7 +48,13 @@ impl State {
             new.extend((did == Did::Changed).then(|| (file.kind, file.name.clone())));
         }
         for network in &spec.networks {
-            let (id, did) = self.deploy_network(entry, network, spec.policies.get(&network.name).copied())?;
+            let (id, mut did) = self.deploy_network(entry, network, spec.policies.get(&network.name).copied())?;
+            let mut earlier = self.deploys.get(name).into_iter().flat_map(|deploys| &deploys.present.spec.networks);
+            let was_asked_for = earlier.any(|earlier| earlier.name == network.name && earlier.host_access);
+            if was_asked_for && !network.host_access && self.networks.get(&id).is_some_and(|it| it.spec.host_access) {
+                self.set_host_access(id, false)?;
+                did = Did::Changed;
+            }
             stack.networks.insert(id);
             note("network", network.name.to_string(), did);
         }
@@ -218,7 +224,7 @@ impl State {
         if let Some((id, old)) = there.map(|network| (network.id, network.spec.clone())) {
             if old == (NetworkSpec { encrypted: self.encrypts(spec)?, host_access: old.host_access, ..spec.clone() }) {
                 self.leaving.remove(&id);
-                // Like a policy, host access that the file does not name stays as an admin has set it.
+                // Like a policy, host access that no file has asked for stays as an admin has set it.
                 if spec.host_access && !old.host_access {
                     return self.set_host_access(id, true).map(|_| (id, Did::Changed));
                 }

@@ -91,3 +91,26 @@ fn no_host_gets_two_ways_to_one_address() {
     let network = w.network(NetworkSpec { host_access: false, ..spec("closed", "10.20.0.0/24") });
     assert!(w.apply(Command::SetHostAccess { network, is_on: true }).is_err());
 }
+
+#[test]
+fn a_stack_ends_the_access_that_it_has_asked_for_and_leaves_that_of_an_admin() {
+    let (mut w, _) = world("10.20.0.0/24");
+    let deploy = |w: &mut World, host_access| {
+        let networks = vec![NetworkSpec { host_access, ..spec("shop_net", "10.21.0.0/24") }];
+        let spec = Box::new(shoal_state::StackSpec { networks, ..Default::default() });
+        w.apply(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed: None }).unwrap();
+        w.state.find_network("shop_net", None).map(|it| (it.id, it.spec.host_access)).unwrap()
+    };
+    assert_eq!([true, false].map(|is_on| deploy(&mut w, is_on).1), [true, false]);
+    let (network, _) = deploy(&mut w, false);
+    w.apply(Command::SetHostAccess { network, is_on: true }).unwrap();
+    assert!(deploy(&mut w, false).1);
+}
+
+#[test]
+fn hosts_leave_the_low_addresses_to_containers() {
+    let (mut w, blue) = world("10.20.0.0/24");
+    start(&mut w, 2, blue);
+    start(&mut w, 3, blue);
+    assert_eq!(Vec::from_iter(w.state.hosts_of_network(blue).map(|(_, it)| it.v4.unwrap().octets()[3])), [254, 253]);
+}
