@@ -4,8 +4,9 @@
 //! names a later revision gets the defaults.
 
 use shoal_common::{
+    file::FileMount,
     port::Protocol,
-    service::{ContainerSpec, RestartPolicy, UpdatePolicy},
+    service::{ContainerSpec, RestartCondition, RestartPolicy, UpdatePolicy},
 };
 
 use crate::pb::{self, service_spec::Mode};
@@ -13,8 +14,13 @@ use crate::pb::{self, service_spec::Mode};
 /// The first revision in which an absent number is its default.
 const HAS_DEFAULTS: u32 = 4;
 
-fn stop_grace_ms() -> u64 {
-    u64::try_from(ContainerSpec::DEFAULT_STOP_GRACE.as_millis()).unwrap_or(u64::MAX)
+fn fill_container(container: &mut pb::ContainerSpec) {
+    container
+        .stop_grace_ms
+        .get_or_insert(u64::try_from(ContainerSpec::DEFAULT_STOP_GRACE.as_millis()).unwrap_or(u64::MAX));
+    for file in &mut container.files {
+        file.mode.get_or_insert(FileMount::DEFAULT_MODE);
+    }
 }
 
 impl pb::ServiceSpec {
@@ -31,8 +37,9 @@ impl pb::ServiceSpec {
             });
         }
         let sidecars = self.sidecars.iter_mut().filter_map(|it| it.container.as_mut());
-        for container in self.container.iter_mut().chain(sidecars) {
-            container.stop_grace_ms.get_or_insert_with(stop_grace_ms);
+        self.container.iter_mut().chain(sidecars).for_each(fill_container);
+        if self.job.is_some() && self.restart.get_or_insert_default().condition.is_empty() {
+            self.restart.get_or_insert_default().condition = RestartCondition::OnFailure.to_string();
         }
         if let Some(restart) = &mut self.restart {
             let usual = pb::RestartPolicy::from(RestartPolicy::default());
@@ -47,10 +54,8 @@ impl pb::ServiceSpec {
         for publish in self.publish.iter_mut().filter(|it| it.protocol.is_empty()) {
             publish.protocol = Protocol::Tcp.to_string();
         }
-        // An update has to name the number, or it would stop tasks by an oversight.
-        if self.mode.is_none() && present().is_none() {
-            self.mode = Some(Mode::Replicas(1));
-        }
+        // A service keeps its number, or an oversight would stop tasks.
+        self.mode = self.mode.or_else(|| present()?.mode).or(Some(Mode::Replicas(1)));
         None
     }
 
@@ -72,7 +77,7 @@ impl pb::RunSpec {
     /// Fills in the defaults, unless the request is too old for that.
     pub fn fill_defaults(&mut self, revision: u32) {
         if let Some(container) = self.container.as_mut().filter(|_| revision >= HAS_DEFAULTS) {
-            container.stop_grace_ms.get_or_insert_with(stop_grace_ms);
+            fill_container(container);
         }
     }
 }
@@ -99,6 +104,15 @@ mod tests {
             let warning = asked.fill_defaults(revision, || present);
             assert_eq!((asked.container.unwrap().stop_grace_ms(), warning.is_some()), (expected, warns));
         }
+    }
+
+    #[test]
+    fn the_smallest_job_with_a_secret_can_run_and_be_sent_again() {
+        let container = Some(pb::ContainerSpec { files: vec![pb::FileMount::default()], ..Default::default() });
+        let mut asked = pb::ServiceSpec { container, job: Some(pb::Job::default()), ..Default::default() };
+        asked.fill_defaults(4, || Some(spec(None)));
+        assert_eq!((asked.mode, asked.restart.unwrap().condition.as_str()), (Some(Mode::Replicas(2)), "on-failure"));
+        assert_eq!(asked.container.unwrap().files[0].mode, Some(0o444));
     }
 
     #[test]

@@ -24,11 +24,12 @@ impl TryFrom<pb::FileMount> for FileMount {
         if !is_file {
             return Err(Invalid::new("target", target, "the absolute path of a file"));
         }
-        if f.mode > 0o7777 {
-            return Err(Invalid::new("mode", format!("{:o}", f.mode), "file permissions such as 0440"));
+        let mode = f.mode.unwrap_or(0);
+        if mode > 0o7777 {
+            return Err(Invalid::new("mode", format!("{mode:o}"), "file permissions such as 0440"));
         }
         let on_change = f.on_change.parse()?;
-        Ok(Self { kind, name, version: f.version, target, uid: f.uid, gid: f.gid, mode: f.mode, on_change })
+        Ok(Self { kind, name, version: f.version, target, uid: f.uid, gid: f.gid, mode, on_change })
     }
 }
 
@@ -41,7 +42,7 @@ impl From<FileMount> for pb::FileMount {
             target: f.target,
             uid: f.uid,
             gid: f.gid,
-            mode: f.mode,
+            mode: Some(f.mode),
             on_change: if f.on_change == OnChange::Restart { String::new() } else { f.on_change.to_string() },
         }
     }

@@ -421,7 +421,8 @@ impl From<pb::FileMount> for FileReference {
     fn from(f: pb::FileMount) -> Self {
         let (secret_name, config_name) =
             if f.kind == "secret" { (f.name, String::new()) } else { (String::new(), f.name) };
-        let file = FileTarget { name: f.target, uid: f.uid.to_string(), gid: f.gid.to_string(), mode: f.mode };
+        let file =
+            FileTarget { name: f.target, uid: f.uid.to_string(), gid: f.gid.to_string(), mode: f.mode.unwrap_or(0) };
         Self { secret_name, config_name, file, version: f.version, on_change: f.on_change, ..Self::default() }
     }
 }
