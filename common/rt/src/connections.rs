@@ -25,6 +25,8 @@ pub const HANDSHAKES_PER_ADDRESS: usize = 16;
 pub const HANDSHAKES: usize = 1024;
 /// The limit of connections without a certificate from one address. Joining hosts make such connections.
 pub const STRANGERS_PER_ADDRESS: usize = 8;
+/// The same limit for a peer that has shown a user's key, and has made no call yet. A pool of workers connects at once.
+const USERS_PER_ADDRESS: usize = 64;
 /// The limit of connections without a certificate. Each may buffer up to 2 MiB.
 pub const STRANGERS: usize = 128;
 /// A connection without a certificate is closed after this time. A join may take 15 s.
@@ -102,7 +104,8 @@ impl Connections {
                 let strangers = table.open.iter().filter(|(_, open)| open.peer.is_stranger());
                 let by_address = strangers.map(|(id, open)| (*id, source(open.peer.addr.ip())));
                 let from = source(peer.addr.ip());
-                if let Some(oldest) = gives_way(by_address, from, STRANGERS_PER_ADDRESS, STRANGERS)
+                let limit = if peer.user.is_some() { USERS_PER_ADDRESS } else { STRANGERS_PER_ADDRESS };
+                if let Some(oldest) = gives_way(by_address, from, limit, STRANGERS)
                     && let Some(open) = table.open.remove(&oldest)
                 {
                     tracing::debug!(addr = %open.peer.addr, "a newer connection without a certificate replaces one");

@@ -88,7 +88,7 @@ fn pods_pass_their_probes_and_answer_behind_services() -> anyhow::Result<()> {
             Ok(())
         })?;
 
-        sh("kubectl delete --wait deployment/web pod/dns; shoal service rm stock")?;
+        sh("kubectl delete --wait deployment/web daemonset/member pod/dns; shoal service rm stock")?;
         eventually("no address is left", SETTLE_TIMEOUT, || sh("shoal network rm blue"))?;
         guide.end()
     })
