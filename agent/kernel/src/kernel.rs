@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 use ipnet::IpNet;
 use shoal_common::LinkName;
 
-use crate::{probe::{self, Probe}, 
+use crate::{
     announce, apply,
     blocking::blocking,
     capacity,
@@ -28,6 +28,7 @@ use crate::{probe::{self, Probe},
     netlink::{Refusal, route},
     netns, observe,
     ours::is_ours,
+    probe::{self, Probe},
     underlay::{self, HostFacts},
 };
 

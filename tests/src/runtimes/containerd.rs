@@ -34,6 +34,16 @@ impl<'l> Containerd<'l> {
         Ok(this)
     }
 
+    /// Gives the tests' image another name for Kubernetes. Sandboxes then get one that leaves port 80 to their pods.
+    pub fn rename_image(&self, name: &str) -> anyhow::Result<()> {
+        let (podman, image) = (Podman::on(self.lab, self.host, &[])?, self.file("idle.oci"));
+        self.ctr(["--namespace", "k8s.io", "images", "tag", "localhost/page:latest", name])?.success()?;
+        let idle = ["import", "--quiet", "--change", r#"CMD ["/bin/idle"]"#, &self.file("image.tar"), "localhost/page"];
+        podman.run(idle)?.success()?;
+        podman.save(&image)?;
+        self.ctr(["--namespace", "k8s.io", "images", "import", "--snapshotter", "native", &image])?.success().map(drop)
+    }
+
     fn file(&self, name: &str) -> String {
         self.dir.join(name).display().to_string()
     }

@@ -7,8 +7,10 @@ use std::{
 
 use serde_json::json;
 
-use super::{Containerd, Kubernetes, newer};
+use super::{Containerd, newer};
 use crate::Lab;
+
+pub(super) const CLUSTER_DNS: &str = "10.96.0.10";
 
 /// A kubelet on one host, with containerd.
 #[derive(Debug)]
@@ -26,7 +28,7 @@ impl Kubelet {
 
     /// Starts it as a node of the cluster that `config` names. The host must have a [`Containerd`].
     pub(super) fn joining(lab: &Lab, host: &str, address: &str, config: &Path) -> anyhow::Result<Self> {
-        let (config, dns) = (config.display(), Kubernetes::DNS);
+        let (config, dns) = (config.display(), CLUSTER_DNS);
         let flags =
             format!("--kubeconfig {config} --address {address} --cluster-dns {dns} --cluster-domain cluster.local");
         Self::start(lab, host, address, &flags)

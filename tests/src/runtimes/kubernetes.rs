@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use serde_json::json;
 
-use super::{Kubelet, newer};
+use super::{Kubelet, kubelet::CLUSTER_DNS, newer};
 use crate::{Lab, eventually};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -45,7 +45,7 @@ pub struct Kubernetes {
 
 impl Kubernetes {
     /// The address of the Service that pods ask for names.
-    pub const DNS: &str = "10.96.0.10";
+    pub const DNS: &str = CLUSTER_DNS;
 
     /// `hosts` has each host's name and address. The first one runs the control plane.
     pub fn on(lab: &Lab, hosts: &[(&str, &str)]) -> anyhow::Result<Self> {

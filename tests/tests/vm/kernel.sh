@@ -136,7 +136,7 @@ inside() {
     ip link set s0 master bond0
     ip link set bond0 up
     ip link add team0 type team
-    ip link set team0 up
+    ip link set team0 up carrier on
 
     begin macvlan 50 wire0.50
     begin macvlan 60 wire0.60

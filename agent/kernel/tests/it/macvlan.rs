@@ -129,7 +129,7 @@ async fn errors_about_a_parent_link_say_what_is_wrong() {
     a.run(Ns::Host, "ip link set wire0 mtu 1500 up; ip link add all0 type bridge; ip link set wire0 master all0");
     let part = "link wire0 belongs to another link (a bridge, bond or team): use that one as the parent link";
     assert_eq!(failures(&a, &assignment).await[0], part);
-    a.run(Ns::Host, "ip link set wire0 nomaster");
+    a.run(Ns::Host, "ip link set wire0 nomaster; ip link set lan2 up");
     converge(&a, &assignment).await;
     let mut on_loopback = assignment.clone();
     let kind = NetworkKind::Macvlan { parent: "lo".parse().unwrap(), mode: MacvlanMode::Private };

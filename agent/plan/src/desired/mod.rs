@@ -328,7 +328,9 @@ impl Context<'_> {
         let way = self.way_out(endpoints, is_v4).filter(|way| matches!(way.network.kind, NetworkKind::Bridge(_)));
         let way = way.map(|way| way.endpoint.network);
         let container = self.assignment.guests.get(&id).map(|guest| &guest.spec.key.container);
-        let guests = container.into_iter().flat_map(|it| self.assignment.guests.values().filter(move |guest| guest.spec.key.container == *it));
+        let guests = container
+            .into_iter()
+            .flat_map(|it| self.assignment.guests.values().filter(move |guest| guest.spec.key.container == *it));
         let all = endpoints.iter().chain(guests.map(|guest| &guest.endpoint));
         let others = all.map(|e| e.network).filter(move |network| Some(*network) != way);
         let subnets = others.filter_map(|network| self.network(network)).flat_map(|network| &network.subnets);

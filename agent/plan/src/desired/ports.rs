@@ -170,7 +170,8 @@ impl Ports {
         let Some(behind) = behind else { return };
         let at = SocketAddr::new(host_ip.unwrap_or(unspecified(is_v4)), entry.port);
         let listener = Listener { transport: entry.transport, at };
-        if !cx.assignment.guests.contains_key(&id) {
+        // Other runtimes hold the ports of their guests themselves. Docker does not for the network of a plugin.
+        if !cx.assignment.guests.contains_key(&id) || cx.is_moved(id) {
             self.listeners.insert(listener, ListenerTargets { publisher: Publisher::Container(id), to: vec![behind] });
         }
         // The kernel accepts no answers to `::1` from a link, so connections from `::1` are not translated.

@@ -9,9 +9,10 @@ use std::{
 };
 
 use super::{
-    Action, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Protocol, Receiver, Rule, Table, at, guard, rule,
+    Action, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Protocol, Receiver, Rule, Table, at, guard,
+    mesh::CLASS, rule,
 };
-use crate::{routing::RETURNS, shared::Shared};
+use crate::{names, routing::RETURNS, shared::Shared};
 
 /// A container's port on a bridge of this namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +39,12 @@ pub fn ports(of: &[Port], mut chain: impl FnMut(&Port) -> Shared<Chain>) -> Opti
     if of.is_empty() {
         return None;
     }
-    let mut chains = vec![at(Hook::BridgePrerouting, "port", vec![rule([], Action::GotoBy(Map::Links))]).into()];
+    // Without the class, the host would take the VXLAN around its own packets for that of a process.
+    let of_host = of.iter().filter(|port| port.link == names::access_port().as_str());
+    let of_host =
+        of_host.map(|port| rule([Match::In(Interface::OneOf([port.link.clone()].into()))], Action::Classify(CLASS)));
+    let first = of_host.chain([rule([], Action::GotoBy(Map::Links))]).collect();
+    let mut chains = vec![at(Hook::BridgePrerouting, "port", first).into()];
     let alone: BTreeSet<String> = of.iter().filter(|port| port.alone).map(|port| port.link.clone()).collect();
     let mut teams: BTreeMap<&Name, BTreeSet<String>> = BTreeMap::new();
     for (team, port) in of.iter().filter_map(|port| Some((port.team.as_ref()?, port))) {

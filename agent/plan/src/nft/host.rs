@@ -114,7 +114,7 @@ pub fn host(of: &HostRules) -> Table {
     // write into every network.
     let mut sent = tags(of, Direction::Out);
     if let Some(vxlan) = &of.vxlan {
-        sent.extend(of.mesh.is_some().then(|| rule([Match::Class(mesh::CLASS)], Action::Accept)));
+        sent.extend((of.mesh.is_some() || of.has_access).then(|| rule([Match::Class(mesh::CLASS)], Action::Accept)));
         sent.push(rule([vxlan.port(), Match::FromProcess], Action::Drop));
     }
     if !sent.is_empty() {

@@ -8,7 +8,7 @@ use crate::{
     routing::{ARRIVES, RETURNS},
 };
 
-/// The traffic class of frames that the host sends into the mesh. A process's packet keeps its owner after
+/// The traffic class of frames that the host sends into the mesh, or into an overlay. A process's packet keeps its owner after
 /// encapsulation, so only the class distinguishes it from forged VXLAN. Unlike a mark, the class crosses namespaces,
 /// and only a privileged socket can set it.
 pub(super) const CLASS: u16 = 0x7368;

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Level, MacAddr, NetworkId, NodeId, WorkloadId,
-    container::{Attachment, Networking, RunSpec},
+    container::{Attachment, Networking, Phase, RunSpec},
     lan::LanReport,
     network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
     node::{Liveness, NodeDescription},
@@ -11,7 +11,7 @@ use shoal_common::{
 use shoal_state::{Command, Rejection, TaskChange, assignment};
 
 use crate::{
-    containers::create,
+    containers::{create, report},
     world::{World, description, network, run, service},
 };
 
@@ -175,6 +175,26 @@ fn a_running_task_whose_address_another_machine_has_taken_fails() {
     w.report(2, task, TaskState::Running);
     assert_eq!(answer_for(&mut w, task), 2);
     assert_eq!(w.state.tasks[&task].status.state, TaskState::Unhealthy);
+}
+
+#[test]
+fn a_running_container_stops_for_a_lost_address_but_not_for_one_that_it_has_just_been_given() {
+    let mut w = world(Level::KNOWS_LANS);
+    let lan = macvlan(&mut w, "a", "eth0", None);
+    let own = w.network(NetworkSpec { attachable: true, ..network("own", &["10.9.0.0/24"]) });
+    let [early, late] = [lan, own].map(|network| join(&mut w, Attachment::to(network)).unwrap());
+    for container in [early, late] {
+        w.apply(Command::StartContainer { container, again: false }).unwrap();
+        report(&mut w, container, Phase::Running);
+    }
+    w.apply(Command::ConnectContainer { container: late, attachment: Attachment::to(lan) }).unwrap();
+    let answered = [early, late].map(|id| (id, w.state.containers[&id].endpoints.last().unwrap().v4.unwrap().into()));
+    w.apply(Command::ReportLan {
+        node: NodeId(2),
+        report: LanReport { released: [].into(), answered: answered.into() },
+    })
+    .unwrap();
+    assert_eq!([early, late].map(|id| w.state.containers[&id].is_serving()), [false, true]);
 }
 
 #[test]

@@ -186,7 +186,7 @@ fn macvlan_containers_are_neighbours_of_hosts_and_never_share_an_address() -> an
         }
         lab.exec("m1", ["ping", "-c", "1", "-W", "2", "172.31.0.101"])?.success()?;
         // With `--restart always` the container starts once its network is possible; the other one stays failed.
-        lab.exec("m1", ["ip", "link", "add", "eth7", "type", "veth", "peer", "eth8"])?.success()?;
+        lab.exec("m1", ["sh", "-ec", "ip link add eth7 up type veth peer eth8; ip link set eth8 up"])?.success()?;
         eventually("the container that waited runs", SETTLE_TIMEOUT, || {
             let up = lab.shoal("m1", ["ps", "--format", "{{.Names}}"])?.success()?;
             ensure!(up.contains("waits") && !up.contains("lost"), "{up}");

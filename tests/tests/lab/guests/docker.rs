@@ -45,6 +45,27 @@ fn containers_of_docker_reach_shoals_and_leave_nothing() -> anyhow::Result<()> {
         };
         eventually("they reach each other", SETTLE_TIMEOUT, reach)?;
 
+        let taken = docker.run(["run", "--rm", "-p", "8080:80", "page", "true"])?;
+        ensure!(!taken.status.success(), "the port of a guest is not held: {taken}");
+
+        // Docker gives a container's ports to the network that it chooses as the way out.
+        lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "--ipv6", "amber"])?.success()?;
+        docker.join("amber")?;
+        for (first, port) in [("bridge", "8081"), ("blue", "8082")] {
+            let publish = format!("{port}:80");
+            docker
+                .run(["run", "-d", "--name", "two", "--network", first, "-p", &publish, "page", "serve"])?
+                .success()?;
+            for verb in ["connect", "disconnect"] {
+                docker.run(["network", verb, "amber", "two"])?.success()?;
+                eventually(&format!("port {port} answers after a {verb}"), SETTLE_TIMEOUT, || {
+                    lab.exec("m1", ["curl", "-sSf", "-m3", &format!("http://172.31.0.101:{port}/")])?.success()
+                })?;
+            }
+            docker.run(["rm", "--force", "two"])?.success()?;
+        }
+        docker.run(["network", "rm", "amber"])?.success()?;
+
         // Docker ends its containers when it starts again, and releases what they had.
         docker.kill()?;
         docker.start()?;

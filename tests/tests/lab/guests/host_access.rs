@@ -46,6 +46,12 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
         }
         sh(lab, "w1", "ip route del 10.20.0.0/24")?;
         answers(lab, "w1", &curl(&web))?;
+        // This network has neither encryption nor a VIP, which both take other paths through the kernel.
+        let plain = "shoal network create -d overlay --attachable -o host-access --subnet 10.21.0.0/24 plain
+                     shoal run -d --network plain --ip 10.21.0.9 page serve";
+        sh(lab, "m1", plain)?;
+        sh(lab, "w1", "shoal run -d --network plain page idle")?;
+        answers(lab, "w1", &curl("10.21.0.9"))?;
         let trace = sh(lab, "m1", "shoal trace node:w1 web:80")?;
         ensure!(trace.contains("out through wg"), "{trace}");
 
@@ -64,7 +70,7 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
         let routed = format!("ip route add 10.20.0.0/24 via {W1}; ! {}", curl(&web));
         lab.at_switch(["sh", "-ec", &routed])?.success()?;
         for network in ["red", "bridge"] {
-            let run = format!("shoal run --rm --network {network} page timeout 2 wget -qO-");
+            let run = format!("shoal run --rm --init --network {network} page timeout 2 wget -qO-");
             answers(lab, "w1", &format!("{run} http://{W1}:30080"))?;
             sh(lab, "w1", &format!("! {run} http://{web}"))?;
         }

@@ -108,7 +108,14 @@ fn grpcurl_finds_the_api_by_reflection() -> anyhow::Result<()> {
     in_lab(SHAPE, |lab| {
         let mut guide = open(lab)?;
         guide.blocks.drain(..3);
-        let said = guide.next("m1", &format!("grpcurl() {{ '{}' \"$@\"; }}", newer("grpcurl")?.display()))?;
+        let grpcurl = format!("grpcurl() {{ '{}' \"$@\"; }}", newer("grpcurl")?.display());
+        // The health service notices within a second that the new cluster has a leader.
+        let checks =
+            guide.blocks[0].lines().take_while(|line| !line.contains("CreateNetwork")).collect::<Vec<_>>().join("\n");
+        eventually("it serves", SETTLE_TIMEOUT, || {
+            guide.sh("m1", &format!("{grpcurl}\n{{ {checks}\n}} | grep '\"SERVING'"))?.success()
+        })?;
+        let said = guide.next("m1", &grpcurl)?;
         ensure!(["shoal.v1.Users", "\"SERVING\"", "/24"].iter().all(|it| said.contains(it)), "{said}");
         ensure!(!said.contains("shoal.v1.Raft"), "{said}");
         guide.end()

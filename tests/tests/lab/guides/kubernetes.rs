@@ -8,9 +8,7 @@ const HOSTS: [(&str, &str); 2] = [("m1", M1), ("w1", "172.31.0.101")];
 
 /// Gives the host's containerd the image `nginx`, takes its network away, and lets `export` write only into the lab.
 fn prepare(guide: &Guide<'_>, host: &str) -> anyhow::Result<()> {
-    let containerd = Containerd::on(guide.lab, host, "none")?;
-    let tag = ["--namespace", "k8s.io", "images", "tag", "localhost/page:latest", "docker.io/library/nginx:latest"];
-    containerd.ctr(tag)?.success()?;
+    Containerd::on(guide.lab, host, "none")?.rename_image("docker.io/library/nginx:latest")?;
     let plugins = format!(
         "rm /etc/cni/net.d/none.conflist; cp -a /usr/lib/cni {host}; mount --bind {host} /usr/lib/cni
          [ ! -d /opt/cni/bin ] || mount --bind {host} /opt/cni/bin"
@@ -83,7 +81,7 @@ fn pods_pass_their_probes_and_answer_behind_services() -> anyhow::Result<()> {
         eventually("a pod sees another's own address", SETTLE_TIMEOUT, || {
             let client = sh("kubectl get pod dns -o 'jsonpath={.status.podIP}'")?;
             let server = sh("kubectl get pods -l app=web -o 'jsonpath={.items[0].status.podIP}'")?;
-            let seen = sh(&format!("kubectl exec dns -- wget -qO- -T3 http://{server}/cgi-bin/client"))?;
+            let seen = sh(&format!("kubectl exec dns -- timeout 3 wget -qO- http://{server}/cgi-bin/client"))?;
             ensure!(seen.trim() == client, "{seen} instead of {client}");
             Ok(())
         })?;

@@ -13,6 +13,8 @@ fn addresses_have_one_holder() -> anyhow::Result<()> {
             an_address_is_used_only_after_its_lan_could_be_asked,
             a_task_whose_address_was_taken_while_its_link_was_gone_is_replaced,
             containers_and_guests_make_way_for_other_containers_of_their_host,
+            a_container_whose_address_was_taken_starts_again_with_another,
+            a_guest_on_a_lan_has_its_port_and_no_address_of_another_machine,
             a_fixed_address_answers_from_its_new_container_while_neighbours_remember_the_old_one,
             a_connect_that_the_host_cannot_carry_out_fails_and_changes_nothing,
             a_renamed_container_reaches_the_successor_that_has_its_old_name,
@@ -48,6 +50,10 @@ const SIDE: &str = "ip link add side0 up type veth peer far0 netns far";
 
 fn side_lan(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
+    // The guests of an earlier scenario are released a moment after their namespaces have gone.
+    eventually("side is free", SETTLE_TIMEOUT, || {
+        sh(lab, "m1", "! shoal network inspect side || shoal network rm side")
+    })?;
     let network = "shoal network create -d macvlan -o parent=side0 --subnet 10.72.0.0/24 --ip-range 10.72.0.8/29 side";
     sh(lab, "m1", &format!("ip netns del far || true; ip link del side0 || true; ip netns add far; {SIDE}; {network}"))
         .map(drop)
@@ -91,6 +97,58 @@ fn a_task_whose_address_was_taken_while_its_link_was_gone_is_replaced(lab: &Lab)
         Ok(now)
     })?;
     answers_far(lab, second.trim(), "moved")
+}
+
+fn a_container_whose_address_was_taken_starts_again_with_another(lab: &Lab) -> anyhow::Result<()> {
+    side_lan(lab)?;
+    sh(lab, "m1", "ip -n far address add 10.72.0.1/24 dev far0; ip -n far link set far0 up")?;
+    let serve = "sh -c 'hostname >/www/index.html; exec httpd -f -p $(hostname -i):80 -h /www'";
+    sh(
+        lab,
+        "m1",
+        &format!(
+            "shoal run -d --restart always --stop-timeout 0 --name bound --hostname bound --network side page {serve}"
+        ),
+    )?;
+    let first = sh(lab, "m1", "shoal exec bound hostname -i")?;
+    answers_far(lab, first.trim(), "bound")?;
+    let taken = format!("ip -n far address add {}/24 dev far0; ip -n far link set far0 up", first.trim());
+    sh(lab, "m1", &format!("ip link del side0; {SIDE}; {taken}"))?;
+    let second = eventually("it has another address", SETTLE_TIMEOUT, || {
+        let now = sh(lab, "m1", "shoal exec bound hostname -i")?;
+        ensure!(now != first, "{now}");
+        Ok(now)
+    })?;
+    answers_far(lab, second.trim(), "bound")
+}
+
+fn a_guest_on_a_lan_has_its_port_and_no_address_of_another_machine(lab: &Lab) -> anyhow::Result<()> {
+    side_lan(lab)?;
+    sh(lab, "m1", &format!("{FAR_TAKES_8}; ip -n far route add default dev far0; ip netns add two; ip netns add own"))?;
+    sh(lab, "m1", "shoal network create -d overlay --attachable beside; ! shoal network export docker side")?;
+    // The managers remember no answer from this subnet.
+    let fresh = "shoal network create -d macvlan -o parent=side0 --subnet 10.73.0.0/24 --ip-range 10.73.0.8/29 fresh";
+    sh(lab, "m1", &format!("{fresh}; ip -n far address add 10.73.0.8/24 dev far0"))?;
+    let add = |program: &str, container: &str, link: &str, config: serde_json::Value| {
+        let variables =
+            format!("CNI_COMMAND=ADD CNI_CONTAINERID={container} CNI_NETNS=/run/netns/{container} CNI_IFNAME={link}");
+        sh(lab, "m1", &format!("printf %s '{config}' | {variables} CNI_PATH=/usr/lib/cni {program}"))
+    };
+    let plugin = Plugin::on(lab, "m1");
+    let ipam = serde_json::json!({"type": "shoal-ipam", "network": "fresh", "socket": plugin.config("side", &serde_json::json!({}))?["socket"]});
+    let config = serde_json::json!({"cniVersion": "1.0.0", "name": "side", "type": "macvlan", "ipam": ipam});
+    sh(lab, "m1", "ln -sf $(command -v shoal) /run/shoal-ipam")?;
+    let given = add("/run/shoal-ipam", "own", "eth0", config)?;
+    ensure!(given.contains("10.73.0.9/24"), "{given}");
+
+    let port = serde_json::json!({"runtimeConfig": {"portMappings": [{"hostPort": 8031, "containerPort": 80, "protocol": "tcp"}]}});
+    add("shoal", "two", "eth0", plugin.config("side", &port)?)?;
+    add("shoal", "two", "eth1", plugin.config("beside", &port)?)?;
+    sh(lab, "m1", "mkdir -p /run/two; echo two >/run/two/index.html; ip netns exec two busybox httpd -h /run/two")?;
+    let page = lab.at_switch(["curl", "-sS", "--max-time", "3", "172.31.0.11:8031"])?.success();
+    sh(lab, "m1", "ip netns pids two | xargs kill; ip netns del two; ip netns del own")?;
+    ensure!(page? == "two\n");
+    Ok(())
 }
 
 fn containers_and_guests_make_way_for_other_containers_of_their_host(lab: &Lab) -> anyhow::Result<()> {
