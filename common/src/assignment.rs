@@ -25,6 +25,7 @@ use crate::{
     data::{Claimed, VolumeInstances},
     floating::Duty,
     guest::GuestSpec,
+    health::StartChecks,
     lan::LanAddresses,
     mesh::{MeshConfig, MeshPeer},
     name::Labels,
@@ -290,6 +291,8 @@ pub struct TaskAssignment {
     pub route_ports: BTreeMap<u16, u16>,
     #[serde(default, skip_serializing_if = "SlotData::is_empty")]
     pub data: SlotData,
+    #[serde(default, skip_serializing_if = "StartChecks::is_empty")]
+    pub start_checks: StartChecks,
 }
 
 /// What this host needs for a new task, while the old task still runs.

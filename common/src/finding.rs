@@ -294,6 +294,10 @@ codes! {
     RouteUnanswered: Error,
         "A proxy reaches no task of a route, or the task's answer is not in the protocol of the route.",
         "check the port and the protocol of the route, and see 'shoal service logs NAME' and 'shoal doctor'";
+    RouteFailing: Error,
+        "Most recent requests of a route were answered with a status of 500 or more.",
+        "see 'shoal service logs NAME' and 'shoal route logs'; after a release, 'shoal stack rollback' brings the \
+         previous one back";
     CertificateMissing: Error,
         "A routed name lacks the certificate that it should have, so clients refuse it. The message has the reason.",
         "point the name's DNS records at hosts with a proxy, and let port 80 through to them; or correct the ACME \

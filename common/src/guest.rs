@@ -7,8 +7,7 @@ use std::{fmt, str::FromStr};
 use crate::{Invalid, LinkName, Name, container::Attachment, port::PortSpec};
 
 /// Why a guest whose runtime moves its link cannot be on a macvlan network.
-pub const NO_MOVED_MACVLAN: &str =
-    "Docker's containers can be on Shoal's overlays and bridges; for a LAN, use Docker's own macvlan driver with another range";
+pub const NO_MOVED_MACVLAN: &str = "Docker's containers can be on Shoal's overlays and bridges; for a LAN, use Docker's own macvlan driver with another range";
 
 /// Identifies a guest on its host: one link of one container. A runtime that repeats a request uses the same key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr, time::Duration};
 
-use crate::Invalid;
+use crate::{Invalid, route::RouteCheck};
 
 /// How the message of an unhealthy task begins. The output of its last check follows.
 pub const CHECK_FAILED: &str = "health check failed";
@@ -46,22 +46,37 @@ pub struct Probe {
     pub retries: u32,
 }
 
+/// What decides whether a new task has started, besides its health check.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StartChecks {
+    pub routes: Vec<RouteCheck>,
+    /// For this long, a task that has never been healthy does not count as unhealthy.
+    pub grace: Duration,
+}
+
+impl StartChecks {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 impl HealthCheck {
     /// The default settings are the same as Docker's.
     const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
     const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-    const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
+    pub const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
     const DEFAULT_RETRIES: u32 = 3;
 
-    /// How long it takes until a check that always fails marks the container unhealthy. `None` if these settings define
-    /// no check; the image may still have one.
+    /// How long it takes until failing checks mark a healthy container unhealthy. `None` if these settings define no
+    /// check; the image may still have one.
     pub fn shows_within(&self) -> Option<Duration> {
         if self.test == Some(HealthTest::Off) || *self == Self::default() {
             return None;
         }
         let failures = self.retries.unwrap_or(Self::DEFAULT_RETRIES);
         let interval = self.interval.unwrap_or(Self::DEFAULT_INTERVAL);
-        Some(self.start_period.unwrap_or_default().saturating_add(interval.saturating_mul(failures)))
+        Some(interval.saturating_mul(failures))
     }
 
     /// The check for a container of `image`; `None` if there is none.

@@ -106,9 +106,60 @@ pub struct Route {
     pub certificate: Option<FileName>,
     /// The percentage of the route's requests. `None`: all that no other service takes.
     pub weight: Option<u8>,
+    pub check: Check,
+}
+
+/// Which request a new task has to answer before it gets visitors.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    /// One for the route's own path, and only in an update whose old version answers it.
+    #[default]
+    LikeOld,
+    Path(String),
+    Off,
+}
+
+impl FromStr for Check {
+    type Err = String;
+    fn from_str(s: &str) -> Result<Self, String> {
+        let is_plain =
+            s.len() <= PATH_MAX_BYTES && s.bytes().all(|b| b.is_ascii_graphic() && !b"#\"<>\\`".contains(&b));
+        match s {
+            "none" => Ok(Self::Off),
+            _ if s.starts_with('/') && is_plain => Ok(Self::Path(s.to_owned())),
+            _ => Err(format!(
+                "expected check=none, or a path such as check=/health of up to {PATH_MAX_BYTES} characters"
+            )),
+        }
+    }
+}
+
+/// A GET request that a task has to answer with less than 500.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RouteCheck {
+    pub host: HostName,
+    /// It begins with a slash, and may have a query.
+    pub path: String,
+    pub port: u16,
+    pub is_h2c: bool,
+    /// Whether the version that the task replaces has answered it.
+    pub old_passes: bool,
 }
 
 impl Route {
+    /// The request that proves a task of this route. `None` if its user wants none.
+    pub fn request(&self) -> Option<RouteCheck> {
+        let path = match &self.check {
+            Check::LikeOld if self.path.is_empty() => "/",
+            Check::LikeOld => &self.path,
+            Check::Path(path) => path,
+            Check::Off => return None,
+        };
+        let (host, path) = (self.host.clone(), path.to_owned());
+        Some(RouteCheck { host, path, port: self.port, is_h2c: self.is_h2c, old_passes: false })
+    }
+
     /// `HOST[/PATH]`.
     pub fn address(&self) -> String {
         format!("{}{}", self.host, self.path)
@@ -122,11 +173,19 @@ impl Route {
         let expected = "expected HOST[/PATH]:PORT, such as shop.example.com:8000, with the port of the container";
         let (address, port) = s.rsplit_once(':').filter(|_| !s.contains("://")).ok_or(expected)?;
         let (host, path) = split_address(address).map_err(|invalid| invalid.reason)?;
-        Ok(Self { host, path, port: parse_port(port)?, is_h2c: false, certificate: None, weight: None })
+        Ok(Self {
+            host,
+            path,
+            port: parse_port(port)?,
+            is_h2c: false,
+            certificate: None,
+            weight: None,
+            check: Check::default(),
+        })
     }
 
     fn long(s: &str) -> Result<Self, String> {
-        let (mut host, mut port, mut path) = (None, None, String::new());
+        let (mut host, mut port, mut path, mut check) = (None, None, String::new(), Check::default());
         let (mut is_h2c, mut certificate, mut weight, mut seen) = (false, None, None, BTreeSet::new());
         for field in s.split(',') {
             let (key, value) = field.trim().split_once('=').ok_or("expected KEY=VALUE between the commas")?;
@@ -142,11 +201,12 @@ impl Route {
                     let percent = value.parse().ok().filter(|percent| *percent <= 100);
                     weight = Some(percent.ok_or("expected a weight from 0 to 100")?);
                 }
-                _ => return Err("expected the keys host, path, port, protocol, cert and weight".to_owned()),
+                ("check", _) => check = value.parse()?,
+                _ => return Err("expected the keys host, path, port, protocol, cert, weight and check".to_owned()),
             }
         }
         let (host, port) = host.zip(port).ok_or("expected at least host=NAME and port=PORT")?;
-        Ok(Self { host, path, port, is_h2c, certificate, weight })
+        Ok(Self { host, path, port, is_h2c, certificate, weight, check })
     }
 }
 
@@ -189,8 +249,8 @@ impl FromStr for Route {
 
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, path, port, is_h2c, certificate, weight } = self;
-        if !is_h2c && certificate.is_none() && weight.is_none() {
+        let Self { host, path, port, is_h2c, certificate, weight, check } = self;
+        if !is_h2c && certificate.is_none() && weight.is_none() && *check == Check::LikeOld {
             return write!(f, "{host}{path}:{port}");
         }
         let fields = [
@@ -200,6 +260,11 @@ impl fmt::Display for Route {
             is_h2c.then(|| "protocol=h2c".to_owned()),
             certificate.as_ref().map(|secret| format!("cert={secret}")),
             weight.map(|percent| format!("weight={percent}")),
+            match check {
+                Check::LikeOld => None,
+                Check::Path(path) => Some(format!("check={path}")),
+                Check::Off => Some("check=none".to_owned()),
+            },
         ];
         f.write_str(&Vec::from_iter(fields.into_iter().flatten()).join(","))
     }
@@ -231,7 +296,9 @@ pub enum Authority {
 mod tests {
     use super::*;
 
-    const GOOD: [(&str, &str); 4] = [
+    const GOOD: [(&str, &str); 6] = [
+        ("check=/up?deep=1,port=80,host=a", "host=a,port=80,check=/up?deep=1"),
+        ("check=none,port=80,host=a", "host=a,port=80,check=none"),
         ("Shop.Example.com.:8000", "shop.example.com:8000"),
         ("a.test/api/v1/:80", "a.test/api/v1:80"),
         ("port=80,host=a,path=/,protocol=http", "a:80"),
@@ -247,7 +314,8 @@ mod tests {
             assert_eq!(given.parse::<Route>().unwrap().to_string(), shown);
         }
         let bad = "a a:0 a:x *.a:80 10.0.0.1:80 https://a:80 a/../b:80 a//b:80 a/%2e:80 a_b:80 host=a host=a,port=1,port=2 \
-                   host=a,port=1,weight=101 host=a,port=1,path=x host=a,port=1,strip=1 :80";
+                   host=a,port=1,weight=101 host=a,port=1,path=x host=a,port=1,strip=1 :80 \
+                   host=a,port=1,check=up host=a,port=1,check=/a\r\nb";
         for text in bad.split(' ') {
             assert!(text.parse::<Route>().is_err(), "{text}");
         }

@@ -121,6 +121,7 @@ impl Level {
     pub const KNOWS_LANS: Self = Self(7);
     pub const KNOWS_WAYS: Self = Self(7);
     pub const HAS_HOST_ACCESS: Self = Self(7);
+    pub const PROVES_RELEASES: Self = Self(7);
 }
 
 impl fmt::Display for Level {

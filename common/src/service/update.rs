@@ -15,8 +15,7 @@ pub struct UpdatePolicy {
     pub delay: Duration,
     #[serde(skip_serializing_if = "is_default")]
     pub order: UpdateOrder,
-    /// A new task counts as a failure of the update if it exits or becomes unhealthy within this time after its start.
-    /// The next batch waits for this time to pass.
+    /// How long a new task has to run before the next batch begins.
     #[serde(skip_serializing_if = "is_usual_monitor")]
     pub monitor: Duration,
     #[serde(skip_serializing_if = "is_default")]
@@ -27,11 +26,29 @@ pub struct UpdatePolicy {
     /// A slot whose new task does not run after this time has failed. 0 means no limit.
     #[serde(skip_serializing_if = "is_usual_timeout")]
     pub timeout: Duration,
+    /// With start-first, each slot that has proven the new version adds `parallelism`, so the batches double.
+    #[serde(skip_serializing_if = "is_default")]
+    pub doubles: bool,
+    /// A task that has never been healthy gets `timeout` to become so, whatever its health check's retries are.
+    #[serde(skip_serializing_if = "is_default")]
+    pub waits_for_health: bool,
+    /// A slot keeps a version that has started on its data, even if it fails. It may have converted the files.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stays_on_data: bool,
 }
 
 impl UpdatePolicy {
     const MONITOR: Duration = Duration::from_secs(5);
     const TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+    /// See [`crate::health::StartChecks::grace`].
+    pub fn grace(&self) -> Duration {
+        match self.waits_for_health {
+            true if self.timeout.is_zero() => Self::TIMEOUT,
+            true => self.timeout,
+            false => Duration::ZERO,
+        }
+    }
 
     /// Whether hosts below feature level 3 can read this policy.
     pub fn is_basic(&self) -> bool {
@@ -49,6 +66,9 @@ impl Default for UpdatePolicy {
             failure_action: FailureAction::default(),
             max_failure_ratio: FailureRatio::default(),
             timeout: Self::TIMEOUT,
+            doubles: false,
+            waits_for_health: false,
+            stays_on_data: false,
         }
     }
 }
@@ -66,7 +86,7 @@ fn is_usual_timeout(timeout: &Duration) -> bool {
 }
 
 impl<N> ServiceSpec<N> {
-    /// How long new tasks are watched for failures: at least until a failing health check would mark them unhealthy.
+    /// How long a new task is watched unless a fresh health check passes: until failing checks would mark it unhealthy.
     /// The managers do not know the image's check, so only the service's own settings count.
     pub fn watched_for(&self, policy: &UpdatePolicy) -> Duration {
         policy.monitor.max(self.container.health.shows_within().unwrap_or_default())

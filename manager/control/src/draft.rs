@@ -135,12 +135,15 @@ fn text_bytes(change: &TaskChange) -> usize {
         | TaskChange::CreateSuccessor { why_pending: why, .. }
         | TaskChange::StepUpdate { why, .. }
         | TaskChange::Pend { why, .. }
+        | TaskChange::Reject { why, .. }
         | TaskChange::Shutdown { why, .. } => why.len(),
         TaskChange::Claim { volumes, .. } => volumes.iter().map(|(at, name)| at.len() + name.as_str().len()).sum(),
         TaskChange::NameTask { hostname, .. } => hostname.len(),
+        TaskChange::NoteAnswered { routes, .. } => routes.iter().map(String::len).sum(),
         TaskChange::Prepare { .. }
         | TaskChange::CancelPreparation { .. }
         | TaskChange::Prove { .. }
+        | TaskChange::Refute { .. }
         | TaskChange::Retire { .. }
         | TaskChange::SetContact { .. }
         | TaskChange::EndMoveLease { .. }

@@ -210,6 +210,10 @@ pub(super) fn accepted(
         // The same image has the same platforms, whether or not the client knows them.
         spec.placement.platforms.clone_from(&before.placement.platforms);
     }
+    // `up` adds these automatically too.
+    for policy in [&mut spec.update, &mut spec.rollback].into_iter().filter(|_| state.level < Level::PROVES_RELEASES) {
+        (policy.doubles, policy.waits_for_health, policy.stays_on_data) = (false, false, false);
+    }
     // Hosts of an earlier release would take the address of a whole family for a single one.
     for publish in spec.publish.iter_mut().filter(|_| state.level < Level::KNOWS_WAYS) {
         publish.host_ip.take_if(|ip| ip.is_unspecified());

@@ -413,5 +413,6 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         data: task.data.clone(),
         lease: task.lease,
         route_ports: task.route_ports.clone(),
+        start_checks: task.start_checks.clone(),
     }
 }

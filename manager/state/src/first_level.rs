@@ -89,6 +89,7 @@ impl From<FirstState> for State {
                 data: Default::default(),
                 mounts: Vec::new(),
                 route_ports: Default::default(),
+                start_checks: Default::default(),
                 id: old.id,
                 service: old.service,
                 service_name: old.service_name,

@@ -18,6 +18,7 @@ use shoal_common::{
     Alias, Level, ServiceId,
     container::Kind,
     node::NodeDescription,
+    route::Check,
     service::{ContainerSpec, HostAddress, ServiceSpec, UpdatePolicy},
 };
 
@@ -228,6 +229,10 @@ fn of_service(spec: &ServiceSpec) -> Level {
         && spec.job.is_none()
         && spec.generic.is_empty();
     let own = match is_basic {
+        _ if [spec.update, spec.rollback].iter().any(|it| it.doubles || it.waits_for_health || it.stays_on_data) => {
+            Level::PROVES_RELEASES
+        }
+        _ if spec.routes.iter().any(|route| route.check != Check::LikeOld) => Level::PROVES_RELEASES,
         _ if spec.publish.iter().any(|it| it.host_ip.is_some_and(|ip| ip.is_unspecified())) => Level::KNOWS_WAYS,
         _ if !spec.snapshots.is_unset() => Level::HAS_SNAPSHOTS,
         _ if !spec.routes.is_empty() => Level::HAS_ROUTES,

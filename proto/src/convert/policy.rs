@@ -90,6 +90,9 @@ impl TryFrom<pb::UpdatePolicy> for UpdatePolicy {
             failure_action: parsed_unless_empty("failure_action", &p.failure_action)?,
             max_failure_ratio: parsed_unless_empty("max_failure_ratio", &p.max_failure_ratio)?,
             timeout: p.timeout_ms.map_or(usual.timeout, Duration::from_millis),
+            doubles: p.doubles,
+            waits_for_health: p.waits_for_health,
+            stays_on_data: p.stays_on_data,
         })
     }
 }
@@ -104,6 +107,9 @@ impl From<UpdatePolicy> for pb::UpdatePolicy {
             failure_action: p.failure_action.to_string(),
             max_failure_ratio: p.max_failure_ratio.to_string(),
             timeout_ms: Some(millis(p.timeout)),
+            doubles: p.doubles,
+            waits_for_health: p.waits_for_health,
+            stays_on_data: p.stays_on_data,
         }
     }
 }

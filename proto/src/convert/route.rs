@@ -5,7 +5,7 @@ use shoal_common::{
     Invalid, LogIndex, NodeId,
     assignment::{ProxyAssignment, RouteBackend, RoutesAssignment},
     proxy::ProxySettings,
-    route::Authority,
+    route::{Authority, RouteCheck},
 };
 use std::collections::BTreeMap;
 
@@ -79,6 +79,20 @@ pub(super) fn route_entries(of: Option<RoutesAssignment>) -> (String, Vec<pb::Ro
 
 pub(super) fn route_ports(ports: &BTreeMap<u32, u32>) -> Result<BTreeMap<u16, u16>, Invalid> {
     ports.iter().map(|(target, own)| Ok((port("route_ports", *target)?, port("route_ports", *own)?))).collect()
+}
+
+impl TryFrom<pb::RouteCheck> for RouteCheck {
+    type Error = Invalid;
+    fn try_from(c: pb::RouteCheck) -> Result<Self, Invalid> {
+        let pb::RouteCheck { host, path, port: number, is_h2c, old_passes } = c;
+        Ok(Self { host: host.parse()?, path, port: port("port", number)?, is_h2c, old_passes })
+    }
+}
+
+impl From<RouteCheck> for pb::RouteCheck {
+    fn from(RouteCheck { host, path, port, is_h2c, old_passes }: RouteCheck) -> Self {
+        Self { host: host.into(), path, port: port.into(), is_h2c, old_passes }
+    }
 }
 
 impl pb::ProxyChange {

@@ -1,6 +1,8 @@
 //! The tasks of an assignment. A message contains the container's spec once for all tasks that have it.
 
-use shoal_common::{Invalid, LogIndex, ServiceId, WorkloadId, assignment::TaskAssignment, service::ContainerSpec};
+use shoal_common::{
+    Invalid, LogIndex, ServiceId, WorkloadId, assignment::TaskAssignment, health::StartChecks, service::ContainerSpec,
+};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
@@ -52,6 +54,10 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         directories: t.directories.into_iter().collect(),
         data: t.data.unwrap_or_default().try_into().inside("data")?,
         lease: (t.lease_ms != 0).then(|| Duration::from_millis(t.lease_ms)),
+        start_checks: StartChecks {
+            routes: t.route_checks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            grace: Duration::from_millis(t.health_grace_ms),
+        },
     };
     Ok((id("id", t.id, WorkloadId)?, Arc::new(value)))
 }
@@ -88,5 +94,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         directories: t.directories.iter().cloned().collect(),
         data: (!t.data.is_empty()).then(|| (&t.data).into()),
         lease_ms: t.lease.map_or(0, millis),
+        route_checks: t.start_checks.routes.iter().cloned().map(Into::into).collect(),
+        health_grace_ms: millis(t.start_checks.grace),
     }
 }

@@ -253,6 +253,9 @@ fn check_decision(lab: &Lab) {
                 | TaskChange::Prepare { .. }
                 | TaskChange::CancelPreparation { .. }
                 | TaskChange::Prove { .. }
+                | TaskChange::Refute { .. }
+                | TaskChange::Reject { .. }
+                | TaskChange::NoteAnswered { .. }
                 | TaskChange::Retire { .. }
                 | TaskChange::SetContact { .. }
                 | TaskChange::NameTask { .. }

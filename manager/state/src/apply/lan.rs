@@ -102,7 +102,10 @@ impl State {
         let message = format!("another machine of the LAN has taken its address {ip}");
         // A refusal leaves the container as it is, and its host reports it again.
         match self.containers.get(&id).map(|container| container.spec.restart) {
-            None => _ = self.note(entry, &TaskReport { node, task: id, state: TaskState::Unhealthy, message, exit_code: None }),
+            None => {
+                _ = self
+                    .note(entry, &TaskReport { node, task: id, state: TaskState::Unhealthy, message, exit_code: None })
+            }
             Some(RestartMode::No) => _ = self.stop_container(id, None),
             Some(_) => _ = self.start_container(id, true),
         }

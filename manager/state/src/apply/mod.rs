@@ -21,6 +21,7 @@ mod preparation;
 mod quota;
 mod reach;
 mod registry;
+mod release;
 mod report;
 mod restart;
 mod route;

@@ -39,6 +39,9 @@ impl State {
             }
             TaskChange::CancelPreparation { service, slot } => self.forget_preparation((*service, *slot)),
             TaskChange::Prove { task } => self.prove(*task),
+            TaskChange::Refute { task } => self.refute(*task),
+            TaskChange::Reject { task, why } => self.reject(entry, *task, why),
+            TaskChange::NoteAnswered { service, started, routes } => self.note_answered(*service, *started, routes),
             TaskChange::Retire { service, spec_version } => self.retire(*service, *spec_version),
             TaskChange::SetContact { task, contact } => {
                 self.tasks.get(task).is_some_and(|t| !t.status.state.is_terminal() && t.contact != *contact)
@@ -207,6 +210,7 @@ impl State {
             directories: Default::default(),
             data: Default::default(),
             mounts: Vec::new(),
+            start_checks: self.start_checks(service, spec_version, spec),
         }
     }
 

@@ -28,8 +28,8 @@ impl State {
         lives.then_some(earlier.spec_version)
     }
 
-    /// Whether the service's current version has failed: the update to it was paused, or its tasks have failed and none
-    /// runs.
+    /// Whether the service's current version has failed: the update to it was paused, or none of its tasks runs, and
+    /// one has failed or does not become ready.
     pub(super) fn has_failed(&self, service: &Service) -> bool {
         if self.level < Level::KNOWS_FAILURES || service.spec.job.is_some() {
             return false;
@@ -39,8 +39,15 @@ impl State {
             task.desired == DesiredState::Running
                 && matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
         };
+        // A host says what a starting task waits for once that has taken a while.
+        let is_held = |task: &Task| {
+            self.level >= Level::PROVES_RELEASES
+                && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
+                && task.status.state == TaskState::Starting
+                && !task.status.message.is_empty()
+        };
         service.update.as_ref().is_some_and(|update| update.state.is_paused())
-            || (!tasks().any(Task::is_serving) && tasks().any(failed))
+            || (!tasks().any(Task::is_serving) && tasks().any(|task| failed(task) || is_held(task)))
     }
 
     /// The update status after a user's change, or after an automatic rollback. A change that replaces no tasks starts
@@ -85,6 +92,7 @@ impl State {
             after: TaskId(self.last_id),
             back_to,
             good: self.last_good(before),
+            answered: None,
         })
     }
 

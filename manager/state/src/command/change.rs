@@ -54,6 +54,12 @@ pub enum TaskChange {
     CancelPreparation { service: ServiceId, slot: Slot },
     /// The task has run for long enough, so its version is the last good one of its slot.
     Prove { task: TaskId },
+    /// The task has failed, so its version is no longer the last good one of its slot.
+    Refute { task: TaskId },
+    /// Real requests show that the running task is broken. It becomes unhealthy.
+    Reject { task: TaskId, why: String },
+    /// See [`crate::UpdateStatus::answered`]. Skipped unless the update that began at `started` is the present one.
+    NoteAnswered { service: ServiceId, started: Timestamp, routes: BTreeSet<String> },
     /// Forgets a former version. Skipped while a task that has not ended has it.
     Retire { service: ServiceId, spec_version: LogIndex },
     /// Records whether the task's host is silent, and whether the task gets traffic meanwhile.
@@ -98,6 +104,7 @@ impl TaskChange {
             Self::Prepare { refused, .. } if !refused.is_empty() => Level::PREPARES_TASKS,
             Self::CancelPreparation { .. } => Level::PREPARES_TASKS,
             Self::Prove { .. } | Self::Retire { .. } => Level::KEEPS_VERSIONS,
+            Self::Refute { .. } | Self::Reject { .. } | Self::NoteAnswered { .. } => Level::PROVES_RELEASES,
             Self::SetContact { .. } => Level::KNOWS_SILENCE,
             Self::Prepare { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
             Self::Claim { .. } | Self::EndMoveLease { .. } => Level::KEEPS_DATA,

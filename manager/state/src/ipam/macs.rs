@@ -1,6 +1,11 @@
 //! MAC addresses are unique on a network, and among the macvlan networks of one LAN.
 
-use shoal_common::{Invalid, network::{Driver, MacvlanMode}, Level, MacAddr, NetworkId, WorkloadId, assignment::EndpointAssignment, task::Endpoint};
+use shoal_common::{
+    Invalid, Level, MacAddr, NetworkId, WorkloadId,
+    assignment::EndpointAssignment,
+    network::{Driver, MacvlanMode},
+    task::Endpoint,
+};
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::{
@@ -39,8 +44,12 @@ impl State {
     /// Refuses a MAC address that a user asks for, if something else has it.
     pub(crate) fn refuse_mac_on(&self, network: NetworkId, mac: MacAddr) -> Result<(), Rejection> {
         let lan = self.networks.get(&network).filter(|it| self.lan_of(it).is_some());
-        if lan.is_some_and(|it| matches!(&it.spec.driver, Driver::Macvlan(options) if options.mode == MacvlanMode::Passthru)) {
-            return Err(Invalid::because("mac-address", mac, "a passthru link has the MAC address of its parent").into());
+        if lan.is_some_and(
+            |it| matches!(&it.spec.driver, Driver::Macvlan(options) if options.mode == MacvlanMode::Passthru),
+        ) {
+            return Err(
+                Invalid::because("mac-address", mac, "a passthru link has the MAC address of its parent").into()
+            );
         }
         let on_lan = lan.is_some();
         let given_up = || self.lans.given_up.values().find(|it| on_lan && it.mac == mac).map(|it| it.name.clone());

@@ -94,7 +94,7 @@ impl Rights<'_> {
         let sidecars = sidecars.iter().map(|Sidecar { container, name: _, resources: _ }| container);
         [container].into_iter().chain(sidecars).try_for_each(|container| self.may_have(object, container, true))?;
         // The effect of a command judges the names of routes.
-        for Route { certificate, host: _, path: _, port: _, is_h2c: _, weight: _ } in routes {
+        for Route { certificate, host: _, path: _, port: _, is_h2c: _, weight: _, check: _ } in routes {
             if let Some(name) = certificate {
                 self.need(Right::Use, Object::File(&(FileKind::Secret, name.clone())), &format_args!("secret {name}"))?;
             }

@@ -99,7 +99,7 @@ impl Attempts {
 
 impl Service {
     /// A route as the task's version has it, because the tasks of an earlier version may listen at another port.
-    pub(crate) fn route_for<'s>(&'s self, task: &Task, route: &'s Route) -> &'s Route {
+    pub fn route_for<'s>(&'s self, task: &Task, route: &'s Route) -> &'s Route {
         let own = self.spec_at(task.spec_version).into_iter().flat_map(|spec| &spec.routes);
         own.into_iter().find(|own| own.has_address_of(route)).unwrap_or(route)
     }

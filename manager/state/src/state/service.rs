@@ -140,6 +140,9 @@ pub struct UpdateStatus {
     /// The `spec_version` of the slots in which no later version is proven. `None`: no version has worked yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub good: Option<LogIndex>,
+    /// The addresses of the routes whose checks the old version has passed. `None` until it has been asked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub answered: Option<std::collections::BTreeSet<String>>,
 }
 
 /// A version of a service that a later one has replaced.

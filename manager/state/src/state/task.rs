@@ -5,6 +5,7 @@ use shoal_common::{
     LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
     container::PublishedPort,
     data::{SlotName, VolumeInstances},
+    health::StartChecks,
     name::Labels,
     service::{
         ContainerSpec, Mount, NetworkAttachment, Publish, PublishMode, Resources, ServiceSpec, Sidecar,
@@ -85,6 +86,8 @@ pub struct Task {
     /// The writable mounts that its host has made. Empty before the task has started, and before level 7.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<WritableMount>,
+    #[serde(default, skip_serializing_if = "StartChecks::is_empty")]
+    pub start_checks: StartChecks,
 }
 
 impl Task {

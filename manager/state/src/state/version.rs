@@ -81,6 +81,17 @@ impl State {
         good.filter(|good| service.former.contains_key(good)).unwrap_or(service.spec_version)
     }
 
+    /// Whether the service's newest version has worked in this slot, as far as its update knows.
+    pub fn has_proven(&self, service: &Service, slot: Slot) -> bool {
+        let good = service.update.as_ref().and_then(|update| update.good);
+        self.proven.get(&(service.id, slot)).copied().or(good) == Some(service.spec_version)
+    }
+
+    /// In how many slots the unfinished update has proven its version.
+    pub fn proven_slots(&self, service: &Service) -> usize {
+        self.proven.range(super::slots_of(service.id)).filter(|(_, version)| **version == service.spec_version).count()
+    }
+
     /// The former versions that a live task has, or that a slot may return to.
     pub fn wanted_versions(&self, service: &Service) -> BTreeSet<LogIndex> {
         if service.former.is_empty() {
