@@ -29,6 +29,7 @@ mod leases;
 pub mod liveness;
 mod orchestrator;
 mod reaper;
+pub mod release;
 mod scheduler;
 mod slots;
 pub mod snapshots;
@@ -44,7 +45,11 @@ pub use draft::{BATCH_CHANGES, ENTRY_CHANGES, Reason};
 pub use keys::Keys;
 pub use leases::Leases;
 pub use liveness::Liveness;
-pub use orchestrator::{job::run_is_over, order::waits_for, preparation::preparing};
+pub use orchestrator::{
+    job::{may_run_again, run_is_over},
+    order::waits_for,
+    preparation::preparing,
+};
 pub use reaper::HISTORY_PER_SLOT;
 pub use scheduler::{check_spare_capacity, sharing, uneven};
 pub use slots::{completed_slots, wanted_slots};

@@ -4,18 +4,30 @@
 //! tasks, and until its new task has proven itself. So a serving task ends only if at least `replicas - parallelism`
 //! others go on serving. The slots whose data a user moves end together, so they do not hold up each other.
 
-use shoal_common::{Timestamp, task::Slot};
-use shoal_state::Service;
+use shoal_common::{
+    Level, Timestamp,
+    port::PublishMode,
+    service::{UpdateOrder, UpdateState},
+    task::Slot,
+};
+use shoal_state::{Service, State};
 
 use super::{goal::Goal, restart::has_completed};
 use crate::{
     draft::{Draft, due},
     history::SlotHistory,
+    release::time_to_prove,
+    scheduler::data::is_tied,
 };
+
+/// How many slots of an update prepare before their turn, so that their hosts pull at the same time.
+const PREPARED_AHEAD: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Budget {
     limit: usize,
+    /// How many slots may prepare beyond the limit.
+    ahead: usize,
     used: usize,
     /// How many serving slots are preparing. They use the budget only against others that want to begin.
     preparing: usize,
@@ -29,12 +41,24 @@ pub(super) struct Budget {
 
 impl Budget {
     /// `fresh` is the number of slots that have no task on record yet.
-    pub(super) fn new(service: &Service, fresh: usize) -> Self {
-        let limit = match service.policy().parallelism {
+    pub(super) fn new(service: &Service, fresh: usize, state: &State) -> Self {
+        let (policy, spec) = (service.policy(), &service.spec);
+        let is_updating = service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating);
+        // The task of a slot with data ends first, whatever the order is.
+        let doubles =
+            is_updating && policy.doubles && policy.order == UpdateOrder::StartFirst && !is_tied(service, state);
+        let limit = match policy.parallelism as usize {
             0 => usize::MAX,
-            n => n as usize,
+            n if doubles => n.saturating_mul(state.proven_slots(service) + 1),
+            n => n,
         };
-        Self { limit, used: fresh, preparing: 0, moved: 0, frees_at: None, failing: Vec::new() }
+        // A preparation also reserves its host, and an early one must not take what an earlier slot needs.
+        let reserves = spec.resources.reservations != Default::default()
+            || !spec.generic.is_empty()
+            || spec.placement.max_replicas_per_node > 0
+            || spec.published(PublishMode::Host).next().is_some();
+        let ahead = if is_updating && !reserves && state.level >= Level::PROVES_RELEASES { PREPARED_AHEAD } else { 0 };
+        Self { limit, ahead, used: fresh, preparing: 0, moved: 0, frees_at: None, failing: Vec::new() }
     }
 
     /// Counts what a slot uses at the beginning of a decision.
@@ -57,7 +81,7 @@ impl Budget {
         let policy = service.policy();
         let update = service.update.as_ref().filter(|it| it.state.is_under_way() && task.task.id > it.after);
         let time = match update {
-            Some(_) => policy.monitor.max(policy.delay),
+            Some(_) => time_to_prove(service, task.task, goal.state).max(policy.delay),
             None if history.tasks().len() > 1 => policy.monitor,
             None => return,
         };
@@ -82,7 +106,8 @@ impl Budget {
 
     /// Whether one more serving slot may begin to prepare.
     pub(super) fn may_prepare(&self, goal: &Goal<'_>, draft: &mut Draft) -> bool {
-        self.has_room(self.preparing, goal, draft)
+        let is_early = goal.moved.is_none() && self.failing.is_empty() && self.preparing < self.ahead;
+        is_early || self.has_room(self.preparing, goal, draft)
     }
 
     pub(super) fn prepare(&mut self, goal: &Goal<'_>) {

@@ -23,6 +23,13 @@ pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &
     }
 }
 
+/// Whether the next run may begin when it is due: the last one is over, or none of its tasks can start.
+pub fn may_run_again(service: &Service, state: &State, now: Timestamp) -> bool {
+    let live = || state.tasks_of_service(service.id).filter(|task| task.is_live());
+    let is_stuck = live().next().is_some() && live().all(|task| task.node.is_none() && !task.status.message.is_empty());
+    is_stuck || run_is_over(service, state, now)
+}
+
 /// Whether each slot of the last run is complete or given up. Having no live task is not enough, because a slot may be
 /// between two tasks.
 pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {

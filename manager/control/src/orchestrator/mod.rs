@@ -28,7 +28,7 @@ use crate::{
     board::{Board, TaskView},
     draft::Draft,
     history::SlotHistory,
-    reaper,
+    reaper, release,
 };
 use budget::Budget;
 use goal::{Goal, at_version};
@@ -81,8 +81,15 @@ pub(crate) fn decide<'a>(
     hostname::name(tasks, state, draft);
     retire(service, tasks, state, draft);
     let waits = match order::turn(service, tasks, state, draft) {
+        Turn::Now if release::awaits_old_answers(service, state, now, draft) => false,
         Turn::Now => adapt(service, None, tasks, board, now, draft),
-        Turn::Next | Turn::Idle => false,
+        Turn::Next => false,
+        Turn::Idle => {
+            // Nothing would ever place the pending task of a run that a new version has overtaken.
+            let pending = tasks.iter().filter(|view| view.is_live() && view.is_pending());
+            pending.for_each(|view| end(view, "its job has changed before it could start", board, draft));
+            false
+        }
         Turn::Later(why) => adapt(service, Some(&why), tasks, board, now, draft),
         Turn::AsBefore(former) => adapt(&former, None, tasks, board, now, draft),
         Turn::Done => {
@@ -150,7 +157,7 @@ fn adapt<'a>(
         now,
         awaits,
         hosts: Hosts::new(board, service, &former, &staying),
-        budget: Budget::new(service, slots.fresh.len()),
+        budget: Budget::new(service, slots.fresh.len(), state),
         concurrency: job::free_concurrency(service, tasks),
         draft: draft.tentative(),
     };

@@ -31,6 +31,7 @@ use crate::{
     board::{Replaced, TaskView},
     draft::Draft,
     history::SlotHistory,
+    release::time_to_prove,
     scheduler::{Wish, data::has_data},
 };
 
@@ -123,7 +124,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return if next.is_pending() { self.assign(next, goal) } else { Standing::Moving };
         }
         let overlap = if self.service.all_ingress().next().is_some() { OVERLAP } else { Duration::ZERO };
-        let time = self.service.policy().monitor.max(overlap);
+        let time = time_to_prove(self.service, next.task, self.state).max(overlap);
         if old.is_running() && self.draft.waits(next.started(), time, self.now) {
             self.draft.explain(old.task.id, false, || stays(old, cause, "its successor has yet to prove itself"));
             return Standing::Moving;

@@ -18,6 +18,7 @@ use crate::{
     board::TaskView,
     draft::Draft,
     history::{SlotHistory, is_attempt},
+    scheduler::data::has_data,
 };
 
 /// How many tasks of the new version may fail in one slot, if the policy tolerates failures. Then the slot returns to
@@ -30,7 +31,7 @@ pub(super) struct Update<'u> {
     service: &'u Service,
     status: &'u UpdateStatus,
     policy: UpdatePolicy,
-    /// How long new tasks are watched for failures.
+    /// How long a new task is watched, unless a fresh health check proves it earlier.
     watch: Duration,
     now: Timestamp,
 }
@@ -73,10 +74,23 @@ impl<'u> Update<'u> {
         let version = self.service.spec_version;
         let is_new = |view: &TaskView<'_>| view.task.spec_version == version;
         let serving = history.live().find(|view| is_new(view) && view.serves());
-        let proven = serving.filter(|view| !draft.waits(view.started(), self.watch, self.now));
-        let good = state.proven.get(&(self.service.id, history.slot())).copied().or(self.status.good);
-        if let Some(view) = proven.filter(|_| state.level >= Level::KEEPS_VERSIONS && good != Some(version)) {
+        let has_proof = state.has_proven(self.service, history.slot());
+        let watch = if has_proof { self.policy.monitor } else { self.watch };
+        let proven = serving.filter(|view| !draft.waits(view.started(), watch, self.now));
+        if let Some(view) = proven.filter(|_| state.level >= Level::KEEPS_VERSIONS && !has_proof) {
             draft.push(TaskChange::Prove { task: view.task.id });
+        }
+        if self.policy.stays_on_data && !has_proof && proven.is_none() && has_data(self.service, history.slot(), state)
+        {
+            let has_run = |view: &&TaskView<'_>| {
+                is_new(view) && (view.task.has_run() || view.task.status.state == TaskState::Starting)
+            };
+            history
+                .tasks()
+                .iter()
+                .find(has_run)
+                .into_iter()
+                .for_each(|view| draft.push(TaskChange::Prove { task: view.task.id }));
         }
         if !self.is_under_way() {
             return Trial::default();
@@ -87,13 +101,20 @@ impl<'u> Update<'u> {
         });
         let failed = inherited.chain(own()).filter_map(|view| Some((view, self.failure(view, draft)?)));
         let failed: Vec<(&TaskView<'_>, String)> = failed.take(MAX_TRIALS).collect();
+        // A version that has run on the slot's data may have converted it, so that slot keeps it.
+        let loses_proof = serving.is_none()
+            && state.level >= Level::PROVES_RELEASES
+            && state.proven.get(&(self.service.id, history.slot())) == Some(&version)
+            && !has_data(self.service, history.slot(), state);
+        let last_failure = own().next_back().filter(|view| loses_proof && self.failure(view, draft).is_some());
+        last_failure.into_iter().for_each(|view| draft.push(TaskChange::Refute { task: view.task.id }));
         let policy = &self.service.spec.restart;
         let gives_up = failed.len() == MAX_TRIALS
             || failed.iter().any(|(view, _)| !self.has_failed(view) || policy.condition == RestartCondition::None)
             || (policy.max_attempts > 0 && failed.len() > policy.max_attempts as usize);
         let has_passed = proven.is_some()
-            || own().any(|view| view.ended_by_itself() && lifetime(view).is_some_and(|ran| ran >= self.watch))
-            || (restart::has_completed(self.service, history) && is_new(&history.last()))
+            || own().any(|view| self.has_done_its_work(view))
+            || (restart::has_completed(self.service, history) && is_new(&history.last()) && !self.is_server())
             // A slot that has never had a host was no better off before.
             || history.tasks().iter().all(|view| view.task.node.is_none()) && history.current().is_some();
         let progress = match serving {
@@ -106,12 +127,11 @@ impl<'u> Update<'u> {
         Trial { progress, failures, began: own().next().map(|view| view.task.created) }
     }
 
-    /// Why a task of the new version counts against it: it has failed while it was watched, or has not run in time.
+    /// Why a task of the new version counts against it: it has failed, however late, or has not run in time.
     fn failure(&self, view: &TaskView<'_>, draft: &mut Draft) -> Option<String> {
         let (task, timeout) = (view.task, self.policy.timeout);
         if self.has_failed(view) {
-            let ran = lifetime(view);
-            return ran.is_none_or(|ran| ran < self.watch).then(|| why_failed(view, ran));
+            return (!self.has_done_its_work(view)).then(|| why_failed(view, lifetime(view)));
         }
         if task.started.is_some() || task.node.is_none() || view.silent || view.ended_by_itself() || timeout.is_zero() {
             return None;
@@ -127,9 +147,24 @@ impl<'u> Update<'u> {
         })
     }
 
+    /// Whether the task has outlived the watch, and has then ended without a fault of its own. Some workers exit with 0
+    /// from time to time, and a host may reboot.
+    fn has_done_its_work(&self, view: &TaskView<'_>) -> bool {
+        view.ended_by_itself()
+            && !(self.is_server() && restart::is_complete(self.service, view))
+            && !matches!(view.task.status.state, TaskState::Failed | TaskState::Rejected)
+            && lifetime(view).is_some_and(|ran| ran >= self.watch)
+    }
+
     fn has_failed(&self, view: &TaskView<'_>) -> bool {
         view.task.status.state == TaskState::Unhealthy
-            || is_attempt(self.service.spec_version, view) && !restart::is_complete(self.service, view)
+            || is_attempt(self.service.spec_version, view)
+                && (self.is_server() || !restart::is_complete(self.service, view))
+    }
+
+    /// Whether clients expect the service to go on, so that an exit with 0 is no success.
+    fn is_server(&self) -> bool {
+        !self.service.spec.routes.is_empty() || !self.service.spec.publish.is_empty()
     }
 
     /// Pauses the update or rolls it back, if more slots have failed than the policy tolerates.

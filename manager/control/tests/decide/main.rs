@@ -16,6 +16,7 @@ mod order;
 mod preference;
 mod preparation;
 mod properties;
+mod release;
 mod replicated;
 mod restart;
 mod scheduler;

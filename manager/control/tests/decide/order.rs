@@ -123,3 +123,21 @@ fn a_deploy_of_the_same_spec_resumes_a_paused_update() {
     lab.settle_in_time();
     assert_eq!(images(&lab.running(web)), ["v2"]);
 }
+
+#[test]
+fn a_run_that_waits_for_a_failed_migration_blocks_no_later_version() {
+    let mut lab = Lab::new(1);
+    let nightly = |image: &str| ServiceSpec {
+        job: Some(Job { max_concurrent: 0, schedule: Some("0 3 * * *".to_owned()) }),
+        ..job("nightly", image)
+    };
+    let after = [("migrate", Milestone::Completed)];
+    let [_, id] = deploy(&mut lab, [(job("migrate", "1"), &[]), (nightly("1"), &after)]);
+    lab.propose(Command::RunJob { service: id, due: lab.now }).unwrap();
+    lab.settle();
+    assert_eq!(lab.live(id)[0].status.state, TaskState::Pending);
+    assert!(shoal_control::may_run_again(lab.service(id), &lab.state, lab.now));
+    deploy(&mut lab, [(job("migrate", "2"), &[]), (nightly("2"), &after)]);
+    lab.settle();
+    assert_eq!(lab.live(id).len(), 0);
+}

@@ -134,10 +134,11 @@ fn another_node_pulls_if_the_chosen_one_is_lost() {
     let empty = lab.add_node(2);
     lab.ready();
     deploy(&mut lab, web);
-    assert_eq!(asked(&lab), [empty.0]);
+    assert!(asked(&lab).contains(&empty.0));
     lab.liveness(empty.0, Liveness::Down);
     lab.settle();
-    assert_eq!((asked(&lab), old(&lab, web)), (vec![1], 2));
+    assert!(asked(&lab).iter().all(|node| *node == 1) && !asked(&lab).is_empty());
+    assert_eq!(old(&lab, web), 2);
 }
 
 #[test]

@@ -349,7 +349,7 @@ fn a_check_that_can_only_fail_later_lengthens_the_watch() {
     });
     new_image(&mut lab, web);
     let version = lab.service(web).spec_version;
-    for _ in 0..40 {
+    for _ in 0..60 {
         lab.settle();
         lab.pass(Duration::from_secs(1));
         let last =
@@ -357,12 +357,12 @@ fn a_check_that_can_only_fail_later_lengthens_the_watch() {
         if updated(&lab, web) == 4
             && let Some(last) = last
             && lab.update_status(web).0 == U::Updating
-            && lab.now.since(lab.state.tasks[&last].started.unwrap()).as_secs() == 13
+            && lab.now.since(lab.state.tasks[&last].started.unwrap()).as_secs() == 11
         {
             lab.report(last, TaskState::Unhealthy);
         }
     }
-    assert_eq!(lab.update_status(web), (U::Paused, "web.4 failed 13s after its start: unhealthy"));
+    assert_eq!(lab.update_status(web), (U::Paused, "web.4 failed 11s after its start: unhealthy"));
 }
 
 #[test]

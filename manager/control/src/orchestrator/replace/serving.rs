@@ -132,6 +132,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return Standing::Moving;
         }
         if old.serves() && !self.budget.switch(goal, &mut self.draft) {
+            self.budget.prepare(goal);
             return self.queue(old, cause);
         }
         if self.replaced(old, goal).ends_first {

@@ -1,0 +1,86 @@
+//! Which evidence an update needs from the hosts: whether the old version answers its routes, whether a new task is
+//! still healthy, and how both versions answer real requests. The leader fetches it, and writes the results to the log.
+
+mod comparison;
+
+use std::time::Duration;
+
+use shoal_common::{
+    Level, Timestamp,
+    route::{Route, RouteCheck},
+    service::UpdateState,
+};
+use shoal_state::{Service, State, Task, UpdateStatus};
+
+pub use comparison::{Answers, Comparison};
+
+use crate::draft::{Draft, due};
+
+/// How long an update waits to learn what the old version answers. It is longer than a host waits for an answer.
+const OLD_ANSWERS_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Whether the leader has to look after the service's update.
+pub fn is_followed(service: &Service, state: &State) -> bool {
+    state.level >= Level::PROVES_RELEASES
+        && service.update.as_ref().is_some_and(|update| update.state.is_under_way())
+        && (!service.spec.routes.is_empty() || service.spec.container.health.shows_within().is_some())
+}
+
+/// A rollback is held to no other version, because that is the one which has failed.
+fn forward(service: &Service) -> Option<&UpdateStatus> {
+    service.update.as_ref().filter(|update| update.state == UpdateState::Updating)
+}
+
+fn serving<'s>(service: &'s Service, state: &'s State, are_new: bool) -> impl Iterator<Item = &'s Task> {
+    let tasks = state.tasks_of_service(service.id);
+    tasks.filter(move |task| task.is_serving() && (task.spec_version == service.spec_version) == are_new)
+}
+
+/// The old tasks that can show which routes their version answers. There are none once that is on record.
+pub fn old_tasks_to_ask<'s>(service: &'s Service, state: &'s State) -> impl Iterator<Item = &'s Task> {
+    let is_open = state.level >= Level::PROVES_RELEASES
+        && forward(service).is_some_and(|update| update.answered.is_none())
+        && service.spec.routes.iter().any(|route| route.request().is_some());
+    is_open.then(|| serving(service, state, false)).into_iter().flatten()
+}
+
+/// The requests of the new version as an old task would get them, each with the address of its route.
+pub fn requests_for(service: &Service, old: &Task) -> Vec<(String, RouteCheck)> {
+    let request = |route: &Route| {
+        let Route { port, is_h2c, .. } = *service.route_for(old, route);
+        Some((route.address(), RouteCheck { port, is_h2c, ..route.request()? }))
+    };
+    service.spec.routes.iter().filter_map(request).collect()
+}
+
+/// Whether the update has to wait, because its tasks are given their checks when they are created.
+pub(crate) fn awaits_old_answers(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) -> bool {
+    old_tasks_to_ask(service, state).next().is_some()
+        && forward(service).is_some_and(|update| draft.waits(update.started, OLD_ANSWERS_TIMEOUT, now))
+}
+
+/// How long a task must run before its slot relies on it. In an update, a health check has to pass once more at the end
+/// of the monitor time. Otherwise the task is watched until failing checks would show.
+pub(crate) fn time_to_prove(service: &Service, task: &Task, state: &State) -> Duration {
+    let is_on_trial = state.level >= Level::PROVES_RELEASES
+        && task.spec_version == service.spec_version
+        && service.update.as_ref().is_some_and(|update| update.state.is_under_way())
+        && !state.has_proven(service, task.slot);
+    if is_on_trial { service.spec.watched_for(&service.policy()) } else { service.policy().monitor }
+}
+
+/// The new tasks that have run for the monitor time, and that one more health check would prove.
+pub fn tasks_to_prove<'s>(service: &'s Service, state: &'s State, now: Timestamp) -> impl Iterator<Item = &'s Task> {
+    let policy = service.policy();
+    let is_watched_longer = service.spec.watched_for(&policy) > policy.monitor;
+    serving(service, state, true).filter(move |task| {
+        let is_due = task.started.is_some_and(|started| due(started, policy.monitor, now).is_none());
+        is_watched_longer && is_due && !state.has_proven(service, task.slot)
+    })
+}
+
+/// Whether visitors reach both versions, so that their answers can be compared.
+pub fn has_both_versions(service: &Service, state: &State) -> bool {
+    let serves = |are_new| serving(service, state, are_new).next().is_some();
+    forward(service).is_some() && !service.spec.routes.is_empty() && serves(true) && serves(false)
+}

@@ -1,0 +1,125 @@
+//! What proves a new version, and what takes a proof back.
+
+use std::time::Duration;
+
+use shoal_common::{
+    ServiceId,
+    service::{FailureAction, ServiceSpec, UpdateOrder, UpdatePolicy, UpdateState},
+    task::TaskState,
+};
+use shoal_control::release::{old_tasks_to_ask, tasks_to_prove};
+use shoal_state::{Command, TaskChange};
+
+use crate::lab::Lab;
+
+const MONITOR: Duration = Duration::from_secs(5);
+
+fn updating(replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -> (Lab, ServiceId) {
+    let mut lab = Lab::new(3);
+    let web = lab.create("web", replicas, |spec| {
+        spec.update = UpdatePolicy { order: UpdateOrder::StartFirst, ..UpdatePolicy::default() };
+        change(spec);
+    });
+    lab.settle_in_time();
+    lab.update(web, |spec| spec.container.image = "new".to_owned());
+    lab.settle();
+    (lab, web)
+}
+
+fn new_ones(lab: &Lab, web: ServiceId) -> usize {
+    lab.running(web).iter().filter(|task| task.spec.container.image == "new").count()
+}
+
+fn after_the_monitor_time(lab: &mut Lab, web: ServiceId) -> usize {
+    lab.pass(MONITOR);
+    lab.settle();
+    new_ones(lab, web)
+}
+
+#[test]
+fn a_late_crash_fails_an_update_that_is_under_way() {
+    for (action, end) in
+        [(FailureAction::Pause, UpdateState::Paused), (FailureAction::Rollback, UpdateState::RollbackCompleted)]
+    {
+        let (mut lab, web) = updating(2, |spec| spec.update.failure_action = action);
+        assert_eq!(after_the_monitor_time(&mut lab, web), 2);
+        lab.pass(Duration::from_secs(3));
+        lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+        lab.settle_in_time();
+        assert_eq!((lab.update_status(web).0, lab.running(web).len(), new_ones(&lab, web)), (end, 2, 0));
+    }
+}
+
+#[test]
+fn a_worker_that_exits_with_0_after_the_watch_refutes_nothing() {
+    let (mut lab, web) = updating(2, |_| {});
+    after_the_monitor_time(&mut lab, web);
+    lab.report(lab.in_slot(web, 1).id, TaskState::Complete);
+    lab.settle_in_time();
+    assert_eq!((lab.update_status(web).0, new_ones(&lab, web)), (UpdateState::Completed, 2));
+}
+
+#[test]
+fn batches_double_and_the_next_hosts_prepare_before_their_turn() {
+    let (mut lab, web) = updating(10, |spec| spec.update.doubles = true);
+    assert_eq!((new_ones(&lab, web), lab.state.preparations.len()), (1, 4));
+    assert_eq!([(); 3].map(|()| after_the_monitor_time(&mut lab, web)), [3, 7, 10]);
+}
+
+#[test]
+fn a_fresh_health_check_ends_the_watch_and_the_next_slot_waits_for_it() {
+    let (mut lab, web) = updating(2, |spec| spec.container.health.interval = Some(Duration::from_secs(600)));
+    for slots in [1, 2] {
+        assert_eq!(tasks_to_prove(lab.service(web), &lab.state, lab.now).count(), 0);
+        assert_eq!(after_the_monitor_time(&mut lab, web), slots);
+        let due = tasks_to_prove(lab.service(web), &lab.state, lab.now);
+        let changes = due.map(|task| TaskChange::Prove { task: task.id }).collect();
+        lab.propose(Command::Orchestrate { changes }).unwrap();
+        lab.settle();
+    }
+    assert_eq!(lab.update_status(web).0, UpdateState::Completed);
+}
+
+#[test]
+fn a_new_task_must_answer_what_the_old_version_does_and_what_its_user_names() {
+    let routes = ["a.test:80", "a.test/api:80", "host=b.test,port=80,check=/up", "host=c.test,port=80,check=none"];
+    let (mut lab, web) = updating(1, |spec| spec.routes = routes.map(|route| route.parse().unwrap()).into());
+    assert_eq!((new_ones(&lab, web), old_tasks_to_ask(lab.service(web), &lab.state).count()), (0, 1));
+    let started = lab.service(web).update.as_ref().unwrap().started;
+    let routes = ["a.test".to_owned(), "c.test".to_owned()].into();
+    lab.propose(Command::Orchestrate { changes: vec![TaskChange::NoteAnswered { service: web, started, routes }] })
+        .unwrap();
+    lab.settle();
+    let new = lab.running(web).into_iter().find(|task| task.spec.container.image == "new").unwrap();
+    let asked = new.start_checks.routes.iter().map(|check| format!("{}{}", check.host, check.path));
+    assert_eq!(Vec::from_iter(asked), ["a.test/", "b.test/up"]);
+}
+
+#[test]
+fn a_server_that_exits_with_0_replaces_no_task() {
+    let (mut lab, web) = updating(2, |spec| {
+        spec.routes = vec!["host=a.test,port=80,check=none".parse().unwrap()];
+        spec.restart.condition = shoal_common::service::RestartCondition::OnFailure;
+    });
+    let new = lab.running(web).into_iter().find(|task| task.spec.container.image == "new").unwrap().id;
+    lab.report(new, TaskState::Complete);
+    lab.settle_in_time();
+    assert_eq!((lab.update_status(web).0, lab.running(web).len(), new_ones(&lab, web)), (UpdateState::Paused, 2, 0));
+}
+
+#[test]
+fn a_slot_does_not_return_by_itself_from_a_version_that_has_run_on_its_data() {
+    use shoal_common::service::{Mount, MountSource};
+    for (stays_on_data, expected) in [(true, "new"), (false, "busybox")] {
+        let (mut lab, db) = updating(1, |spec| {
+            spec.update = UpdatePolicy { stays_on_data, ..UpdatePolicy::default() };
+            spec.container.mounts.push(Mount::new(MountSource::Volume("rows".parse().unwrap()), "/data"));
+        });
+        lab.report(lab.in_slot(db, 1).id, TaskState::Failed);
+        lab.settle_in_time();
+        assert_eq!(
+            (lab.update_status(db).0, lab.in_slot(db, 1).spec.container.image.as_str()),
+            (UpdateState::Paused, expected)
+        );
+    }
+}
