@@ -231,6 +231,9 @@ impl Exchange {
                         sent = lease.send(request) => sent,
                         () = given_up => Err(None),
                     };
+                    if let (Some(tally), Ok(_) | Err(None)) = (&lease.tally, &sent) {
+                        tally.count(!sent.as_ref().is_ok_and(|response| response.status().as_u16() < 500));
+                    }
                     request = match sent {
                         Ok(response) => return Ok(response),
                         Err(Some(unsent)) => *unsent,
@@ -240,7 +243,9 @@ impl Exchange {
                         }
                     };
                 }
-                None if has_failed => {}
+                None if has_failed => {
+                    self.lease.iter().flat_map(|lease| &lease.tally).for_each(|tally| tally.count(true))
+                }
                 None => {
                     let mut tables = self.client.shared.table.subscribe();
                     let _ = Box::pin(timeout(RETRY_PAUSE, tables.changed())).await;
@@ -268,7 +273,11 @@ impl Exchange {
         let chosen =
             route.choose(chance, |task| !task.is_avoided(now)).or_else(|| route.choose(chance, |_| !has_failed));
         self.meter = Some(Arc::clone(chosen.map_or(route.meter(), |(meter, _)| meter)));
-        Ok(chosen.map(|(_, task)| Lease::new(Arc::clone(task), self.client.worker)))
+        Ok(chosen.map(|(_, task)| {
+            let mut lease = Lease::new(Arc::clone(task), self.client.worker);
+            lease.tally = route.tally(task);
+            lease
+        }))
     }
 }
 

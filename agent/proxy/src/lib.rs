@@ -6,7 +6,8 @@
 //! - `head` judges and rewrites the head of a request, and `table` chooses its task. Both only compute.
 //! - `connection` accepts clients, and limits what each may take and how long.
 //! - `forward` carries one request to a task and its answer back, over the connections of `task`.
-//! - [`access`] and `meter` record what has happened.
+//! - [`access`], `meter` and `sample` record what has happened.
+//! - [`check`] sends a task the request that proves it.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -15,6 +16,7 @@ mod activity;
 mod batch;
 mod body;
 mod certificates;
+pub mod check;
 mod config;
 mod connection;
 mod forward;
@@ -22,6 +24,7 @@ mod forward;
 mod fuzz;
 mod head;
 mod meter;
+mod sample;
 mod shared;
 mod table;
 mod task;
@@ -41,6 +44,7 @@ use shoal_common::route::HostName;
 pub use certificates::KeyPair;
 pub use config::{Backend, Config, Share, Site};
 pub use meter::{BUCKETS_SECONDS, Counts, RouteCounts};
+pub use sample::{Sample, TaskAnswers};
 
 use access::AccessLog;
 use shared::Shared;
@@ -91,6 +95,11 @@ impl Proxy {
     /// Asks clients to connect again, because another process serves now. Requests and WebSockets go on.
     pub fn retire(&self) {
         self.shared.is_retiring.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts the answers of each task of the service for the next few seconds, and returns the counts so far.
+    pub fn sample(&self, service: &str) -> Vec<Sample> {
+        self.shared.table.borrow().sample(service)
     }
 
     pub fn counts(&self) -> Counts {

@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use crate::activity::now_ms;
+
 /// The upper bounds of the histogram of durations. A last bucket has all longer ones.
 pub const BUCKETS_SECONDS: [f64; 10] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 
@@ -36,11 +38,18 @@ pub(crate) struct Meter {
     classes: [AtomicU64; 5],
     buckets: [AtomicU64; BUCKETS_SECONDS.len() + 1],
     micros: AtomicU64,
+    /// See [`crate::sample`].
+    pub(crate) sampled_until_ms: AtomicU64,
 }
 
 impl Meter {
     pub(crate) fn new(route: String, service: String) -> Self {
         Self { route, service, ..Self::default() }
+    }
+
+    pub(crate) fn is_sampled(&self) -> bool {
+        let until = self.sampled_until_ms.load(Relaxed);
+        until != 0 && now_ms() < until
     }
 
     pub(crate) fn count(&self, status: StatusCode, took: Duration) {

@@ -6,7 +6,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, HashMap},
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -14,11 +14,15 @@ use crate::{
     activity::{millis, now_ms},
     config::{self, Backend, Config},
     meter::{Meter, RouteCounts},
+    sample::{Sample, Tally},
     task::Task,
 };
 
 /// How long the requests at a task may delay its end. The managers wait 3 s for a host.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// How long a service is sampled after the last call for it.
+const SAMPLED_FOR: Duration = Duration::from_secs(3);
 
 type TaskKey = (String, SocketAddr, bool);
 
@@ -54,6 +58,8 @@ struct Share {
     /// In thousandths of a percent.
     weight: u32,
     serving: Vec<Arc<Task>>,
+    /// The id of its sample, and one tally for each task of `serving`.
+    sample: (u64, Vec<Arc<Tally>>),
 }
 
 impl Table {
@@ -85,8 +91,10 @@ impl Table {
             self.meters.insert(key, Arc::clone(&meter));
             // With nothing left over, a service without a weight still takes over when the others have no task.
             let rest = (100_u32.saturating_sub(taken) * 1000 / unweighted).max(1);
-            let serving = share.backends.iter().filter_map(|backend| self.task(before, backend, workers)).collect();
-            Share { meter, weight: share.weight.map_or(rest, |percent| u32::from(percent) * 1000), serving }
+            let serving =
+                Vec::from_iter(share.backends.iter().filter_map(|backend| self.task(before, backend, workers)));
+            let sample = (rand::random(), serving.iter().map(|_| Arc::default()).collect());
+            Share { meter, weight: share.weight.map_or(rest, |percent| u32::from(percent) * 1000), serving, sample }
         });
         let shares = shares.collect();
         Route { path, shares }
@@ -119,6 +127,19 @@ impl Table {
     pub(crate) fn counts(&self) -> Vec<RouteCounts> {
         self.meters.values().map(|meter| meter.counts()).collect()
     }
+
+    /// Begins or prolongs the sampling of a service, and returns what has been counted in this table.
+    pub(crate) fn sample(&self, service: &str) -> Vec<Sample> {
+        let shares = self.sites.values().flat_map(|site| &site.routes).flat_map(|route| &route.shares);
+        let sample = |Share { meter, serving, sample: (id, tallies), .. }: &Share| {
+            meter.sampled_until_ms.store(now_ms() + millis(SAMPLED_FOR), Relaxed);
+            Sample {
+                id: *id,
+                tasks: serving.iter().zip(tallies).map(|(task, tally)| tally.answers(task.addr)).collect(),
+            }
+        };
+        shares.filter(|share| share.meter.service == service).map(sample).collect()
+    }
 }
 
 impl Site {
@@ -133,6 +154,13 @@ impl Route {
         &self.shares[0].meter
     }
 
+    /// Where the answer of a chosen task is counted. `None` unless its service is sampled.
+    pub(crate) fn tally(&self, task: &Arc<Task>) -> Option<Arc<Tally>> {
+        let sampled = self.shares.iter().filter(|share| share.meter.is_sampled());
+        let mut tallies = sampled.flat_map(|share| share.serving.iter().zip(&share.sample.1));
+        tallies.find(|(other, _)| Arc::ptr_eq(other, task)).map(|(_, tally)| Arc::clone(tally))
+    }
+
     /// Chooses a service by the weights, and then the less busy of two of its tasks. Only `is_usable` tasks count.
     pub(crate) fn choose(
         &self,
@@ -144,7 +172,8 @@ impl Route {
         let share = able().find(|share| point.checked_sub(share.weight).map(|rest| point = rest).is_none())?;
         let (tasks, count) = (&share.serving, share.serving.len());
         let first = chance[1] as usize % count;
-        let second = (first + 1 + chance[2] as usize % (count - 1).max(1)) % count;
+        let step = if share.meter.is_sampled() { 0 } else { 1 + chance[2] as usize % (count - 1).max(1) };
+        let second = (first + step) % count;
         let from = |start: usize| tasks[start..].iter().chain(&tasks[..start]).find(|task| is_usable(task));
         [from(first)?, from(second)?].into_iter().min_by_key(|task| task.load()).map(|task| (&share.meter, task))
     }
@@ -216,6 +245,19 @@ mod tests {
         assert_eq!(shares("+", "+", 100), "new.1=100");
         assert_eq!(shares("+", "", 100), "old.1=100");
         assert_eq!(shares("", "+", 0), "");
+    }
+
+    #[test]
+    fn a_busy_task_gets_its_equal_share_while_its_service_is_sampled() {
+        let table = Table::after(&Table::default(), config(&[("", "a", None, "++")]), 1);
+        let route = table.site("a").unwrap().route(b"/").unwrap();
+        let (_, busy) = route.choose([0; 3], |_| true).unwrap();
+        let _lease = Lease::new(Arc::clone(busy), 0);
+        assert!(route.tally(busy).is_none());
+        route.meter().sampled_until_ms.store(u64::MAX, Relaxed);
+        assert_eq!(percentages(&table, |_| true), [("a.1".to_owned(), 50), ("a.2".to_owned(), 50)]);
+        route.tally(busy).unwrap().count(true);
+        assert_eq!(Vec::from_iter(table.sample("a")[0].tasks.iter().map(|it| it.failures)), [1, 0]);
     }
 
     #[test]

@@ -27,6 +27,7 @@ use crate::{
     activity::{millis, now_ms},
     body::Upload,
     config::Backend,
+    sample::Tally,
     upstream::Upstream,
 };
 
@@ -48,7 +49,7 @@ pub(crate) struct Task {
     pub(crate) is_h2c: bool,
     /// Cancelled once the task has ended, or its host counts as down.
     pub(crate) gone: CancellationToken,
-    addr: SocketAddr,
+    pub(crate) addr: SocketAddr,
     load: AtomicU32,
     avoided_until_ms: AtomicU64,
     /// One for each thread.
@@ -149,6 +150,8 @@ impl Task {
 #[derive(Debug)]
 pub(crate) struct Lease {
     pub(crate) task: Arc<Task>,
+    /// Where the answer is counted, if it belongs to a sample.
+    pub(crate) tally: Option<Arc<Tally>>,
     worker: usize,
     connection: Option<Connection>,
 }
@@ -156,7 +159,7 @@ pub(crate) struct Lease {
 impl Lease {
     pub(crate) fn new(task: Arc<Task>, worker: usize) -> Self {
         task.load.fetch_add(1, Relaxed);
-        Self { task, worker, connection: None }
+        Self { task, tally: None, worker, connection: None }
     }
 
     /// Returns whether there is a connection now. If not, the task is avoided for a while.
