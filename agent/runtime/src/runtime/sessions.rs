@@ -1,8 +1,7 @@
 //! Clients that attach to a container, and exec processes.
 
 use bytes::BytesMut;
-use shoal_rt::json;
-use std::{fs, io, os::fd::OwnedFd, process::Stdio};
+use std::{fs, io, io::Write as _, os::fd::OwnedFd, os::unix::fs::OpenOptionsExt as _, process::Stdio};
 use tokio::{net::UnixStream, process::Command};
 
 use super::{Runtime, START_TIMEOUT, blocking};
@@ -89,7 +88,13 @@ impl Runtime {
             fs::create_dir_all(&root).map_err(Error::file("create the directory", &root))?;
             let dir = tempfile::tempdir_in(&root).map_err(Error::file("create a directory in", root))?;
             let request = exec::Request { config, container: container.0, detached };
-            json::write(&dir.path().join(exec::REQUEST), &request)?;
+            // No process outlives a power cut, so this is not synced. Each health check would cost two syncs.
+            let (file, bytes) =
+                (dir.path().join(exec::REQUEST), serde_json::to_vec(&request).map_err(std::io::Error::other));
+            let write = |bytes: Vec<u8>| {
+                fs::File::options().write(true).create_new(true).mode(0o600).open(&file)?.write_all(&bytes)
+            };
+            bytes.and_then(write).map_err(Error::file("write", &file))?;
             Ok(dir)
         });
         let dir = dir.await?;
