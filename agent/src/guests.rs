@@ -171,7 +171,9 @@ impl Guests {
     pub async fn answered_for_theirs(&self, host: &Host, id: WorkloadId) -> Option<IpAddr> {
         let assignment = self.assignment.borrow().clone();
         let guest = assignment.guests.get(&id).filter(|guest| guest.spec.wiring == Wiring::Theirs)?;
-        let NetworkKind::Macvlan { parent, .. } = &assignment.networks.get(&guest.endpoint.network)?.kind else { return None };
+        let NetworkKind::Macvlan { parent, .. } = &assignment.networks.get(&guest.endpoint.network)?.kind else {
+            return None;
+        };
         let addresses = self.describe(id)?.addresses.into_iter().filter_map(|address| address.net.parse().ok());
         host.kernel().answered(parent.clone(), addresses.collect()).await
     }

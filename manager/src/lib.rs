@@ -19,6 +19,7 @@ pub mod leader;
 pub mod membership;
 mod others;
 mod peer;
+mod probes;
 mod propose;
 mod refusal;
 mod routes;

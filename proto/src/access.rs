@@ -107,6 +107,8 @@ impl Call {
             Call::NodeProbesWitness => Who::Manager,
             Call::NodeProbesProbe => Who::Manager,
             Call::NodeProbesGetHostUsage => Who::Manager,
+            Call::NodeProbesCheckTask => Who::Manager,
+            Call::NodeProbesSampleAnswers => Who::Manager,
 
             Call::DiagnosisTrace => Who::Local,
             Call::DiagnosisListFindings => Who::Local,

@@ -62,6 +62,8 @@ impl Call {
             | Call::NodeProbesWitness
             | Call::NodeProbesProbe
             | Call::NodeProbesGetHostUsage
+            | Call::NodeProbesCheckTask
+            | Call::NodeProbesSampleAnswers
             | Call::DispatcherListCheckups
             | Call::CertificateAuthorityConfirmTrust => Needs::Host,
 

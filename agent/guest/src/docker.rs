@@ -136,7 +136,9 @@ pub fn read(path: &str, body: &[u8]) -> Result<Option<Call>, Invalid> {
             ports if ports.is_empty() => Call::Fixed(Answer::Done),
             ports => Call::Publish { endpoint: id(&body, "EndpointID")?, ports },
         },
-        "/NetworkDriver.RevokeExternalConnectivity" => Call::Publish { endpoint: id(&body, "EndpointID")?, ports: Vec::new() },
+        "/NetworkDriver.RevokeExternalConnectivity" => {
+            Call::Publish { endpoint: id(&body, "EndpointID")?, ports: Vec::new() }
+        }
         _ => return Ok(None),
     }))
 }

@@ -1,11 +1,12 @@
-//! The `NodeProbes` service, which does this host's part of a trace, and tells its usage. Only managers may call it ([`shoal_proto::Who`]).
+//! The `NodeProbes` service, which does this host's part of a trace or of an update's judgement, and tells its usage.
+//! Only managers may call it ([`shoal_proto::Who`]).
 
 use futures::{
     FutureExt as _, StreamExt as _,
     future::{BoxFuture, join_all, ready},
     stream::{self, BoxStream, FuturesUnordered},
 };
-use shoal_common::{WorkloadId, chain};
+use shoal_common::{ServiceId, WorkloadId, chain};
 use shoal_dns::{OwnWay, RESOLVER_ADDRESS, Way, lookup};
 use shoal_kernel::NetNs;
 use shoal_proto::pb::{self, node_probes_server};
@@ -25,7 +26,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     Host,
-    probes::{capture::PacketCapture, health_report::upstream, namespace, send::Probe},
+    probes::{capture::PacketCapture, health_report::upstream, namespace, release, send::Probe},
 };
 
 /// How long a name lookup may take. It is longer than the resolver waits for upstream servers.
@@ -142,6 +143,21 @@ impl node_probes_server::NodeProbes for Probes {
     async fn get_host_usage(&self, request: Request<pb::GetUsageRequest>) -> Result<Response<pb::Usage>, Status> {
         let series = self.host.history().borrow().of(&request.get_ref().service);
         Ok(Response::new(pb::Usage { step_ms: crate::history::STEP.as_secs() * 1000, series, missing_hosts: 0 }))
+    }
+
+    async fn check_task(&self, request: Request<pb::CheckTaskRequest>) -> Result<Response<pb::CheckTaskReply>, Status> {
+        let pb::CheckTaskRequest { task, routes } = request.into_inner();
+        let routes = routes.into_iter().take(MAX).map(TryInto::try_into).collect::<Result<Vec<_>, _>>();
+        let routes = routes.map_err(|invalid| Status::invalid_argument(chain(&invalid)))?;
+        Ok(Response::new(pb::CheckTaskReply { passed: release::check(&self.host, WorkloadId(task), &routes).await }))
+    }
+
+    async fn sample_answers(
+        &self,
+        request: Request<pb::SampleAnswersRequest>,
+    ) -> Result<Response<pb::SampleAnswersReply>, Status> {
+        let samples = release::samples(&self.host, ServiceId(request.get_ref().service)).await;
+        Ok(Response::new(pb::SampleAnswersReply { samples: samples.unwrap_or_default() }))
     }
 
     async fn probe(&self, request: Request<pb::ProbeRequest>) -> Result<Response<pb::ProbeReply>, Status> {

@@ -4,6 +4,7 @@ mod drops;
 mod paths;
 mod ports;
 mod quality;
+mod requests;
 
 use shoal_common::{WorkloadId, condition::Condition, finding::Code};
 use shoal_plan::Publisher;
@@ -14,6 +15,7 @@ pub(crate) use drops::Drops;
 pub(crate) use paths::Paths;
 pub(crate) use ports::Ports;
 pub(crate) use quality::BURST;
+pub(crate) use requests::Requests;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct HealthReport {

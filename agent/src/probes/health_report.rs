@@ -12,6 +12,7 @@ use shoal_common::{
     port::{Protocol, PublishedPort},
 };
 use shoal_dns::{Counts, OwnWay, lookup, upstream_servers};
+use shoal_plan::Publisher;
 use shoal_runtime::ContainerState;
 use socket2::SockRef;
 use std::{collections::BTreeSet, io, net::SocketAddr, time::Duration};
@@ -27,7 +28,7 @@ use super::{
 };
 use crate::{
     Host, containers,
-    health::{Drops, HealthReport, Paths, Ports, WorkloadCondition},
+    health::{Drops, HealthReport, Paths, Ports, Requests, WorkloadCondition},
     network::progress::Converged,
 };
 
@@ -54,7 +55,7 @@ pub(crate) async fn run(
     proxy: watch::Receiver<crate::routes::Progress>,
 ) {
     let (mut paths, mut upstream_failures, mut of_containers) = (Paths::default(), 0, Vec::new());
-    let (mut ports, mut drops) = (Ports::default(), Drops::default());
+    let (mut ports, mut drops, mut requests) = (Ports::default(), Drops::default(), Requests::default());
     // The random delay keeps hosts that start together from probing at the same moment.
     sleep(ROUND.mul_f64(rand::random())).await;
     for round in (0..CONTAINERS_EVERY).cycle() {
@@ -81,7 +82,9 @@ pub(crate) async fn run(
         if round == 0 {
             of_containers = examine_containers(host, &assignment).await;
         }
+        let failing = failing_routes(host, &assignment, &mut requests).await;
         let mut conditions = of_network(&converged.borrow());
+        conditions.extend(failing);
         let unserved = proxy.borrow().problem.as_ref().map(|why| Condition::warning(Code::ProxyDown, why));
         conditions.extend(unserved.map(|condition| WorkloadCondition { subject: None, condition }));
         conditions.extend(ports.conditions(|node| paths.fails_to(node)));
@@ -97,6 +100,20 @@ pub(crate) async fn run(
         });
         sleep_until(next).await;
     }
+}
+
+async fn failing_routes(host: &Host, assignment: &Assignment, requests: &mut Requests) -> Vec<WorkloadCondition> {
+    let has_proxy = assignment.node.as_ref().is_some_and(|node| node.proxy.is_some());
+    let counts = if has_proxy { crate::proxy::counts(host.run_dir()).await } else { None };
+    requests.note(counts.unwrap_or_default().routes);
+    let condition = |(name, why): (&str, String)| {
+        let mut rows = assignment.ingress.iter();
+        let (id, _) =
+            rows.find(|(_, row)| row.routes.as_ref().is_some_and(|routes| routes.service.as_str() == name))?;
+        let condition = Condition::warning(Code::RouteFailing, &why);
+        Some(WorkloadCondition { subject: Some(Publisher::Service(*id)), condition })
+    };
+    requests.failing().filter_map(condition).collect()
 }
 
 async fn count_drops(host: &Host, assignment: &Assignment, drops: &mut Drops) {

@@ -5,8 +5,10 @@
 //! sockets, so they leave nothing behind when this process ends.
 
 pub(crate) mod capture;
+pub(crate) mod command;
 pub(crate) mod health_report;
 mod packet;
+pub(crate) mod release;
 pub(crate) mod send;
 
 use shoal_common::WorkloadId;

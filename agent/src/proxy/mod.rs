@@ -11,7 +11,7 @@ mod logs;
 mod server;
 pub(crate) mod wire;
 
-use shoal_proxy::Counts;
+use shoal_proxy::{Counts, Sample};
 use std::{
     path::{Path, PathBuf},
     process::ExitCode,
@@ -46,6 +46,16 @@ pub(crate) fn sockets_dir(run_dir: &Path) -> PathBuf {
 pub(crate) async fn counts(run_dir: &Path) -> Option<Counts> {
     let (peer, _) = Peer::all(run_dir).await.into_iter().find(|(peer, _)| peer.is_current)?;
     if let Ok(Reply::Counts(counts)) = peer.ask(&Request::Count, &[]).await { Some(counts) } else { None }
+}
+
+/// See [`shoal_proxy::Proxy::sample`].
+pub(crate) async fn sample(run_dir: &Path, service: &str) -> Option<Vec<Sample>> {
+    let (peer, _) = Peer::all(run_dir).await.into_iter().find(|(peer, _)| peer.is_current)?;
+    if let Ok(Reply::Samples(all)) = peer.ask(&Request::Sample(service.to_owned()), &[]).await {
+        Some(all)
+    } else {
+        None
+    }
 }
 
 /// Ends all proxies of a host that leaves its cluster.

@@ -154,6 +154,7 @@ impl Server {
                 Request::Listen => self.listen(frame.fds).await.map(|()| Reply::Done)?,
                 Request::Ping => Reply::Alive { is_draining: self.proxy.is_draining() },
                 Request::Count => Reply::Counts(self.proxy.counts()),
+                Request::Sample(service) => Reply::Samples(self.proxy.sample(&service)),
             };
             daemon.send(&encode(&reply)?, &Vec::from_iter(sockets.iter().map(AsFd::as_fd))).await?;
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::route::HostName;
-use shoal_proxy::{Config, Counts, KeyPair};
+use shoal_proxy::{Config, Counts, KeyPair, Sample};
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -34,6 +34,8 @@ pub(crate) enum Request {
     /// The reply is [`Reply::Alive`].
     Ping,
     Count,
+    /// See [`shoal_proxy::Proxy::sample`].
+    Sample(String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,6 +51,7 @@ pub(crate) enum Reply {
         is_draining: bool,
     },
     Counts(Counts),
+    Samples(Vec<Sample>),
 }
 
 /// A proxy, as the daemon sees it.

@@ -11,10 +11,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::turns::{Turns, while_there_is_room};
-use crate::{
-    Host, containers,
-    tasks::{run_command, slot_volumes},
-};
+use crate::{Host, containers, probes::command::run_command, tasks::slot_volumes};
 
 /// How long the command before a snapshot may take. Only its own slot waits meanwhile.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);

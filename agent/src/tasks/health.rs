@@ -3,29 +3,23 @@
 //! The rules are Docker's. The first probe is due one interval after the start. One success makes a container healthy
 //! at once, and `retries` failures in a row make it unhealthy. Failures within the start period do not count before the
 //! first success.
+//!
+//! Until its first success, a task is also probed in between, with growing pauses. These early probes can only succeed.
 
-use futures::StreamExt;
 use shoal_common::{
-    WorkloadId, chain,
-    health::{CHECK_FAILED, Health, Probe},
+    assignment::TaskAssignment,
+    health::{CHECK_FAILED, Health, HealthCheck, Probe},
 };
-use shoal_runtime::{ExecConfig, Runtime};
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use shoal_runtime::Runtime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
-use crate::{Host, probes};
+use super::routed::{Reached, RouteWait};
+use crate::probes::command::run_command;
 
-/// How much of a probe's output is kept, as in Docker.
-const OUTPUT_BYTES: usize = 4096;
-/// How long after its timeout a probe may take to be killed. Then it counts as failed.
-const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The first pause between two checks of routed ports, for how long that holds, and the later pause.
-const PORT_CHECKS: (Duration, Duration, Duration) =
-    (Duration::from_millis(50), Duration::from_secs(5), Duration::from_millis(500));
+/// The first and the longest pause between two early probes. Each is half as long again as the one before.
+const EARLY_PAUSE: Duration = Duration::from_millis(100);
+const EARLY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The checks of one container from one start to its end.
 #[derive(Debug, Clone)]
@@ -37,9 +31,16 @@ pub(crate) struct HealthMonitor {
     failures: u32,
     /// When the next probe is due. `None` while a probe runs.
     due: Option<Instant>,
+    /// When the next probe is due whose failure counts.
+    scheduled: Instant,
+    /// Whether the running probe began before that.
+    is_early: bool,
+    /// The pause before the next early probe. `None`: there are none.
+    early_pause: Option<Duration>,
+    /// See [`shoal_common::health::StartChecks::grace`].
+    grace: Duration,
     why: String,
-    /// Whether it only waits for the routed ports of a task that has no health check.
-    awaits_ports: bool,
+    routes: Option<RouteWait>,
 }
 
 /// The result of one probe: why it failed, if it did.
@@ -48,40 +49,88 @@ pub(crate) type Probed = Result<(), String>;
 impl HealthMonitor {
     /// `known` is the health that an earlier daemon reported.
     pub(crate) fn new(probe: Probe, started: Instant, now: Instant, known: Health) -> Self {
-        let mut watch =
-            Self { probe, started, health: known, failures: 0, due: None, why: String::new(), awaits_ports: false };
-        watch.due = Some(now + watch.interval(now));
+        let mut watch = Self {
+            probe,
+            started,
+            health: known,
+            failures: 0,
+            due: None,
+            scheduled: now,
+            is_early: false,
+            early_pause: None,
+            grace: Duration::ZERO,
+            why: String::new(),
+            routes: None,
+        };
+        watch.schedule(now);
         watch
     }
 
-    /// The task counts as starting until its routed ports accept connections. It is not checked after that.
-    pub(crate) fn of_ports(now: Instant) -> Self {
-        let (start_interval, start_period, interval) = PORT_CHECKS;
-        let probe =
-            Probe { args: Vec::new(), interval, timeout: interval, start_period, start_interval, retries: u32::MAX };
-        Self { awaits_ports: true, why: "its routed ports".to_owned(), ..Self::new(probe, now, now, Health::Starting) }
-    }
-
-    pub(crate) fn awaits_ports(&self) -> bool {
-        self.awaits_ports
+    /// Like [`Self::new`], for a task with or without a health check. `None` if there is nothing to check.
+    pub(crate) fn of_task(
+        task: &TaskAssignment,
+        probe: Option<Probe>,
+        started: Instant,
+        now: Instant,
+        known: Health,
+    ) -> Option<Self> {
+        let (checks, is_starting) = (&task.start_checks, known == Health::Starting);
+        let Some(probe) = probe else {
+            let (args, zero) = (Vec::new(), Duration::ZERO);
+            let none =
+                Probe { args, interval: zero, timeout: zero, start_period: zero, start_interval: zero, retries: 0 };
+            let routes = Some(RouteWait::new(zero, now));
+            let watch = Self { due: None, routes, ..Self::new(none, started, now, Health::Healthy) };
+            return (is_starting && !task.route_ports.is_empty()).then_some(watch);
+        };
+        let routes = (is_starting && !task.route_ports.is_empty()).then(|| RouteWait::new(probe.start_period, now));
+        let early_pause = (probe.start_interval == HealthCheck::DEFAULT_START_INTERVAL).then_some(EARLY_PAUSE);
+        let mut watch = Self { routes, early_pause, grace: checks.grace, ..Self::new(probe, started, now, known) };
+        watch.schedule(now);
+        Some(watch)
     }
 
     pub(crate) fn health(&self) -> Health {
-        self.health
+        let is_held = self.health == Health::Healthy && self.routes.is_some();
+        if is_held { Health::Starting } else { self.health }
     }
 
-    /// Why the container is unhealthy, or what is wrong with the port that it awaits.
+    /// Why the container is unhealthy.
     pub(crate) fn why(&self) -> &str {
-        &self.why
+        if self.health == Health::Unhealthy { &self.why } else { "" }
+    }
+
+    /// What a starting container waits for.
+    pub(crate) fn awaited(&self) -> String {
+        match self.routes.as_ref().filter(|_| self.health == Health::Healthy) {
+            Some(routes) => routes.why.clone(),
+            None if self.why.is_empty() => "its first successful health check".to_owned(),
+            None => format!("its first successful health check: {}", self.why),
+        }
     }
 
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.due
+        self.due.into_iter().chain(self.routes.as_ref().and_then(|routes| routes.due)).min()
     }
 
     /// Returns the probe to run, if one is due.
     pub(crate) fn begin(&mut self, now: Instant) -> Option<Probe> {
-        self.due.take_if(|due| now >= *due).map(|_| self.probe.clone())
+        self.due.take_if(|due| now >= *due)?;
+        self.is_early = self.early_pause.is_some() && now < self.scheduled;
+        Some(self.probe.clone())
+    }
+
+    /// Whether an attempt to reach the task's routes is due.
+    pub(super) fn begin_routes(&mut self, now: Instant) -> bool {
+        self.routes.as_mut().and_then(|routes| routes.due.take_if(|due| now >= *due)).is_some()
+    }
+
+    pub(super) fn note_routes(&mut self, now: Instant, reached: Reached) {
+        let Some(verdict) = self.routes.as_mut().and_then(|routes| routes.note(now, reached)) else { return };
+        self.routes = None;
+        if let Err(why) = verdict {
+            (self.health, self.why, self.due) = (Health::Unhealthy, why, None);
+        }
     }
 
     pub(crate) fn note(&mut self, now: Instant, probed: Probed) {
@@ -91,8 +140,14 @@ impl HealthMonitor {
                 self.health = Health::Healthy;
                 self.why.clear();
             }
-            Err(why) if self.awaits_ports => self.why = why,
+            Err(_) if self.is_early => return self.plan_next(now),
             Err(_) if self.is_excused(now) => {}
+            // Only the first reason is kept, because each new one would cost an entry of the Raft log.
+            Err(why) if self.health == Health::Starting && now < self.started + self.grace => {
+                if self.why.is_empty() {
+                    self.why = why;
+                }
+            }
             Err(why) => {
                 self.failures = self.failures.saturating_add(1);
                 if self.failures >= self.probe.retries && self.health != Health::Unhealthy {
@@ -101,13 +156,24 @@ impl HealthMonitor {
                 }
             }
         }
-        self.due = (!self.awaits_ports || self.health == Health::Starting).then(|| now + self.interval(now));
+        self.schedule(now);
+    }
+
+    fn schedule(&mut self, now: Instant) {
+        self.scheduled = now + self.interval(now);
+        self.plan_next(now);
+    }
+
+    fn plan_next(&mut self, now: Instant) {
+        let pause = self.early_pause.filter(|_| self.health == Health::Starting);
+        self.early_pause = pause.map(|pause| (pause * 3 / 2).min(EARLY_PAUSE_MAX));
+        self.due = Some(pause.map_or(self.scheduled, |pause| self.scheduled.min(now + pause)));
     }
 
     /// Notes a probe that says nothing, because the container was frozen. A start period begins again.
     pub(crate) fn note_frozen(&mut self, now: Instant) {
         self.started = now;
-        self.due = Some(now + self.interval(now));
+        self.schedule(now);
     }
 
     /// Whether a failure does not count, because the container may still be getting ready.
@@ -126,53 +192,12 @@ pub(crate) fn started(at_ms: u64, now: Instant) -> Instant {
     now.checked_sub(age).unwrap_or(now)
 }
 
-/// Connects to each routed port of a task, from inside its network namespace.
-pub(crate) async fn probe_ports(host: Host, id: WorkloadId, limit: Duration) -> Option<Probed> {
-    let task = host.assignment().tasks.get(&id).cloned()?;
-    let own = task.endpoints.iter().flat_map(|it| it.addresses()).find(IpAddr::is_ipv4)?;
-    let ns = probes::namespace(&host, Some(id)).ok()?;
-    for &port in task.route_ports.keys() {
-        if ns.tcp_stream((own, port).into(), limit).await.is_err() {
-            let is_inside = ns.tcp_stream((Ipv4Addr::LOCALHOST, port).into(), limit).await.is_ok();
-            let state =
-                if is_inside { "it listens only at 127.0.0.1, and should at 0.0.0.0" } else { "nothing listens there" };
-            return Some(Err(format!("its routed port {port}: {state}")));
-        }
-    }
-    Some(Ok(()))
-}
-
 /// Runs one probe in a container. `None` if it has failed while the container was frozen, for want of a lease or for a
 /// snapshot.
 pub(crate) async fn probe(runtime: Runtime, container: String, probe: Probe) -> Option<Probed> {
     let begun = Instant::now();
     let probed = run_command(&runtime, &container, probe.args, probe.timeout).await;
     Some(probed).filter(|probed| probed.is_ok() || !runtime.was_frozen_since(&container, begun.into_std()))
-}
-
-/// Runs a command in a container. The error has its exit code, and the beginning of its output.
-pub(crate) async fn run_command(runtime: &Runtime, container: &str, args: Vec<String>, limit: Duration) -> Probed {
-    let begun = Instant::now();
-    let config = ExecConfig { args, time_limit: Some(limit), ..ExecConfig::default() };
-    let too_long = || format!("it took longer than {}", humantime::format_duration(limit));
-    let run = async {
-        let mut session = runtime.exec(container, config).await.map_err(|e| chain(&e))?;
-        let mut output = Vec::new();
-        while let Some((_, piece)) = session.output.next().await {
-            let free_bytes = OUTPUT_BYTES.saturating_sub(output.len());
-            output.extend_from_slice(&piece[..piece.len().min(free_bytes)]);
-        }
-        let code = session.exit.await.map_err(|e| chain(&e))?;
-        Ok::<_, String>((code, String::from_utf8_lossy(&output).trim().to_owned()))
-    };
-    match tokio::time::timeout(limit + KILL_TIMEOUT, run).await {
-        Ok(Ok((0, _))) => Ok(()),
-        Ok(Ok(_)) if begun.elapsed() >= limit => Err(too_long()),
-        Ok(Ok((code, said))) if said.is_empty() => Err(format!("exit code {code}")),
-        Ok(Ok((code, said))) => Err(format!("exit code {code}: {said}")),
-        Ok(Err(why)) => Err(why),
-        Err(_) => Err(too_long()),
-    }
 }
 
 #[cfg(test)]
@@ -247,6 +272,32 @@ mod tests {
         assert_eq!((watch.due(), watch.begin(now + SECOND * 100)), (None, None));
         watch.note(now + SECOND * 3, Ok(()));
         assert_eq!(watch.due(), Some(now + SECOND * 13), "the normal interval, after a success");
+    }
+
+    /// Runs the probes of a task as they fall due, until it is healthy or unhealthy. It is ready after `ready`.
+    fn verdict(probe: Probe, grace: Duration, ready: Duration) -> (Health, Duration) {
+        let (start, mut task) = (Instant::now(), crate::fixture::task(1));
+        task.start_checks.grace = grace;
+        let mut watch = HealthMonitor::of_task(&task, Some(probe), start, start, Health::Starting).unwrap();
+        loop {
+            let now = watch.due().unwrap();
+            watch.begin(now).unwrap();
+            watch.note(now, if now >= start + ready { Ok(()) } else { failed() });
+            if watch.health() != Health::Starting {
+                return (watch.health(), now - start);
+            }
+        }
+    }
+
+    #[test]
+    fn a_ready_task_waits_for_no_interval_and_failures_count_on_dockers_schedule() {
+        let usual = Probe { start_interval: HealthCheck::DEFAULT_START_INTERVAL, ..example() };
+        let slow = Probe { interval: SECOND * 600, start_period: SECOND * 600, ..usual.clone() };
+        assert_eq!(verdict(slow.clone(), Duration::ZERO, Duration::ZERO), (Health::Healthy, EARLY_PAUSE));
+        assert!(verdict(slow, Duration::ZERO, SECOND).1 < SECOND * 2);
+        assert_eq!(verdict(usual.clone(), Duration::ZERO, SECOND * 99), (Health::Unhealthy, SECOND * 30));
+        assert_eq!(verdict(usual.clone(), SECOND * 600, SECOND * 99).0, Health::Healthy);
+        assert_eq!(verdict(usual, SECOND * 600, SECOND * 999), (Health::Unhealthy, SECOND * 620));
     }
 
     #[test]

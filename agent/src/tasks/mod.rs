@@ -17,6 +17,7 @@ mod mounts;
 mod names;
 mod preparations;
 mod resume;
+mod routed;
 mod shared;
 mod socket;
 mod status;
@@ -26,7 +27,6 @@ mod volumes;
 mod wait;
 mod work;
 
-use futures::future::Either;
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, ContainerAssignment, TaskAssignment},
@@ -59,13 +59,13 @@ use crate::{
     volumes::MadeMounts,
 };
 use assigned::Assigned;
-pub(crate) use health::run_command;
 use health::{HealthMonitor, Probed};
 use life::{Checks, Life, Steady};
 pub(crate) use mounts::slot_volumes;
 pub(crate) use names::{HOST, Names, Serving};
 use preparations::Preparations;
 pub(crate) use resume::BlockedTasks;
+use routed::Reached;
 use step::{Image, Unstarted};
 use work::Outcome;
 
@@ -75,6 +75,13 @@ const MAX_STARTS: usize = 8;
 /// themselves are kept, because somebody will want to know why.
 const KEPT: usize = 10;
 const KEPT_FOR: Duration = Duration::from_secs(300);
+
+/// The result of one check of a container.
+enum Checked {
+    /// `None` if the container was frozen.
+    Health(Option<Probed>),
+    Routes(Reached),
+}
 
 pub(crate) struct Tasks {
     host: Host,
@@ -92,7 +99,7 @@ pub(crate) struct Tasks {
     last_pass_at: Instant,
     work: JoinSet<(WorkloadId, Outcome)>,
     /// The running health checks, each with the start time of its container.
-    probes: JoinSet<(WorkloadId, u64, Option<Probed>)>,
+    probes: JoinSet<(WorkloadId, u64, Checked)>,
     pulls: Pulls,
     leases: Leases,
     starts: Arc<Semaphore>,
@@ -279,7 +286,7 @@ impl Tasks {
         }
     }
 
-    fn note_probe(&mut self, done: Result<(WorkloadId, u64, Option<Probed>), JoinError>) {
+    fn note_probe(&mut self, done: Result<(WorkloadId, u64, Checked), JoinError>) {
         let Ok((task, started_at_ms, probed)) = done else { return };
         let Some(life) = self.lives.get_mut(&task) else { return };
         life.steady = None;
@@ -287,8 +294,9 @@ impl Tasks {
         let watch = checks.and_then(|checks| checks.watch.as_mut());
         // If there is no monitor, the probed container has ended since.
         match (watch, probed) {
-            (Some(watch), Some(probed)) => watch.note(Instant::now(), probed),
-            (Some(watch), None) => watch.note_frozen(Instant::now()),
+            (Some(watch), Checked::Health(Some(probed))) => watch.note(Instant::now(), probed),
+            (Some(watch), Checked::Health(None)) => watch.note_frozen(Instant::now()),
+            (Some(watch), Checked::Routes(reached)) => watch.note_routes(Instant::now(), reached),
             (None, _) => {}
         }
     }
@@ -308,21 +316,28 @@ impl Tasks {
             // The managers' record applies only to a container that already ran when this daemon started.
             let known = if life.health.is_none() { known } else { Health::Starting };
             let probe = self.host.runtime().status(&containers::id(id)).ok().and_then(|status| status.probe);
-            let watch = probe.map(|p| HealthMonitor::new(p, health::started(started_at_ms, now), now, known));
-            let is_routed = self.assignment.borrow().tasks.get(&id).is_some_and(|task| !task.route_ports.is_empty());
-            let watch =
-                watch.or_else(|| (is_routed && known == Health::Starting).then(|| HealthMonitor::of_ports(now)));
+            let started = health::started(started_at_ms, now);
+            let watch = match self.assignment.borrow().tasks.get(&id) {
+                Some(task) => HealthMonitor::of_task(task, probe, started, now, known),
+                None => probe.map(|probe| HealthMonitor::new(probe, started, now, known)),
+            };
             life.health = Some(Checks { started_at_ms, watch });
         }
-        let watch = life.health.as_mut().and_then(|checks| checks.watch.as_mut());
-        if let Some((probe, of_ports)) = watch.and_then(|watch| Some((watch.begin(now)?, watch.awaits_ports()))) {
-            let probing = match of_ports {
-                true => Either::Left(health::probe_ports(self.host.clone(), id, probe.timeout)),
-                false => Either::Right(health::probe(self.host.runtime().clone(), containers::id(id), probe)),
-            };
+        let Some(watch) = life.health.as_mut().and_then(|checks| checks.watch.as_mut()) else { return };
+        if let Some(probe) = watch.begin(now) {
+            let probing = caught(health::probe(self.host.runtime().clone(), containers::id(id), probe));
             self.probes.spawn(async move {
-                let probed = caught(probing).await.unwrap_or_else(|panic| Some(Err(panic.to_string())));
-                (id, started_at_ms, probed)
+                (id, started_at_ms, Checked::Health(probing.await.unwrap_or_else(|panic| Some(Err(panic.to_string())))))
+            });
+        }
+        if watch.begin_routes(now) {
+            let attempt = caught(routed::attempt(self.host.clone(), id));
+            self.probes.spawn(async move {
+                (
+                    id,
+                    started_at_ms,
+                    Checked::Routes(attempt.await.unwrap_or_else(|panic| Reached::Not(panic.to_string()))),
+                )
             });
         }
     }

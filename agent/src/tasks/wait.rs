@@ -43,8 +43,7 @@ impl Life {
         } else {
             match (readiness.container, self.watch().map(|watch| watch.health())) {
                 (Some(ContainerState::Running { .. }), Some(Health::Starting)) => {
-                    let port = self.watch().filter(|watch| watch.awaits_ports()).map(|watch| watch.why());
-                    format!("waiting for {}", port.unwrap_or("its first successful health check"))
+                    format!("waiting for {}", self.watch().map(|watch| watch.awaited()).unwrap_or_default())
                 }
                 (Some(_), _) => "waiting for its first process".to_owned(),
                 (None, _) if !readiness.wired => match readiness.network {

@@ -18,7 +18,7 @@ pub(super) async fn run(client: &Client, a: &Trace) -> Result<ExitCode, Failure>
     if a.to.is_none() && !a.from.contains("://") {
         return Err(Failure::usage("expected a source and a destination, or a URL such as https://shop.example.com"));
     }
-    let request = pb::TraceRequest { from: a.from.clone(), to: a.to.clone().unwrap_or_default() };
+    let request = pb::TraceRequest { from: a.from.clone(), to: a.to.clone().unwrap_or_default(), is_brief: false };
     let trace = client.diagnosis().trace(request).await?.into_inner();
     show::one(a.format.as_ref(), &trace, || print(&trace, a))?;
     Ok(if trace.arrived { ExitCode::SUCCESS } else { ExitCode::from(Exit::Broken as u8) })

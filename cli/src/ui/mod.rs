@@ -139,7 +139,7 @@ impl Server {
                 json(StatusCode::OK, &action.run(&client, &text("target"), &text("version")).await?)
             }
             ("POST", "api/trace") => {
-                let request = pb::TraceRequest { from: text("from"), to: text("to") };
+                let request = pb::TraceRequest { from: text("from"), to: text("to"), is_brief: false };
                 json(StatusCode::OK, &client.diagnosis().trace(request).await?.into_inner())
             }
             ("GET", path) => file(if path.is_empty() { "index.html" } else { path }),

@@ -1,6 +1,5 @@
 //! The `Diagnosis` service. It gathers facts from the managers and the hosts, and `shoal_diagnosis` judges them.
 
-mod hosts;
 mod silent;
 mod snapshot;
 mod trace;
@@ -89,7 +88,7 @@ impl diagnosis_server::Diagnosis for Diagnosis {
         let caller = Caller::user(&manager, &request);
         let asked = request.into_inner();
         Ok(Response::new(match asked.to.is_empty() {
-            true => url::trace(&manager, caller, &asked.from).await?,
+            true => url::trace(&manager, caller, &asked.from, asked.is_brief).await?,
             false => trace::trace(&manager, caller, asked).await?,
         }))
     }

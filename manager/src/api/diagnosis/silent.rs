@@ -16,8 +16,8 @@ use tokio::{
     time::Instant,
 };
 
-use super::hosts::{answer, connect, within};
 use crate::Manager;
+use crate::probes::{answer, connect, within};
 
 /// Each host takes two of the 32 targets of one request. If more are silent, the cause is hardly in each of them.
 const MAX_HOSTS: usize = 16;

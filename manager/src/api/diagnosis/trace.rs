@@ -10,13 +10,11 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::oneshot;
 use tonic::Streaming;
 
-use super::{
-    hosts::{Probes, answer, connect, reason, within},
-    snapshot::newest,
-};
+use super::snapshot::newest;
 use crate::{
     Manager,
     api::{caller::Caller, find},
+    probes::{Probes, answer, connect, reason, within},
     refusal::Refusal,
 };
 

@@ -14,16 +14,24 @@ use crate::{
     routes::{addresses, proxies},
 };
 
-pub(super) async fn trace(manager: &Manager, caller: Caller, url: &str) -> Result<pb::TraceReply, Refusal> {
+pub(super) async fn trace(
+    manager: &Manager,
+    caller: Caller,
+    url: &str,
+    is_brief: bool,
+) -> Result<pb::TraceReply, Refusal> {
     let (url, known): (Url, _) = (url.parse()?, caller.knowing(newest(manager).await.0));
     let (url, state) = (&url, known.whole());
     let routed = Routed::find(state, known.rights(), url)?;
     // Without a task, each proxy would hold the request for a long time.
     let mut requests = Vec::new();
-    for node in proxies::asked(state).filter(|_| routed.task("").is_some()) {
+    for node in proxies::asked(state).filter(|_| routed.task("").is_some()).take(if is_brief { 1 } else { usize::MAX })
+    {
         requests.push(async move { (node.id, proxies::ask(state, node, url).await) });
     }
-    let (answers, addresses) = tokio::join!(join_all(requests), addresses(&url.host));
+    let (answers, addresses) = tokio::join!(join_all(requests), async {
+        if is_brief { Default::default() } else { addresses(&url.host).await }
+    });
     let ends = pb::TraceReply { from: url.to_string(), to: routed.address().to_owned(), ..Default::default() };
     let mut reply = routed.judge(&answers, &addresses, clock::now()).reply(ends);
     let failed = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).find(|it| it.status >= 502);
@@ -32,7 +40,7 @@ pub(super) async fn trace(manager: &Manager, caller: Caller, url: &str) -> Resul
         && let Some(address) = task.endpoints.iter().flat_map(|it| it.addresses()).find(|ip| ip.is_ipv4())
     {
         // A packet from the task to itself shows whether it listens.
-        let asked = pb::TraceRequest { from: task.id.to_string(), to: format!("{address}:{port}") };
+        let asked = pb::TraceRequest { from: task.id.to_string(), to: format!("{address}:{port}"), is_brief };
         if let Ok(packet) = super::trace::trace(manager, caller, asked).await {
             reply.hops.extend(packet.hops);
             if !packet.arrived {

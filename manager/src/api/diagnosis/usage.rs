@@ -7,13 +7,11 @@ use shoal_proto::{MAX_MESSAGE_BYTES, pb};
 use shoal_state::State;
 use std::time::Duration;
 
-use super::{
-    hosts::{answer, connect, within},
-    snapshot::newest,
-};
+use super::snapshot::newest;
 use crate::{
     Manager,
     api::{caller::Caller, find},
+    probes::{answer, connect, within},
     refusal::Refusal,
 };
 

@@ -10,25 +10,25 @@ use tonic::{Response, Status, transport::Channel};
 
 use crate::Manager;
 
-pub(super) type Probes = NodeProbesClient<Channel>;
+pub(crate) type Probes = NodeProbesClient<Channel>;
 
-pub(super) async fn connect(manager: &Manager, state: &State, node: NodeId) -> Result<Probes, String> {
+pub(crate) async fn connect(manager: &Manager, state: &State, node: NodeId) -> Result<Probes, String> {
     let addr = state.nodes.get(&node).ok_or("it has left the cluster")?.description.control_addr;
     let channel = shoal_rt::connect(addr, Expect::Node(node), &manager.credentials).await;
     channel.map(Probes::new).map_err(|error| root_cause(&error))
 }
 
-pub(super) async fn answer<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {
+pub(crate) async fn answer<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {
     call.await.map(Response::into_inner).map_err(|status| reason(&status))
 }
 
-pub(super) fn reason(status: &Status) -> String {
+pub(crate) fn reason(status: &Status) -> String {
     match status.code() {
         tonic::Code::Unimplemented => "its version of Shoal cannot trace".to_owned(),
         _ => status.message().to_owned(),
     }
 }
 
-pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     timeout(limit, work).await.unwrap_or_else(|_| Err(format!("no answer within {} s", limit.as_secs())))
 }
