@@ -36,7 +36,8 @@ fn on_lan(state: &State, network: &Network) -> Vec<String> {
     let Some(lan) = Lan::of(state, network) else { return Vec::new() };
     let addresses = endpoints(state, network).flat_map(|(_, endpoint)| endpoint.addresses());
     let leases = state.leases.range((network.id, String::new())..).take_while(|((of, _), _)| *of == network.id);
-    let addresses = addresses.chain(leases.flat_map(|(_, it)| it.v4.map(IpAddr::V4).into_iter().chain(it.v6.map(IpAddr::V6))));
+    let addresses =
+        addresses.chain(leases.flat_map(|(_, it)| it.v4.map(IpAddr::V4).into_iter().chain(it.v6.map(IpAddr::V6))));
     let doubled = |ip| {
         let other = state.described(lan.holder(ip)?, ip);
         Some(format!("{} has {ip}, and so has {other}", state.holder_of(network.id, ip)))

@@ -310,6 +310,11 @@ impl Findings<'_> {
             if let Some(command) = task().filter(|task| task.id == id).and_then(|task| higher_limit(code, task)) {
                 self.amend(|it| it.command = command);
             }
+            // Clients show the last lines of this task.
+            let mut tasks = state.tasks_of_service(ServiceId(condition.service));
+            if let Some(task) = tasks.find(|task| code == Code::RouteFailing && task.is_serving()) {
+                self.amend(|it| it.workload = task.id.to_string());
+            }
         }
     }
 

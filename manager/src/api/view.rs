@@ -209,6 +209,11 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         ports: ports(service),
         earlier: Vec::new(),
         update: service.update.as_ref().map(|update| pb::UpdateStatus {
+            good_version: service
+                .earlier
+                .iter()
+                .find(|it| Some(it.spec_version) == update.good)
+                .map_or(0, |it| it.version.0),
             state: update.state.to_string(),
             started_ms: update.started.0,
             since_ms: update.since.0,

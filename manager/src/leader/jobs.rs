@@ -42,7 +42,7 @@ fn decide(state: &State, now: Timestamp) -> (Vec<Command>, Option<Timestamp>) {
         let Some(due) = schedule::due(service, now) else { continue };
         if due > now {
             next = Some(next.map_or(due, |next: Timestamp| next.min(due)));
-        } else if shoal_control::run_is_over(service, state, now) {
+        } else if shoal_control::may_run_again(service, state, now) {
             commands.push(Command::RunJob { service: service.id, due: now });
         }
     }

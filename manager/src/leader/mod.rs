@@ -12,6 +12,7 @@ mod liveness;
 mod membership;
 mod orchestrate;
 mod orders;
+mod releases;
 mod rotation;
 mod snapshots;
 mod uploads;
@@ -47,6 +48,7 @@ pub async fn run(manager: Manager, heard: Heard, storage: Storage, tasks: Tasks)
             begin(&duties, "leader: liveness", liveness::run(manager.clone(), heard.clone()));
             begin(&duties, "leader: leases", liveness::confirm_silence(manager.clone()));
             begin(&duties, "leader: orchestration", orchestrate::run(manager.clone()));
+            begin(&duties, "leader: releases", releases::run(manager.clone()));
             begin(&duties, "leader: jobs", jobs::run(manager.clone()));
             begin(&duties, "leader: keys", keys::run(manager.clone()));
             begin(&duties, "leader: floating addresses", floating::run(manager.clone()));

@@ -90,7 +90,8 @@ fn updating(mut said: pb::WatchServiceReply, state: &str) -> pb::WatchServiceRep
     let service = said.service.as_mut().expect("there is one");
     service.updated_ms = T0.0;
     let message = "web.1 did not start".to_owned();
-    service.update = Some(pb::UpdateStatus { state: state.into(), started_ms: T0.0, since_ms: T0.0, message });
+    service.update =
+        Some(pb::UpdateStatus { good_version: 0, state: state.into(), started_ms: T0.0, since_ms: T0.0, message });
     said
 }
 

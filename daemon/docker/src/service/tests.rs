@@ -89,6 +89,7 @@ fn web() -> pb::Service {
         running_images: vec!["demo:0@sha256:00".into()],
         has_completed_before: false,
         update: Some(pb::UpdateStatus {
+            good_version: 0,
             state: "paused".into(),
             started_ms: 1_000,
             since_ms: 2_000,

@@ -168,6 +168,7 @@ fn proxy(answer: &Result<Answer, String>) -> (String, Option<Code>) {
         (Some(""), 503) => ("the proxy reaches no task".to_owned(), Some(Code::RouteUnanswered)),
         (Some(""), _) => (format!("the proxy answers by itself, with {status}"), None),
         (Some(task), 502) => (format!("{task} gives no valid answer (502)"), Some(Code::RouteUnanswered)),
+        (Some(task), 500..) => (format!("{task} answers with {status}"), Some(Code::RouteFailing)),
         (Some(task), _) => (format!("{task} answers with {status}"), None),
     }
 }

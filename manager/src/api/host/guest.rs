@@ -1,6 +1,11 @@
 //! Registers and releases a host's containers of other runtimes.
 
-use shoal_common::{Level, guest::{GuestKey, GuestSpec, NO_MOVED_MACVLAN, Wiring}, network::Driver, port::PortSpec, Invalid, Mtu, NodeId, WorkloadId};
+use shoal_common::{
+    Invalid, Level, Mtu, NodeId, WorkloadId,
+    guest::{GuestKey, GuestSpec, NO_MOVED_MACVLAN, Wiring},
+    network::Driver,
+    port::PortSpec,
+};
 use shoal_proto::{convert::guest_spec, pb};
 use shoal_state::{Command, Reply, State, network_mtu};
 
@@ -38,7 +43,8 @@ pub(super) async fn take(
             }
             // Docker repeats a container's ports for each of its networks, and does not say which container it means.
             // It names them again for the endpoint that should have them, and a real conflict shows then.
-            let has_them = |other: &GuestSpec| other.wiring == spec.wiring && other.ports == spec.ports && other.key != spec.key;
+            let has_them =
+                |other: &GuestSpec| other.wiring == spec.wiring && other.ports == spec.ports && other.key != spec.key;
             if state.level >= Level::KNOWS_WAYS && state.guests_of_node(node).any(|it| has_them(&it.assigned.spec)) {
                 spec.ports.clear();
             }

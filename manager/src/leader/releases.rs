@@ -1,0 +1,184 @@
+//! Fetches the evidence that updates need from the hosts. [`shoal_control::release`] makes the decisions.
+
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use shoal_common::{LogIndex, NodeId, ServiceId, TaskId, Timestamp};
+use shoal_control::release::{self, Answers, Comparison};
+use shoal_proto::pb;
+use shoal_rt::clock;
+use shoal_state::{Command, Service, State, Task, TaskChange};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::sleep;
+
+use super::{PAUSE, propose};
+use crate::{
+    Manager,
+    probes::{answer, connect, within},
+    routes::proxies,
+};
+
+/// How many old tasks are asked for their answers. One that passes is enough.
+const OLD_TASKS_ASKED: usize = 2;
+const OLD_TASK_TIMEOUT: Duration = Duration::from_secs(6);
+/// How many health checks of one service are asked for at a time, and how long one may take.
+const CHECKS_AT_ONCE: usize = 32;
+const CHECK_TIMEOUT: Duration = Duration::from_secs(35);
+const SAMPLE_EVERY: Duration = Duration::from_millis(500);
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// One update: its service, its version and its beginning.
+type Key = (ServiceId, LogIndex, Timestamp);
+
+fn key(service: &Service, state: &State) -> Option<Key> {
+    let update = service.update.as_ref().filter(|_| release::is_followed(service, state))?;
+    Some((service.id, service.spec_version, update.started))
+}
+
+pub(super) async fn run(manager: Manager) {
+    let (mut states, mut followed, mut work) = (manager.consensus.state(), BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        let state = states.borrow_and_update().clone();
+        for key in state.services.values().filter_map(|service| key(service, &state)) {
+            if followed.insert(key) {
+                work.push(Followed { manager: &manager, key }.run());
+            }
+        }
+        drop(state);
+        let changed = async {
+            sleep(PAUSE).await;
+            states.changed().await
+        };
+        tokio::select! {
+            changed = changed => if changed.is_err() { return },
+            Some(key) = work.next() => followed.retain(|other| *other != key),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Followed<'m> {
+    manager: &'m Manager,
+    key: Key,
+}
+
+impl Followed<'_> {
+    /// Ends with the update.
+    async fn run(self) -> Key {
+        tokio::join!(self.ask_old_version(), self.prove_tasks(), self.compare_versions());
+        self.key
+    }
+
+    /// The newest state, while the update is under way.
+    fn now(self) -> Option<(State, Service)> {
+        let state = State::clone(&self.manager.consensus.state().borrow());
+        let service = state.services.get(&self.key.0).filter(|service| key(service, &state) == Some(self.key))?.clone();
+        Some((state, service))
+    }
+
+    async fn propose(self, changes: Vec<TaskChange>) -> bool {
+        changes.is_empty() || propose(self.manager, Command::Orchestrate { changes }).await
+    }
+
+    async fn ask_old_version(self) {
+        while let Some((state, service)) = self.now() {
+            let (state, service) = (&state, &service);
+            let old = release::old_tasks_to_ask(service, state).take(OLD_TASKS_ASKED);
+            let asked = Vec::from_iter(old.map(|task| self.answered_by(state, service, task)));
+            if asked.is_empty() {
+                return;
+            }
+            let routes = join_all(asked).await.into_iter().flatten().collect();
+            if self.propose(vec![TaskChange::NoteAnswered { service: service.id, started: self.key.2, routes }]).await {
+                return;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// The addresses of the routes that an old task answers.
+    async fn answered_by(self, state: &State, service: &Service, old: &Task) -> Vec<String> {
+        let (addresses, checks): (Vec<_>, Vec<_>) = release::requests_for(service, old).into_iter().unzip();
+        let routes = checks.into_iter().map(Into::into).collect();
+        let passed = self.check(state, old, routes, OLD_TASK_TIMEOUT).await;
+        addresses.into_iter().zip(passed).filter_map(|(address, has_passed)| has_passed.then_some(address)).collect()
+    }
+
+    /// Asks for one health check of each new task. Without a success, the task is only watched for longer.
+    async fn prove_tasks(self) {
+        let mut asked: BTreeSet<TaskId> = BTreeSet::new();
+        while let Some((state, service)) = self.now() {
+            let due = release::tasks_to_prove(&service, &state, clock::now()).filter(|task| !asked.contains(&task.id));
+            let due = Vec::from_iter(due.take(CHECKS_AT_ONCE));
+            asked.extend(due.iter().map(|task| task.id));
+            let checks = Vec::from_iter(due.iter().map(|task| self.check(&state, task, Vec::new(), CHECK_TIMEOUT)));
+            let results = join_all(checks).await;
+            // A task that has ended meanwhile proves nothing.
+            let Some((after, _)) = self.now() else { return };
+            let mut proofs = Vec::new();
+            for (task, passed) in due.iter().zip(results) {
+                let serves = after.tasks.get(&task.id).is_some_and(|task| task.is_serving());
+                proofs.extend((serves && passed == [true]).then_some(TaskChange::Prove { task: task.id }));
+            }
+            self.propose(proofs).await;
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// The results of `CheckTask`. There are none if the host does not answer.
+    async fn check(self, state: &State, task: &Task, routes: Vec<pb::RouteCheck>, limit: Duration) -> Vec<bool> {
+        let Some(node) = task.node else { return Vec::new() };
+        let request = pb::CheckTaskRequest { task: task.id.0, routes };
+        let call = async { answer(connect(self.manager, state, node).await?.check_task(request)).await };
+        let reply = within(limit, call).await;
+        reply
+            .inspect_err(|why| tracing::info!(task = %task.id, "cannot check a task: {why}"))
+            .unwrap_or_default()
+            .passed
+    }
+
+    async fn compare_versions(self) {
+        let mut comparison = Comparison::default();
+        while let Some((state, service)) = self.now() {
+            if !release::has_both_versions(&service, &state) {
+                sleep(PAUSE).await;
+                continue;
+            }
+            let asked = Vec::from_iter(proxies::asked(&state).map(|node| self.samples(&state, node.id)));
+            for sample in join_all(asked).await.into_iter().flatten() {
+                note(&mut comparison, &sample, &service, &state);
+            }
+            let serving = state.tasks_of_service(service.id).filter(|task| task.is_serving());
+            let faults =
+                serving.filter_map(|task| Some(TaskChange::Reject { task: task.id, why: comparison.fault(task.id)? }));
+            let faults = faults.take(shoal_control::ENTRY_CHANGES).collect();
+            if self.now().is_some() {
+                self.propose(faults).await;
+            }
+            sleep(SAMPLE_EVERY).await;
+        }
+    }
+
+    async fn samples(self, state: &State, node: NodeId) -> Vec<pb::AnswerSample> {
+        let request = pb::SampleAnswersRequest { service: self.key.0.0 };
+        let call = async { answer(connect(self.manager, state, node).await?.sample_answers(request)).await };
+        within(SAMPLE_TIMEOUT, call).await.unwrap_or_default().samples
+    }
+}
+
+/// Adds a sample, in which tasks are known by their hosts and ports.
+fn note(comparison: &mut Comparison, sample: &pb::AnswerSample, service: &Service, state: &State) {
+    let counted: BTreeMap<(u64, u32), Answers> = (sample.tasks.iter())
+        .map(|it| ((it.node, it.port), Answers { requests: it.requests, failures: it.failures.min(it.requests) }))
+        .collect();
+    let (mut old, mut new) = (Vec::new(), BTreeMap::new());
+    for task in state.tasks_of_service(service.id) {
+        let answers = task.route_ports.values().find_map(|port| counted.get(&(task.node?.0, u32::from(*port))));
+        match answers {
+            Some(answers) if task.spec_version == service.spec_version => _ = new.insert(task.id, *answers),
+            answers => old.extend(answers),
+        }
+    }
+    comparison.note(sample.id, old, new);
+}
