@@ -35,6 +35,17 @@ keys! {
         pub configs: BTreeMap<String, Spanned<Payload>>,
     }
 
+    /// What `shoal up` concludes from the keys of a service. Nothing is set in other dialects.
+    pub struct UpChoices {
+        /// See [`shoal_common::service::UpdatePolicy`] for these three.
+        pub doubles: bool,
+        pub waits_for_health: bool,
+        pub stays_on_data: bool,
+        pub has_failure_action: bool,
+        pub always_pulls: bool,
+        pub never_pulls: bool,
+    }
+
     pub struct Service {
         pub image: Spanned<String>,
         /// Only in the dialect of `shoal up`.
@@ -43,6 +54,7 @@ keys! {
         pub local_targets: Vec<String> as "x-shoal local targets",
         /// Those of them whose source begins with `~`.
         pub home_targets: Vec<String> as "x-shoal home targets",
+        pub up: UpChoices as "x-shoal up",
         /// Replaces the image's command, also if it is empty.
         pub command: Option<Vec<String>>,
         pub entrypoint: Option<Vec<String>>,

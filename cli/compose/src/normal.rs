@@ -280,14 +280,18 @@ fn dependencies(services: &mut Map, loader: &mut Loader<'_>) {
     }
 }
 
-/// Makes a service a job if others wait for its completion. Docker Compose does not restart a service that has ended,
-/// but Shoal restarts everything except a job.
-fn jobs(services: &mut Map, loader: &mut Loader<'_>) {
+/// The services for whose completion others wait.
+pub(crate) fn awaited_jobs(services: &Map) -> BTreeSet<String> {
     let awaited = services.values().filter_map(|service| service.get("depends_on")?.as_map()).flatten();
     let is_completed =
         |node: &Node| node.get("condition").and_then(Node::as_text) == Some("service_completed_successfully");
-    let names: Vec<String> = awaited.filter(|(_, node)| is_completed(node)).map(|(name, _)| name.clone()).collect();
-    for name in names {
+    awaited.filter(|(_, node)| is_completed(node)).map(|(name, _)| name.clone()).collect()
+}
+
+/// Makes a service a job if others wait for its completion. Docker Compose does not restart a service that has ended,
+/// but Shoal restarts everything except a job.
+fn jobs(services: &mut Map, loader: &mut Loader<'_>) {
+    for name in awaited_jobs(services) {
         if let Some(service) = services.get_mut(&name)
             && service.get("deploy.mode").is_none()
         {

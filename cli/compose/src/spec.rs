@@ -73,6 +73,8 @@ impl Stack {
                 *policy = rolling(config, *policy, host_port, &mut report);
             }
         }
+        (spec.update.doubles, spec.update.waits_for_health) = (service.up.doubles, service.up.waits_for_health);
+        spec.update.stays_on_data = service.up.stays_on_data;
         Ok((spec, report.finish()))
     }
 }

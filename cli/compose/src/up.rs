@@ -1,5 +1,7 @@
 //! The dialect of `shoal up`: what a file means to `docker compose up`, said with the keys of a stack file.
 
+use shoal_common::Invalid;
+
 use crate::{
     Surroundings,
     canonical::{HOME, LOCAL},
@@ -11,6 +13,7 @@ use crate::{
 /// The keys under which the model finds what the table of keys does not have.
 const BUILD: &str = "x-shoal build";
 const LOCAL_TARGETS: &str = "x-shoal local targets";
+const CHOICES: &str = "x-shoal up";
 const HOME_TARGETS: &str = "x-shoal home targets";
 
 const BUILD_KEYS: [&str; 6] = ["context", "dockerfile", "args", "target", "secrets", "ssh"];
@@ -22,13 +25,21 @@ pub(crate) fn translate(tree: &mut Node, given: Option<&str>, around: &Surroundi
     let named = given.or(of_variable).or_else(|| tree.get("name")?.as_text());
     let name = named.map_or_else(|| of_directory(&around.directory), str::to_owned);
     *tree.slot("name") = Node::text(&name, &tree.at.clone());
+    let awaited = normal::awaited_jobs(tree.slot("services").keys());
     for (key, service) in tree.slot("services").keys() {
         build(service, &format!("{name}_{key}").to_lowercase(), &around.directory, loader);
         local_targets(service);
-        // Compose restarts nothing unless the file says so. A cluster has to replace what fails.
-        if service.get("restart").is_none() && service.get("deploy").is_none() {
-            *service.slot("restart") = Node::text("on-failure", &service.at.clone());
+        // Compose restarts nothing unless the file says so. A cluster has to replace what fails, but a failed migration
+        // may have done half of its work.
+        let mode = service.get("deploy.mode").and_then(Node::as_text);
+        let is_job = mode.map_or(awaited.contains(key), |mode| mode.ends_with("-job"));
+        if service.get("restart").is_none() {
+            *service.slot("restart") = Node::text(if is_job { "no" } else { "on-failure" }, &service.at.clone());
         }
+        choose(service, "waits_for_health", !is_job);
+        choose(service, "stays_on_data", !is_job);
+        choose(service, "has_failure_action", service.get("deploy.update_config.failure_action").is_some());
+        pull_policy(service, loader);
         // These keys mean here what they mean to Compose, so they need no note.
         normal::restart(service, loader);
         service.take("expose");
@@ -37,6 +48,26 @@ pub(crate) fn translate(tree: &mut Node, given: Option<&str>, around: &Surroundi
     for network in tree.keys().get_mut("networks").into_iter().flat_map(|networks| networks.keys().values_mut()) {
         if network.get("driver").and_then(Node::as_text) == Some("bridge") && network.get("driver_opts").is_none() {
             network.take("driver");
+        }
+    }
+}
+
+fn choose(service: &mut Node, key: &str, is: bool) {
+    *service.slot(CHOICES).slot(key) = Node::text(is.to_string(), &service.at.clone());
+}
+
+/// Shoal does not remember when a tag was looked up, so a policy with a period looks it up each time.
+fn pull_policy(service: &mut Node, loader: &mut Loader<'_>) {
+    let Some(node) = service.take("pull_policy") else { return };
+    match node.as_text().unwrap_or_default() {
+        "missing" | "if_not_present" | "build" => {}
+        "never" => choose(service, "never_pulls", true),
+        text if ["always", "refresh", "daily", "weekly"].contains(&text) || text.starts_with("every_") => {
+            choose(service, "always_pulls", true);
+        }
+        text => {
+            let expected = "always, never, missing, build, daily, weekly or every_DURATION";
+            loader.report.invalid(&node.at, Invalid::new("pull_policy", text, expected));
         }
     }
 }
@@ -50,7 +81,9 @@ fn start_first(service: &mut Node) {
     if !any("x-shoal-routes", &|_| true) || any("volumes", &writes) || any("ports", &|port| has(port, "mode", "host")) {
         return;
     }
-    let at = service.at.clone();
+    let is_open = |key: &str| service.get(&format!("deploy.update_config.{key}")).is_none();
+    let (at, doubles) = (service.at.clone(), is_open("order") && is_open("parallelism"));
+    choose(service, "doubles", doubles);
     for config in ["update_config", "rollback_config"] {
         let order = service.slot("deploy").slot(config).slot("order");
         if order.is_nothing() {
@@ -169,6 +202,36 @@ mod tests {
                 ["a", "b"].map(|key| services[key].deploy.restart_policy.as_ref().and_then(|it| it.condition));
             assert_eq!(conditions, [restart, Some(RestartCondition::Any)]);
         }
+    }
+
+    #[test]
+    fn a_one_off_runs_once_unless_the_file_says_otherwise() {
+        let limit = "deploy: {resources: {limits: {memory: 1g}}}";
+        for (keys, is_awaited, expected) in [
+            ("", true, RestartCondition::None),
+            (limit, true, RestartCondition::None),
+            (limit, false, RestartCondition::OnFailure),
+            ("deploy: {mode: replicated-job, x-shoal-schedule: '@daily'}", false, RestartCondition::None),
+            ("restart: on-failure", true, RestartCondition::OnFailure),
+            ("deploy: {restart_policy: {condition: on-failure}}", true, RestartCondition::OnFailure),
+        ] {
+            let until = if is_awaited { "service_completed_successfully" } else { "service_started" };
+            let file = format!(
+                "services:\n  a: {{image: i, {keys}}}\n  b: {{image: i, depends_on: {{a: {{condition: {until}}}}}}}"
+            );
+            let policy = up(&[&file], UP).unwrap().project.services["a"].deploy.restart_policy.clone();
+            assert_eq!(policy.and_then(|it| it.condition), Some(expected), "{file}");
+        }
+    }
+
+    #[test]
+    fn a_pull_policy_counts_for_its_own_service() {
+        let file = "services: {a: {image: i, pull_policy: always}, b: {image: i, pull_policy: never}, c: {image: i}}";
+        let loaded = up(&[file], UP).unwrap();
+        let pulls = loaded.project.services.values().map(|it| (it.up.always_pulls, it.up.never_pulls));
+        assert_eq!(Vec::from_iter(pulls), [(true, false), (false, true), (false, false)]);
+        assert_eq!(loaded.notes, []);
+        assert!(up(&["services: {a: {image: i, pull_policy: often}}"], UP).unwrap_err().contains("often"));
     }
 
     #[test]
