@@ -303,14 +303,6 @@ pub fn checked(spec: Spec) -> Result<Spec, Invalid> {
     Ok(spec)
 }
 
-/// A note for a service whose health check needs longer than the monitor time to show a failure.
-pub fn longer_watch(spec: &Spec) -> Option<String> {
-    let (monitor, watched) = (spec.update.monitor, spec.watched_for(&spec.update));
-    (watched > monitor).then(|| {
-        format!("updates watch new tasks for {watched:?} instead of {monitor:?}: a failing health check needs that long to show")
-    })
-}
-
 #[cfg(test)]
 mod parity;
 #[cfg(test)]

@@ -78,7 +78,7 @@ fn request(command: Command, existing: &service::Spec) -> Result<(), shoal_flags
     match command {
         Command::Run(a) | Command::Container(Container::Run(a)) => run::run(&a.create, &exposed, 7).map(drop),
         Command::Create(a) | Command::Container(Container::Create(a)) => run::run(&a, &exposed, 7).map(drop),
-        Command::Service(Service::Create(a)) => service::create(&a, 7).map(|spec| drop(service::longer_watch(&spec))),
+        Command::Service(Service::Create(a)) => service::create(&a, 7).map(drop),
         Command::Service(Service::Update(a)) => service::update(existing.clone(), &a, &[]).map(drop),
         Command::Network(Network::Create(a)) => network::spec(&a).map(drop),
         Command::Network(Network::Connect(a)) => networking::connect_request(&a).map(drop),

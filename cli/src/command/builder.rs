@@ -1,14 +1,18 @@
 //! Runs the user's own docker, podman or buildah.
+//!
+//! A builder may have another name than it seems, and may not see this process's temporary files. So it is asked what it
+//! is, and shares only pipes with Shoal.
 
-use shoal_client::uploads::{LocalImage, read_archive};
-use shoal_common::Platform;
+use shoal_client::{
+    request_id,
+    uploads::{Archived, LocalImage, read_archive},
+};
+use shoal_common::{Platform, upload::Digest};
 use std::{
     env,
-    ffi::OsString,
-    fs::File,
-    io::{self, Write as _},
-    path::Path,
-    process::{Command, Stdio},
+    io::{self, Read as _, Write as _},
+    process::{Command, Output, Stdio},
+    thread,
 };
 use tokio::task::spawn_blocking;
 
@@ -16,16 +20,18 @@ use crate::failure::{Exit, Failure};
 
 /// The variable that names the builder's program.
 const CHOICE: &str = "SHOAL_BUILDER";
+/// In the order in which they are tried.
+const PROGRAMS: [&str; 3] = ["docker", "podman", "buildah"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    Docker,
+    /// With buildx, a result may stay in the builder's cache unless `--load` is given.
+    Docker {
+        has_buildx: bool,
+    },
     Podman,
     Buildah,
 }
-
-/// In the order in which they are tried.
-const KINDS: [(&str, Kind); 3] = [("docker", Kind::Docker), ("podman", Kind::Podman), ("buildah", Kind::Buildah)];
 
 #[derive(Debug, Clone)]
 pub(super) struct Builder {
@@ -35,80 +41,92 @@ pub(super) struct Builder {
     is_quiet: bool,
 }
 
+/// The result of one build, under a tag that nothing else has. The tag is removed with this value.
+#[derive(Debug)]
+pub(super) struct Built {
+    program: String,
+    pub(super) tag: String,
+}
+
+impl Drop for Built {
+    fn drop(&mut self) {
+        // The image keeps its other names. A tag that stays behind does no harm.
+        let _ = answer(&self.program, &["rmi", &self.tag]);
+    }
+}
+
 impl Builder {
     pub(super) async fn find(is_quiet: bool) -> Result<Self, Failure> {
-        if let Some(program) = env::var(CHOICE).ok().filter(|program| !program.is_empty()) {
-            let name = program.rsplit('/').next().unwrap_or_default();
-            let kind = KINDS.into_iter().find(|(known, _)| name.contains(known)).map_or(Kind::Docker, |(_, kind)| kind);
-            return Ok(Self { program, kind, is_quiet });
-        }
-        let mut all =
-            KINDS.into_iter().map(move |(program, kind)| Self { program: program.to_owned(), kind, is_quiet });
-        blocking(move || Ok(all.find(Self::works))).await?.ok_or_else(|| {
+        let chosen = env::var(CHOICE).ok().filter(|program| !program.is_empty());
+        let found = blocking(move || {
+            let program = chosen.or_else(|| PROGRAMS.into_iter().find(|program| works(program)).map(str::to_owned));
+            Ok(program.map(|program| Self { kind: kind_of(&program), program, is_quiet }))
+        });
+        found.await?.ok_or_else(|| {
             let why = format!("none of docker, podman and buildah works on this machine: install one, or set {CHOICE}");
             Failure::new(Exit::General, why)
         })
     }
 
-    /// A docker client may lack its daemon, or lead to Shoal, which builds nothing.
-    fn works(&self) -> bool {
-        let output = Command::new(&self.program).arg("version").stdin(Stdio::null()).output();
-        output.is_ok_and(|it| {
-            it.status.success() && !String::from_utf8_lossy(&it.stdout).to_lowercase().contains("shoal.")
-        })
-    }
-
-    /// Builds an image for one platform. `flags` are those that all three builders have, and the context.
+    /// Builds an image for one platform, and gives it these names. `flags` are those that all three builders have, and the
+    /// context.
     pub(super) async fn build(
         &self,
-        name: &str,
+        names: &[String],
         platform: &Platform,
         flags: &[String],
         no_cache: bool,
-    ) -> Result<LocalImage, Failure> {
-        // buildah 1.28 may answer from its cache with the image of another platform.
-        for no_cache in [false, true].into_iter().filter(|now| *now || !no_cache) {
-            let mut args = vec!["build".to_owned(), format!("--platform={platform}"), format!("--tag={name}")];
+    ) -> Result<Built, Failure> {
+        let built = Built { program: self.program.clone(), tag: format!("localhost/shoal-build:{}", request_id()) };
+        let mut args = vec!["build".to_owned(), format!("--platform={platform}")];
+        args.extend(names.iter().chain([&built.tag]).map(|name| format!("--tag={name}")));
+        let own: &[&str] = match self.kind {
+            Kind::Docker { has_buildx: true } => &["--load"],
+            Kind::Docker { has_buildx: false } => &[],
             // Without `--layers`, each build has new digests. The OCI format has no health checks.
-            args.extend(
-                ["--layers", "--format=docker"].map(str::to_owned).into_iter().filter(|_| self.kind != Kind::Docker),
-            );
-            args.extend(no_cache.then(|| "--no-cache".to_owned()));
-            self.run(&format!("build {name}"), args.iter().chain(flags).map(OsString::from).collect(), self.is_quiet)
-                .await?;
-            let image = self.export(name).await?;
-            if image.platforms().iter().any(|built| built.is(platform)) {
-                return Ok(image);
-            }
+            Kind::Podman | Kind::Buildah => &["--layers", "--format=docker"],
+        };
+        args.extend(own.iter().copied().chain(no_cache.then_some("--no-cache")).map(str::to_owned));
+        let mut command = Command::new(&self.program);
+        command.args(args).args(flags).stdin(Stdio::null());
+        // The builder writes to stderr only, so that stdout has Shoal's own answer.
+        if !self.is_quiet {
+            command.stdout(io::stderr()).stderr(Stdio::inherit());
         }
-        let why = format!("{} has not built {name} for {platform}: check the platform of its base image", self.program);
-        Err(Failure::new(Exit::General, why))
+        let doing = format!("build {}", names.join(" and "));
+        let output = blocking(move || command.output()).await.map_err(|why| self.failed(&doing, &why.message))?;
+        self.check(&doing, output).map(|()| built)
+    }
+
+    /// The image's ID. It is the digest of its configuration, except in Docker's containerd store.
+    pub(super) async fn id(&self, built: &Built) -> Option<String> {
+        let (program, kind, tag) = (self.program.clone(), self.kind, built.tag.clone());
+        let asked = blocking(move || {
+            Ok(match kind {
+                Kind::Docker { .. } | Kind::Podman => answer(&program, &["image", "inspect", "--format={{.Id}}", &tag]),
+                Kind::Buildah => answer(&program, &["inspect", "--type=image", "--format={{.FromImageID}}", &tag]),
+            })
+        });
+        let id = format!("sha256:{}", asked.await.ok()??.trim().trim_start_matches("sha256:"));
+        id.parse::<Digest>().is_ok().then_some(id)
     }
 
     pub(super) async fn export(&self, name: &str) -> Result<LocalImage, Failure> {
-        let dir = tempfile::tempdir()?;
-        let file = dir.path().join("image.tar");
-        self.run(&format!("export {name}"), self.export_args(name, &file), true).await?;
-        let read = blocking(move || read_archive(File::open(file)?)).await;
-        let first = read.map_err(|why| self.failed(&format!("export {name}"), &why.message))?.into_iter().next();
-        Ok(first.map(|archived| archived.image).unwrap_or_default())
-    }
-
-    fn export_args(&self, name: &str, file: &Path) -> Vec<OsString> {
+        let (doing, mut command) = (format!("export {name}"), Command::new(&self.program));
         match self.kind {
-            Kind::Docker | Kind::Podman => vec!["save".into(), "--output".into(), file.into(), name.into()],
-            Kind::Buildah => vec!["push".into(), name.into(), format!("docker-archive:{}", file.display()).into()],
+            Kind::Docker { .. } | Kind::Podman => command.args(["save", &one_tag(name)]),
+            Kind::Buildah => command.args(["push", "--quiet", name, "docker-archive:/dev/stdout"]),
+        };
+        let (read, output) =
+            blocking(move || read_export(command)).await.map_err(|why| self.failed(&doing, &why.message))?;
+        self.check(&doing, output)?;
+        match <[Archived; 1]>::try_from(read.map_err(|error| self.failed(&doing, &error.to_string()))?) {
+            Ok([only]) => Ok(only.image),
+            Err(all) => Err(self.failed(&doing, &format!("its archive has {} images instead of one", all.len()))),
         }
     }
 
-    /// The builder writes to stderr only, so that stdout has Shoal's own answer.
-    async fn run(&self, doing: &str, args: Vec<OsString>, is_quiet: bool) -> Result<(), Failure> {
-        let mut command = Command::new(&self.program);
-        command.args(args).stdin(Stdio::null());
-        if !is_quiet {
-            command.stdout(io::stderr()).stderr(Stdio::inherit());
-        }
-        let output = blocking(move || command.output()).await.map_err(|why| self.failed(doing, &why.message))?;
+    fn check(&self, doing: &str, output: Output) -> Result<(), Failure> {
         if output.status.success() {
             return Ok(());
         }
@@ -116,9 +134,51 @@ impl Builder {
         Err(self.failed(doing, &format!("it has ended with {}", output.status)))
     }
 
-    fn failed(&self, doing: &str, why: &str) -> Failure {
+    pub(super) fn failed(&self, doing: &str, why: &str) -> Failure {
         Failure::new(Exit::General, format!("{} cannot {doing}: {why}", self.program))
     }
+}
+
+/// What the program prints, if it succeeds.
+fn answer(program: &str, args: &[&str]) -> Option<String> {
+    let output = Command::new(program).args(args).stdin(Stdio::null()).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).to_lowercase())
+}
+
+/// A docker client may lack its daemon, or lead to Shoal, which builds nothing.
+fn works(program: &str) -> bool {
+    answer(program, &["version"]).is_some_and(|said| !said.contains("shoal."))
+}
+
+/// Podman calls itself by the name under which it was started, so only its flags show what it is.
+fn kind_of(program: &str) -> Kind {
+    let help = answer(program, &["build", "--help"]).unwrap_or_default();
+    let has = |flag: &str| help.split_whitespace().any(|word| word == flag);
+    match has("--layers") {
+        true if answer(program, &["--version"]).is_some_and(|said| said.contains("buildah")) => Kind::Buildah,
+        true => Kind::Podman,
+        false => Kind::Docker { has_buildx: has("--load") },
+    }
+}
+
+/// For a name without a tag, `docker save` would write all of its tags.
+fn one_tag(name: &str) -> String {
+    let is_id = name.len() >= 12 && name.bytes().all(|b| b.is_ascii_hexdigit());
+    let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    if is_id || has_tag { name.to_owned() } else { format!("{name}:latest") }
+}
+
+/// Runs a command, and reads its output as an archive of images.
+fn read_export(mut command: Command) -> io::Result<(io::Result<Vec<Archived>>, Output)> {
+    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut stdout = child.stdout.take().expect("it is piped");
+    thread::scope(|scope| {
+        let ended = scope.spawn(|| child.wait_with_output());
+        let read = read_archive(stdout.by_ref());
+        // The builder must be able to write all, or a full disk here would look like a failure there.
+        let _ = io::copy(&mut stdout, &mut io::sink());
+        Ok((read, ended.join().expect("waiting does not panic")?))
+    })
 }
 
 pub(super) async fn blocking<T: Send + 'static>(
@@ -126,4 +186,15 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let done = spawn_blocking(work).await.map_err(io::Error::other).flatten();
     done.map_err(|error| Failure::new(Exit::General, error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_export_names_one_tag() {
+        let names = ["shop_web", "host:5000/web", "web:2", "web@sha256:ab", "0123456789ab"];
+        assert_eq!(names.map(one_tag), ["shop_web:latest", "host:5000/web:latest", names[2], names[3], names[4]]);
+    }
 }

@@ -39,6 +39,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
     let client = &daemon.client().await?;
     match verb {
         Network::Create(c) => {
+            need_host_access(client, created.iter().any(|spec| spec.host_access)).await?;
             let request = pb::CreateNetworkRequest { spec: created, request_id: request_id() };
             let pb::CreateNetworkReply { id, warnings } =
                 client.hosts().create_host_network(request).await?.into_inner();
@@ -57,6 +58,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
         Network::Export(_) => Err(Failure::usage(crate::args::unbuilt::ONLY_A_CLIENT)),
         Network::Ls(a) => ls(client, a).await,
         Network::Update(u) => {
+            need_host_access(client, u.host_access.is_some()).await?;
             let policy = u.policy.map(|it| pb::UpdateNetworkRequest { policy: it.to_string(), ..update(&u.network) });
             let access =
                 u.host_access.map(|it| pb::UpdateNetworkRequest { host_access: Some(it), ..update(&u.network) });
@@ -110,6 +112,23 @@ pub(super) async fn inspected(client: &Client, name: &str, on: &On) -> Result<Ve
         all.push(value(&shown(&network, &heard)));
     }
     Ok(all)
+}
+
+/// A manager of an earlier release would ignore the option without a word.
+pub(super) async fn need_host_access(client: &shoal_client::Client, is_asked_for: bool) -> Result<(), Failure> {
+    if !is_asked_for {
+        return Ok(());
+    }
+    let needed = shoal_common::Level::HAS_HOST_ACCESS.0;
+    // A worker has no cluster to show, and refuses the change itself.
+    match client.control().get_cluster(pb::GetClusterRequest {}).await.map(|reply| reply.into_inner().level()) {
+        Ok(level) if level < needed => {
+            let why =
+                format!("host access needs feature level {needed}, and the cluster has {level}: upgrade all hosts");
+            Err(tonic::Status::failed_precondition(why).into())
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// A request that changes nothing yet.

@@ -80,7 +80,6 @@ pub(super) async fn run(daemon: &Connection, verb: &Service) -> Result<(), Failu
 async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
     let spec = shoal_flags::service::create(c, rand::random())?;
     warn_of_hostname(c.settings.hostname.as_deref());
-    shoal_flags::service::longer_watch(&spec).into_iter().for_each(out::note);
     let (client, mut spec) = (&daemon.client().await?, pb::ServiceSpec::from(spec));
     let name = spec.name.clone();
     if let Some(container) = spec.container.as_ref().filter(|_| !c.settings.no_resolve_image) {
@@ -200,12 +199,9 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
         }
         Some(_) | None => u.image.clone().map(Pinned::as_it_is),
     };
-    let longer_watch = Cell::new(None);
     let alter = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
         let present = Spec::try_from(spec.clone())?;
-        let before = shoal_flags::service::longer_watch(&present);
         let changed = shoal_flags::service::update(present, u, &networks_gone)?;
-        longer_watch.set(shoal_flags::service::longer_watch(&changed).filter(|now| before.as_ref() != Some(now)));
         *spec = changed.into();
         if let Some(image) = &image {
             image.put_into(spec);
@@ -213,7 +209,6 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
         Ok(())
     };
     let (name, r) = change(client, &u.service, false, alter).await?;
-    longer_watch.take().into_iter().for_each(out::note);
     if !(u.publish_add.is_empty() && u.network_add.is_empty()) {
         clear_ports::warn(client, vec![name.clone()]).await;
     }

@@ -1,5 +1,6 @@
 //! `stack …`.
 
+mod converge;
 mod data;
 mod deploy;
 mod files;
@@ -21,7 +22,8 @@ pub(super) use up::up;
 
 use super::{service, show, tasks};
 use crate::{connection::Connection, failure::Failure, out, table::stack::Row};
-use deploy::{carry_out, converge, diff, of_dry_run, pin, said};
+use converge::said;
+use deploy::{Resolve, carry_out, diff, of_dry_run, pin};
 use files::StackFiles;
 
 pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, Failure> {
@@ -36,10 +38,11 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
         Stack::Config(_) => Ok(()),
         Stack::Deploy(a) => return deploy(client, a).await,
         Stack::Diff(a) => return dry_run(client, a).await,
-        Stack::Apply(a) => carry_out(client, plan::read(&a.plan)?, [&a.wait; 2]).await,
+        Stack::Apply(a) => carry_out(client, plan::read(&a.plan)?, &a.wait).await,
         Stack::Rollback(a) => {
             let request = pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id() };
-            converge(client, client.control().roll_back_stack(request).await?.into_inner(), [&a.wait; 2]).await
+            let reply = client.control().roll_back_stack(request).await?.into_inner();
+            converge::converge(client, a.stack.as_str(), reply, &a.wait).await
         }
         Stack::Quota(a) => quota::run(client, a).await,
         Stack::Ls(listing) => {
@@ -107,7 +110,7 @@ async fn deploy(client: &Client, a: &Deploy) -> Result<ExitCode, Failure> {
     let request = wanted(client, &a.wanted).await?;
     match &a.plan {
         Some(plan) => diff(client, request, Some(plan)).await.map(|_| ExitCode::SUCCESS),
-        None => carry_out(client, request, [&a.wait; 2]).await.map(|()| ExitCode::SUCCESS),
+        None => carry_out(client, request, &a.wait).await.map(|()| ExitCode::SUCCESS),
     }
 }
 
@@ -123,7 +126,8 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
     }
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(false), ..request };
     if a.resolve_image != "never" {
-        pin(client, &mut request, a.resolve_image == "changed").await?;
+        let present = shoal_client::services::list(client, &[]).await?;
+        pin(client, &mut request, &present, &|_| Resolve::of_flag(&a.resolve_image)).await?;
     }
     Ok(request)
 }

@@ -3,6 +3,7 @@
 use shoal_client::{
     Client,
     convergence::{Summary, Verdict, Watch},
+    findings::last_words,
 };
 use shoal_common::ServiceId;
 use shoal_flags::args::service::Wait;
@@ -12,19 +13,23 @@ use shoal_rt::clock::now;
 use super::show::Show;
 use crate::failure::{Exit, Failure};
 
-/// Waits for a change of a service. `version` is the service's version after that change.
-pub(crate) async fn follow(client: &Client, name: &str, id: u64, version: u64, wait: &Wait) -> Result<(), Failure> {
-    watched(client, name, id, Watch::new(version, wait.timeout, now()), wait).await
+/// Why a wait has ended badly.
+#[derive(Debug, Clone)]
+pub(crate) struct Unconverged {
+    pub(crate) failure: Failure,
+    /// Whether the service does not run. Otherwise only the wait has ended, and the change continues.
+    pub(crate) is_of_service: bool,
 }
 
-/// Like [`follow`], for a service that has not changed.
-pub(crate) async fn follow_kept(
-    client: &Client,
-    name: &str,
-    service: &pb::Service,
-    wait: &Wait,
-) -> Result<(), Failure> {
-    watched(client, name, service.id, Watch::new(service.version, wait.timeout, now()).kept(), wait).await
+impl From<Unconverged> for Failure {
+    fn from(unconverged: Unconverged) -> Self {
+        unconverged.failure
+    }
+}
+
+/// Waits for a change of a service. `version` is the service's version after that change.
+pub(crate) async fn follow(client: &Client, name: &str, id: u64, version: u64, wait: &Wait) -> Result<(), Failure> {
+    Ok(watched(client, (name, id), Watch::new(version, wait.timeout, now()), wait, &remedy(name)).await?)
 }
 
 /// Like [`follow`], for a change that gives no task a new version, such as a rebalance.
@@ -34,27 +39,48 @@ pub(crate) async fn follow_moves(
     service: &pb::Service,
     wait: &Wait,
 ) -> Result<(), Failure> {
-    watched(client, name, service.id, Watch::new(service.version, wait.timeout, now()).moved(), wait).await
+    let watch = Watch::new(service.version, wait.timeout, now()).moved();
+    Ok(watched(client, (name, service.id), watch, wait, &remedy(name)).await?)
 }
 
-async fn watched(client: &Client, name: &str, id: u64, watch: Watch, wait: &Wait) -> Result<(), Failure> {
-    let mut show = Show::new(wait.quiet);
+fn remedy(name: &str) -> String {
+    format!("fix it with 'shoal service update', or go back with 'shoal service rollback {name}'")
+}
+
+/// `remedy` is the advice for a paused update.
+pub(crate) async fn watched(
+    client: &Client,
+    (name, id): (&str, u64),
+    watch: Watch,
+    wait: &Wait,
+    remedy: &str,
+) -> Result<(), Unconverged> {
+    let (mut show, mut spec_version) = (Show::new(wait.quiet), None);
     let progress = |summary: &Summary, warnings: &[String]| {
+        // After a rollback, the service has another version than the one that has failed.
+        spec_version = spec_version.or(Some(summary.spec_version).filter(|version| *version > 0));
         warnings.iter().for_each(|warning| show.warn(warning));
         show.update(summary, now());
     };
-    tokio::select! {
-        ended = shoal_client::wait::service(client, ServiceId(id), watch, progress) => ended_as(name, ended?, &mut show),
+    let of_wait = |failure: Failure| Unconverged { failure, is_of_service: false };
+    let verdict = tokio::select! {
+        ended = shoal_client::wait::service(client, ServiceId(id), watch, progress) => ended.map_err(|status| of_wait(status.into()))?,
         signal = tokio::signal::ctrl_c() => {
-            signal?;
+            signal.map_err(|error| of_wait(error.into()))?;
             show.end(None);
             let message = format!("stopped waiting; the change continues: see 'shoal service ps {name}'");
-            Err(Failure::new(Exit::NotConverged, message))
+            return Err(of_wait(Failure::new(Exit::NotConverged, message)));
         }
+    };
+    let is_of_service = !matches!(verdict, Verdict::Removed | Verdict::TimedOut);
+    let Err(mut failure) = ended_as(name, verdict, remedy, &mut show) else { return Ok(()) };
+    if let Some((task, lines)) = last_words(client, name, spec_version.unwrap_or_default()).await {
+        failure.message += &format!("\nthe last lines of {task}:\n    {}", lines.join("\n    "));
     }
+    Err(Unconverged { failure, is_of_service })
 }
 
-fn ended_as(name: &str, ended: Verdict, show: &mut Show) -> Result<(), Failure> {
+fn ended_as(name: &str, ended: Verdict, remedy: &str, show: &mut Show) -> Result<(), Failure> {
     let look = format!("see 'shoal service ps {name}'");
     let (exit, message) = match ended {
         Verdict::Converged => {
@@ -80,8 +106,10 @@ fn ended_as(name: &str, ended: Verdict, show: &mut Show) -> Result<(), Failure> 
             (Exit::NotConverged, format!("the rollback of service {name} is paused: {why}; {look}"))
         }
         Verdict::Paused { why, is_rollback: false } => {
-            let next = format!("fix it with 'shoal service update', or go back with 'shoal service rollback {name}'");
-            (Exit::NotConverged, format!("the update of service {name} is paused: {why}; {next}"))
+            (Exit::NotConverged, format!("the update of service {name} is paused: {why}; {remedy}"))
+        }
+        Verdict::RolledBack { why } if why.is_empty() => {
+            (Exit::NotConverged, format!("somebody has rolled service {name} back in the meantime; {look}"))
         }
         Verdict::RolledBack { why } => {
             (Exit::NotConverged, format!("the update of service {name} has failed and was rolled back: {why}; {look}"))
@@ -109,9 +137,9 @@ mod tests {
             (Verdict::TimedOut, 5),
             (Verdict::Removed, 3),
         ] {
-            let f = ended_as("web", verdict.clone(), &mut Show::Nothing).expect_err("it ended badly");
+            let f = ended_as("web", verdict.clone(), "", &mut Show::Nothing).expect_err("it ended badly");
             assert_eq!(f.exit as i32, number, "{verdict:?}");
         }
-        assert_eq!(ended_as("web", Verdict::Converged, &mut Show::Nothing), Ok(()));
+        assert_eq!(ended_as("web", Verdict::Converged, "", &mut Show::Nothing), Ok(()));
     }
 }

@@ -7,6 +7,7 @@ use shoal_common::{Timestamp, task::TaskState};
 use std::{
     collections::BTreeMap,
     io::{IsTerminal as _, stderr},
+    sync::LazyLock,
 };
 
 use super::and_more;
@@ -14,6 +15,9 @@ use crate::{inert, out};
 
 /// With more tasks than this, show one line per reason instead of one per task.
 const MAX_TASK_LINES: usize = 20;
+
+/// The lines of all services that a command waits for.
+static SCREEN: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
 
 pub(super) enum Show {
     Nothing,
@@ -26,7 +30,7 @@ impl Show {
         if quiet {
             Self::Nothing
         } else if stderr().is_terminal() {
-            Self::Bars { all: MultiProgress::new(), bars: vec![] }
+            Self::Bars { all: SCREEN.clone(), bars: vec![] }
         } else {
             Self::Lines { last: vec![] }
         }
@@ -75,14 +79,15 @@ impl Show {
         match self {
             Self::Nothing => {}
             Self::Lines { .. } => {}
-            Self::Bars { bars, .. } => {
-                for bar in bars.drain(..) {
-                    bar.abandon();
-                }
+            Self::Bars { all, bars } => {
+                // The lines of other services go on below.
+                let last = Vec::from_iter(bars.iter().map(ProgressBar::message));
+                bars.drain(..).for_each(|bar| bar.finish_and_clear());
+                all.suspend(|| last.iter().for_each(out::note));
             }
         }
         if let (Some(word), Self::Lines { .. } | Self::Bars { .. }) = (last_word, &self) {
-            out::note(word);
+            SCREEN.suspend(|| out::note(word));
         }
     }
 }

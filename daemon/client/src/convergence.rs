@@ -20,7 +20,7 @@ use std::{
 
 use crate::state::TaskExt as _;
 
-/// How long all tasks must keep running if the service has no new tasks, or if the managers have monitored them.
+/// How long all tasks must keep running if the service has no new tasks.
 pub const SETTLE: Duration = Duration::from_secs(1);
 /// If tasks are pending or blocked with a reason and nothing changes for this long, the service cannot be placed for now.
 pub const STUCK: Duration = Duration::from_secs(10);
@@ -66,6 +66,7 @@ pub enum Verdict {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
     pub name: String,
+    pub spec_version: u64,
     pub done: u32,
     pub wanted: u32,
     /// Old tasks that have not ended yet.
@@ -262,6 +263,7 @@ impl Watch {
         }
         self.summary = Summary {
             name: service.spec.as_ref().map(|s| s.name.clone()).unwrap_or_default(),
+            spec_version: service.spec_version,
             done: done.min(service.wanted),
             wanted: service.wanted,
             leaving: leaving - count(blocked.iter().filter(|t| !stays(t)).count()),
@@ -296,6 +298,9 @@ impl Watch {
         let is_older = |t: &&ParsedTask<'_>| t.state == TaskState::Running && t.task.created_ms < service.updated_ms;
         let unchanged =
             self.unchanged.get_or_insert_with(|| tasks.iter().filter(is_older).map(|t| t.task.id).collect());
+        if !self.is_kept && is_watched && self.update.as_ref().is_some_and(|update| !update.state.is_under_way()) {
+            return Duration::ZERO;
+        }
         if !self.is_kept && (is_watched || self.running.is_subset(unchanged)) {
             return SETTLE;
         }

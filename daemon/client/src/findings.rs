@@ -1,6 +1,7 @@
 //! What clients add to the findings of the managers: their order by cause, and the last output of a crash loop.
 
 use futures::{TryStreamExt as _, future::join_all};
+use shoal_common::{TaskId, task::TaskState};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,9 +10,11 @@ use std::{
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::Client;
+use crate::{Client, state::TaskExt as _};
 
 const LINES: u32 = 5;
+/// Enough for a traceback, and for what a server prints after it.
+const LAST_WORDS: u32 = 25;
 const LINE_MAX_BYTES: usize = 300;
 /// How many findings get their output.
 const MAX_ASKED: usize = 8;
@@ -35,20 +38,37 @@ pub async fn add_output(client: &Client, all: &mut [pb::Finding]) {
 
 async fn add_to(client: &Client, finding: &mut pb::Finding) {
     let lines = timeout(LOGS_TIMEOUT, last_lines(client, &finding.workload, &finding.host, &finding.object)).await;
-    let text =
-        |line: Vec<u8>| shoal_common::text::cut(String::from_utf8_lossy(&line).trim_end().to_owned(), LINE_MAX_BYTES);
     finding.output = lines.into_iter().flatten().flatten().map(text).collect();
 }
 
+/// The name and the last lines of the task that shows best why a version of a service does not run: the newest that has
+/// failed, or else one that has not become ready.
+pub async fn last_words(client: &Client, service: &str, spec_version: u64) -> Option<(String, Vec<String>)> {
+    let search = async {
+        let mut tasks = crate::wait::tasks(client, service, "").await.ok()?;
+        let has_failed = |task: &pb::Task| matches!(task.state(), Some(TaskState::Failed | TaskState::Unhealthy));
+        let is_unready = |task: &pb::Task| matches!(task.state(), Some(TaskState::Starting | TaskState::Shutdown));
+        tasks.retain(|task| task.spec_version == spec_version && (has_failed(task) || is_unready(task)));
+        let task = tasks.into_iter().max_by_key(|task| (has_failed(task), task.id))?;
+        let lines = task_lines(client, &TaskId(task.id).to_string(), LAST_WORDS).await.ok()?;
+        (!lines.is_empty()).then(|| (task.name, lines.into_iter().map(text).collect()))
+    };
+    timeout(LOGS_TIMEOUT * 2, search).await.ok()?
+}
+
+fn text(line: Vec<u8>) -> String {
+    shoal_common::text::cut(String::from_utf8_lossy(&line).trim_end().to_owned(), LINE_MAX_BYTES)
+}
+
+async fn task_lines(client: &Client, task: &str, count: u32) -> Result<Vec<Vec<u8>>, Status> {
+    let request = pb::ServiceLogsRequest { service: task.to_owned(), tail: Some(count), ..Default::default() };
+    let lines = client.control().service_logs(request).await?.into_inner();
+    lines.try_filter(|it| std::future::ready(it.gap.is_empty())).map_ok(|it| it.line).try_collect().await
+}
+
 async fn last_lines(client: &Client, workload: &str, host: &str, name: &str) -> Result<Vec<Vec<u8>>, Status> {
-    let request = pb::ServiceLogsRequest { service: workload.to_owned(), tail: Some(LINES), ..Default::default() };
-    if let Ok(lines) = client.control().service_logs(request).await {
-        return lines
-            .into_inner()
-            .try_filter(|it| std::future::ready(it.gap.is_empty()))
-            .map_ok(|it| it.line)
-            .try_collect()
-            .await;
+    if let Ok(lines) = task_lines(client, workload, LINES).await {
+        return Ok(lines);
     }
     let request =
         pb::ListContainersRequest { containers: vec![name.to_owned()], node: host.to_owned(), all_nodes: false };

@@ -9,6 +9,7 @@ use shoal_common::upload::Digest;
 use shoal_proto::pb;
 use shoal_rt::{chunks, not_a_manager};
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{self, Read as _, Write as _},
     path::PathBuf,
@@ -161,4 +162,20 @@ pub async fn list(client: &Client, image: &str) -> Result<Vec<pb::Upload>, Statu
         Err(failed) if failed.code() == Code::Unimplemented || not_a_manager::is_in(&failed) => Ok(Vec::new()),
         Err(failed) => Err(failed),
     }
+}
+
+/// The digest under which the managers hold this name, if it stands for exactly these images. An image's ID is the digest
+/// of its configuration.
+pub async fn held(client: &Client, name: &str, ids: &BTreeSet<String>) -> Result<Option<String>, Status> {
+    let is_it = |upload: &pb::Upload| {
+        let configs = upload.variants.iter().filter_map(|variant| Some(variant.config.as_ref()?.digest.clone()));
+        !upload.holders.is_empty() && BTreeSet::from_iter(configs) == *ids
+    };
+    let Some(upload) = list(client, name).await?.pop().filter(is_it) else { return Ok(None) };
+    // A manager that was restored from a backup has the record, and lacks the layers.
+    let digests =
+        upload.variants.iter().flat_map(|variant| &variant.layers).map(|layer| layer.digest.clone()).collect();
+    let asked = pb::FindMissingBlobsRequest { image: name.to_owned(), digests };
+    let is_whole = client.uploads().find_missing_blobs(asked).await?.into_inner().missing.is_empty();
+    Ok(upload.reference.split_once('@').filter(|_| is_whole).map(|(_, digest)| digest.to_owned()))
 }

@@ -102,7 +102,7 @@ pub async fn tasks_ended(client: &Client, services: &BTreeSet<String>) -> Result
     }
 }
 
-pub(crate) async fn tasks(client: &Client, service: &str, node: &str) -> Result<Vec<pb::Task>, Status> {
+pub async fn tasks(client: &Client, service: &str, node: &str) -> Result<Vec<pb::Task>, Status> {
     let request = pb::ListTasksRequest { service: service.to_owned(), node: node.to_owned() };
     Ok(client.control().list_tasks(request).await?.into_inner().tasks)
 }

@@ -169,7 +169,9 @@ impl Plugin {
             }
             // A container must be able to stop without managers. Its ports end with its endpoint at the latest.
             Call::Publish { endpoint, ports } if ports.is_empty() => {
-                let _ = timeout(RELEASE_TIMEOUT, publish(&self.daemon.clone().patiently(Duration::ZERO), endpoint, &[])).await;
+                let _ =
+                    timeout(RELEASE_TIMEOUT, publish(&self.daemon.clone().patiently(Duration::ZERO), endpoint, &[]))
+                        .await;
             }
             Call::Publish { endpoint, ports } => publish(&self.daemon, endpoint, &ports).await?,
             Call::DeleteEndpoint { endpoint } => self.daemon.detach(&endpoint, &LINK.parse()?).await?,

@@ -211,6 +211,9 @@ pub struct Up {
     /// Build without the builder's cache
     #[arg(long)]
     pub no_cache: bool,
+    /// After a failure, leave the services at their new version, for debugging
+    #[arg(long)]
+    pub no_rollback: bool,
     /// Accepted for compatibility with Docker Compose: images are always built
     #[arg(long, hide = true)]
     pub build: bool,

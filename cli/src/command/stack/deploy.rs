@@ -14,12 +14,14 @@ use std::{
     process::ExitCode,
 };
 
-use super::plan;
+use super::{
+    converge::{converge, said},
+    plan,
+};
 use crate::{
-    command::{clear_ports, pinned, report_all, service::note_paths},
+    command::{network::need_host_access, pinned},
     failure::{Exit, Failure},
     out,
-    progress::follow::{follow, follow_kept},
 };
 
 /// The exit status of a dry run that found changes.
@@ -51,33 +53,61 @@ pub(super) async fn diff(
     Ok(code)
 }
 
+/// When a registry is asked for the digest of a service's image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resolve {
+    Always,
+    Changed,
+    /// No registry is asked, and an unchanged image keeps its digest.
+    Keep,
+    /// The image stays as the request has it.
+    Never,
+}
+
+impl Resolve {
+    /// The value of `--resolve-image`.
+    pub(super) fn of_flag(value: &str) -> Self {
+        match value {
+            "never" => Self::Never,
+            "changed" => Self::Changed,
+            _ => Self::Always,
+        }
+    }
+}
+
 /// Pins the images to their digests. A service whose image is unchanged keeps its present digest if the registry does not answer.
-/// With `only_new`, such a service always keeps it.
-pub(super) async fn pin(client: &Client, request: &mut pb::DeployStackRequest, only_new: bool) -> Result<(), Failure> {
-    let there = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
-    let there = there.into_iter().filter_map(|service| service.spec);
-    let there: BTreeMap<String, String> = there.filter_map(|spec| Some((spec.name, spec.container?.image))).collect();
-    let before = |service: &str, image: &str| same(image, there.get(service).cloned());
+/// `present` are the cluster's services, and `resolve` chooses for each service of the request.
+pub(super) async fn pin(
+    client: &Client,
+    request: &mut pb::DeployStackRequest,
+    present: &[pb::Service],
+    resolve: &(dyn Fn(&pb::ServiceSpec) -> Resolve + Sync),
+) -> Result<(), Failure> {
+    let there = present.iter().filter_map(|service| service.spec.as_ref());
+    let there: BTreeMap<&str, &String> =
+        there.filter_map(|spec| Some((&*spec.name, &spec.container.as_ref()?.image))).collect();
+    let before =
+        |spec: &pb::ServiceSpec| same(&spec.container.as_ref()?.image, there.get(&*spec.name).copied().cloned());
+    let is_asked = |spec: &pb::ServiceSpec| match resolve(spec) {
+        Resolve::Always => true,
+        Resolve::Changed => before(spec).is_none(),
+        Resolve::Keep | Resolve::Never => false,
+    };
 
     // Each image is resolved once, so that all services of the stack get the same version.
-    let images =
-        request.services.iter().filter_map(|service| Some((&service.name, &service.container.as_ref()?.image)));
-    let images: BTreeSet<String> = images
-        .filter(|(name, image)| !only_new || before(name, image).is_none())
-        .map(|(_, image)| image.clone())
-        .collect();
+    let images = request.services.iter().filter(|spec| is_asked(spec)).filter_map(|spec| spec.container.as_ref());
+    let images: BTreeSet<String> = images.map(|container| container.image.clone()).collect();
     let asked = images.into_iter().map(|image| async move { (image.clone(), pinned(client, &image).await) });
     let found: BTreeMap<String, Result<Pinned, Failure>> = futures::future::join_all(asked).await.into_iter().collect();
 
     let mut unknown = BTreeSet::new();
-    for service in &mut request.services {
-        let Some(container) = &service.container else { continue };
-        let before = before(&service.name, &container.image);
-        match (found.get(&container.image), before) {
-            (Some(Ok(pinned)), before) if !only_new || before.is_none() => pinned.put_into(service),
+    for service in request.services.iter_mut().filter(|spec| resolve(spec) != Resolve::Never) {
+        let found = service.container.as_ref().filter(|_| is_asked(service)).and_then(|it| found.get(&it.image));
+        match (found, before(service)) {
+            (Some(Ok(pinned)), _) => pinned.put_into(service),
             (_, Some(before)) => before.put_into(service),
             (Some(Err(failure)), None) => _ = unknown.insert(failure.message.clone()),
-            (_, None) => {}
+            (None, None) => {}
         }
     }
     if unknown.is_empty() {
@@ -88,90 +118,15 @@ pub(super) async fn pin(client: &Client, request: &mut pb::DeployStackRequest, o
     Err(Failure::new(Exit::General, lines.join("\n")))
 }
 
-pub(super) async fn carry_out(
-    client: &Client,
-    request: pb::DeployStackRequest,
-    waits: [&Wait; 2],
-) -> Result<(), Failure> {
+/// Sends the request. The reply has its dependencies.
+pub(super) async fn send(client: &Client, request: pb::DeployStackRequest) -> Result<pb::StackReply, Failure> {
+    need_host_access(client, request.networks.iter().any(|spec| spec.host_access)).await?;
     let request = pb::DeployStackRequest { request_id: request_id(), ..request };
     let dependencies = request.dependencies.clone();
-    let reply = client.control().deploy_stack(request).await?.into_inner();
-    converge(client, pb::StackReply { dependencies, ..reply }, waits).await
+    Ok(pb::StackReply { dependencies, ..client.control().deploy_stack(request).await?.into_inner() })
 }
 
-/// Says what has changed, and waits until all services of the deploy run, also those that have not changed. The second
-/// [`Wait`] is for those.
-pub(super) async fn converge(
-    client: &Client,
-    reply: pb::StackReply,
-    [wait, of_kept]: [&Wait; 2],
-) -> Result<(), Failure> {
-    let pb::StackReply { changes, warnings, dependencies } = reply;
-    out::warnings(&warnings);
-    said(&changes)?;
-    let services = |outcomes: &[Outcome]| -> BTreeSet<String> {
-        let those = changes.iter().filter(|change| {
-            change.kind == "service" && Outcome::of(change).is_some_and(|did| outcomes.contains(&did))
-        });
-        those.map(|change| change.name.clone()).collect()
-    };
-    let (changed, kept) = (services(&[Outcome::Created, Outcome::Changed]), services(&[Outcome::Kept]));
-    clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
-    let names = in_order(&changed | &kept, &dependencies);
-    if wait.detach || names.is_empty() {
-        note_paths(client, Vec::from_iter(changed)).await;
-        return Ok(());
-    }
-    let found = client
-        .control()
-        .list_services(pb::ListServicesRequest { services: names.clone(), ..Default::default() })
-        .await?
-        .into_inner();
-    let (mut failed, mut failures) = (BTreeSet::new(), Vec::new());
-    for (name, service) in names.iter().zip(found.services) {
-        let missing = dependencies.iter().find(|d| d.service == *name && failed.contains(&d.on));
-        let ended = match missing {
-            Some(missing) => Err(Failure::new(Exit::NotConverged, format!("service {name} waits for {}", missing.on))),
-            // The deploy does not wait for a scheduled job that it has not changed.
-            None if kept.contains(name) && service.next_run_ms > 0 => Ok(()),
-            None if kept.contains(name) => follow_kept(client, name, &service, of_kept).await,
-            None => follow(client, name, service.id, service.version, wait).await,
-        };
-        if let Err(failure) = ended {
-            failed.insert(name.clone());
-            failures.push(failure);
-        }
-    }
-    note_paths(client, Vec::from_iter(changed)).await;
-    report_all(failures)
-}
-
-/// Sorts services so that each comes after those that it depends on.
-fn in_order(mut names: BTreeSet<String>, dependencies: &[pb::Dependency]) -> Vec<String> {
-    let mut ordered = Vec::new();
-    while !names.is_empty() {
-        let waits = |name: &&String| dependencies.iter().any(|d| d.service == **name && names.contains(&d.on));
-        let (later, next): (BTreeSet<String>, BTreeSet<String>) = names.iter().cloned().partition(|name| waits(&name));
-        // The loader refuses dependency cycles in a stack file, but an edited plan may still contain one.
-        if next.is_empty() {
-            ordered.extend(later);
-            break;
-        }
-        ordered.extend(next);
-        names = later;
-    }
-    ordered
-}
-
-pub(super) fn said(changes: &[pb::StackChange]) -> Result<(), Failure> {
-    for change in changes.iter().filter(|change| Outcome::of(change) != Some(Outcome::Kept)) {
-        let more = match Outcome::of(change) {
-            Some(Outcome::Left) => ", though it is not in the file: remove it with --prune",
-            Some(Outcome::Leaving) => ": it is removed once the others run",
-            _ => "",
-        };
-        out::line(format!("{} {} {}{more}", change.kind, change.name, change.did))?;
-        change.details.iter().try_for_each(|detail| out::row(format!("    {detail}")))?;
-    }
-    Ok(())
+pub(super) async fn carry_out(client: &Client, request: pb::DeployStackRequest, wait: &Wait) -> Result<(), Failure> {
+    let stack = request.name.clone();
+    converge(client, &stack, send(client, request).await?, wait).await
 }

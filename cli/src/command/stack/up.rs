@@ -2,20 +2,24 @@
 //!
 //! Nothing in the cluster changes before the deploy has been tried and every image has been built.
 
+mod back;
 mod build;
+mod ended;
 mod find;
 mod hosts;
 mod layout;
 mod mounts;
 mod names;
 mod together;
+mod verify;
 
 use shoal_client::{
     Client,
     pin::same,
+    services,
     uploads::{self, Target},
 };
-use shoal_common::Reference;
+use shoal_common::{Reference, service::FailureAction};
 use shoal_compose::Dialect;
 use shoal_flags::args::{
     service::Wait,
@@ -25,16 +29,18 @@ use shoal_proto::pb;
 use std::{collections::BTreeSet, process::ExitCode};
 
 use super::{
-    deploy::{carry_out, diff, of_dry_run, pin},
+    converge::{Accepted, remedy},
+    deploy::{self, Resolve, diff, of_dry_run, pin},
     files::{StackFiles, failed},
 };
 use crate::{
-    command::{builder::Builder, route, upload::send},
+    command::{builder::Builder, report_all, route, upload::send},
     connection::Connection,
     failure::Failure,
     out,
+    progress::follow::Unconverged,
 };
-use build::Build;
+use build::{Build, Image};
 use hosts::Hosts;
 use layout::Deployed;
 use mounts::Packed;
@@ -49,36 +55,60 @@ struct Prepared {
     packed: Vec<Packed>,
     /// The cluster's services before the deploy.
     present: Vec<pb::Service>,
+    /// The services whose file says that a failed update pauses or continues.
+    staying: BTreeSet<String>,
 }
 
 pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
     if a.dry_run {
         return dry_run(daemon, a).await.map_err(of_dry_run);
     }
-    let Prepared { client, hosts, mut request, builds, packed, present } = prepare(daemon, a).await?;
+    let Prepared { client, hosts, mut request, builds, packed, present, staying } = prepare(daemon, a).await?;
     client.control().deploy_stack(pb::DeployStackRequest { dry_run: true, ..request.clone() }).await?;
     let mut built = Vec::new();
     if !builds.is_empty() {
         let builder = Builder::find(a.wait.quiet).await?;
         for build in &builds {
-            built.push((&build.image, build.run(&builder, a.no_cache, a.wait.quiet).await?));
+            built.push((&build.names, build.run(&client, &builder, a.no_cache, a.wait.quiet).await?));
         }
     }
     for Packed { shown, target, image } in &packed {
         send(&client, target, shown, image, a.wait.quiet).await?;
     }
-    for (name, image) in built {
+    for (name, image) in built.iter().flat_map(|(names, image)| names.iter().map(move |name| (name, image))) {
         let target = Target { name: name.clone(), is_unnamed: false, stack: request.name.clone() };
-        let pinned = format!("{name}@{}", send(&client, &target, name, &image, a.wait.quiet).await?.digest());
+        let pinned = match image {
+            Image::Held(digests) => format!("{name}@{}", digests[name]),
+            Image::New(image) => {
+                format!("{name}@{}", send(&client, &target, name, image, a.wait.quiet).await?.digest())
+            }
+        };
         let containers = request.services.iter_mut().filter_map(|service| service.container.as_mut());
         containers
             .filter(|container| container.image == *name)
             .for_each(|container| container.image.clone_from(&pinned));
     }
-    let (stack, services) = (request.name.clone(), request.services.iter().map(|it| it.name.clone()).collect());
-    carry_out(&client, request, [&a.wait, &Wait { quiet: true, ..a.wait }]).await?;
-    let deployed = client.control().list_services(pb::ListServicesRequest { services, ..Default::default() }).await?;
-    let deployed = deployed.into_inner().services;
+    let stack = request.name.clone();
+    let mut accepted = Accepted::announce(&client, deploy::send(&client, request).await?).await?;
+    ended::start_again(&client, &mut accepted, &present).await?;
+    let goes_back = |name: &str, why: &Unconverged| {
+        !a.no_rollback && why.is_of_service && accepted.changed.contains(name) && !staying.contains(name)
+    };
+    let (waits, remedy) = ([&a.wait, &Wait { quiet: true, ..a.wait }], remedy(&stack));
+    let (mut failures, mut deployed) = (accepted.wait(&client, waits, &remedy, &goes_back).await, Vec::new());
+    if failures.is_empty() {
+        deployed =
+            services::list(&client, &Vec::from_iter(accepted.services.iter().map(|(name, _)| name.clone()))).await?;
+    }
+    if failures.is_empty() && !a.wait.detach {
+        failures = verify::faults(&client, &accepted, &deployed).await;
+    }
+    if failures.iter().any(|(name, why)| goes_back(name, why)) {
+        back::go_back(&client, &accepted, &present, &staying, a.wait.timeout).await;
+    } else if !failures.is_empty() {
+        out::note("no service has gone back, so the stack may run parts of two releases");
+    }
+    report_all(failures.into_iter().map(|(_, why)| why.failure).collect())?;
     let is_as_before =
         deployed.iter().all(|now| present.iter().any(|was| (was.id, was.version) == (now.id, now.version)));
     let routes = route::of_services(&client, &deployed, !a.wait.detach).await?;
@@ -94,7 +124,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
 
 async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
     let Prepared { client, mut request, builds, present, .. } = prepare(daemon, a).await?;
-    for Build { image, .. } in &builds {
+    for image in builds.iter().flat_map(|build| &build.names) {
         out::note(format!("{image} is not built in a dry run, so a change of its sources does not show"));
         // Without an upload of this name, the managers would not know its digest.
         let before =
@@ -114,9 +144,13 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let files = StackFiles::read_as(&files, Dialect::Up { name: a.project_name.as_ref().map(ToString::to_string) })?;
     let (loaded, stack, mut draft) = files.project()?;
     let client = daemon.client().await?;
-    let hosts = Hosts::list(&client).await?;
-    let present = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
-    let claims = shoal_client::volumes::claims(&client, "").await?;
+    let (hosts, present, claims, uploaded) = tokio::join!(
+        Hosts::list(&client),
+        services::list(&client, &[]),
+        shoal_client::volumes::claims(&client, ""),
+        uploads::list(&client, "")
+    );
+    let (hosts, present, claims) = (hosts?, present?, claims?);
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
     let packed = mounts::settle(&mut draft.specs, &stack, &names, &deployed).await?;
     together::label(&mut draft.specs, &deployed);
@@ -126,19 +160,27 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
     hosts.encrypt(&client, &mut request).await?;
     let builds = Build::all(&stack, &loaded.project, &request, &hosts)?;
-    if a.resolve_image != "never" {
+    let of_flag = Resolve::of_flag(&a.resolve_image);
+    if of_flag != Resolve::Never {
         // The managers pin an upload to its newest digest.
-        let uploaded = uploads::list(&client, "").await?.into_iter().flat_map(|upload| upload.names);
+        let uploaded = uploaded?.into_iter().flat_map(|upload| upload.names);
         let own: BTreeSet<Reference> =
-            uploaded.chain(builds.iter().map(|it| it.image.clone())).flat_map(|it| it.parse()).collect();
-        let is_own = |it: &pb::ServiceSpec| {
-            it.container.iter().flat_map(|it| it.image.parse()).any(|image| own.contains(&image))
+            uploaded.chain(builds.iter().flat_map(|it| it.names.clone())).flat_map(|it| it.parse()).collect();
+        let resolve = |spec: &pb::ServiceSpec| {
+            let is_own = spec.container.iter().flat_map(|it| it.image.parse()).any(|image| own.contains(&image));
+            match &stack.project.services[&spec.name].up {
+                _ if is_own => Resolve::Never,
+                choices if choices.always_pulls => Resolve::Always,
+                choices if choices.never_pulls => Resolve::Keep,
+                _ => of_flag,
+            }
         };
-        let (own, others) = std::mem::take(&mut request.services).into_iter().partition::<Vec<_>, _>(is_own);
-        request.services = others;
-        pin(&client, &mut request, a.resolve_image == "changed").await?;
-        request.services.extend(own);
-        request.services.sort_by(|a, b| a.name.cmp(&b.name));
+        pin(&client, &mut request, &present, &resolve).await?;
     }
-    Ok(Prepared { client, hosts, request, builds, packed, present })
+    let staying = stack.project.services.iter().filter(|(_, it)| {
+        let action = it.deploy.update_config.as_ref().map(|config| config.failure_action);
+        it.up.has_failure_action && action != Some(FailureAction::Rollback)
+    });
+    let staying = staying.map(|(name, _)| name.clone()).collect();
+    Ok(Prepared { client, hosts, request, builds, packed, present, staying })
 }

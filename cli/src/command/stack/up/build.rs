@@ -1,33 +1,58 @@
-//! What to build for a project, and for which platforms.
+//! What to build for a project, in which order, and for which platforms.
 
-use shoal_client::uploads::LocalImage;
+use shoal_client::{
+    Client,
+    uploads::{self, LocalImage},
+};
 use shoal_common::{Platform, Reference};
 use shoal_compose::{self as compose, Project, Spanned, Stack};
 use shoal_proto::pb;
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use super::hosts::Hosts;
-use crate::{command::builder::Builder, failure::Failure, out};
+use crate::{
+    command::{
+        builder::{Builder, Built},
+        stack::converge::in_order,
+    },
+    failure::Failure,
+    out,
+};
 
-/// One image. Several services may have it.
+/// One build. Several services may have its image, also under other names.
 #[derive(Debug)]
 pub(super) struct Build {
-    pub(super) image: String,
+    pub(super) names: Vec<String>,
     /// The builder's flags, and the context.
     flags: Vec<String>,
     platforms: BTreeSet<Platform>,
 }
 
+/// What a build has led to.
+#[derive(Debug)]
+pub(super) enum Image {
+    /// The managers have it already. Each name has its digest.
+    Held(BTreeMap<String, String>),
+    New(LocalImage),
+}
+
 impl Build {
-    /// `project` has the secrets under their keys in the file.
+    /// The builds in the order of `depends_on`, because an image may be the base of another. `project` has the secrets
+    /// under their keys in the file.
     pub(super) fn all(
         stack: &Stack,
         project: &Project,
         request: &pb::DeployStackRequest,
         hosts: &Hosts,
     ) -> Result<Vec<Self>, Failure> {
-        let mut all: Vec<Self> = Vec::new();
-        for (service, build) in stack.project.services.values().filter_map(|it| Some((it, it.build.as_ref()?))) {
+        let (mut all, services): (Vec<Self>, _) = (Vec::new(), &stack.project.services);
+        let ordered = in_order(services.keys().cloned().collect(), &request.dependencies);
+        for (service, build) in
+            ordered.iter().filter_map(|name| Some((&services[name], services[name].build.as_ref()?)))
+        {
             let (image, flags) = (&service.image.value, flags(build, project)?);
             if image.parse::<Reference>().is_ok_and(|image| image.digest().is_some()) {
                 return Err(Failure::usage(format!(
@@ -35,7 +60,7 @@ impl Build {
                     service.image.at
                 )));
             }
-            match all.iter().find(|other| other.image == *image) {
+            match all.iter().find(|other| other.names.contains(image)) {
                 Some(other) if other.flags == flags => continue,
                 Some(_) => {
                     return Err(Failure::usage(format!("{}: another service builds {image} differently", build.at)));
@@ -47,20 +72,68 @@ impl Build {
                 Some(named) => [named.parse().map_err(|why| Failure::usage(format!("{}: {why}", named.at)))?].into(),
                 None => users.flat_map(|spec| hosts.platforms(spec)).collect(),
             };
-            all.push(Self { image: image.clone(), flags, platforms });
+            match all.iter_mut().find(|other| (&other.flags, &other.platforms) == (&flags, &platforms)) {
+                Some(equal) => equal.names.push(image.clone()),
+                None => all.push(Self { names: vec![image.clone()], flags, platforms }),
+            }
         }
         Ok(all)
     }
 
-    pub(super) async fn run(&self, builder: &Builder, no_cache: bool, is_quiet: bool) -> Result<LocalImage, Failure> {
-        let mut image = LocalImage::default();
+    pub(super) async fn run(
+        &self,
+        client: &Client,
+        builder: &Builder,
+        no_cache: bool,
+        is_quiet: bool,
+    ) -> Result<Image, Failure> {
+        let (mut all, shown) = (Vec::new(), self.names.join(" and "));
         for platform in &self.platforms {
             if !is_quiet {
-                out::note(format!("building {} for {platform}", self.image));
+                out::note(format!("building {shown} for {platform}"));
             }
-            image.merge(builder.build(&self.image, platform, &self.flags, no_cache).await?);
+            all.push(builder.build(&self.names, platform, &self.flags, no_cache).await?);
         }
-        Ok(image)
+        if let Some(digests) = self.held(client, builder, &all).await? {
+            return Ok(Image::Held(digests));
+        }
+        let mut whole = LocalImage::default();
+        for (platform, built) in self.platforms.iter().zip(&all) {
+            let fits = |image: &LocalImage| image.platforms().iter().any(|built| built.is(platform));
+            let mut image = builder.export(&built.tag).await?;
+            // buildah 1.28 may answer from its cache with the image of another platform.
+            if !fits(&image) && !no_cache {
+                image = builder.export(&builder.build(&self.names, platform, &self.flags, true).await?.tag).await?;
+            }
+            if !fits(&image) {
+                return Err(
+                    builder.failed(&format!("build {shown} for {platform}"), "check the platform of its base image")
+                );
+            }
+            whole.merge(image);
+        }
+        Ok(Image::New(whole))
+    }
+
+    /// The digests of the names, if each stands for the results of this build at the managers.
+    async fn held(
+        &self,
+        client: &Client,
+        builder: &Builder,
+        all: &[Built],
+    ) -> Result<Option<BTreeMap<String, String>>, Failure> {
+        let (mut ids, mut digests) = (BTreeSet::new(), BTreeMap::new());
+        for built in all {
+            ids.extend(builder.id(built).await);
+        }
+        if ids.len() < all.len() {
+            return Ok(None);
+        }
+        for name in &self.names {
+            let Some(digest) = uploads::held(client, name, &ids).await? else { return Ok(None) };
+            digests.insert(name.clone(), digest);
+        }
+        Ok(Some(digests))
     }
 }
 

@@ -1,0 +1,166 @@
+//! Waits for all services of a deploy at once.
+
+use futures::{StreamExt as _, stream};
+use shoal_client::{Client, convergence::Watch, services, state::Outcome};
+use shoal_flags::args::service::Wait;
+use shoal_proto::pb;
+use shoal_rt::clock::now;
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::watch;
+
+use crate::{
+    command::{clear_ports, report_all, service::note_paths},
+    failure::{Exit, Failure},
+    out,
+    progress::follow::{Unconverged, watched},
+};
+
+/// How many services are watched at a time.
+const WATCHED_MAX: usize = 64;
+
+/// A deploy that the managers have accepted.
+#[derive(Debug)]
+pub(super) struct Accepted {
+    /// Its services, as they were right after it. Each comes after those that it depends on.
+    pub(super) services: Vec<(String, pb::Service)>,
+    /// The services that it has created or changed.
+    pub(super) changed: BTreeSet<String>,
+    dependencies: Vec<pb::Dependency>,
+}
+
+/// Says what has changed, and waits until all services of the deploy run, also those that have not changed.
+pub(super) async fn converge(client: &Client, stack: &str, reply: pb::StackReply, wait: &Wait) -> Result<(), Failure> {
+    let accepted = Accepted::announce(client, reply).await?;
+    let failures = accepted.wait(client, [wait; 2], &remedy(stack), &|_, _| false).await;
+    report_all(failures.into_iter().map(|(_, it)| it.failure).collect())
+}
+
+/// The advice for a paused update of a stack's service.
+pub(super) fn remedy(stack: &str) -> String {
+    format!("deploy a mended version, or return to the last good one with 'shoal stack rollback {stack}'")
+}
+
+impl Accepted {
+    pub(super) async fn announce(client: &Client, reply: pb::StackReply) -> Result<Self, Failure> {
+        let pb::StackReply { changes, warnings, dependencies } = reply;
+        out::warnings(&warnings);
+        said(&changes)?;
+        let services = |outcomes: &[Outcome]| -> BTreeSet<String> {
+            let those = changes.iter().filter(|change| {
+                change.kind == "service" && Outcome::of(change).is_some_and(|did| outcomes.contains(&did))
+            });
+            those.map(|change| change.name.clone()).collect()
+        };
+        let (changed, kept) = (services(&[Outcome::Created, Outcome::Changed]), services(&[Outcome::Kept]));
+        let names = in_order(&changed | &kept, &dependencies);
+        let found = if names.is_empty() { Vec::new() } else { services::list(client, &names).await? };
+        clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
+        Ok(Self { services: names.into_iter().zip(found).collect(), changed, dependencies })
+    }
+
+    /// Returns the services that have not converged. The second [`Wait`] is for those that have not changed. The wait
+    /// ends early after a failure that `is_decisive`.
+    pub(super) async fn wait(
+        &self,
+        client: &Client,
+        waits: [&Wait; 2],
+        remedy: &str,
+        is_decisive: &(dyn Fn(&str, &Unconverged) -> bool + Sync),
+    ) -> Vec<(String, Unconverged)> {
+        let (results, mut failures) = (watch::Sender::new(BTreeMap::new()), Vec::new());
+        let followed = self.services.iter().filter(|_| !waits[0].detach);
+        let followed = Vec::from_iter(followed.map(|it| self.follow(client, it, waits, remedy, results.subscribe())));
+        let mut followed = stream::iter(followed).buffer_unordered(WATCHED_MAX);
+        while let Some((name, ended)) = followed.next().await {
+            results.send_modify(|results| _ = results.insert(name, ended.is_ok()));
+            let Err(unconverged) = ended else { continue };
+            let is_last = is_decisive(name, &unconverged);
+            failures.push((name.to_owned(), unconverged));
+            if is_last {
+                break;
+            }
+        }
+        drop(followed);
+        note_paths(client, Vec::from_iter(self.changed.clone())).await;
+        failures
+    }
+
+    /// `results` says for each service whose wait has ended whether it has converged.
+    async fn follow<'s>(
+        &'s self,
+        client: &Client,
+        (name, service): &'s (String, pb::Service),
+        [wait, of_kept]: [&Wait; 2],
+        remedy: &str,
+        mut results: watch::Receiver<BTreeMap<&'s str, bool>>,
+    ) -> (&'s str, Result<(), Unconverged>) {
+        let is_changed = self.changed.contains(name);
+        if service.next_run_ms > 0 {
+            if is_changed && service.running > 0 {
+                out::note(format!("the present run of {name} goes on with its old version"));
+            }
+            return (name, Ok(()));
+        }
+        let (wait, began) = (if is_changed { wait } else { of_kept }, now());
+        let watch = Watch::new(service.version, wait.timeout, began);
+        let watch = if is_changed { watch } else { watch.kept() };
+        let follow = || watched(client, (name, service.id), watch.clone(), wait, remedy);
+        // Only earlier services count, so that a cycle in an edited plan blocks nothing.
+        let earlier = self.services.iter().map(|(other, _)| other.as_str()).take_while(|other| other != name);
+        let needed =
+            Vec::from_iter(earlier.filter(|on| self.dependencies.iter().any(|d| d.service == *name && d.on == *on)));
+        let first_failed = async {
+            let failed =
+                |results: &BTreeMap<&str, bool>| needed.iter().copied().find(|on| results.get(on) == Some(&false));
+            let known = results.wait_for(|all| failed(all).is_some() || needed.iter().all(|on| all.contains_key(on)));
+            known.await.ok().and_then(|results| failed(&results))
+        };
+        let (mut first_failed, mut first) = (std::pin::pin!(first_failed), Box::pin(follow()));
+        // A service may fail until those that it needs run, so an earlier failure is judged again.
+        let (failed, ended) = tokio::select! {
+            biased;
+            failed = &mut first_failed => (failed, None),
+            ended = &mut first => match ended {
+                Err(Unconverged { is_of_service: true, .. }) => (first_failed.await, Some(Box::pin(follow()))),
+                ended => return (name, ended),
+            },
+        };
+        match failed {
+            Some(on) => {
+                let failure = Failure::new(Exit::NotConverged, format!("service {name} waits for {on}"));
+                (name, Err(Unconverged { failure, is_of_service: false }))
+            }
+            None => (name, ended.unwrap_or(first).await),
+        }
+    }
+}
+
+/// Sorts services so that each comes after those that it depends on.
+pub(super) fn in_order(mut names: BTreeSet<String>, dependencies: &[pb::Dependency]) -> Vec<String> {
+    let mut ordered = Vec::new();
+    while !names.is_empty() {
+        let waits = |name: &&String| dependencies.iter().any(|d| d.service == **name && names.contains(&d.on));
+        let (later, next): (BTreeSet<String>, BTreeSet<String>) = names.iter().cloned().partition(|name| waits(&name));
+        // The loader refuses dependency cycles in a stack file, but an edited plan may still contain one.
+        if next.is_empty() {
+            ordered.extend(later);
+            break;
+        }
+        ordered.extend(next);
+        names = later;
+    }
+    ordered
+}
+
+pub(super) fn said(changes: &[pb::StackChange]) -> Result<(), Failure> {
+    for change in changes.iter().filter(|change| Outcome::of(change) != Some(Outcome::Kept)) {
+        let more = match Outcome::of(change) {
+            Some(Outcome::Left) => ", though it is not in the file: remove it with --prune",
+            Some(Outcome::Leaving) => ": it is removed once the others run",
+            _ => "",
+        };
+        out::line(format!("{} {} {}{more}", change.kind, change.name, change.did))?;
+        change.details.iter().try_for_each(|detail| out::row(format!("    {detail}")))?;
+    }
+    Ok(())
+}

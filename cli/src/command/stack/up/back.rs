@@ -1,0 +1,257 @@
+//! After a failed `up`, takes the services that it has changed back to what they were.
+//!
+//! Each service goes back by itself, so the stack's record still has the failed deploy as its present one. A following
+//! `stack rollback` therefore ends on the last good release too.
+
+use futures::future::join_all;
+use shoal_client::{Client, services, state::TaskExt as _, volumes, wait::tasks};
+use shoal_common::{
+    route::Route,
+    service::{Mount, MountSource, ServiceSpec, UpdateState},
+    task::TaskState,
+};
+use shoal_flags::args::service::Wait;
+use shoal_proto::pb;
+use std::{collections::BTreeSet, time::Duration};
+
+use crate::{
+    command::stack::converge::Accepted,
+    failure::{Exit, Failure},
+    out,
+    progress::follow::follow,
+};
+
+/// One service of the failed deploy.
+#[derive(Debug, Clone, Copy)]
+struct Facts<'a> {
+    before: &'a pb::Service,
+    /// Right after the deploy.
+    deployed: &'a pb::Service,
+    now: &'a pb::Service,
+    tasks: &'a [pb::Task],
+    has_data: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// Only its scale or its labels have changed, and these belong to no version.
+    Nothing,
+    /// The managers take it back already.
+    Follow,
+    /// To this version.
+    Back(u64),
+    Stay(&'static str),
+}
+
+/// Says what it has done and left. `present` are the services before the deploy.
+pub(super) async fn go_back(
+    client: &Client,
+    accepted: &Accepted,
+    present: &[pb::Service],
+    staying: &BTreeSet<String>,
+    timeout: Option<Duration>,
+) {
+    let changed = Vec::from_iter(accepted.services.iter().filter(|(name, _)| accepted.changed.contains(name)));
+    let before = |deployed: &pb::Service| present.iter().find(|was| was.id == deployed.id);
+    if changed.iter().all(|(_, deployed)| before(deployed).is_none()) {
+        return;
+    }
+    let earlier =
+        changed.iter().filter(|(name, _)| !staying.contains(name)).filter_map(|(_, it)| before(it)?.spec.as_ref());
+    let earlier = Vec::from_iter(earlier);
+    for (name, new) in changed.iter().filter(|(_, deployed)| before(deployed).is_none()) {
+        if let Err(failure) = make_way(client, name, new, &earlier).await {
+            out::note(format!("warning: {name} keeps its routes and ports: {}", failure.message));
+        }
+    }
+    let wait = &Wait { detach: false, quiet: true, timeout };
+    let each = changed.into_iter().map(|(name, deployed)| async move {
+        let outcome = match before(deployed) {
+            None => Ok(Step::Stay("it has no other")),
+            Some(_) if staying.contains(name) => Ok(Step::Stay("its failure_action says so")),
+            Some(before) => take_back(client, name, before, deployed, wait).await,
+        };
+        match outcome {
+            Ok(Step::Nothing) => {}
+            Ok(Step::Follow | Step::Back(_)) => out::note(format!("{name} has gone back to its previous version")),
+            Ok(Step::Stay(why)) => out::note(format!("{name} keeps its new version, because {why}")),
+            Err(failure) => out::note(format!("warning: {name} has not gone back: {}", failure.message)),
+        }
+    });
+    join_all(Vec::from_iter(each)).await;
+    if accepted.services.iter().filter_map(|(_, deployed)| before(deployed)).any(is_unfinished) {
+        out::note(
+            "warning: the deploy before this one had not succeeded either, so some services may still run it; 'shoal stack rollback' brings back the last good release",
+        );
+    }
+}
+
+async fn take_back(
+    client: &Client,
+    name: &str,
+    before: &pb::Service,
+    deployed: &pb::Service,
+    wait: &Wait,
+) -> Result<Step, Failure> {
+    let now = &services::one(client, name).await?;
+    let (tasks, claims) = tokio::try_join!(tasks(client, name, ""), volumes::claims(client, ""))?;
+    // Claims also cover the volumes that only an image names, and mounts cover network file systems.
+    let is_own =
+        |claim: &pb::Claim| claim.used && claim.slot.rsplit_once('.').is_some_and(|(service, _)| service == name);
+    let writes = |mount: &Mount| {
+        !mount.read_only
+            && (mount.directory().is_some()
+                || matches!(mount.source, MountSource::Volume(_) | MountSource::Template(_)))
+    };
+    let spec = ServiceSpec::<String>::try_from(deployed.spec.clone().unwrap_or_default())?;
+    let has_data = spec.containers().flat_map(|it| &it.mounts).any(writes)
+        || claims.iter().filter(|claim| is_own(claim)).any(|claim| !is_read_only(&spec, claim));
+    let step = decide(Facts { before, deployed, now, tasks: &tasks, has_data });
+    let version = match step {
+        Step::Nothing | Step::Stay(_) => return Ok(step),
+        Step::Follow => now.version,
+        Step::Back(to) => {
+            let back = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
+                if found.version != deployed.version {
+                    return Err(Failure::new(Exit::General, "somebody has changed it since"));
+                }
+                spec.mode = before.spec.as_ref().and_then(|spec| spec.mode).or(spec.mode);
+                Ok(services::roll_back(spec, &found.earlier, Some(to))?)
+            };
+            services::change(client, name, true, back).await?.1.version
+        }
+    };
+    if now.next_run_ms == 0 {
+        follow(client, name, now.id, version, wait).await?;
+    }
+    Ok(step)
+}
+
+fn is_read_only(spec: &ServiceSpec<String>, claim: &pb::Claim) -> bool {
+    spec.containers()
+        .flat_map(|it| &it.mounts)
+        .any(|mount| mount.read_only && mount.kept_source() == Some(&claim.volume))
+}
+
+fn decide(Facts { before, deployed, now, tasks, has_data }: Facts<'_>) -> Step {
+    let was_unfinished = is_unfinished(before);
+    let has_other_tasks = was_unfinished || deployed.spec_version != before.spec_version;
+    let is_new = |task: &&pb::Task| has_other_tasks && task.spec_version == deployed.spec_version;
+    let has_run = |task: &pb::Task| task.node != 0 && task.state() != Some(TaskState::Rejected);
+    let has_started = tasks.iter().filter(is_new).any(has_run);
+    let is_job = now.next_run_ms == 0 && now.spec.as_ref().is_some_and(|spec| spec.job.is_some());
+    match deployed.earlier.first() {
+        _ if now.version != deployed.version && update(now).is_some_and(UpdateState::is_rollback) => Step::Follow,
+        _ if now.version != deployed.version => Step::Stay("somebody has changed it since"),
+        Some(earlier) if earlier.version > before.version => Step::Stay("somebody else has changed it too"),
+        earlier if earlier.is_none_or(|it| it.version != before.version) && !was_unfinished => Step::Nothing,
+        _ if has_data && has_started => Step::Stay("that has started on its data, and may have converted it"),
+        _ if has_data && update(now).is_some_and(UpdateState::is_under_way) && now.waits_for.is_empty() => {
+            Step::Stay("that is about to start on its data")
+        }
+        _ if is_job && tasks.iter().any(pb::Task::is_up) => Step::Stay("it still runs"),
+        _ if is_job && now.completed >= now.wanted => Step::Stay("it has completed"),
+        _ if is_job && before.completed < before.wanted && !before.has_completed_before => {
+            Step::Stay("its previous version would run again")
+        }
+        _ if !was_unfinished => Step::Back(before.version),
+        _ => match deployed.update.as_ref().map_or(0, |update| update.good_version) {
+            0 => Step::Stay("no earlier one has worked"),
+            good => Step::Back(good),
+        },
+    }
+}
+
+fn update(service: &pb::Service) -> Option<UpdateState> {
+    service.update.as_ref()?.state.parse().ok()
+}
+
+/// Whether the service's version has yet to prove itself, or has failed to.
+fn is_unfinished(service: &pb::Service) -> bool {
+    matches!(update(service), Some(UpdateState::Updating | UpdateState::Paused))
+}
+
+/// Takes from a new service the routes and ports that others need to go back.
+async fn make_way(client: &Client, name: &str, new: &pb::Service, earlier: &[&pb::ServiceSpec]) -> Result<(), Failure> {
+    let address = |route: &String| route.parse::<Route>().ok().filter(|it| it.weight.is_none()).map(|it| it.address());
+    let routes = BTreeSet::from_iter(earlier.iter().flat_map(|spec| &spec.routes).filter_map(address));
+    let port = |it: &pb::Publish| (it.published, it.protocol.clone());
+    let ports =
+        BTreeSet::from_iter(earlier.iter().flat_map(|spec| &spec.publish).filter(|it| it.published != 0).map(port));
+    let give_up = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
+        spec.routes.retain(|route| address(route).is_none_or(|address| !routes.contains(&address)));
+        spec.publish.retain(|it| !ports.contains(&port(it)));
+        Ok::<_, Failure>(())
+    };
+    let mut spec = new.spec.clone().unwrap_or_default();
+    give_up(&mut spec, new)?;
+    if Some(spec) != new.spec {
+        services::change(client, name, false, give_up).await?;
+        out::note(format!("{name} has given back the routes and ports that it took from other services"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn service(version: u64, earlier: u64, update: &str) -> pb::Service {
+        pb::Service {
+            version,
+            spec_version: version,
+            wanted: 1,
+            earlier: vec![pb::EarlierSpec { version: earlier, ..Default::default() }],
+            update: Some(pb::UpdateStatus { state: update.to_owned(), good_version: 3, ..Default::default() }),
+            ..Default::default()
+        }
+    }
+
+    fn failed() -> [pb::Task; 1] {
+        let status = pb::TaskStatus { state: pb::TaskState::Failed.into(), ..Default::default() };
+        [pb::Task { spec_version: 7, node: 1, status: Some(status), ..Default::default() }]
+    }
+
+    #[test]
+    fn a_service_goes_back_unless_its_data_or_a_later_change_forbids_it() {
+        let (before, deployed) = (&service(5, 3, "completed"), &service(7, 5, "updating"));
+        let facts = Facts { before, deployed, now: &service(7, 5, "paused"), tasks: &failed(), has_data: false };
+        assert_eq!(decide(facts), Step::Back(5));
+        for unfinished in ["paused", "updating"] {
+            assert_eq!(decide(Facts { before: &service(5, 3, unfinished), ..facts }), Step::Back(3));
+        }
+        assert_eq!(decide(Facts { now: &service(8, 7, "rollback_started"), ..facts }), Step::Follow);
+        let waiting = &pb::Service { waits_for: "migrate".to_owned(), ..deployed.clone() };
+        assert_eq!(decide(Facts { now: waiting, tasks: &[], has_data: true, ..facts }), Step::Back(5));
+        for stays in [
+            Facts { has_data: true, ..facts },
+            Facts { has_data: true, before: &pb::Service { spec_version: 7, ..service(5, 3, "paused") }, ..facts },
+            Facts { has_data: true, now: deployed, tasks: &[], ..facts },
+            Facts { now: &service(9, 7, "updating"), ..facts },
+            Facts { deployed: &service(7, 6, "updating"), ..facts },
+        ] {
+            assert!(matches!(decide(stays), Step::Stay(_)), "{stays:?}");
+        }
+    }
+
+    #[test]
+    fn no_migration_is_cut_off_or_run_again() {
+        let job = |version, completed| pb::Service {
+            completed,
+            spec: Some(pb::ServiceSpec { job: Some(Default::default()), ..Default::default() }),
+            ..service(version, 5, "")
+        };
+        let facts =
+            Facts { before: &job(5, 1), deployed: &job(7, 0), now: &job(7, 0), tasks: &failed(), has_data: false };
+        assert_eq!(decide(facts), Step::Back(5));
+        let status = Some(pb::TaskStatus { state: pb::TaskState::Running.into(), ..Default::default() });
+        let running = [pb::Task { status, ..failed()[0].clone() }];
+        for stays in [
+            Facts { before: &job(5, 0), ..facts },
+            Facts { now: &job(7, 1), ..facts },
+            Facts { tasks: &running, ..facts },
+        ] {
+            assert!(matches!(decide(stays), Step::Stay(_)), "{stays:?}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Services that have ended for good. As in Compose, `up` starts a server again, and a one-off that has failed.
+
+use shoal_client::{Client, services, state::TaskExt as _, wait::tasks};
+use shoal_common::task::TaskState;
+use shoal_proto::pb;
+
+use crate::{command::stack::converge::Accepted, failure::Failure, out};
+
+pub(super) fn is_server(spec: &pb::ServiceSpec) -> bool {
+    spec.job.is_none() && !(spec.publish.is_empty() && spec.routes.is_empty())
+}
+
+/// `present` are the services before the deploy.
+pub(super) async fn start_again(
+    client: &Client,
+    accepted: &mut Accepted,
+    present: &[pb::Service],
+) -> Result<(), Failure> {
+    for (name, service) in &mut accepted.services {
+        let has_same_tasks = present.iter().any(|was| (was.id, was.spec_version) == (service.id, service.spec_version));
+        let is_short = service.running + service.completed < service.wanted || service.running == 0;
+        let Some(spec) = service.spec.as_ref().filter(|_| has_same_tasks && is_short && service.next_run_ms == 0)
+        else {
+            continue;
+        };
+        let is_done = spec.job.is_some() && (service.has_completed_before || service.completed >= service.wanted);
+        if is_done || service.wanted == 0 || service.running > 0 {
+            continue;
+        }
+        if has_ended(spec, &tasks(client, name, "").await?) {
+            out::note(format!("{name} has ended, and is started again"));
+            let force = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
+                spec.forced += 1;
+                Ok::<_, Failure>(())
+            };
+            services::change(client, name, false, force).await?;
+            *service = services::one(client, name).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether nothing runs, nothing will by itself, and something should.
+fn has_ended(spec: &pb::ServiceSpec, tasks: &[pb::Task]) -> bool {
+    let condition = spec.restart.as_ref().map_or("", |restart| &restart.condition);
+    let is_final = match tasks.iter().max_by_key(|task| task.id).and_then(pb::Task::state) {
+        Some(TaskState::Complete) => is_server(spec) && condition != "any",
+        Some(TaskState::Failed | TaskState::Rejected | TaskState::Shutdown) => condition == "none",
+        _ => false,
+    };
+    is_final && tasks.iter().all(|task| task.state().is_some_and(TaskState::is_terminal))
+}
