@@ -95,11 +95,7 @@ impl<'a> Swarm<'a> {
             let place = format!("node.hostname=={host}");
             self.create_service(name, network, &["--constraint", &place, "--replicas", &count.to_string()])?;
         }
-        eventually("all tasks run", START_TIMEOUT, || {
-            let running = self.running()?;
-            ensure!(running == clients + 1, "{running} run");
-            Ok(())
-        })?;
+        self.await_running(clients + 1)?;
         let format =
             format!("{{{{.NetworkSettings.SandboxKey}}}} {{{{.NetworkSettings.Networks.{network}.IPAddress}}}}");
         let mut ends = Vec::new();
@@ -112,6 +108,20 @@ impl<'a> Swarm<'a> {
             }
         }
         Ok(ends)
+    }
+
+    /// Returns when Docker's command does.
+    pub(crate) fn update_service(&self, name: &str, flags: &[&str]) -> anyhow::Result<()> {
+        self.docker(self.manager, &[&["service", "update", "--quiet", "--no-resolve-image"], flags, &[name]].concat())
+            .map(drop)
+    }
+
+    pub(crate) fn await_running(&self, tasks: usize) -> anyhow::Result<()> {
+        eventually("all tasks run", START_TIMEOUT, || {
+            let running = self.running()?;
+            ensure!(running == tasks, "{running} run");
+            Ok(())
+        })
     }
 
     /// How many tasks of all services run.

@@ -48,7 +48,7 @@ if [ "${1:-}" = proxy ]; then
 fi
 
 rows=("$@")
-[ $# -gt 0 ] || rows=(replicas small stack traffic front names guests agents tasks overlay scale together failover burn writes)
+[ $# -gt 0 ] || rows=(replicas release small stack traffic front names guests agents tasks overlay scale together failover burn writes)
 # Installs a program if a row or peer of this name was asked for: needs NAME PROGRAM PACKAGE…
 needs() { [[ " ${rows[*]}" != *" $1"* ]] || have "$2" || install_packages "${@:3}"; }
 needs etcd etcd etcd-server

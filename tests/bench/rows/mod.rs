@@ -10,6 +10,7 @@ mod front;
 mod guests;
 mod names;
 mod overlay;
+mod release;
 mod replicas;
 mod scale;
 mod small;
@@ -84,6 +85,12 @@ pub(crate) const ROWS: &[Row] = &[
         what: "REPLICAS: a service of real containers on five lab hosts; with --peer swarm beside Docker Swarm",
         sizes: "100",
         run: replicas::run,
+    },
+    Row {
+        name: "release",
+        what: "REPLICAS: a rolling update with the default health check; with --peer swarm beside Docker Swarm",
+        sizes: "3",
+        run: release::run,
     },
     Row {
         name: "small",
