@@ -64,6 +64,7 @@ missing_for_test() {
     # Images and registries.
     have skopeo || echo skopeo
     have buildah || echo buildah
+    have gunicorn || echo gunicorn
     have htpasswd || echo apache2-utils
     have openssl || echo openssl
     have getfattr || echo attr

@@ -36,6 +36,7 @@ mod random;
 mod reboot;
 mod refused;
 mod registries;
+mod releases;
 mod remote;
 mod rootless;
 mod routes;

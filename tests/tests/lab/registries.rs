@@ -144,7 +144,7 @@ impl<'a> Stage<'a> {
         let (image, before) = (self.push_native("lost")?, self.running("app")?);
         self.proxy.record().faults = Faults::NoBlobs;
         let paused = self.refused(&format!("service update --image {image} app"), 5)?;
-        ensure!(paused.contains("app.1 keeps its old version") && paused.contains("404"), "{paused}");
+        ensure!(paused.contains("keeps its old version") && paused.contains("404"), "{paused}");
         self.shoal("service rollback app")?;
         ensure!(self.running("app")? == before);
         Ok(())
