@@ -10,7 +10,8 @@ use crate::{
     table::Table,
 };
 
-const CHECK: [&str; 2] = ["--health-cmd", "true"];
+/// The monitor time is the default of both systems. A lab would set it to 0.
+const CHECK: [&str; 4] = ["--health-cmd", "true", "--update-monitor", "5s"];
 
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let lab = Lab::up(Shape { managers: 1, workers: 2 }, None)?;
