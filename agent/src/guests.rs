@@ -101,7 +101,7 @@ impl GuestNames {
             if self.serving.get(&guest).is_some_and(|serving| serving.is_alive(&scope)) {
                 continue;
             }
-            // A socket that is bound while `lo` is down answers from 127.0.0.1, and so in vain. The reconciler may come later.
+            // A socket that is bound while `lo` is down answers from 127.0.0.1, which clients drop. The reconciler may come later.
             if guest != HOST && !self.host.kernel().apply_all(&[Op::LoopbackUp { ns: address.ns }]).await.is_empty() {
                 right = false;
                 continue;

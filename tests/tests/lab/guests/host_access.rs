@@ -1,4 +1,4 @@
-//! Whom host access lets into an overlay: the host, as for a kubelet's probe, and what it translates, as kube-proxy does.
+//! What host access lets into an overlay: the host, as for a kubelet's probe, and what it translates, as kube-proxy does.
 
 use anyhow::ensure;
 use serde_json::json;
