@@ -10,7 +10,7 @@ use shoal_common::{
     lan::LanAddresses,
     task::Endpoint,
 };
-use shoal_dns::{Page, RESOLVER_ADDRESS, Scope, Zone, mesos_page};
+use shoal_dns::{Page, Scope, Zone, mesos_page};
 use shoal_plan::{Ns, Op, names};
 use shoal_proto::pb;
 use std::{
@@ -242,7 +242,7 @@ impl Guests {
             mtu: network.mtu.map_or(0, Mtu::get),
             addresses: endpoint.addresses().filter_map(address).collect(),
             default_route: assignment.routes_guest(id),
-            nameservers: vec![RESOLVER_ADDRESS.to_string()],
+            nameservers: vec![shoal_plan::nft::resolver_of(&spec.key.link).to_string()],
             network: spec.attachment.network.0,
         })
     }

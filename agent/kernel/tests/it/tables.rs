@@ -195,6 +195,7 @@ async fn nft_lists_our_tables_like_its_own() {
         written(nft::Sandbox { ports: ports[3..].to_vec(), vips: service(2, 10, 3).to_vec(), ..Default::default() }),
         Table::clone(&nft::task(false)),
         Table::clone(&nft::task(true)),
+        Table::clone(&nft::guest()),
         host(&["192.0.2.1"], 4789, &[]),
         host(&["192.0.2.1", "192.0.2.2", "2001:db8::1"], 4790, &[]),
         host(&["192.0.2.1", "2001:db8::1", "2001:db8::2"], 4790, &[]),

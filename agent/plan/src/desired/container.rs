@@ -85,8 +85,7 @@ fn namespace(cx: &Context<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Namesp
     let ways_out = ways_out.filter_map(|is_v4| cx.way_out(endpoints, is_v4));
     ns.routes = ways_out.map(|way| default_route(way.gateway, cx.link(id, way.endpoint))).collect();
     if !endpoints.is_empty() {
-        // A guest's namespace may belong to a user namespace, where rules cannot change packets.
-        ns.tables.insert(nft::Family::Inet, nft::task(cx.host.rewrites && !is_guest));
+        ns.tables.insert(nft::Family::Inet, if is_guest { nft::guest() } else { nft::task(cx.host.rewrites) });
     }
     ns
 }

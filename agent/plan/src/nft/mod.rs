@@ -37,7 +37,7 @@ pub use rule::{
 pub(crate) use sandbox::whole;
 pub use sandbox::{Backends, Sandbox, Vip, hops, one_of, sandbox};
 pub use table::{Backend, Flow, Flows, Table};
-pub use task::task;
+pub use task::{guest, resolver_of, task};
 pub use tunnel::tunnel;
 
 use crate::shared::{Set, Shared};

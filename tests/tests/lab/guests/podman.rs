@@ -84,6 +84,13 @@ fn podman_moves_containers_between_networks_and_leaves_nothing() -> anyhow::Resu
         ensure!(names(lab, "red")? == ["right"], "it left");
         let links = w1.exec("left", &["ls", "/sys/class/net"])?.success()?;
         ensure!(links.split_whitespace().eq(["eth0", "lo"]), "{links}");
+        let resolves = || w1.exec("left", &["timeout", "1", "nslookup", "-type=a", "left."])?.success();
+        eventually("the resolver has stayed", SETTLE_TIMEOUT, resolves)?;
+        w1.run(["network", "connect", "red", "left"])?.success()?;
+        w1.run(["network", "disconnect", "blue", "left"])?.success()?;
+        eventually("the second link has a resolver too", SETTLE_TIMEOUT, resolves)?;
+        w1.run(["network", "connect", "--ip", LEFT, "blue", "left"])?.success()?;
+        w1.run(["network", "disconnect", "red", "left"])?.success()?;
 
         w1.run(["stop", "left"])?.success()?;
         only(lab, "blue", &[])?;
