@@ -120,6 +120,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             key_turn: None,
             trust: Default::default(),
             reports_mounts: false,
+            out_of_reach: Default::default(),
             given_up: Default::default(),
             views: Default::default(),
             hostname: String::new(),

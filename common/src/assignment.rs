@@ -10,6 +10,7 @@ mod tables;
 mod tests;
 
 use imbl::OrdMap;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -144,6 +145,9 @@ pub struct NodeAssignment {
     /// The addresses on LANs that the host's workloads lost while it was silent. Nobody else gets them before its report.
     #[serde(default, skip_serializing_if = "LanAddresses::is_empty")]
     pub given_up: LanAddresses,
+    /// The subnets of the overlays with host access on which this host has no address, and to which it has no other way.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub out_of_reach: BTreeSet<IpNet>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

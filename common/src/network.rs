@@ -1,9 +1,22 @@
 //! Networks, as users request them.
 
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    str::FromStr,
+};
 
 use crate::{Invalid, LinkName, Mtu, Name, NodeId, name::Labels, subnet::SubnetSpec, ways::Exit};
+
+pub const TRANSIT4: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 0);
+/// "shoal" in ASCII, less its first byte.
+pub const TRANSIT6: Ipv6Addr = Ipv6Addr::new(0xfd73, 0x686f, 0x616c, 0, 0, 0, 0, 0);
+/// The address blocks from which each host numbers the links to its own sandboxes.
+pub const TRANSIT_POOLS: [IpNet; 2] =
+    [IpNet::V4(Ipv4Net::new_assert(TRANSIT4, 4)), IpNet::V6(Ipv6Net::new_assert(TRANSIT6, 48))];
 
 /// How a network is realised on a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -29,6 +29,7 @@ fn node() -> NodeAssignment {
         key_turn: None,
         trust: Default::default(),
         reports_mounts: false,
+        out_of_reach: Default::default(),
         given_up: Default::default(),
         views: Views::default(),
         hostname: String::new(),

@@ -112,6 +112,7 @@ impl State {
         }
         for (network, node) in before.host_endpoints.diff(&self.host_endpoints).map(|row| key(&row)) {
             stale.endpoints.insert((network, EndpointAssignment::key_of_host(node)));
+            touched.nodes.insert(node);
         }
         for row in before.preparations_by_node.diff(&self.preparations_by_node) {
             touched.nodes.insert(key(&row).0);
@@ -133,6 +134,7 @@ impl State {
                     visible.update_network(self, network.id);
                     touched.networks.insert(network.id);
                     touched.nodes.extend(on);
+                    touched.all |= network.spec.host_access;
                 }
             }
         }
@@ -275,6 +277,9 @@ impl State {
             |node: Option<&Node>| node.filter(|n| n.role == Role::Manager).map(|n| n.description.control_addr);
         stale.managers |= manager(old) != manager(new);
         if old.map(|n| (n.role, for_templates(before, n))) != new.map(|n| (n.role, for_templates(self, n))) {
+            touched.nodes.insert(id);
+        }
+        if before.out_of_reach(id) != self.out_of_reach(id) {
             touched.nodes.insert(id);
         }
         if old.map(|n| self.is_proxy_host(n)) != new.map(|n| self.is_proxy_host(n)) && self.has_routes() {

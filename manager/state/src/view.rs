@@ -173,6 +173,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             trust: cluster.trust.clone(),
             reports_mounts: state.level >= shoal_common::Level::KNOWS_MOUNTS,
             given_up: state.given_up_on(node),
+            out_of_reach: state.out_of_reach(node),
             views: cluster.views.clone(),
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),

@@ -27,7 +27,7 @@ use super::{
     endpoints::{endpoints, network_endpoints},
     field::{
         A_SOCKET_ADDRESS, AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, Inside, address, enumerated, gone, id, map, message,
-        millis, parsed, port, read, read_unless_empty, required, text,
+        millis, parsed, port, read, read_unless_empty, required, subnet, text,
     },
     guest::{guest, guest_entry},
     network::{bridge_options, mtu},
@@ -61,6 +61,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             trust: super::trust(n.trust),
             reports_mounts: n.reports_mounts,
             given_up: super::lan::addresses("given_up", &n.given_up)?,
+            out_of_reach: n.out_of_reach.iter().map(|it| subnet("out_of_reach", it)).collect::<Result<_, _>>()?,
             proxy: n.proxy.map(TryInto::try_into).transpose().inside("proxy")?,
             snapshots: n.snapshots.unwrap_or_default().try_into().inside("snapshots")?,
         })
@@ -95,6 +96,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             trust: super::trust_message(n.trust),
             reports_mounts: n.reports_mounts,
             given_up: super::lan::messages(&n.given_up),
+            out_of_reach: n.out_of_reach.iter().map(ToString::to_string).collect(),
             seat: n.mesh.map_or(0, |own| own.index.into()),
             relay_underlay: n.mesh.map_or(0, |own| own.underlay.get()),
             holds: with_duty(&n.floating, Duty::Hold),

@@ -43,6 +43,7 @@ pub(super) fn host() -> Assignment {
         key_turn: None,
         trust: Default::default(),
         reports_mounts: false,
+        out_of_reach: Default::default(),
         given_up: Default::default(),
         views: Default::default(),
         hostname: String::new(),

@@ -1,7 +1,8 @@
 //! The host's own namespace: what each network adds to it, and its tables.
 
-use shoal_common::{WorkloadId, assignment::NetworkKind};
-use std::collections::BTreeMap;
+use ipnet::IpNet;
+use shoal_common::{NetworkId, WorkloadId, assignment::NetworkKind};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Context, Parts, bridge, has_v6, link_of, macvlan,
@@ -22,6 +23,7 @@ pub(super) fn namespace(
         detours: ports.detours.clone(),
         ingress: ports.ingress.clone(),
         loopback: ports.loopback.iter().map(ToString::to_string).collect(),
+        out_of_reach: out_of_reach(cx),
         ..nft::HostRules::default()
     };
     let namespace = Namespace { loopback_up: true, ..Namespace::default() };
@@ -72,6 +74,13 @@ pub(super) fn namespace(
     }
     namespace.tables.extend(parts.guards.table(Ns::Host, &guarded).map(|table| (nft::Family::Bridge, table.into())));
     namespace
+}
+
+/// A host that has an address on an overlay gets its link there only with the first container that is wired.
+fn out_of_reach(cx: &Context<'_>) -> BTreeSet<IpNet> {
+    let is_unwired = |id: NetworkId| cx.assignment.host_endpoint(id).is_some() && cx.on(id).next().is_none();
+    let unwired = cx.assignment.networks.iter().filter(|(id, _)| is_unwired(**id)).flat_map(|(_, it)| &it.subnets);
+    unwired.map(|subnet| subnet.net).chain(cx.node.out_of_reach.iter().copied()).collect()
 }
 
 /// Routes the answers of published ports as the host routes its own ([`crate::routing::others`]).

@@ -30,8 +30,8 @@ fn are_same<K: Ord, V>(a: &BTreeMap<K, Arc<V>>, b: &BTreeMap<K, Arc<V>>, same: i
     a.len() == b.len() && pairs().all(|((k, v), (l, w))| k == l && (Arc::ptr_eq(v, w) || same(v, w)))
 }
 
-fn of_node(node: &NodeAssignment) -> impl PartialEq {
-    (node.id, node.data_path_port, node.key_turn, node.mesh)
+fn of_node(node: &NodeAssignment) -> impl PartialEq + '_ {
+    (node.id, node.data_path_port, node.key_turn, node.mesh, &node.out_of_reach)
 }
 
 fn of_task(task: &TaskAssignment) -> impl PartialEq + '_ {

@@ -38,6 +38,8 @@ pub struct HostRules {
     pub transits: BTreeSet<IpNet>,
     /// Whether the host has a link of its own on an overlay.
     pub has_access: bool,
+    /// The subnets of the overlays with host access on which the host has no such link.
+    pub out_of_reach: BTreeSet<IpNet>,
     /// Whether this kernel supports our own timeout for idle connections ([`super::idle`]).
     pub keeps_idle: bool,
 }
@@ -112,7 +114,7 @@ pub fn host(of: &HostRules) -> Table {
     }
     // The host's own processes must not send VXLAN either, not even to this host. Otherwise an unprivileged user could
     // write into every network.
-    let mut sent = tags(of, Direction::Out);
+    let mut sent = [misled(of), tags(of, Direction::Out)].concat();
     if let Some(vxlan) = &of.vxlan {
         sent.extend((of.mesh.is_some() || of.has_access).then(|| rule([Match::Class(mesh::CLASS)], Action::Accept)));
         sent.push(rule([vxlan.port(), Match::FromProcess], Action::Drop));
@@ -218,12 +220,19 @@ fn tags(of: &HostRules, direction: Direction) -> Vec<Rule> {
     all.filter(|_| of.keeps_idle).collect()
 }
 
+/// Drops what another program, such as kube-proxy, has translated for an overlay that this host is not on. It would take the
+/// default route, unencrypted.
+fn misled(of: &HostRules) -> Vec<Rule> {
+    of.out_of_reach.iter().map(|net| rule([Match::Translated, Match::ToNet(*net)], Action::Drop)).collect()
+}
+
 /// The rules for forwarded packets. With br_netfilter, they also see frames that only cross a bridge.
 fn forward(of: &HostRules) -> Vec<Rule> {
     let bridges = || of.which(|_| true);
     let into = |these| rule([Match::Out(Interface::OneOf(these))], Action::Drop);
     let is_stateful = !of.bridges.is_empty() || of.has_overlays() || of.publishes();
-    let mut rules: Vec<Rule> = of.mesh.iter().flat_map(Mesh::clamps).collect();
+    let mut rules = misled(of);
+    rules.extend(of.mesh.iter().flat_map(Mesh::clamps));
     // Accept established TCP early. That is most packets, and no later rule would tag or drop them.
     rules.extend(is_stateful.then(|| rule([Match::UnderWay, Match::Tcp], Action::Accept)));
     rules.extend([tags(of, Direction::In), tags(of, Direction::Out)].concat());

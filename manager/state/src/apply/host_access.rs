@@ -2,7 +2,10 @@
 
 use ipnet::IpNet;
 use shoal_common::{
-    Invalid, NetworkId, NodeId, WorkloadId, assignment::EndpointAssignment, container::Attachment, network::Driver,
+    Invalid, NetworkId, NodeId, WorkloadId,
+    assignment::EndpointAssignment,
+    container::Attachment,
+    network::{Driver, TRANSIT_POOLS},
     task::Endpoint,
 };
 use std::{collections::BTreeSet, net::IpAddr};
@@ -41,6 +44,9 @@ impl State {
             _ if !network.spec.host_access => None,
             Driver::Bridge(_) | Driver::Macvlan(_) => Some("only overlay networks have this option".to_owned()),
             Driver::Overlay if network.spec.internal => Some("an internal network is closed to hosts".to_owned()),
+            Driver::Overlay if network.subnets().any(|own| TRANSIT_POOLS.iter().any(|it| overlap(own.net, *it))) => {
+                Some(format!("hosts use {} and {} for their own links", TRANSIT_POOLS[0], TRANSIT_POOLS[1]))
+            }
             Driver::Overlay => self.nodes.values().filter(|it| !it.left).find_map(|it| self.other_way(network, it)),
         };
         why.map_or(Ok(()), |why| Err(Invalid::because("host-access", network.name(), why)))
@@ -138,6 +144,15 @@ impl State {
     /// The host's own endpoints.
     pub fn endpoints_of_host(&self, node: NodeId) -> impl Iterator<Item = &Endpoint> {
         self.networks.with(NetworkKey::HostAccess).filter_map(move |it| self.host_endpoints.get(&(it.id, node)))
+    }
+
+    /// The subnets for which another program of the host may translate packets that would then take its default route.
+    pub(crate) fn out_of_reach(&self, node: NodeId) -> BTreeSet<IpNet> {
+        let lacks = |network: &&Network| {
+            !self.host_endpoints.contains_key(&(network.id, node))
+                && self.nodes.get(&node).is_some_and(|node| self.other_way(network, node).is_none())
+        };
+        self.networks.with(NetworkKey::HostAccess).filter(lacks).flat_map(Network::subnets).map(|it| it.net).collect()
     }
 
     /// The hosts that should have an endpoint on the network and have none, each with the reason.

@@ -59,6 +59,19 @@ fn hosts_come_and_go_with_their_containers_and_with_the_option() {
 }
 
 #[test]
+fn a_host_without_any_way_knows_the_subnet() {
+    let (mut w, blue) = world("10.20.0.0/24");
+    let counts =
+        |w: &World| [1, 2, 3].map(|n| assignment(&w.state, NodeId(n)).unwrap().node.unwrap().out_of_reach.len());
+    assert_eq!(counts(&w), [1, 1, 1]);
+    start(&mut w, 3, blue);
+    route(&mut w, &["10.20.0.0/16"]);
+    assert_eq!(counts(&w), [1, 0, 0]);
+    w.apply(Command::SetHostAccess { network: blue, is_on: false }).unwrap();
+    assert_eq!(counts(&w), [0, 0, 0]);
+}
+
+#[test]
 fn a_host_waits_for_a_free_address_and_for_the_end_of_an_overlapping_route() {
     let (mut w, blue) = world("10.20.0.0/29");
     let [first, ..] = [3, 3, 3, 2].map(|node| start(&mut w, node, blue));
