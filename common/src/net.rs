@@ -188,6 +188,8 @@ impl LinkName {
     pub const OWN_BRIDGE: &'static str = "shb";
     pub const OWN_PORT: &'static str = "shp";
     pub const OWN_UPLINK: &'static str = "shx";
+    /// The host's own links on overlays. It extends the prefix of uplinks, so all rules about those hold for them too.
+    pub const OWN_ACCESS: &'static str = "shxh";
 
     pub fn as_str(&self) -> &str {
         let end = self.0.iter().position(|byte| *byte == 0).unwrap_or(Self::MAX_BYTES);

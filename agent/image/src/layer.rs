@@ -6,9 +6,8 @@ pub mod implied;
 mod pack;
 mod tree;
 
-use sha2::{Digest, Sha256};
 use shoal_archive::{Reader, decompress};
-use shoal_rt::chunks::CHUNK_BYTES;
+use shoal_rt::{Hasher, chunks::CHUNK_BYTES};
 use std::{
     cell::RefCell,
     io::{self, BufReader, Read},
@@ -24,18 +23,18 @@ use tree::Tree;
 /// Hashes everything that is read through it.
 pub(crate) struct Hashing<R> {
     inner: R,
-    sha256: Sha256,
+    sha256: Hasher,
 }
 
 impl<R: Read> Hashing<R> {
     pub(crate) fn new(inner: R) -> Self {
-        Self { inner, sha256: Sha256::new() }
+        Self { inner, sha256: Hasher::default() }
     }
 
     /// Reads to the end and returns the digest of everything.
     pub(crate) fn finish(mut self) -> io::Result<String> {
         io::copy(&mut self, &mut io::sink())?;
-        Ok(name(self.sha256))
+        Ok(self.sha256.finish().to_string())
     }
 }
 
@@ -49,11 +48,9 @@ impl<R: Read> Read for Hashing<R> {
 
 /// Returns the digest in the form `sha256:…`.
 pub(crate) fn digest(bytes: &[u8]) -> String {
-    name(Sha256::new_with_prefix(bytes))
-}
-
-fn name(sha256: Sha256) -> String {
-    format!("sha256:{}", data_encoding::HEXLOWER.encode(&sha256.finalize()))
+    let mut sha256 = Hasher::default();
+    sha256.update(bytes);
+    sha256.finish().to_string()
 }
 
 /// Unpacks into `root`, which must be empty. Returns the digest of the uncompressed archive.

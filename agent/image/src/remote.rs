@@ -12,6 +12,7 @@ mod endpoint;
 mod failure;
 pub(crate) mod login;
 pub(crate) mod managers;
+mod overlays;
 mod retry;
 mod spool;
 mod tls;

@@ -23,8 +23,8 @@ pub const POLICY_TABLE: &str = "shoal_policy";
 
 /// Prefix of the host's ends of the sandboxes' uplinks.
 pub const HOST_LINK_PREFIX: &str = LinkName::OWN_UPLINK;
-/// Prefix of the host's own links on overlays. It extends that of uplinks, so all rules about those hold for them too.
-pub const ACCESS_PREFIX: &str = "shxh";
+/// Prefix of the host's own links on overlays.
+pub const ACCESS_PREFIX: &str = LinkName::OWN_ACCESS;
 /// Prefix of the ports of the host's bridges.
 const HOST_PORT_PREFIX: &str = LinkName::OWN_PORT;
 /// Prefix of the host's bridges, unless the user named them.

@@ -4,14 +4,13 @@
 //! sender has had its content. A file that the state does not name is deleted an hour after its last change.
 
 use futures::{Stream, StreamExt as _};
-use sha2::{Digest as _, Sha256};
 use shoal_archive::decompress;
 use shoal_common::{
     UserId,
     quota::Resource,
     upload::{Digest, PACKED_MAX_BYTES, UNPACKED_MAX_BYTES},
 };
-use shoal_rt::{durable, mutex::lock};
+use shoal_rt::{Hasher, durable, mutex::lock};
 use shoal_state::Upload;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -237,14 +236,14 @@ impl Part {
 }
 
 fn content_digest(packed: &File) -> io::Result<Digest> {
-    let mut sha256 = Sha256::new();
+    let mut sha256 = Hasher::default();
     if io::copy(&mut decompress(packed)?.take(UNPACKED_MAX_BYTES + 1), &mut sha256)? > UNPACKED_MAX_BYTES {
         return Err(io::Error::other(format!(
             "unpacked, it is larger than the limit of {} GiB",
             UNPACKED_MAX_BYTES >> 30
         )));
     }
-    Ok(Digest(sha256.finalize().into()))
+    Ok(sha256.finish())
 }
 
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
@@ -256,6 +255,7 @@ async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send 
 mod tests {
     use super::*;
     use futures::stream;
+    use sha2::{Digest as _, Sha256};
     use tonic::Code;
 
     const ANA: Sender = Sender::User(UserId(1));

@@ -1,8 +1,7 @@
 //! A layer that is being downloaded. It is stored in an unnamed file, and hashed as it arrives.
 
 use bytes::Bytes;
-use sha2::{Digest as _, Sha256};
-use shoal_rt::chunks::CHUNK_BYTES;
+use shoal_rt::{Hasher, chunks::CHUNK_BYTES};
 use std::{
     fs::File,
     os::unix::fs::FileExt as _,
@@ -22,7 +21,7 @@ pub(crate) struct Spool {
     /// The directory of the file, for error messages.
     dir: PathBuf,
     /// The hash of the bytes in the file.
-    sha256: Sha256,
+    sha256: Hasher,
     written: u64,
     batch: Vec<u8>,
     /// Publishes [`Self::len`] for progress reports.
@@ -32,7 +31,14 @@ pub(crate) struct Spool {
 impl Spool {
     pub(crate) fn new(dir: &Path) -> Result<Self, Error> {
         let file = Arc::new(tempfile::tempfile_in(dir).map_err(Error::file("create a file in", dir))?);
-        Ok(Self { file, dir: dir.to_owned(), sha256: Sha256::new(), written: 0, batch: vec![], meter: Arc::default() })
+        Ok(Self {
+            file,
+            dir: dir.to_owned(),
+            sha256: Hasher::default(),
+            written: 0,
+            batch: vec![],
+            meter: Arc::default(),
+        })
     }
 
     pub(crate) fn report_to(&mut self, meter: Arc<AtomicU64>) {
@@ -53,7 +59,7 @@ impl Spool {
     /// The digest of all that was appended.
     pub(super) async fn digest(&mut self) -> Result<String, Error> {
         self.write().await?;
-        Ok(format!("sha256:{}", data_encoding::HEXLOWER.encode(&self.sha256.clone().finalize())))
+        Ok(self.sha256.clone().finish().to_string())
     }
 
     /// Discards the content. It creates a new file, because a write of a cancelled call may still reach the old one.

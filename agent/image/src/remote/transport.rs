@@ -19,7 +19,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::failure::Failure;
+use super::{failure::Failure, overlays};
 
 /// When to give up on a registry that does not answer. The task should then show this error soon.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,7 +53,8 @@ impl Transport {
                 .user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")))
         };
         let failed = |e| Failure::permanent(chain(&e));
-        let (direct, proxied) = (builder().no_proxy().build().map_err(failed)?, builder().build().map_err(failed)?);
+        let direct = builder().no_proxy().dns_resolver(overlays::Resolver).build().map_err(failed)?;
+        let proxied = builder().build().map_err(failed)?;
         Ok(Self { registry: registry.to_owned(), tls: Arc::new(tls), direct, proxied, proxies: Matcher::from_env() })
     }
 
@@ -66,7 +67,7 @@ impl Transport {
                 headers.remove(AUTHORIZATION);
             }
             let proxy = self.proxy(&url);
-            let client = if proxy.is_some() { &self.proxied } else { &self.direct };
+            let client = self.client(&url, proxy.is_some())?;
             let sent = client.request(method.clone(), url.clone()).headers(headers.clone()).send().await;
             let answer = sent.map_err(|e| Failure::unanswered(&server(&url), &self.registry, proxy.as_deref(), e))?;
             let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
@@ -84,9 +85,19 @@ impl Transport {
         let form = url.query().unwrap_or_default().to_owned();
         url.set_query(None);
         let proxy = self.proxy(&url);
-        let client = if proxy.is_some() { &self.proxied } else { &self.direct };
+        let client = self.client(&url, proxy.is_some())?;
         let sent = client.post(url.clone()).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form).send();
         sent.await.map_err(|e| Failure::unanswered(&server(&url), &self.registry, proxy.as_deref(), e))
+    }
+
+    fn client(&self, url: &Url, is_proxied: bool) -> Result<&Client, Failure> {
+        if is_proxied {
+            return Ok(&self.proxied);
+        }
+        // No resolver sees a literal address.
+        let literal = host(url).parse().ok();
+        literal.map_or(Ok(()), overlays::check).map_err(|error| Failure::permanent(error.to_string()))?;
+        Ok(&self.direct)
     }
 
     /// The address of the proxy for a URL, without its password. Loopback is never proxied: the proxy would connect to itself.
@@ -111,7 +122,7 @@ impl Transport {
         let name = host.to_owned().try_into().map_err(io::Error::other)?;
         ClientConnection::new(Arc::clone(&self.tls), name).map_err(io::Error::other)?.write_tls(&mut hello)?;
         let first_byte = async {
-            let mut stream = TcpStream::connect((host, url.port().unwrap_or(443))).await?;
+            let mut stream = TcpStream::connect(&*overlays::lookup(host, url.port().unwrap_or(443)).await?).await?;
             stream.write_all(&hello).await?;
             if let Ok(read) = timeout(HELLO_TIMEOUT, stream.read_u8()).await {
                 return io::Result::Ok(read.ok());

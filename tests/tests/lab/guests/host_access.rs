@@ -36,6 +36,27 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
         sh(lab, "m1", &format!("! {}; shoal network update --host-access blue", curl(&web)))?;
         ensure!(!sh(lab, "m1", "shoal network export cni blue")?.contains("warning"));
 
+        // Without a container, w1 is not on the network. The counter sees what would leave it in clear.
+        let misled = format!(
+            "table ip misled {{ chain out {{ type nat hook output priority -110; tcp dport 81 dnat to {web}:80; }}
+                chain post {{ type filter hook postrouting priority 200; ip daddr {web} counter; }}; }}"
+        );
+        sh(lab, "w1", &format!("ip route add 10.0.0.0/7 dev eth0; nft '{misled}'"))?;
+        let leaves = |place: &str| {
+            let count = "nft list table ip misled | grep -o 'packets [0-9]*'";
+            sh(
+                lab,
+                "w1",
+                &format!("was=$({count}); curl -s -m 0.3 http://{place} || true; [ \"$was\" != \"$({count})\" ]"),
+            )
+        };
+        leaves(&web)?;
+        eventually("nothing translated leaves", SETTLE_TIMEOUT, || {
+            ensure!(leaves("172.31.0.11:81").is_err());
+            Ok(())
+        })?;
+        sh(lab, "w1", "ip route del 10.0.0.0/7; nft delete table ip misled")?;
+
         w1.create("pod")?;
         let pod = w1.add("pod", &w1.config("blue", &json!({}))?)?;
         let serve = "mkdir /run/www; echo pod >/run/www/index.html; ip netns exec pod busybox httpd -h /run/www";
@@ -52,6 +73,8 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
         sh(lab, "m1", plain)?;
         sh(lab, "w1", "shoal run -d --network plain page idle")?;
         answers(lab, "w1", &curl("10.21.0.9"))?;
+        let pulled = sh(lab, "w1", "! shoal image pull 10.21.0.9:80/page")?;
+        ensure!(pulled.contains("no registry is asked on an overlay"), "{pulled}");
         let trace = sh(lab, "m1", "shoal trace node:w1 web:80")?;
         ensure!(trace.contains("out through wg"), "{trace}");
 
