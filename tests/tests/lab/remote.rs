@@ -69,6 +69,13 @@ fn a_context_is_chosen_by_flag_variable_or_use(lab: &Lab, laptop: &Laptop<'_>) -
     ensure!(laptop.sh("shoal context show")?.success()? == "prod\n");
     let cluster = laptop.sh("shoal context inspect --format '{{.Cluster}}'")?.success()?;
     has(once(laptop, "shoal -H ssh://ops@m1 info")?.success()?, &format!("Cluster id: {cluster}"))?;
+    // On a busy machine, a shared login may answer too late.
+    eventually("commands share a login", SETTLE_TIMEOUT, || {
+        let before = laptop.logins()?;
+        laptop.sh("shoal ps && shoal service ls")?.success()?;
+        ensure!(laptop.logins()? == before);
+        Ok(())
+    })?;
     has(laptop.sh("shoal context rm prod")?.failure(4)?, "the current one")?;
     has(laptop.sh("shoal --context test ps")?.failure(3)?, "there is no context test")?;
 

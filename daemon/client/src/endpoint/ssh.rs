@@ -1,6 +1,8 @@
 //! A connection through the system's `ssh`, which runs `shoal dial-stdio` on the daemon's host. So the user's keys, agent,
 //! known hosts and jump hosts work as they always do.
 
+mod shared;
+
 use std::{
     fmt, io,
     net::Ipv6Addr,
@@ -19,6 +21,7 @@ use tokio::{
 
 use super::Attendance;
 use crate::Client;
+use shared::SharedLogin;
 
 /// The line that `shoal dial-stdio` prints once it has reached the daemon. The daemon's bytes follow.
 pub const GREETING: &str = "shoal dial-stdio 1\n";
@@ -34,6 +37,8 @@ const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: &str = "-oConnectTimeout=10";
 /// How long ssh may take to print its settings.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an earlier login may take to answer. Its host may be gone, which ssh would notice only after 45 s.
+const SHARED_TIMEOUT: Duration = Duration::from_secs(3);
 
 const OPTIONS: [&str; 3] = [
     // A host that is gone must not keep `logs -f` waiting forever.
@@ -107,12 +112,10 @@ impl Destination {
         Self { is_root: true, ..self.clone() }
     }
 
-    /// The ssh that has the remote shell run this line.
+    /// The ssh that has the remote shell run this line. It logs in anew, because set-up changes users and their groups.
     pub(crate) async fn command(&self, line: &str, attendance: Attendance) -> Command {
         let mut ssh = Command::new("ssh");
-        ssh.args((!self.has_own_timeout(attendance).await).then_some(CONNECT_TIMEOUT))
-            .args(self.login(attendance))
-            .arg(line);
+        ssh.args(connect_timeout(&self.settings(attendance).await)).args(self.login(attendance)).arg(line);
         ssh
     }
 
@@ -132,9 +135,41 @@ impl Destination {
     }
 
     async fn open(&self, attendance: Attendance) -> Result<Stream, Error> {
-        let mut ssh = Command::new("/bin/sh")
+        let settings = self.settings(attendance).await;
+        let mut options = Vec::from_iter(connect_timeout(&settings).map(str::to_owned));
+        let Some(login) = SharedLogin::of(&settings).filter(|_| !self.is_root) else {
+            return self.start(&options, attendance).await;
+        };
+        options.extend(login.options());
+        // A failure may come from the login's age, as when the user has joined a group since. So only a new login reports one.
+        if let Some(stream) = self.through(&login, &options).await {
+            return Ok(stream);
+        }
+        let first = self.start(&options, attendance).await?;
+        Ok(self.through(&login, &options).await.unwrap_or(first))
+    }
+
+    /// An ssh that shares a login ends at Ctrl-C even if that is ignored. It asks for no password, so it can have a process group of its own.
+    async fn through(&self, login: &SharedLogin, options: &[String]) -> Option<Stream> {
+        if !login.exists() {
+            return None;
+        }
+        let stream =
+            timeout(SHARED_TIMEOUT, self.start(options, Attendance::Unattended)).await.ok().and_then(Result::ok);
+        if stream.is_none() {
+            login.forget();
+        }
+        stream
+    }
+
+    async fn start(&self, options: &[String], attendance: Attendance) -> Result<Stream, Error> {
+        let mut ssh = Command::new("/bin/sh");
+        if matches!(attendance, Attendance::Unattended) {
+            ssh.process_group(0);
+        }
+        let mut ssh = ssh
             .args(["-c", WITHOUT_SIGNALS, "ssh"])
-            .args((!self.has_own_timeout(attendance).await).then_some(CONNECT_TIMEOUT))
+            .args(options)
             .args(self.arguments(attendance))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -146,12 +181,17 @@ impl Destination {
         let pipes = ssh.stdin.take().zip(ssh.stdout.take()).zip(ssh.stderr.take());
         let ((stdin, stdout), stderr) = pipes.expect("all three are piped");
         let (report, ended) = oneshot::channel();
+        let (greeted, is_given_up) = oneshot::channel::<()>();
         shoal_rt::tasks::detached("ssh", async move {
-            // Nobody waits for the exit status once the greeting has arrived.
-            let _ = report.send(attend(ssh, stderr, attendance).await);
+            tokio::select! {
+                // Nobody waits for the exit status once the greeting has arrived.
+                status = attend(ssh, stderr, attendance) => drop(report.send(status)),
+                Err(_) = is_given_up => {}
+            }
         });
         let mut stdout = BufReader::new(stdout);
         if is_greeted(&mut stdout).await? {
+            let _ = greeted.send(());
             return Ok(tokio::io::join(stdout, stdin));
         }
         drop(stdin);
@@ -159,13 +199,12 @@ impl Destination {
         Err(Error::of(status))
     }
 
-    /// Whether the user's configuration has a `ConnectTimeout` for this host. An option would override it.
-    async fn has_own_timeout(&self, attendance: Attendance) -> bool {
+    /// The user's configuration for this host. It is empty if ssh does not print it.
+    async fn settings(&self, attendance: Attendance) -> String {
         let mut ssh = Command::new("ssh");
         ssh.arg("-G").args(self.arguments(attendance)).stdin(Stdio::null()).kill_on_drop(true);
-        let Ok(Ok(settings)) = timeout(SETTINGS_TIMEOUT, ssh.output()).await else { return false };
-        let settings = String::from_utf8_lossy(&settings.stdout);
-        settings.lines().any(|line| line.strip_prefix("connecttimeout ").is_some_and(|seconds| seconds != "none"))
+        let Ok(Ok(settings)) = timeout(SETTINGS_TIMEOUT, ssh.output()).await else { return String::new() };
+        String::from_utf8_lossy(&settings.stdout).into_owned()
     }
 
     fn arguments(&self, attendance: Attendance) -> Vec<String> {
@@ -185,6 +224,12 @@ impl Destination {
         words.extend(["--", &self.host].into_iter().chain(self.is_root.then_some(AS_ROOT)).map(str::to_owned));
         words
     }
+}
+
+/// The option, unless it would override the user's own setting.
+fn connect_timeout(settings: &str) -> Option<&'static str> {
+    let is_own = |line: &str| line.strip_prefix("connecttimeout ").is_some_and(|seconds| seconds != "none");
+    (!settings.lines().any(is_own)).then_some(CONNECT_TIMEOUT)
 }
 
 /// Reads up to the end of the greeting. Returns false if the output ends without one.

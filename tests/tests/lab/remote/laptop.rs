@@ -114,16 +114,16 @@ impl<'l> Laptop<'l> {
         self.lab.exec_at_terminal(LAPTOP, shell(&format!("exec {line}")), 24, 80)
     }
 
-    /// Fails unless `work` logs in exactly once.
+    /// Fails if `work` logs in more than once.
     pub(super) fn with_one_login<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let before = self.logins()?;
         let done = work()?;
         let logins = self.logins()? - before;
-        ensure!(logins == 1, "{logins} logins");
+        ensure!(logins <= 1, "{logins} logins");
         Ok(done)
     }
 
-    fn logins(&self) -> anyhow::Result<usize> {
+    pub(super) fn logins(&self) -> anyhow::Result<usize> {
         let log = |host: &&str| Ok(fs::read_to_string(self.on(host, "/run/remote/sshd.log")?)?);
         Ok(self.servers.iter().map(log).collect::<anyhow::Result<String>>()?.matches("Accepted publickey").count())
     }
@@ -131,5 +131,9 @@ impl<'l> Laptop<'l> {
 
 fn shell(line: &str) -> [String; 3] {
     let own = "unset SHOAL_HOST SHOAL_CONTEXT SHOAL_CONFIG XDG_CONFIG_HOME DOCKER_CONTEXT DOCKER_CONFIG";
-    ["sh".to_owned(), "-c".to_owned(), format!("{own}; export HOME={HOME} PATH={HOME}/bin:$PATH; cd; {line}")]
+    [
+        "sh".to_owned(),
+        "-c".to_owned(),
+        format!("{own}; export HOME={HOME} XDG_RUNTIME_DIR={HOME} PATH={HOME}/bin:$PATH; cd; {line}"),
+    ]
 }
