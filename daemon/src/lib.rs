@@ -33,7 +33,7 @@ use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{guests_server::GuestsServer, local_node_server::LocalNodeServer},
 };
-use shoal_rt::{Fatal, Tasks, apart::Threads, durable, middleware::Wrapped};
+use shoal_rt::{Fatal, Tasks, apart::Threads, durable, incoming::UPLOAD_WINDOW_BYTES, middleware::Wrapped};
 use std::{
     fs::{self, File, Permissions},
     io,
@@ -189,12 +189,17 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
                 .max_encoding_message_size(MAX_MESSAGE_BYTES),
         );
     let routes = discovery::add_to(routes, cluster.handle(), &tasks)?;
-    let server_for = |user| access::server().layer(Gate::of_socket(cluster.handle(), user)).add_routes(routes.clone());
+    let server_for = |user| {
+        let server = access::server().initial_stream_window_size(UPLOAD_WINDOW_BYTES);
+        server.layer(Gate::of_socket(cluster.handle(), user)).add_routes(routes.clone())
+    };
     let server = server_for(Principal::Root)
         .serve_with_incoming_shutdown(UnixListenerStream::new(listener), tasks.shutdown().cancelled_owned());
     // Start the local socket before the log is read, which may take long. `shoal info`, `ps` and `exec` work meanwhile.
     tasks.forever("server of the local socket", server);
     let server = shoal_rt::incoming::server()
+        .initial_stream_window_size(UPLOAD_WINDOW_BYTES)
+        .initial_connection_window_size(UPLOAD_WINDOW_BYTES)
         .layer(Gate::of_keys(cluster.handle()))
         .add_routes(routes.clone())
         .serve_with_incoming_shutdown(ReceiverStream::new(users), tasks.shutdown().cancelled_owned());

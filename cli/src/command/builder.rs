@@ -9,6 +9,7 @@ use shoal_client::{
 };
 use shoal_common::{Platform, upload::Digest};
 use std::{
+    collections::BTreeSet,
     env,
     io::{self, Read as _, Write as _},
     process::{Command, Output, Stdio},
@@ -111,14 +112,15 @@ impl Builder {
         id.parse::<Digest>().is_ok().then_some(id)
     }
 
-    pub(super) async fn export(&self, name: &str) -> Result<LocalImage, Failure> {
+    /// `held` are the layers that the managers have.
+    pub(super) async fn export(&self, name: &str, held: BTreeSet<Digest>) -> Result<LocalImage, Failure> {
         let (doing, mut command) = (format!("export {name}"), Command::new(&self.program));
         match self.kind {
             Kind::Docker { .. } | Kind::Podman => command.args(["save", &one_tag(name)]),
             Kind::Buildah => command.args(["push", "--quiet", name, "docker-archive:/dev/stdout"]),
         };
         let (read, output) =
-            blocking(move || read_export(command)).await.map_err(|why| self.failed(&doing, &why.message))?;
+            blocking(move || read_export(command, &held)).await.map_err(|why| self.failed(&doing, &why.message))?;
         self.check(&doing, output)?;
         match <[Archived; 1]>::try_from(read.map_err(|error| self.failed(&doing, &error.to_string()))?) {
             Ok([only]) => Ok(only.image),
@@ -169,12 +171,12 @@ fn one_tag(name: &str) -> String {
 }
 
 /// Runs a command, and reads its output as an archive of images.
-fn read_export(mut command: Command) -> io::Result<(io::Result<Vec<Archived>>, Output)> {
+fn read_export(mut command: Command, held: &BTreeSet<Digest>) -> io::Result<(io::Result<Vec<Archived>>, Output)> {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut stdout = child.stdout.take().expect("it is piped");
     thread::scope(|scope| {
         let ended = scope.spawn(|| child.wait_with_output());
-        let read = read_archive(stdout.by_ref());
+        let read = read_archive(stdout.by_ref(), held);
         // The builder must be able to write all, or a full disk here would look like a failure there.
         let _ = io::copy(&mut stdout, &mut io::sink());
         Ok((read, ended.join().expect("waiting does not panic")?))

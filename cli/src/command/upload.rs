@@ -8,7 +8,7 @@ use shoal_common::Reference;
 use shoal_docker::text::size;
 use shoal_flags::args::image::Upload;
 use shoal_proto::pb;
-use std::{fs::File, io, path::Path};
+use std::{collections::BTreeSet, fs::File, io, path::Path};
 
 use super::{
     builder::{Builder, blocking},
@@ -22,7 +22,7 @@ pub(super) async fn run(client: &Client, a: &Upload) -> Result<(), Failure> {
     unless_interrupted(async {
         let images = match (&a.input, &a.name) {
             (Some(path), name) => named(archived(path).await?, name.as_ref())?,
-            (None, Some(name)) => vec![(name.clone(), Builder::find(true).await?.export(name).await?)],
+            (None, Some(name)) => vec![(name.clone(), Builder::find(true).await?.export(name, BTreeSet::new()).await?)],
             (None, None) => Vec::new(),
         };
         for (name, image) in images {
@@ -37,7 +37,10 @@ pub(super) async fn run(client: &Client, a: &Upload) -> Result<(), Failure> {
 
 async fn archived(path: &Path) -> Result<Vec<Archived>, Failure> {
     let (shown, path) = (path.display().to_string(), path.to_owned());
-    let read = move || if path == Path::new("-") { read_archive(io::stdin()) } else { read_archive(File::open(path)?) };
+    let read = move || match path == Path::new("-") {
+        true => read_archive(io::stdin(), &BTreeSet::new()),
+        false => read_archive(File::open(path)?, &BTreeSet::new()),
+    };
     blocking(read).await.map_err(|why| Failure::usage(format!("cannot read an image from {shown}: {}", why.message)))
 }
 

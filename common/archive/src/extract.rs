@@ -29,6 +29,16 @@ pub fn extract(
     owners: Owners,
     mut check: impl FnMut(&Entry) -> io::Result<()>,
 ) -> io::Result<()> {
+    extract_chosen(archive, root, owners, |entry| check(entry).map(|()| true))
+}
+
+/// Like [`extract()`], but a file stays empty unless `check` returns true for it.
+pub fn extract_chosen(
+    archive: impl BufRead,
+    root: &Path,
+    owners: Owners,
+    mut check: impl FnMut(&Entry) -> io::Result<bool>,
+) -> io::Result<()> {
     let mut archive = Reader::new(archive);
     let mut target = Target { root: root.canonicalize()?, owners, open: Vec::new() };
     while let Some(entry) = archive.next_entry()? {
@@ -36,8 +46,10 @@ pub fn extract(
         if bytes > PATH_MAX_BYTES {
             return Err(invalid(format!("a name has {bytes} bytes, and the limit is {PATH_MAX_BYTES}")));
         }
-        check(&entry)?;
-        target.add(&entry, &mut archive).map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", entry.path)))?;
+        let is_chosen = check(&entry)?;
+        target
+            .add(&entry, is_chosen, &mut archive)
+            .map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", entry.path)))?;
     }
     target.close_directories(|_| true)
 }
@@ -59,7 +71,7 @@ struct Access {
 }
 
 impl Target {
-    fn add(&mut self, entry: &Entry, archive: &mut Reader<impl BufRead>) -> io::Result<()> {
+    fn add(&mut self, entry: &Entry, is_chosen: bool, archive: &mut Reader<impl BufRead>) -> io::Result<()> {
         if matches!(entry.kind, Kind::Node(..)) || entry.path.components().any(|part| part == Component::ParentDir) {
             return Ok(());
         }
@@ -77,7 +89,9 @@ impl Target {
             }
             Kind::File(content) => {
                 let file = replace(&path, || File::options().write(true).create_new(true).mode(0o600).open(&path))?;
-                archive.copy(content, &file)?;
+                if is_chosen {
+                    archive.copy(content, &file)?;
+                }
                 access.apply(&file)?;
             }
             Kind::Symlink(target) => {

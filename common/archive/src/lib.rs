@@ -14,7 +14,7 @@ mod writer;
 
 pub use compression::{compress, decompress};
 pub use entry::{Content, Entry, Kind};
-pub use extract::{Owners, extract};
+pub use extract::{Owners, extract, extract_chosen};
 pub use reader::Reader;
 pub use writer::Writer;
 

@@ -54,6 +54,9 @@ const PING_AFTER: Duration = Duration::from_secs(8);
 /// If a ping gets no answer in this time, the connection is closed.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How much a user's client may send before an answer. It fills 1 Gbit/s at a round trip of 50 ms.
+pub const UPLOAD_WINDOW_BYTES: u32 = 8 << 20;
+
 /// The server for other hosts, with limits for each connection.
 pub fn server() -> Server {
     Server::builder()

@@ -7,12 +7,13 @@ mod image;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use shoal_common::upload::Digest;
 use shoal_proto::pb;
-use shoal_rt::{chunks, not_a_manager};
+use shoal_rt::{chunks, mutex::lock, not_a_manager};
 use std::{
     collections::BTreeSet,
     fs::File,
     io::{self, Read as _, Write as _},
     path::PathBuf,
+    sync::Mutex,
     time::Duration,
 };
 use tokio::{task::spawn_blocking, time::sleep};
@@ -27,6 +28,8 @@ use crate::{Client, request_id};
 /// How often an upload is tried, and the pause between two attempts.
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
+/// How many layers travel at a time, so that the link is used while the manager verifies and syncs one.
+const LAYERS_AT_ONCE: usize = 3;
 
 /// The name that an image gets.
 #[derive(Debug, Clone, Default)]
@@ -96,19 +99,25 @@ async fn attempt(
     let digests = image.layers.keys().map(ToString::to_string).collect();
     let asked = pb::FindMissingBlobsRequest { image: target.name.clone(), digests };
     let missing = client.uploads().find_missing_blobs(asked).await.map_err(too_old)?.into_inner().missing;
-    for (digest, path) in &image.layers {
-        let Some(offset) = missing.get(&digest.to_string()).copied() else { continue };
-        let count = |bytes: usize| {
+    let counts = &Mutex::new((sent, progress));
+    let layers = image.layers.iter().filter_map(|(digest, path)| {
+        let (offset, path) = (*missing.get(&digest.to_string())?, path.clone());
+        let count = move |bytes: usize| {
+            let (sent, progress) = &mut *lock(counts);
             sent.bytes += bytes as u64;
-            progress(*sent);
+            progress(**sent);
         };
-        send(client, *digest, path.clone(), offset, count).await.map_err(|failed| match failed.code() {
-            // The first part may have come from a client that compresses differently. The manager has deleted it.
-            Code::DataLoss if offset > 0 => Status::aborted(failed.message()),
-            _ => failed,
-        })?;
-        sent.layers += 1;
-    }
+        Some(async move {
+            send(client, *digest, path, offset, count).await.map_err(|failed| match failed.code() {
+                // The first part may have come from a client that compresses differently. The manager has deleted it.
+                Code::DataLoss if offset > 0 => Status::aborted(failed.message()),
+                _ => failed,
+            })?;
+            lock(counts).0.layers += 1;
+            Ok::<_, Status>(())
+        })
+    });
+    stream::iter(Vec::from_iter(layers)).buffer_unordered(LAYERS_AT_ONCE).try_collect::<()>().await?;
     let Target { name, is_unnamed, stack } = target.clone();
     let asked = pb::AddUploadRequest {
         image: name,
@@ -164,18 +173,26 @@ pub async fn list(client: &Client, image: &str) -> Result<Vec<pb::Upload>, Statu
     }
 }
 
-/// The digest under which the managers hold this name, if it stands for exactly these images. An image's ID is the digest
-/// of its configuration.
-pub async fn held(client: &Client, name: &str, ids: &BTreeSet<String>) -> Result<Option<String>, Status> {
-    let is_it = |upload: &pb::Upload| {
-        let configs = upload.variants.iter().filter_map(|variant| Some(variant.config.as_ref()?.digest.clone()));
-        !upload.holders.is_empty() && BTreeSet::from_iter(configs) == *ids
-    };
-    let Some(upload) = list(client, name).await?.pop().filter(is_it) else { return Ok(None) };
+/// What the managers have under a name.
+#[derive(Debug, Clone, Default)]
+pub struct Held {
+    /// The upload's digest, if it stands for exactly the images that were asked for.
+    pub digest: Option<String>,
+    /// The layers of the upload that need not be sent again.
+    pub layers: BTreeSet<Digest>,
+}
+
+/// `ids` are those of an image for each platform. An image's ID is the digest of its configuration.
+pub async fn held(client: &Client, name: &str, ids: &BTreeSet<String>) -> Result<Held, Status> {
+    let Some(upload) = list(client, name).await?.pop() else { return Ok(Held::default()) };
+    let configs = upload.variants.iter().filter_map(|variant| Some(variant.config.as_ref()?.digest.clone()));
+    let is_it = !upload.holders.is_empty() && BTreeSet::from_iter(configs) == *ids;
     // A manager that was restored from a backup has the record, and lacks the layers.
-    let digests =
-        upload.variants.iter().flat_map(|variant| &variant.layers).map(|layer| layer.digest.clone()).collect();
-    let asked = pb::FindMissingBlobsRequest { image: name.to_owned(), digests };
-    let is_whole = client.uploads().find_missing_blobs(asked).await?.into_inner().missing.is_empty();
-    Ok(upload.reference.split_once('@').filter(|_| is_whole).map(|(_, digest)| digest.to_owned()))
+    let digests = Vec::from_iter(upload.variants.iter().flat_map(|it| &it.layers).map(|layer| layer.digest.clone()));
+    let asked = pb::FindMissingBlobsRequest { image: name.to_owned(), digests: digests.clone() };
+    let missing = client.uploads().find_missing_blobs(asked).await?.into_inner().missing;
+    Ok(Held {
+        digest: upload.reference.split_once('@').filter(|_| is_it && missing.is_empty()).map(|it| it.1.to_owned()),
+        layers: digests.iter().filter(|digest| !missing.contains_key(*digest)).flat_map(|it| it.parse()).collect(),
+    })
 }

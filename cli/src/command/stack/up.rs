@@ -13,6 +13,7 @@ mod names;
 mod together;
 mod verify;
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use shoal_client::{
     Client,
     pin::same,
@@ -26,7 +27,7 @@ use shoal_flags::args::{
     stack::{Files, Up},
 };
 use shoal_proto::pb;
-use std::{collections::BTreeSet, process::ExitCode};
+use std::{collections::BTreeSet, iter, process::ExitCode};
 
 use super::{
     converge::{Accepted, remedy},
@@ -34,13 +35,13 @@ use super::{
     files::{StackFiles, failed},
 };
 use crate::{
-    command::{builder::Builder, report_all, route, upload::send},
+    command::{report_all, route, upload::send},
     connection::Connection,
     failure::Failure,
     out,
     progress::follow::Unconverged,
 };
-use build::{Build, Image};
+use build::{Build, CALLS_AT_ONCE, Image};
 use hosts::Hosts;
 use layout::Deployed;
 use mounts::Packed;
@@ -65,17 +66,11 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     }
     let Prepared { client, hosts, mut request, builds, packed, present, staying } = prepare(daemon, a).await?;
     client.control().deploy_stack(pb::DeployStackRequest { dry_run: true, ..request.clone() }).await?;
-    let mut built = Vec::new();
-    if !builds.is_empty() {
-        let builder = Builder::find(a.wait.quiet).await?;
-        for build in &builds {
-            built.push((&build.names, build.run(&client, &builder, a.no_cache, a.wait.quiet).await?));
-        }
-    }
-    for Packed { shown, target, image } in &packed {
-        send(&client, target, shown, image, a.wait.quiet).await?;
-    }
-    for (name, image) in built.iter().flat_map(|(names, image)| names.iter().map(move |name| (name, image))) {
+    let built = Build::run_all(&builds, &client, a).await?;
+    let mounts = packed.iter().map(|Packed { shown, target, image }| send(&client, target, shown, image, a.wait.quiet));
+    stream::iter(Vec::from_iter(mounts)).buffered(CALLS_AT_ONCE).try_collect::<Vec<_>>().await?;
+    // Images travel one after the other, because they may share layers.
+    for (name, image) in builds.iter().zip(&built).flat_map(|(it, image)| it.names.iter().zip(iter::repeat(image))) {
         let target = Target { name: name.clone(), is_unnamed: false, stack: request.name.clone() };
         let pinned = match image {
             Image::Held(digests) => format!("{name}@{}", digests[name]),

@@ -1,13 +1,13 @@
 //! Reads an archive of images: that of `docker save`, or an OCI layout. Unlike a host, it takes all platforms.
 
 use serde::{Deserialize, de::DeserializeOwned};
-use shoal_archive::{Kind, Owners, decompress, extract};
+use shoal_archive::{Kind, Owners, decompress, extract_chosen};
 use shoal_common::upload::{CONFIG_MAX_BYTES, Digest};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, BufReader, Read},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 use tempfile::TempDir;
@@ -63,13 +63,20 @@ impl Descriptor {
 }
 
 /// Unpacks the archive into a temporary directory. This blocks.
-pub fn read_archive(archive: impl Read) -> io::Result<Vec<Archived>> {
+///
+/// The layers in `held` need not be sent, so they are not stored if the archive names them by their digests. Docker does that
+/// since version 25.
+pub fn read_archive(archive: impl Read, held: &BTreeSet<Digest>) -> io::Result<Vec<Archived>> {
+    let is_held = |path: &Path| {
+        let digest = path.file_stem().and_then(|stem| format!("sha256:{}", stem.to_str()?).parse().ok());
+        digest.is_some_and(|digest| held.contains(&digest))
+    };
     let dir = Unpacked(Arc::new(tempfile::tempdir()?));
-    extract(BufReader::new(decompress(archive)?), dir.0.path(), Owners::ThisUser, |entry| match &entry.kind {
+    extract_chosen(BufReader::new(decompress(archive)?), dir.0.path(), Owners::ThisUser, |entry| match &entry.kind {
         Kind::File(content) if content.is_sparse() => {
             Err(io::Error::other(format!("{:?} is a sparse file", entry.path)))
         }
-        _ => Ok(()),
+        _ => Ok(!is_held(&entry.path)),
     })?;
     // Docker writes both files, and only its index has more than one platform.
     let mut found = if dir.file("index.json").is_ok() { dir.of_index()? } else { Vec::new() };
@@ -192,9 +199,23 @@ mod tests {
             blob(6, config("arm64")),
             blob(7, json!("layer")),
         ];
-        let [Archived { names, image }] = &read_archive(&archive(&files)[..])?[..] else { panic!("it has one image") };
+        let [Archived { names, image }] = &read_archive(&archive(&files)[..], &BTreeSet::new())?[..] else {
+            panic!("it has one image")
+        };
         let platforms: Vec<&str> = image.platforms().iter().map(|it| it.architecture()).collect();
         assert_eq!((&names[0][..], &platforms[..], image.layer_count()), ("app:1", &["amd64", "arm64"][..], 1));
+        Ok(())
+    }
+
+    #[test]
+    fn a_layer_that_the_managers_have_is_not_stored() -> io::Result<()> {
+        let (layer, digest) = (blob(9, json!("layer")), Digest([9; 32]));
+        let manifest = json!([{"Config": "config", "Layers": [layer.0]}]);
+        let files = [layer, ("manifest.json".to_owned(), manifest), ("config".to_owned(), config("amd64"))];
+        for (held, bytes) in [(BTreeSet::new(), 7), ([digest].into(), 0)] {
+            let read = read_archive(&archive(&files)[..], &held)?;
+            assert_eq!(fs::metadata(&read[0].image.layers[&digest])?.len(), bytes);
+        }
         Ok(())
     }
 
@@ -203,7 +224,7 @@ mod tests {
         for layer in ["/etc/passwd", "../../../../../../etc/passwd", "missing"] {
             let manifest = json!([{"Config": "config", "Layers": [layer]}]);
             let files = [("manifest.json".to_owned(), manifest), ("config".to_owned(), config("amd64"))];
-            let error = read_archive(&archive(&files)[..]).expect_err(layer).to_string();
+            let error = read_archive(&archive(&files)[..], &BTreeSet::new()).expect_err(layer).to_string();
             assert!(error.contains("does not contain it"), "{error}");
         }
     }

@@ -1,11 +1,13 @@
 //! What to build for a project, in which order, and for which platforms.
 
+use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use shoal_client::{
     Client,
-    uploads::{self, LocalImage},
+    uploads::{self, Held, LocalImage},
 };
-use shoal_common::{Platform, Reference};
+use shoal_common::{Platform, Reference, upload::Digest};
 use shoal_compose::{self as compose, Project, Spanned, Stack};
+use shoal_flags::args::stack::Up;
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +23,9 @@ use crate::{
     failure::Failure,
     out,
 };
+
+/// How many images or mounts the managers are asked about at a time.
+pub(super) const CALLS_AT_ONCE: usize = 16;
 
 /// One build. Several services may have its image, also under other names.
 #[derive(Debug)]
@@ -80,60 +85,78 @@ impl Build {
         Ok(all)
     }
 
-    pub(super) async fn run(
-        &self,
-        client: &Client,
-        builder: &Builder,
-        no_cache: bool,
-        is_quiet: bool,
-    ) -> Result<Image, Failure> {
-        let (mut all, shown) = (Vec::new(), self.names.join(" and "));
-        for platform in &self.platforms {
-            if !is_quiet {
-                out::note(format!("building {shown} for {platform}"));
+    /// Runs the builds one after the other, because one may be the base of the next without saying so. Then it asks the
+    /// managers about all of them at once, and exports what they lack.
+    pub(super) async fn run_all(all: &[Self], client: &Client, a: &Up) -> Result<Vec<Image>, Failure> {
+        if all.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (builder, mut results, mut images) = (Builder::find(a.wait.quiet).await?, Vec::new(), Vec::new());
+        for build in all {
+            let mut built = Vec::new();
+            for platform in &build.platforms {
+                if !a.wait.quiet {
+                    out::note(format!("building {} for {platform}", build.shown()));
+                }
+                built.push(builder.build(&build.names, platform, &build.flags, a.no_cache).await?);
             }
-            all.push(builder.build(&self.names, platform, &self.flags, no_cache).await?);
+            results.push((build, built));
         }
-        if let Some(digests) = self.held(client, builder, &all).await? {
-            return Ok(Image::Held(digests));
+        let asked = results.iter().map(|(build, built)| build.held(client, &builder, built));
+        let held: Vec<Vec<Held>> = stream::iter(Vec::from_iter(asked)).buffered(CALLS_AT_ONCE).try_collect().await?;
+        for ((build, built), held) in results.iter().zip(held) {
+            let digests = build.names.iter().zip(&held).map(|(name, it)| Some((name.clone(), it.digest.clone()?)));
+            images.push(match digests.collect() {
+                Some(digests) => Image::Held(digests),
+                None => {
+                    let layers = held.into_iter().flat_map(|it| it.layers).collect();
+                    Image::New(build.export(&builder, built, &layers, a.no_cache).await?)
+                }
+            });
         }
+        Ok(images)
+    }
+
+    fn shown(&self) -> String {
+        self.names.join(" and ")
+    }
+
+    /// What the managers have under each name.
+    async fn held(&self, client: &Client, builder: &Builder, all: &[Built]) -> Result<Vec<Held>, Failure> {
+        let mut ids = BTreeSet::new();
+        for built in all {
+            // An unknown ID equals none that the managers have.
+            ids.insert(builder.id(built).await.unwrap_or_default());
+        }
+        if ids.len() < all.len() {
+            ids.insert(String::new());
+        }
+        Ok(try_join_all(self.names.iter().map(|name| uploads::held(client, name, &ids))).await?)
+    }
+
+    async fn export(
+        &self,
+        builder: &Builder,
+        all: &[Built],
+        held: &BTreeSet<Digest>,
+        no_cache: bool,
+    ) -> Result<LocalImage, Failure> {
         let mut whole = LocalImage::default();
-        for (platform, built) in self.platforms.iter().zip(&all) {
+        for (platform, built) in self.platforms.iter().zip(all) {
             let fits = |image: &LocalImage| image.platforms().iter().any(|built| built.is(platform));
-            let mut image = builder.export(&built.tag).await?;
+            let mut image = builder.export(&built.tag, held.clone()).await?;
             // buildah 1.28 may answer from its cache with the image of another platform.
             if !fits(&image) && !no_cache {
-                image = builder.export(&builder.build(&self.names, platform, &self.flags, true).await?.tag).await?;
+                let again = builder.build(&self.names, platform, &self.flags, true).await?;
+                image = builder.export(&again.tag, held.clone()).await?;
             }
             if !fits(&image) {
-                return Err(
-                    builder.failed(&format!("build {shown} for {platform}"), "check the platform of its base image")
-                );
+                let doing = format!("build {} for {platform}", self.shown());
+                return Err(builder.failed(&doing, "check the platform of its base image"));
             }
             whole.merge(image);
         }
-        Ok(Image::New(whole))
-    }
-
-    /// The digests of the names, if each stands for the results of this build at the managers.
-    async fn held(
-        &self,
-        client: &Client,
-        builder: &Builder,
-        all: &[Built],
-    ) -> Result<Option<BTreeMap<String, String>>, Failure> {
-        let (mut ids, mut digests) = (BTreeSet::new(), BTreeMap::new());
-        for built in all {
-            ids.extend(builder.id(built).await);
-        }
-        if ids.len() < all.len() {
-            return Ok(None);
-        }
-        for name in &self.names {
-            let Some(digest) = uploads::held(client, name, &ids).await? else { return Ok(None) };
-            digests.insert(name.clone(), digest);
-        }
-        Ok(Some(digests))
+        Ok(whole)
     }
 }
 
