@@ -53,6 +53,11 @@ impl Branch {
         self.below.get_mut(&best)?.pop()
     }
 
+    /// The best node, if there are no preferences.
+    pub(super) fn first(&self) -> Option<Choice> {
+        self.nodes.peek().map(|Reverse(choice)| *choice)
+    }
+
     /// The node, unless it has refused a task.
     pub(super) fn get(&self, node: NodeId) -> Option<Choice> {
         let own = self.nodes.iter().map(|Reverse(choice)| *choice).find(|choice| choice.node == node);

@@ -100,8 +100,7 @@ impl<'s> Spread<'s> {
             }
             (None, Slot::Replica(_)) => self.data.hosts(wish.slot).and_then(|hosts| match hosts {
                 Some(hosts) => self.among(board, &hosts, wish),
-                // The own node may have refused an earlier task, which could not have the resources of `old`.
-                None => self.best(board, wish).or_else(|why| self.only(board, own.ok_or(&why)?.id, wish).or(Err(why))),
+                None => self.anywhere(board, own, wish),
             }),
         };
         match &found {
@@ -118,6 +117,26 @@ impl<'s> Spread<'s> {
             most @ 1.. if present >= most + freed => Err(Refusal::Full),
             _ => filter::check_capacity(board, node, &self.service.spec, wish.old),
         }
+    }
+
+    /// `own` is the node of the task that is replaced.
+    fn anywhere(&mut self, board: &Board<'_>, own: Option<&Node>, wish: Wish<'_>) -> Result<NodeId, String> {
+        if let Some(own) = own.filter(|own| self.is_as_good_as_any(board, own, wish)) {
+            return self.only(board, own.id, wish);
+        }
+        // The own node may have refused an earlier task, which could not have the resources of `old`.
+        self.best(board, wish).or_else(|why| self.only(board, own.ok_or(&why)?.id, wish).or(Err(why)))
+    }
+
+    /// Whether a new version may stay on the old task's node, which has the layers of the old image.
+    fn is_as_good_as_any(&self, board: &Board<'_>, own: &Node, wish: Wish<'_>) -> bool {
+        let rank = |choice: Choice| (choice.unstarted, choice.of_service);
+        let Some((choice, best)) = self.choices.get(own.id).zip(self.choices.first()) else { return false };
+        wish.old.is_some_and(|old| old.task.spec.container.image != self.service.spec.container.image)
+            && rank(choice) <= rank(best)
+            && !wish.avoids.contains(&own.id)
+            && !(choice.of_service > 0 && self.data.is_exclusive(own.id))
+            && self.check(board, own, wish).is_ok()
     }
 
     /// The best of the nodes that have the task's data, or the reason why it waits for them.

@@ -123,3 +123,21 @@ fn a_slot_does_not_return_by_itself_from_a_version_that_has_run_on_its_data() {
         );
     }
 }
+
+#[test]
+fn a_new_image_stays_on_the_host_that_has_the_old_layers() {
+    let mut lab = Lab::new(3);
+    let web = lab.create("web", 1, |_| {});
+    lab.settle_in_time();
+    let host = lab.in_slot(web, 1).node;
+    let [other, spare] = [("other", 3), ("spare", 3)].map(|(name, replicas)| lab.create(name, replicas, |_| {}));
+    lab.settle_in_time();
+    for id in [other, spare] {
+        let there = format!("node.id=={}", host.unwrap());
+        lab.update(id, |spec| spec.placement.constraints = vec![there.parse().unwrap()]);
+    }
+    lab.settle_in_time();
+    lab.update(web, |spec| spec.container.image = "new".to_owned());
+    lab.settle_in_time();
+    assert_eq!((new_ones(&lab, web), lab.in_slot(web, 1).node), (1, host));
+}
