@@ -42,6 +42,8 @@ pub(super) struct Trial {
     pub(super) progress: Progress,
     /// The first tasks that have failed, each with the reason.
     pub(super) failures: Vec<(TaskId, String)>,
+    /// Whether they may have failed only because a service that they need was not ready yet.
+    is_excused: bool,
     /// When the slot got its first task in this update.
     began: Option<Timestamp>,
 }
@@ -123,8 +125,10 @@ impl<'u> Update<'u> {
             None if gives_up => Progress::Left,
             None => Progress::Open,
         };
+        let is_early = |view: &TaskView<'_>| lifetime(view).is_none_or(|ran| ran < self.policy.monitor);
+        let is_excused = self.status.follows_restart && !gives_up && failed.iter().all(|(view, _)| is_early(view));
         let failures = failed.into_iter().map(|(view, why)| (view.task.id, why)).collect();
-        Trial { progress, failures, began: own().next().map(|view| view.task.created) }
+        Trial { progress, failures, is_excused, began: own().next().map(|view| view.task.created) }
     }
 
     /// Why a task of the new version counts against it: it has failed, however late, or has not run in time.
@@ -256,9 +260,9 @@ fn why_failed(view: &TaskView<'_>, ran: Option<Duration>) -> String {
 /// The reason of each slot that has failed.
 fn failures<'s>(slots: impl Iterator<Item = &'s (&'s Trial, Standing)>) -> Vec<&'s str> {
     let why = |(trial, standing): &'s (&Trial, Standing)| match (trial.failures.first(), standing) {
-        (Some((_, why)), _) => Some(why.as_str()),
-        (None, Standing::Unprepared(why)) if trial.progress != Progress::Done => Some(why.as_str()),
-        (None, _) => None,
+        (Some((_, why)), _) if !trial.is_excused => Some(why.as_str()),
+        (_, Standing::Unprepared(why)) if trial.progress != Progress::Done => Some(why.as_str()),
+        _ => None,
     };
     slots.filter_map(why).collect()
 }

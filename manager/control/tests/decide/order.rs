@@ -141,3 +141,30 @@ fn a_run_that_waits_for_a_failed_migration_blocks_no_later_version() {
     lab.settle();
     assert_eq!(lab.live(id).len(), 0);
 }
+
+#[test]
+fn under_up_a_task_gets_three_tries_after_its_database_has_restarted() {
+    use shoal_common::service::UpdateState::{Completed, Paused};
+    for (db, crashes, end) in [("v2", 2, Completed), ("v2", 3, Paused), ("v1", 1, Paused)] {
+        let (mut lab, after) = (Lab::new(1), [("db", Milestone::Started)]);
+        let stack = |db: &str, web: &str| {
+            let mut web = image(spec("web", 1), web);
+            web.update = shoal_common::service::UpdatePolicy { waits_for_health: true, ..Default::default() };
+            [(image(spec("db", 1), db), &[][..]), (web, &after[..])]
+        };
+        let [_, web] = deploy(&mut lab, stack("v1", "v1"));
+        lab.settle_in_time();
+        deploy(&mut lab, stack(db, "v2"));
+        for _ in 0..crashes {
+            lab.settle();
+            while images(&lab.running(web)) != ["v2"] {
+                assert_ne!(lab.update_status(web).0, Paused);
+                lab.pass(std::time::Duration::from_secs(1));
+                lab.settle();
+            }
+            lab.report(lab.running(web)[0].id, TaskState::Failed);
+        }
+        lab.settle_in_time();
+        assert_eq!(lab.update_status(web).0, end, "{db}, {crashes}");
+    }
+}

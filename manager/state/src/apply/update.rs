@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Invalid, Level, LogIndex, ServiceId, TaskId, Timestamp,
-    service::{ServiceSpec, UpdateState},
+    service::{Milestone, ServiceSpec, UpdateState},
     task::{DesiredState, TaskState},
 };
 use std::sync::Arc;
@@ -93,7 +93,26 @@ impl State {
             back_to,
             good: self.last_good(before),
             answered: None,
+            follows_restart: false,
         })
+    }
+
+    /// Lets a service begin that has waited for others. Returns false if the step was skipped.
+    pub(super) fn end_wait(&mut self, id: ServiceId, version: LogIndex) -> bool {
+        let service = self.services.get(&id).filter(|it| it.version == version && !it.awaits.is_empty());
+        let Some(service) = service else { return false };
+        let is_fresh = |(other, until): (&ServiceId, &Milestone)| {
+            let is_new = |other: &Service| other.spec.job.is_none() && other.spec_version >= service.spec_version;
+            *until == Milestone::Started && self.services.get(other).is_some_and(is_new)
+        };
+        // Compose would restart a dependent that has come too early, and only `up` sets this part of the policy.
+        let follows_restart = self.level >= Level::PROVES_RELEASES
+            && service.spec.update.waits_for_health
+            && service.awaits.iter().any(is_fresh);
+        let Some(service) = self.services.get_mut(&id) else { return false };
+        service.awaits.clear();
+        service.update.iter_mut().for_each(|update| update.follows_restart |= follows_restart);
+        true
     }
 
     /// Moves an update to the state `to`. Returns false if the step was skipped.

@@ -154,6 +154,7 @@ fn what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
     db.update = Some(UpdateStatus {
         good: None,
         answered: None,
+        follows_restart: false,
         state: UpdateState::RollbackCompleted,
         started: db.updated,
         since: db.updated,
