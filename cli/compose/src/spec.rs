@@ -120,6 +120,7 @@ fn rolling(
         delay: config.delay.unwrap_or(usual.delay),
         order: if host_port.is_some() { UpdateOrder::StopFirst } else { config.order },
         monitor: config.monitor.unwrap_or(usual.monitor),
+        timeout: config.timeout.unwrap_or(usual.timeout),
         failure_action: config.failure_action,
         max_failure_ratio: config.max_failure_ratio,
         ..usual

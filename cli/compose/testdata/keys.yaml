@@ -57,6 +57,7 @@ services:
         monitor: 60s
         order: start-first
         parallelism: 2
+        x-shoal-timeout: 1m
       update_config: *policy
       x-shoal-replace-after: 2m
       x-shoal-schedule: "0 3 * * *"

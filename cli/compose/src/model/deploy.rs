@@ -88,6 +88,8 @@ keys! {
         /// From 0 to 1.
         pub max_failure_ratio: FailureRatio,
         pub order: UpdateOrder,
+        /// How long a new task may take until it runs.
+        pub timeout: Option<Duration> as "x-shoal-timeout",
     }
 }
 

@@ -11,7 +11,7 @@ const OF_A_SERVICE: &str = "services.*.";
 const EXTENSION: &str = "x-shoal-";
 
 /// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
-const EXTENSIONS: [(&str, &str); 20] = [
+const EXTENSIONS: [(&str, &str); 21] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
     ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
@@ -34,6 +34,7 @@ const EXTENSIONS: [(&str, &str); 20] = [
         "snapshots.recover-after",
         "[how long a host may be down before its data is restored](../snapshots.md#restore-without-a-user)",
     ),
+    ("timeout", "[how long a new task may take until it runs](../services.md#if-an-update-fails)"),
     ("uid", "the owner of the tmpfs"),
 ];
 

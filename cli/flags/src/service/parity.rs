@@ -30,6 +30,7 @@ const SETTINGS: &[(&str, &str, &str, &[&str])] = &[
     ("--restart-max-attempts=$", "deploy.restart_policy.max_attempts", "$", &["0", "3"]),
     ("--update-parallelism=$", "deploy.update_config.parallelism", "$", &["0", "4"]),
     ("--update-monitor=$", "deploy.update_config.monitor", r#""$""#, TIMES),
+    ("--update-timeout=$", "deploy.update_config.x-shoal-timeout", r#""$""#, TIMES),
     ("--update-order=$", "deploy.update_config.order", r#""$""#, &["start-first", "stop-first"]),
     ("--rollback-delay=$", "deploy.rollback_config.delay", r#""$""#, TIMES),
     ("--publish=$", "ports", r#"["$"]"#, &["80", "8080:80/udp", "127.0.0.1:81:80", "0.0.0.0:81:80", "90-91:80-81"]),
