@@ -65,6 +65,7 @@ missing_for_test() {
     have skopeo || echo skopeo
     have buildah || echo buildah
     have gunicorn || echo gunicorn
+    [ -x /usr/bin/node ] || echo nodejs
     have htpasswd || echo apache2-utils
     have openssl || echo openssl
     have getfattr || echo attr

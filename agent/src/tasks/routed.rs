@@ -1,12 +1,12 @@
 //! A routed task has started only when its ports are open, and it has answered the checks of its routes. It is not asked
 //! again after that.
 
-use shoal_common::WorkloadId;
+use shoal_common::{WorkloadId, assignment::TaskAssignment};
 use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::{
-    Host,
+    Host, containers,
     probes::release::{connect, status, unanswered},
 };
 
@@ -67,15 +67,29 @@ pub(super) async fn attempt(host: Host, id: WorkloadId) -> Reached {
     let Some(task) = host.assignment().tasks.get(&id).cloned() else {
         return Reached::Not("its assignment".to_owned());
     };
+    // A server whose workers are killed starts others, and so never ends by itself.
+    let lacks_memory = || {
+        task.start_checks.routes.iter().any(|check| check.old_passes)
+            && host.runtime().oom_kills(&containers::id(id)) > 0
+    };
+    match ask(&host, id, &task).await {
+        Reached::Not(why) | Reached::Unready(why) if lacks_memory() => {
+            Reached::Broken(format!("{why}; a process of it was killed at the memory limit"))
+        }
+        reached => reached,
+    }
+}
+
+async fn ask(host: &Host, id: WorkloadId, task: &TaskAssignment) -> Reached {
     for &port in task.route_ports.keys() {
-        if let Err(why) = connect(&host, id, port).await {
+        if let Err(why) = connect(host, id, port).await {
             return Reached::Not(why);
         }
     }
     // A route may have been removed since the task was created.
     for check in task.start_checks.routes.iter().filter(|check| task.route_ports.contains_key(&check.port)) {
         let why = |status: u16| unanswered(check, &format!("it answers with {status}"));
-        match status(&host, id, check, ANSWER_TIMEOUT).await {
+        match status(host, id, check, ANSWER_TIMEOUT).await {
             Ok(..500) => {}
             Ok(status) if check.old_passes && !(502..=504).contains(&status) => return Reached::Broken(why(status)),
             Ok(status) => return Reached::Unready(why(status)),

@@ -1,4 +1,4 @@
-//! Good and bad releases of a site under gunicorn. Their judge is a client that never stops.
+//! Good and bad releases of a site under gunicorn or Node. Their judge is a client that never stops.
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
@@ -12,7 +12,7 @@ use std::{
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The containers get this machine's Python. `HEALTH` and `DIR` are replaced.
+/// The containers get this machine's programs. `SERVER`, `HEALTH` and `DIR` are replaced.
 const COMPOSE: &str = r#"
 name: shop
 x-usual: &usual {image: page, stop_grace_period: 2s, environment: [RELEASE]}
@@ -24,17 +24,41 @@ services:
   worker: {<<: *usual, command: idle, depends_on: {migrate: {condition: service_completed_successfully}}}
   web:
     <<: *usual
-    command: /usr/bin/python3 -B -m gunicorn --bind :80 --chdir /app --graceful-timeout 1 app:site
+    command: SERVER
     volumes: ["./app:/app:ro", "/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"]
     x-shoal-routes: ["shop.test:80"]
     depends_on: {migrate: {condition: service_completed_successfully}}
-    deploy: {replicas: 3}
+    deploy: {replicas: 3, resources: {limits: {memory: 200m}}, update_config: {x-shoal-timeout: "${TIMEOUT:-10m}"}}
     HEALTH
 "#;
 
-const APP: &str = r#"
+const GUNICORN: &str = "/usr/bin/python3 -B -m gunicorn --bind :80 --chdir /app --graceful-timeout 1 app:site";
+const NODE: &str = "/usr/bin/node /app/app.js";
+const HEALTH: &str = "healthcheck: {test: [CMD, wget, -qO-, 'http://127.0.0.1/']}";
+
+const APP_JS: &str = r#"
+const release = process.env.RELEASE;
+if (release === 'exits') throw new Error('no such setting');
+if (release === 'import') setTimeout(() => require('missing_module'), 7000);
+if (release === 'late') setTimeout(() => { throw new Error('the pool is exhausted'); }, 7000);
+const server = require('http').createServer((request, answer) => {
+  if (release === 'import' || release === 'hangs') return;
+  for (const all = []; release === 'memory'; ) all.push(Buffer.alloc(1 << 24, 1));
+  const fails = request.url.startsWith('/broken') || release === 'errors' || (release === 'cart' && request.url.startsWith('/cart'));
+  answer.writeHead(fails ? 500 : 200).end(fails ? 'failed\n' : `${release}\n`);
+}).listen(80);
+process.on('SIGTERM', () => server.close(() => process.exit()));
+"#;
+
+const APP_PY: &str = r#"
 import os, threading, time
 release = os.environ['RELEASE']
+if release == 'exits':
+    raise KeyError('no such setting')
+if release == 'hangs':
+    time.sleep(1000)
+if release == 'memory':
+    cache = b'x' * (1 << 29)
 if release == 'import':
     time.sleep(7)
     import missing_module
@@ -52,12 +76,14 @@ def site(request, start):
 struct Shop<'l>(&'l Lab);
 
 impl Shop<'_> {
-    fn open<'l>(lab: &'l Lab, health: &str) -> anyhow::Result<Shop<'l>> {
+    fn open<'l>(lab: &'l Lab, server: &str, health: &str) -> anyhow::Result<Shop<'l>> {
         lab.import("page")?;
         let dir = lab.dir("m1")?.join("shop");
         fs::create_dir_all(dir.join("app"))?;
-        fs::write(dir.join("app/app.py"), APP)?;
-        fs::write(dir.join("compose.yaml"), COMPOSE.replace("HEALTH", health).replace("DIR", &dir.to_string_lossy()))?;
+        fs::write(dir.join("app/app.py"), APP_PY)?;
+        fs::write(dir.join("app/app.js"), APP_JS)?;
+        let file = COMPOSE.replace("SERVER", server).replace("HEALTH", health).replace("DIR", &dir.to_string_lossy());
+        fs::write(dir.join("compose.yaml"), file)?;
         let shop = Shop(lab);
         shop.up("one")?.success()?;
         shop.runs("one").map(|()| shop)
@@ -68,13 +94,14 @@ impl Shop<'_> {
     }
 
     fn up(&self, release: &str) -> anyhow::Result<Output> {
-        self.sh(&format!("RELEASE={release} shoal up --resolve-image never"))
+        let timeout = if release == "hangs" { "20s" } else { "10m" };
+        self.sh(&format!("RELEASE={release} TIMEOUT={timeout} shoal up --resolve-image never"))
     }
 
-    /// The different answers to 20 requests.
+    /// The different answers to 20 requests. A request without a whole answer counts with curl's message.
     fn answers(&self, path: &str) -> anyhow::Result<BTreeSet<String>> {
-        let curl = format!("curl -sS -m 20 --rate 50/s -H 'Host: shop.test' 'http://172.31.0.11{path}?[1-20]'");
-        Ok(self.0.at_switch(["sh", "-c", &curl])?.success()?.lines().map(str::to_owned).collect())
+        let curl = format!("curl -sS -m 20 --rate 50/s -H 'Host: shop.test' 'http://172.31.0.11{path}?[1-20]' 2>&1");
+        Ok(self.0.at_switch(["sh", "-c", &curl])?.stdout.lines().map(str::to_owned).collect())
     }
 
     fn runs(&self, release: &str) -> anyhow::Result<()> {
@@ -115,7 +142,7 @@ impl Shop<'_> {
 #[test]
 fn a_release_that_never_answers_rightly_gets_no_visitor() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {
-        let shop = Shop::open(lab, "")?;
+        let shop = Shop::open(lab, GUNICORN, "")?;
         for (release, why) in
             [("import", "missing_module"), ("migration", "no such column"), ("errors", "answers with 500")]
         {
@@ -138,7 +165,7 @@ fn a_release_that_never_answers_rightly_gets_no_visitor() -> anyhow::Result<()> 
 #[test]
 fn evidence_counts_until_the_update_has_ended_and_no_visitor_can_forge_it() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {
-        let shop = Shop::open(lab, "healthcheck: {test: [CMD, wget, -qO-, 'http://127.0.0.1/']}")?;
+        let shop = Shop::open(lab, GUNICORN, HEALTH)?;
         shop.refuses("late", "/", "the pool is exhausted")?;
         shop.refuses("cart", "/cart", "at the old tasks")?;
         let moved = "sed s/shop.test:80/shop.test:81/ compose.yaml >moved.yaml; RELEASE=one shoal up -f moved.yaml --resolve-image never";
@@ -152,4 +179,61 @@ fn evidence_counts_until_the_update_has_ended_and_no_visitor_can_forge_it() -> a
         ensure!(shop.sh("shoal trace http://shop.test/broken")?.stdout.contains("RouteFailing"));
         shop.runs("two")
     })
+}
+
+/// Each bad release, and then a quarter of 52 good ones while all cores are busy.
+fn table(server: &str, health: &str) -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        let shop = Shop::open(lab, server, health)?;
+        for (release, why) in [
+            ("exits", "no such setting"),
+            ("import", "missing_module"),
+            ("hangs", "does not run after 20s"),
+            ("errors", "answers with 500"),
+            ("memory", "memory"),
+            ("migration", "no such column"),
+        ] {
+            let seen = shop.refuses(release, "/", why)?;
+            ensure!(seen == ["one"], "{release}: {seen:?}");
+        }
+        shop.refuses("late", "/", "the pool is exhausted")?;
+        let ends = AtomicBool::new(false);
+        thread::scope(|scope| {
+            for _ in 0..thread::available_parallelism()?.get() {
+                scope.spawn(|| {
+                    while !ends.load(Ordering::Relaxed) {
+                        std::hint::spin_loop();
+                    }
+                });
+            }
+            let accepted = (1..=13).try_for_each(|n| {
+                let (said, seen) = shop.release(&format!("good{n}"), "/")?;
+                said.success()?;
+                ensure!(seen.iter().all(|it| it == "one" || it.starts_with("good")), "{seen:?}");
+                shop.runs(&format!("good{n}"))
+            });
+            ends.store(true, Ordering::Relaxed);
+            accepted
+        })
+    })
+}
+
+#[test]
+fn slow_gunicorn_without_a_health_check() -> anyhow::Result<()> {
+    table(GUNICORN, "")
+}
+
+#[test]
+fn slow_gunicorn_with_a_health_check() -> anyhow::Result<()> {
+    table(GUNICORN, HEALTH)
+}
+
+#[test]
+fn slow_node_without_a_health_check() -> anyhow::Result<()> {
+    table(NODE, "")
+}
+
+#[test]
+fn slow_node_with_a_health_check() -> anyhow::Result<()> {
+    table(NODE, HEALTH)
 }
