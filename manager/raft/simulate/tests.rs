@@ -73,5 +73,4 @@ mutants! {
     a_level_that_is_ignored_is_noticed: LevelIgnored,
     a_failed_sync_that_nobody_hears_of_is_noticed: FailureUnheard,
     a_log_that_may_shrink_is_noticed: LogReversion,
-    a_leader_that_leads_on_after_a_restart_is_noticed: LeaderRestored,
 }

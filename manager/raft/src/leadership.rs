@@ -95,6 +95,6 @@ fn leadership(roles: &Roles, metrics: &Metrics, settings: &Settings) -> Leadersh
         leader: roles.current_leader.map(NodeId),
         is_self: roles.state == ServerState::Leader && answered,
         voters,
-        learners: ids(&mut membership.learner_ids()),
+        learners: ids(&mut membership.non_write_voter_ids()),
     }
 }

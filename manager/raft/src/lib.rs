@@ -16,6 +16,7 @@ macro_rules! mutant {
     }};
 }
 
+mod appended;
 mod appends;
 mod batches;
 mod codec;

@@ -8,7 +8,7 @@ use openraft::{
     impls::BasicNode,
     network::{RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
         VoteRequest, VoteResponse,
     },
 };
@@ -25,6 +25,7 @@ use std::{
 };
 
 use crate::{
+    appended::Appended,
     codec,
     health::Health,
     rt,
@@ -162,24 +163,22 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let sent = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        let answer: Result<AppendEntriesResponse<TypeConfig>, _> =
-            self.exchange(Kind::AppendEntries, &rpc, &option).await;
-        if let Ok(answered) = &answer {
-            self.health.answers(self.node);
-            match answered {
-                AppendEntriesResponse::Success => self.acknowledged(sent),
-                AppendEntriesResponse::PartialSuccess(upto) => self.acknowledged(*upto),
-                AppendEntriesResponse::Conflict => {
-                    if let Some(matched) = self.matched.filter(|matched| rpc.prev_log_id <= Some(*matched)) {
-                        self.health.has_lost(self.node, matched);
-                    }
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        let answer: Appended = self.exchange(Kind::AppendEntries, &rpc, &option).await?;
+        let result = answer.into_result(rpc.prev_log_id, last);
+        let result = result.ok_or_else(|| Unreachable::from_string("the answer does not fit the request"))?;
+        self.health.answers(self.node);
+        match &result {
+            Ok(upto) => self.acknowledged(*upto),
+            Err(AppendError::Conflict { log_id, hint: _ }) => {
+                if let Some(matched) = self.matched.filter(|matched| log_id <= matched) {
+                    self.health.has_lost(self.node, matched);
                 }
-                AppendEntriesResponse::HigherVote(_) => {}
             }
+            Err(AppendError::HigherVote(_)) => {}
         }
-        answer
+        Ok(result)
     }
 
     async fn vote(
@@ -274,7 +273,7 @@ mod tests {
     use crate::{files::os::Os, types::Entry};
 
     /// A transport that returns prepared answers.
-    struct ScriptedTransport(Mutex<Vec<AppendEntriesResponse<TypeConfig>>>);
+    struct ScriptedTransport(Mutex<Vec<Appended>>);
 
     #[async_trait::async_trait]
     impl Transport for ScriptedTransport {
@@ -310,7 +309,7 @@ mod tests {
     /// Even a member that answers heartbeats must be reported if it has lost acknowledged entries.
     #[tokio::test]
     async fn a_member_that_refuses_to_continue_after_an_acknowledged_entry_has_lost_it() {
-        use AppendEntriesResponse::{Conflict, Success};
+        use Appended::{Conflict, Success};
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::new(Arc::new(Os::open(dir.path()).unwrap())).unwrap();
         // The answers are taken from the end.
@@ -319,16 +318,16 @@ mod tests {
         let mut peer = peers.peer(NodeId(2), "");
         let option = || RPCOption::new(TIMEOUT);
         // The leader is still searching for the member's last entry, so this is no fault.
-        peer.append_entries(request(9, 9), option()).await.unwrap();
-        peer.append_entries(request(4, 9), option()).await.unwrap();
+        peer.append_entries(request(9, 9), option()).await.unwrap().unwrap_err();
+        peer.append_entries(request(4, 9), option()).await.unwrap().unwrap();
         assert!(peers.health().faults().is_empty());
-        peer.append_entries(request(9, 9), option()).await.unwrap();
+        peer.append_entries(request(9, 9), option()).await.unwrap().unwrap_err();
         let faults = peers.health().faults();
         assert!(faults[&NodeId(2)].contains("E-LOG-BEHIND") && faults[&NodeId(2)].contains("entry 9"), "{faults:?}");
         // An answered heartbeat changes nothing. An acknowledged entry ends the fault.
         peers.health().answers(NodeId(2));
         assert_eq!(peers.health().faults(), faults);
-        peer.append_entries(request(9, 10), option()).await.unwrap();
+        peer.append_entries(request(9, 10), option()).await.unwrap().unwrap();
         assert!(peers.health().faults().is_empty());
         // A member that does not answer is reported after a second.
         assert!(peer.append_entries(request(10, 10), option()).await.is_err());

@@ -46,7 +46,7 @@ mod kind {
 
 #[cfg(feature = "sim")]
 mod kind {
-    pub(crate) type Runtime = openraft_rt_sim::SimRuntime;
+    pub(crate) type Runtime = crate::sim::runtime::Runtime;
     pub(crate) use crate::sim::{dice::chance, watch};
 
     pub(crate) fn spawn_apart(_name: &str, task: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()> {

@@ -15,6 +15,7 @@ use std::{io, sync::Arc, time::Duration};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
+    appended::Appended,
     codec,
     consensus::Consensus,
     error::{LeaderError, fits},
@@ -109,9 +110,10 @@ pub(crate) async fn answer(member: &Consensus, from: NodeId, kind: Kind, payload
             let sender = hear_raft(member, from)?;
             let entries: AppendEntriesRequest<TypeConfig> = decode(payload)?;
             sender.may_claim(&entries.vote, member.term())?;
-            let answer = raft.append_entries(entries).await.map_err(|e| failed(&e))?;
+            let last = entries.entries.last().map(|entry| entry.log_id).or(entries.prev_log_id);
+            let result = raft.append_entries(entries).await.map_err(|e| failed(&e))?;
             member.heard(from);
-            encode(&answer)
+            encode(&Appended::of(result, last))
         }
         Kind::Vote | Kind::PreVote => {
             let sender = hear_raft(member, from)?;

@@ -117,7 +117,6 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     ("shoal-fuzz", &[]),
-    ("base2histogram", &[]),
     // rt for the identities and mutual TLS of simulated hosts (tests/bench).
     ("shoal-tests", &["shoal-common", "shoal-rt", "shoal-state", "shoal-control", "shoal-plan", "shoal-proto"]),
 ];

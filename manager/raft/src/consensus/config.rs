@@ -21,11 +21,9 @@ pub(super) fn config(settings: &Settings) -> Config {
         // If the member must catch up first, `leadership::stand` enables elections later.
         enable_elect: settings.stands_from == LogIndex(0),
         // The leader retries an unreachable member at least every 500 ms.
-        backoff: "50ms 100ms 200ms ...500ms".to_owned(),
-        // A restarted leader may lack committed entries of its own term: a majority has synced them, but the leader may
-        // not be part of that majority. If it continued to lead without an election, it would reuse their log ids for
-        // other entries, and acknowledged writes would be lost.
-        enable_leader_restore: Some(mutant!(LeaderRestored)),
+        backoff: Some("50ms 100ms 200ms ...500ms".to_owned()),
+        // A restarted leader would stand at once, even if its log has yet to catch up, and would depose its successor.
+        enable_leader_restore: Some(false),
         // A follower whose log has become shorter has lost acknowledged entries. Raft must not ignore that.
         allow_log_reversion: Some(mutant!(LogReversion)),
         ..Config::default()

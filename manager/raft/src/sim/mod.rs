@@ -6,6 +6,7 @@
 //! prove the checks.
 
 mod cluster;
+mod clock;
 mod commands;
 pub(crate) mod dice;
 mod disk;
@@ -14,6 +15,7 @@ pub(crate) mod mutant;
 mod net;
 pub(crate) mod oracle;
 mod run;
+pub(crate) mod runtime;
 mod snapshots;
 pub mod watch;
 

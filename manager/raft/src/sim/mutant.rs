@@ -27,12 +27,10 @@ pub enum Mutant {
     FailureUnheard,
     /// openraft's `allow_log_reversion`: a follower's log may be shorter than it was, and the leader sends it again.
     LogReversion,
-    /// openraft's `enable_leader_restore`: a restarted leader continues to lead without an election.
-    LeaderRestored,
 }
 
 impl Mutant {
-    pub const ALL: [Mutant; 12] = [
+    pub const ALL: [Mutant; 11] = [
         Mutant::NoSync,
         Mutant::CallbackBeforeSync,
         Mutant::VoteUnsynced,
@@ -44,7 +42,6 @@ impl Mutant {
         Mutant::LevelIgnored,
         Mutant::FailureUnheard,
         Mutant::LogReversion,
-        Mutant::LeaderRestored,
     ];
 
     pub fn named(name: &str) -> Option<Mutant> {

@@ -4,7 +4,7 @@
 use futures::{StreamExt as _, channel::oneshot};
 use openraft::{
     async_runtime::Select2,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteResponse},
+    raft::{AppendEntriesRequest, VoteResponse},
 };
 use shoal_common::NodeId;
 use shoal_proto::pb::ReadIndexReply;
@@ -17,6 +17,7 @@ use tonic::Status;
 
 use super::{dice::Dice, disk::Disk, oracle};
 use crate::{
+    appended::Appended,
     Consensus, codec, rt, server,
     store::{self, Owner},
     transport::{Kind, Pieces, SendError, Transport},
@@ -265,8 +266,8 @@ fn promise(host: &Listener, question: &Question, answer: &Answer) {
     match kind {
         Kind::AppendEntries => {
             let asked = codec::decode::<AppendEntriesRequest<TypeConfig>>(question);
-            let said = codec::decode::<AppendEntriesResponse<TypeConfig>>(answer);
-            let (Ok(asked), Ok(AppendEntriesResponse::Success)) = (asked, said) else { return };
+            let said = codec::decode::<Appended>(answer);
+            let (Ok(asked), Ok(Appended::Success)) = (asked, said) else { return };
             if let Some(last) = asked.entries.last().map(|e| e.log_id).or(asked.prev_log_id) {
                 oracle::promised(node, last);
             }

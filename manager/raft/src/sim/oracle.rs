@@ -95,7 +95,7 @@ pub(super) fn begin(shown: bool) {
 
 /// Records an event.
 pub(super) fn note(event: &str) {
-    let now = openraft_rt_sim::SimInstant::try_now().map_or(0, |now| now.elapsed_since_start().as_micros());
+    let now = super::clock::since_start().unwrap_or_default().as_micros();
     with(|oracle| {
         let trace = &mut oracle.trace;
         trace.events += 1;

@@ -6,7 +6,6 @@ mod users;
 
 use futures::channel::oneshot;
 use openraft::async_runtime::AsyncRuntime as _;
-use openraft_rt_sim::SimRuntime;
 use shoal_common::{Level, NodeId};
 use shoal_state::{Command, Reply};
 use std::{
@@ -20,6 +19,7 @@ use std::{
 };
 
 use super::{
+    clock,
     cluster::{Cluster, Counts, now},
     commands,
     dice::{self, Dice},
@@ -27,6 +27,7 @@ use super::{
     mutant::{self, Mutant},
     net::Net,
     oracle,
+    runtime::Runtime,
 };
 use crate::{Consensus, ProposeError, rt};
 
@@ -79,7 +80,7 @@ fn hear_panics() {
             let is_stale = info.to_string().contains(REVERSION) && oracle::has_let_go();
             if is_stale {
                 oracle::note("a deposed leader sees a shorter log on a member that started again, and ends");
-            } else if openraft_rt_sim::SimInstant::try_now().is_some() {
+            } else if clock::since_start().is_some() {
                 PANIC.with_borrow_mut(|first| *first = first.take().or_else(|| Some(info.to_string())));
             } else {
                 usual(info);
@@ -95,7 +96,7 @@ pub fn run(plan: Plan) -> Report {
     dice::begin(dice.next());
     mutant::begin(plan.mutant);
     oracle::begin(plan.shown);
-    let mut runtime = SimRuntime::with_seed(dice.next());
+    let mut runtime = Runtime::with_seed(dice.next());
     let begun = Arc::new(Mutex::new((0, Counts::default())));
     let told = Arc::clone(&begun);
     let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(scenario(dice, told))));

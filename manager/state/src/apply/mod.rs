@@ -43,7 +43,7 @@ use shoal_common::{Level, LogIndex};
 use std::sync::Arc;
 
 use crate::{
-    command::{Command, Entry, Proposal, RequestId},
+    command::{Command, Entry, Proposal},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
