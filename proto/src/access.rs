@@ -1,8 +1,10 @@
-//! Which hosts may make which call.
+//! Which hosts and which users may make which call.
 //!
-//! [`Call`] is generated from the `.proto` files, and [`Call::who`] has no wildcard arm: a new call without a row does
-//! not compile. The layer before the router of the server for other hosts enforces the table, so no handler can forget
+//! [`Call`] is generated from the `.proto` files, and the table has no wildcard arm: a new call without a row does not
+//! compile. The layer before the router of each listener enforces the table, so no handler can forget
 //! it. Handlers check what the table cannot say: which node, container or network a request names.
+
+use shoal_common::user::Right;
 
 include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 
@@ -11,7 +13,7 @@ pub const FOR_TASK: &str = "shoal-for-task";
 /// The metadata key with which a worker says who has made the call that it forwards, for the audit.
 pub const FOR_CALLER: &str = "shoal-for-caller";
 
-/// Who may make a call from another host. For users, see [`crate::Needs`].
+/// Who may make a call from another host. For users, see [`Needs`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Who {
     /// No host may make the call, because it is for users.
@@ -33,196 +35,225 @@ pub enum Who {
     Member,
 }
 
+/// What a user needs for a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Needs {
+    /// Only hosts make this call.
+    Host,
+    /// Any valid key is enough.
+    Key,
+    /// The caller needs the right for some stack. A command is then checked when it is applied, and a list leaves out
+    /// what its caller may not see.
+    Somewhere(Right),
+    /// The caller needs the right for the containers, volumes or network that the first message names. Their host knows no users,
+    /// so the authorization layer reads that message itself.
+    Named(Right),
+    /// The caller needs the right for all stacks.
+    Everywhere(Right),
+}
+
 impl Call {
-    /// Who may make this call.
+    /// Which hosts may make this call.
     pub const fn who(self) -> Who {
+        self.rights().0
+    }
+
+    /// The right that a user needs for this call.
+    pub const fn needs(self) -> Needs {
+        self.rights().1
+    }
+
+    const fn rights(self) -> (Who, Needs) {
+        use Needs::{Everywhere, Host, Key, Named, Somewhere};
+        use Right::{Admin, Deploy, Images, View};
+        use Who::{Former, Forwarder, Holder, Local, Manager, Member, Node, Stranger};
         match self {
-            Call::CertificateAuthorityJoin => Who::Stranger,
-            Call::CertificateAuthorityRenew => Who::Holder,
-            Call::CertificateAuthorityConfirmTrust => Who::Node,
+            Call::CertificateAuthorityJoin => (Stranger, Host),
+            Call::CertificateAuthorityRenew => (Holder, Host),
+            Call::CertificateAuthorityConfirmTrust => (Node, Host),
 
-            Call::DispatcherAssignments => Who::Node,
-            Call::DispatcherHeartbeat => Who::Node,
-            Call::DispatcherReportStatus => Who::Node,
-            Call::DispatcherLeave => Who::Node,
-            Call::DispatcherAwaitDeparture => Who::Node,
-            Call::DispatcherAwaitDepartureHere => Who::Manager,
-            Call::DispatcherRelayHeartbeats => Who::Manager,
-            Call::DispatcherGetEpoch => Who::Former,
-            Call::DispatcherGetFiles => Who::Node,
-            Call::DispatcherGetCertificates => Who::Node,
-            Call::DispatcherGetRepository => Who::Node,
-            Call::DispatcherReportOrder => Who::Node,
-            Call::DispatcherGetLogin => Who::Node,
-            Call::DispatcherFindUpload => Who::Node,
-            Call::DispatcherFindNeededImages => Who::Node,
-            Call::DispatcherReportTalks => Who::Node,
-            Call::DispatcherRenewLeases => Who::Node,
-            Call::DispatcherAnnounceRestart => Who::Node,
-            Call::DispatcherOfferedUnlockKey => Who::Manager,
-            Call::DispatcherListCheckups => Who::Manager,
+            Call::DispatcherAssignments => (Node, Host),
+            Call::DispatcherHeartbeat => (Node, Host),
+            Call::DispatcherReportStatus => (Node, Host),
+            Call::DispatcherLeave => (Node, Host),
+            Call::DispatcherAwaitDeparture => (Node, Host),
+            Call::DispatcherAwaitDepartureHere => (Manager, Host),
+            Call::DispatcherRelayHeartbeats => (Manager, Host),
+            Call::DispatcherGetEpoch => (Former, Host),
+            Call::DispatcherGetFiles => (Node, Host),
+            Call::DispatcherGetCertificates => (Node, Host),
+            Call::DispatcherGetRepository => (Node, Host),
+            Call::DispatcherReportOrder => (Node, Host),
+            Call::DispatcherGetLogin => (Node, Host),
+            Call::DispatcherFindUpload => (Node, Host),
+            Call::DispatcherFindNeededImages => (Node, Host),
+            Call::DispatcherReportTalks => (Node, Host),
+            Call::DispatcherRenewLeases => (Node, Host),
+            Call::DispatcherAnnounceRestart => (Node, Host),
+            Call::DispatcherOfferedUnlockKey => (Manager, Host),
+            Call::DispatcherListCheckups => (Manager, Host),
 
-            Call::RaftAppendEntries => Who::Member,
-            Call::RaftVote => Who::Member,
-            Call::RaftPreVote => Who::Member,
-            Call::RaftInstallSnapshot => Who::Member,
-            Call::RaftTransferLeader => Who::Member,
-            Call::RaftPropose => Who::Member,
-            Call::RaftReadIndex => Who::Member,
+            Call::RaftAppendEntries => (Member, Host),
+            Call::RaftVote => (Member, Host),
+            Call::RaftPreVote => (Member, Host),
+            Call::RaftInstallSnapshot => (Member, Host),
+            Call::RaftTransferLeader => (Member, Host),
+            Call::RaftPropose => (Member, Host),
+            Call::RaftReadIndex => (Member, Host),
 
-            Call::HostControlCreateContainer => Who::Node,
-            Call::HostControlStartContainer => Who::Node,
-            Call::HostControlStopContainer => Who::Node,
-            Call::HostControlRemoveContainer => Who::Node,
-            Call::HostControlRenameContainer => Who::Node,
-            Call::HostControlConnectContainer => Who::Node,
-            Call::HostControlDisconnectContainer => Who::Node,
-            Call::HostControlListContainers => Who::Node,
-            Call::HostControlAwaitContainer => Who::Node,
-            Call::HostControlWatchEvents => Who::Node,
-            Call::HostControlTakeGuest => Who::Node,
-            Call::HostControlReleaseGuests => Who::Node,
-            Call::HostControlReserveAddress => Who::Node,
-            Call::HostControlReleaseAddress => Who::Node,
-            Call::HostControlListLeases => Who::Node,
-            Call::HostControlCreateHostNetwork => Who::Node,
-            Call::HostControlListHostNetworks => Who::Node,
-            Call::HostControlRemoveHostNetwork => Who::Node,
+            Call::HostControlCreateContainer => (Node, Somewhere(Deploy)),
+            Call::HostControlStartContainer => (Node, Somewhere(Deploy)),
+            Call::HostControlStopContainer => (Node, Somewhere(Deploy)),
+            Call::HostControlRemoveContainer => (Node, Somewhere(Deploy)),
+            Call::HostControlRenameContainer => (Node, Somewhere(Deploy)),
+            Call::HostControlConnectContainer => (Node, Somewhere(Deploy)),
+            Call::HostControlDisconnectContainer => (Node, Somewhere(Deploy)),
+            Call::HostControlListContainers => (Node, Somewhere(View)),
+            Call::HostControlAwaitContainer => (Node, Named(View)),
+            Call::HostControlWatchEvents => (Node, Somewhere(View)),
+            Call::HostControlTakeGuest => (Node, Everywhere(Admin)),
+            Call::HostControlReleaseGuests => (Node, Everywhere(Admin)),
+            Call::HostControlReserveAddress => (Node, Somewhere(Deploy)),
+            Call::HostControlReleaseAddress => (Node, Somewhere(Deploy)),
+            Call::HostControlListLeases => (Node, Everywhere(View)),
+            Call::HostControlCreateHostNetwork => (Node, Somewhere(Deploy)),
+            Call::HostControlListHostNetworks => (Node, Somewhere(View)),
+            Call::HostControlRemoveHostNetwork => (Node, Somewhere(Deploy)),
 
-            Call::NodeContainersExec => Who::Manager,
-            Call::NodeContainersAttach => Who::Manager,
-            Call::NodeContainersContainerLogs => Who::Manager,
-            Call::NodeContainersSignal => Who::Manager,
-            Call::NodeContainersPause => Who::Manager,
-            Call::NodeContainersStats => Who::Manager,
-            Call::NodeContainersDescribeContainers => Who::Manager,
-            Call::NodeContainersInspectImage => Who::Manager,
-            Call::NodeContainersCheckNetwork => Who::Manager,
-            Call::NodeContainersListVolumes => Who::Manager,
-            Call::NodeContainersCreateVolume => Who::Manager,
-            Call::NodeContainersRemoveVolume => Who::Manager,
-            Call::NodeLogsTaskLogs => Who::Manager,
+            Call::NodeContainersExec => (Manager, Named(Deploy)),
+            Call::NodeContainersAttach => (Manager, Named(Deploy)),
+            Call::NodeContainersContainerLogs => (Manager, Named(View)),
+            Call::NodeContainersSignal => (Manager, Named(Deploy)),
+            Call::NodeContainersPause => (Manager, Named(Deploy)),
+            Call::NodeContainersStats => (Manager, Named(View)),
+            Call::NodeContainersDescribeContainers => (Manager, Named(View)),
+            Call::NodeContainersInspectImage => (Manager, Somewhere(View)),
+            Call::NodeContainersCheckNetwork => (Manager, Named(View)),
+            Call::NodeContainersListVolumes => (Manager, Named(View)),
+            Call::NodeContainersCreateVolume => (Manager, Named(Deploy)),
+            Call::NodeContainersRemoveVolume => (Manager, Named(Deploy)),
+            Call::NodeLogsTaskLogs => (Manager, Host),
 
-            Call::NodeProbesResolve => Who::Manager,
-            Call::NodeProbesWitness => Who::Manager,
-            Call::NodeProbesProbe => Who::Manager,
-            Call::NodeProbesGetHostUsage => Who::Manager,
-            Call::NodeProbesCheckTask => Who::Manager,
-            Call::NodeProbesSampleAnswers => Who::Manager,
+            Call::NodeProbesResolve => (Manager, Host),
+            Call::NodeProbesWitness => (Manager, Host),
+            Call::NodeProbesProbe => (Manager, Host),
+            Call::NodeProbesGetHostUsage => (Manager, Host),
+            Call::NodeProbesCheckTask => (Manager, Host),
+            Call::NodeProbesSampleAnswers => (Manager, Host),
 
-            Call::DiagnosisTrace => Who::Local,
-            Call::DiagnosisListFindings => Who::Local,
-            Call::DiagnosisGetOverview => Who::Local,
-            Call::DiagnosisGetUsage => Who::Local,
+            Call::DiagnosisTrace => (Local, Somewhere(View)),
+            Call::DiagnosisListFindings => (Local, Somewhere(View)),
+            Call::DiagnosisGetOverview => (Local, Somewhere(View)),
+            Call::DiagnosisGetUsage => (Local, Somewhere(View)),
 
-            Call::NodeDiskGetDiskUsage => Who::Manager,
-            Call::NodeDiskPruneImages => Who::Manager,
-            Call::NodeDiskLoadImage => Who::Manager,
-            Call::NodeDiskListImages => Who::Manager,
-            Call::NodeDiskRemoveImage => Who::Manager,
-            Call::NodeDiskExportVolume => Who::Manager,
-            Call::NodeDiskImportVolume => Who::Manager,
-            Call::NodeDiskTagImage => Who::Manager,
-            Call::NodeDiskSaveImages => Who::Manager,
-            Call::NodeDiskCopyFromContainer => Who::Manager,
-            Call::NodeDiskCopyToContainer => Who::Manager,
-            Call::NodeDiskCreateContainerFiles => Who::Manager,
+            Call::NodeDiskGetDiskUsage => (Manager, Everywhere(View)),
+            Call::NodeDiskPruneImages => (Manager, Everywhere(Images)),
+            Call::NodeDiskLoadImage => (Manager, Everywhere(Images)),
+            Call::NodeDiskListImages => (Manager, Somewhere(View)),
+            Call::NodeDiskRemoveImage => (Manager, Everywhere(Images)),
+            Call::NodeDiskExportVolume => (Manager, Named(Deploy)),
+            Call::NodeDiskImportVolume => (Manager, Named(Deploy)),
+            Call::NodeDiskTagImage => (Manager, Everywhere(Images)),
+            Call::NodeDiskSaveImages => (Manager, Everywhere(Images)),
+            Call::NodeDiskCopyFromContainer => (Manager, Named(Deploy)),
+            Call::NodeDiskCopyToContainer => (Manager, Named(Deploy)),
+            Call::NodeDiskCreateContainerFiles => (Manager, Named(Deploy)),
 
-            Call::ControlGetCluster => Who::Forwarder,
-            Call::ControlUpdateCluster => Who::Local,
-            Call::ControlGetJoinToken => Who::Local,
-            Call::ControlBackup => Who::Local,
-            Call::ControlRotateCa => Who::Local,
-            Call::ControlListNodes => Who::Forwarder,
-            Call::ControlUpdateNode => Who::Local,
-            Call::ControlRemoveNode => Who::Local,
-            Call::ControlCreateNetwork => Who::Local,
-            Call::ControlListNetworks => Who::Forwarder,
-            Call::ControlRemoveNetwork => Who::Local,
-            Call::ControlUpdateNetwork => Who::Local,
-            Call::ControlSuggestPolicy => Who::Local,
-            Call::ControlCreateAddress => Who::Local,
-            Call::ControlListAddresses => Who::Local,
-            Call::ControlRemoveAddress => Who::Local,
-            Call::ControlListRoutes => Who::Local,
-            Call::ControlRouteLogs => Who::Local,
-            Call::ControlCreateService => Who::Local,
-            Call::ControlUpdateService => Who::Local,
-            Call::ControlRebalanceServices => Who::Local,
-            Call::ControlGetUnlockKey => Who::Local,
-            Call::ControlListServices => Who::Forwarder,
-            Call::ControlRemoveService => Who::Local,
-            Call::ControlWatchService => Who::Forwarder,
-            Call::ControlListTasks => Who::Forwarder,
-            Call::ControlServiceLogs => Who::Forwarder,
-            Call::ControlCreateFile => Who::Local,
-            Call::ControlUpdateFile => Who::Local,
-            Call::ControlListFiles => Who::Forwarder,
-            Call::ControlRemoveFiles => Who::Local,
-            Call::ControlSetRegistry => Who::Local,
-            Call::ControlListRegistries => Who::Local,
-            Call::ControlRemoveRegistry => Who::Local,
-            Call::ControlGrantLogin => Who::Local,
-            Call::ControlSetQuota => Who::Local,
-            Call::ControlListQuotas => Who::Local,
-            Call::ControlListClaims => Who::Local,
-            Call::ControlListMounts => Who::Local,
-            Call::ControlAbandonData => Who::Local,
-            Call::ControlMoveData => Who::Local,
-            Call::ControlDeployStack => Who::Local,
-            Call::ControlRollBackStack => Who::Local,
-            Call::ControlRemoveStack => Who::Local,
-            Call::ControlListStacks => Who::Forwarder,
+            Call::ControlGetCluster => (Forwarder, Somewhere(View)),
+            Call::ControlUpdateCluster => (Local, Everywhere(Admin)),
+            Call::ControlGetJoinToken => (Local, Everywhere(Admin)),
+            Call::ControlBackup => (Local, Everywhere(Admin)),
+            Call::ControlRotateCa => (Local, Everywhere(Admin)),
+            Call::ControlListNodes => (Forwarder, Somewhere(View)),
+            Call::ControlUpdateNode => (Local, Everywhere(Admin)),
+            Call::ControlRemoveNode => (Local, Everywhere(Admin)),
+            Call::ControlCreateNetwork => (Local, Somewhere(Deploy)),
+            Call::ControlListNetworks => (Forwarder, Somewhere(View)),
+            Call::ControlRemoveNetwork => (Local, Somewhere(Deploy)),
+            Call::ControlUpdateNetwork => (Local, Somewhere(Deploy)),
+            Call::ControlSuggestPolicy => (Local, Somewhere(View)),
+            Call::ControlCreateAddress => (Local, Everywhere(Admin)),
+            Call::ControlListAddresses => (Local, Somewhere(View)),
+            Call::ControlRemoveAddress => (Local, Everywhere(Admin)),
+            Call::ControlListRoutes => (Local, Somewhere(View)),
+            Call::ControlRouteLogs => (Local, Somewhere(View)),
+            Call::ControlCreateService => (Local, Somewhere(Deploy)),
+            Call::ControlUpdateService => (Local, Somewhere(Deploy)),
+            Call::ControlRebalanceServices => (Local, Somewhere(Deploy)),
+            Call::ControlGetUnlockKey => (Local, Everywhere(Admin)),
+            Call::ControlListServices => (Forwarder, Somewhere(View)),
+            Call::ControlRemoveService => (Local, Somewhere(Deploy)),
+            Call::ControlWatchService => (Forwarder, Somewhere(View)),
+            Call::ControlListTasks => (Forwarder, Somewhere(View)),
+            Call::ControlServiceLogs => (Forwarder, Somewhere(View)),
+            Call::ControlCreateFile => (Local, Somewhere(Deploy)),
+            Call::ControlUpdateFile => (Local, Somewhere(Deploy)),
+            Call::ControlListFiles => (Forwarder, Somewhere(View)),
+            Call::ControlRemoveFiles => (Local, Somewhere(Deploy)),
+            Call::ControlSetRegistry => (Local, Everywhere(Admin)),
+            Call::ControlListRegistries => (Local, Everywhere(View)),
+            Call::ControlRemoveRegistry => (Local, Everywhere(Admin)),
+            Call::ControlGrantLogin => (Local, Everywhere(Admin)),
+            Call::ControlSetQuota => (Local, Everywhere(Admin)),
+            Call::ControlListQuotas => (Local, Somewhere(View)),
+            Call::ControlListClaims => (Local, Somewhere(View)),
+            Call::ControlListMounts => (Local, Somewhere(View)),
+            Call::ControlAbandonData => (Local, Somewhere(Deploy)),
+            Call::ControlMoveData => (Local, Somewhere(Deploy)),
+            Call::ControlDeployStack => (Local, Somewhere(Deploy)),
+            Call::ControlRollBackStack => (Local, Somewhere(Deploy)),
+            Call::ControlRemoveStack => (Local, Somewhere(Deploy)),
+            Call::ControlListStacks => (Forwarder, Somewhere(View)),
 
-            Call::BlobsGetBlob => Who::Node,
-            Call::BlobsCopyBlobs => Who::Manager,
+            Call::BlobsGetBlob => (Node, Host),
+            Call::BlobsCopyBlobs => (Manager, Host),
 
-            Call::UploadsFindMissingBlobs => Who::Local,
-            Call::UploadsPutBlob => Who::Local,
-            Call::UploadsAddUpload => Who::Local,
-            Call::UploadsListUploads => Who::Local,
-            Call::UploadsRemoveUpload => Who::Local,
+            Call::UploadsFindMissingBlobs => (Local, Somewhere(Deploy)),
+            Call::UploadsPutBlob => (Local, Somewhere(Deploy)),
+            Call::UploadsAddUpload => (Local, Somewhere(Deploy)),
+            Call::UploadsListUploads => (Local, Somewhere(View)),
+            Call::UploadsRemoveUpload => (Local, Somewhere(Deploy)),
 
-            Call::SnapshotsSetUpSnapshots => Who::Local,
-            Call::SnapshotsCreateSnapshot => Who::Local,
-            Call::SnapshotsRestoreSnapshot => Who::Local,
-            Call::SnapshotsRecoverLostData => Who::Local,
-            Call::SnapshotsUndoRestore => Who::Local,
-            Call::SnapshotsCheckSnapshots => Who::Local,
-            Call::SnapshotsGetSnapshotProgress => Who::Local,
-            Call::SnapshotsListSnapshots => Who::Local,
+            Call::SnapshotsSetUpSnapshots => (Local, Everywhere(Admin)),
+            Call::SnapshotsCreateSnapshot => (Local, Somewhere(Deploy)),
+            Call::SnapshotsRestoreSnapshot => (Local, Somewhere(Deploy)),
+            Call::SnapshotsRecoverLostData => (Local, Everywhere(Admin)),
+            Call::SnapshotsUndoRestore => (Local, Somewhere(Deploy)),
+            Call::SnapshotsCheckSnapshots => (Local, Everywhere(Admin)),
+            Call::SnapshotsGetSnapshotProgress => (Local, Somewhere(View)),
+            Call::SnapshotsListSnapshots => (Local, Somewhere(View)),
 
-            Call::UsersCreateUser => Who::Local,
-            Call::UsersUpdateUser => Who::Local,
-            Call::UsersRemoveUser => Who::Local,
-            Call::UsersListUsers => Who::Local,
-            Call::UsersAddKey => Who::Local,
-            Call::UsersRemoveKey => Who::Local,
-            Call::UsersAcceptInvitation => Who::Local,
-            Call::UsersGetCaller => Who::Local,
-            Call::UsersListAudit => Who::Local,
+            Call::UsersCreateUser => (Local, Everywhere(Admin)),
+            Call::UsersUpdateUser => (Local, Everywhere(Admin)),
+            Call::UsersRemoveUser => (Local, Everywhere(Admin)),
+            Call::UsersListUsers => (Local, Everywhere(Admin)),
+            Call::UsersAddKey => (Local, Everywhere(Admin)),
+            Call::UsersRemoveKey => (Local, Everywhere(Admin)),
+            Call::UsersAcceptInvitation => (Local, Key),
+            Call::UsersGetCaller => (Local, Key),
+            Call::UsersListAudit => (Local, Everywhere(Admin)),
 
-            Call::GuestsAttach => Who::Local,
-            Call::GuestsDetach => Who::Local,
-            Call::GuestsCheck => Who::Local,
-            Call::GuestsGetReadiness => Who::Local,
+            Call::GuestsAttach => (Local, Everywhere(Admin)),
+            Call::GuestsDetach => (Local, Everywhere(Admin)),
+            Call::GuestsCheck => (Local, Everywhere(Admin)),
+            Call::GuestsGetReadiness => (Local, Everywhere(Admin)),
 
-            Call::LocalNodeInit => Who::Local,
-            Call::LocalNodeContinueAlone => Who::Local,
-            Call::LocalNodeRestore => Who::Local,
-            Call::LocalNodeRestoreFrom => Who::Local,
-            Call::LocalNodeJoinCluster => Who::Local,
-            Call::LocalNodeLeave => Who::Local,
-            Call::LocalNodeUnlock => Who::Local,
-            Call::LocalNodeStatus => Who::Local,
-            Call::LocalNodePullImage => Who::Local,
-            Call::LocalNodeGetPullProgress => Who::Local,
-            Call::LocalNodeLoadImage => Who::Local,
-            Call::LocalNodeImportImage => Who::Local,
-            Call::LocalNodeListImages => Who::Local,
-            Call::LocalNodeRemoveImage => Who::Local,
-            Call::LocalNodePinImage => Who::Local,
-            Call::LocalNodeCheckLogin => Who::Local,
+            Call::LocalNodeInit => (Local, Everywhere(Admin)),
+            Call::LocalNodeContinueAlone => (Local, Everywhere(Admin)),
+            Call::LocalNodeRestore => (Local, Everywhere(Admin)),
+            Call::LocalNodeRestoreFrom => (Local, Everywhere(Admin)),
+            Call::LocalNodeJoinCluster => (Local, Everywhere(Admin)),
+            Call::LocalNodeLeave => (Local, Everywhere(Admin)),
+            Call::LocalNodeUnlock => (Local, Everywhere(Admin)),
+            Call::LocalNodeStatus => (Local, Somewhere(View)),
+            Call::LocalNodePullImage => (Local, Somewhere(Deploy)),
+            Call::LocalNodeGetPullProgress => (Local, Somewhere(View)),
+            Call::LocalNodeLoadImage => (Local, Everywhere(Images)),
+            Call::LocalNodeImportImage => (Local, Everywhere(Images)),
+            Call::LocalNodeListImages => (Local, Somewhere(View)),
+            Call::LocalNodeRemoveImage => (Local, Everywhere(Images)),
+            Call::LocalNodePinImage => (Local, Somewhere(Deploy)),
+            Call::LocalNodeCheckLogin => (Local, Everywhere(Admin)),
         }
     }
 
@@ -247,6 +278,28 @@ impl Call {
             Who::Member => 64 << 20,
         })
     }
+
+    /// Whether the audit records the call itself, because it changes a host or hands out a secret without a command.
+    pub const fn is_noted(self) -> bool {
+        match self.needs() {
+            // This call is part of `create`, which is recorded already.
+            _ if matches!(self, Call::NodeDiskCreateContainerFiles) => false,
+            Needs::Named(Right::Deploy) | Needs::Everywhere(Right::Images) => true,
+            _ => matches!(
+                self,
+                Call::ControlBackup
+                    | Call::ControlGetJoinToken
+                    | Call::ControlGetUnlockKey
+                    | Call::LocalNodePullImage
+                    | Call::LocalNodeLeave
+            ),
+        }
+    }
+
+    /// The name of the method without its service, such as `Exec`.
+    pub fn method(self) -> &'static str {
+        self.path().rsplit('/').next().unwrap_or_default()
+    }
 }
 
 #[cfg(test)]
@@ -268,5 +321,31 @@ mod tests {
         let open: Vec<_> = Call::ALL.iter().filter(|call| call.who() == Who::Stranger).collect();
         assert_eq!(open, [&Call::CertificateAuthorityJoin]);
         assert_eq!(Call::CertificateAuthorityJoin.request_bytes(), Some(64 << 10));
+    }
+
+    fn is_for_viewers(call: Call) -> bool {
+        matches!(call.needs(), Needs::Somewhere(right) | Needs::Named(right) | Needs::Everywhere(right) if right == Right::View)
+    }
+
+    #[test]
+    fn a_viewer_changes_nothing_and_gets_no_key() {
+        let changes =
+            ["Create", "Update", "Remove", "Set", "Start", "Stop", "Exec", "Attach", "Import", "Export", "Add"];
+        for call in Call::ALL.iter().filter(|call| is_for_viewers(**call)) {
+            assert!(!changes.iter().any(|verb| call.method().starts_with(verb)), "{call:?}");
+        }
+        for call in
+            [Call::ControlBackup, Call::ControlGetJoinToken, Call::ControlGetUnlockKey, Call::DispatcherGetFiles]
+        {
+            assert!(!is_for_viewers(call), "{call:?}");
+        }
+    }
+
+    #[test]
+    fn every_call_has_a_caller_and_hosts_forward_only_reads() {
+        for call in Call::ALL {
+            assert!(call.who() != Who::Local || call.needs() != Needs::Host, "{call:?}");
+            assert!(call.who() != Who::Forwarder || is_for_viewers(*call), "{call:?}");
+        }
     }
 }

@@ -6,14 +6,12 @@ pub mod convert;
 mod defaults;
 mod discovery;
 mod limits;
-mod needs;
 pub mod parts;
 mod revision;
 
-pub use access::{Call, FOR_CALLER, FOR_TASK, Who};
+pub use access::{Call, FOR_CALLER, FOR_TASK, Needs, Who};
 pub use discovery::{DESCRIPTORS, is_standard, services_for_users};
 pub use limits::{MAX_ASSIGNMENT_BYTES, MAX_MESSAGE_BYTES};
-pub use needs::Needs;
 pub use revision::SPEC_REVISION;
 
 /// Generated from `shoal/v1/*.proto`.

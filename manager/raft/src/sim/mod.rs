@@ -5,8 +5,8 @@
 //! or missing: TLS, gRPC, the kernel, the daemon. `oracle.rs` checks what must hold. `mutant.rs` contains faults that
 //! prove the checks.
 
-mod cluster;
 mod clock;
+mod cluster;
 mod commands;
 pub(crate) mod dice;
 mod disk;

@@ -1,7 +1,10 @@
 //! Like `tokio::sync::watch`, as far as this crate and openraft use it, but it wakes waiting tasks in order. Tokio wakes them
 //! in random order, so one seed would give different runs.
 
-use openraft::async_runtime::{self as of_raft, watch::{RecvError, SendError}};
+use openraft::async_runtime::{
+    self as of_raft,
+    watch::{RecvError, SendError},
+};
 use std::{
     fmt,
     sync::{
