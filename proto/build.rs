@@ -30,6 +30,16 @@ const SHOWN: &[&str] = &[
     "Series",
 ];
 
+/// The messages whose highest field numbers `src/revision.rs` checks, each with its name there.
+const REVISED: &[(&str, &str)] = &[
+    ("service", "ServiceSpec"),
+    ("container", "ContainerSpec"),
+    ("mount", "Mount"),
+    ("placement", "Placement"),
+    ("update", "UpdatePolicy"),
+    ("publish", "Publish"),
+];
+
 fn main() -> Result<(), Box<dyn Error>> {
     let mut protos: Vec<PathBuf> = std::fs::read_dir("shoal/v1")?
         .map(|entry| entry.map(|e| e.path()))
@@ -66,6 +76,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let out = std::env::var("OUT_DIR")?;
     std::fs::write(Path::new(&out).join("calls.rs"), list(&calls)?)?;
+    let mut highest = String::new();
+    for (field, name) in REVISED {
+        let messages = descriptors.file.iter().flat_map(|file| &file.message_type).filter(|it| it.name() == *name);
+        let number = messages.flat_map(|it| &it.field).map(|it| it.number()).max().ok_or(*name)?;
+        write!(highest, "{field}: {number}, ")?;
+    }
+    std::fs::write(Path::new(&out).join("highest.rs"), format!("Known {{ {highest}}}"))?;
     std::fs::write(Path::new(&out).join("descriptors.bin"), descriptors.encode_to_vec())?;
 
     let as_json = r#"#[derive(serde::Serialize)] #[serde(rename_all = "PascalCase")]"#;

@@ -122,6 +122,12 @@ impl Level {
     pub const KNOWS_WAYS: Self = Self(7);
     pub const HAS_HOST_ACCESS: Self = Self(7);
     pub const PROVES_RELEASES: Self = Self(7);
+    pub const LIMITS_ANSWERS: Self = Self(7);
+
+    /// The highest level among the features that are used.
+    pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {
+        features.into_iter().filter(|(is_used, _)| *is_used).map(|(_, level)| level).max().unwrap_or(Self::FIRST)
+    }
 }
 
 impl fmt::Display for Level {

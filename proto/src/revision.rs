@@ -33,6 +33,23 @@ const REVISIONS: [Known; SPEC_REVISION as usize] = [
     Known { service: 27, container: 66, mount: 23, placement: 13, update: 14, publish: 6 },
 ];
 
+/// The fields of [`SPEC_REVISION`]. Once it is released, it moves to the list above before a field is added.
+const PRESENT: Known = Known { service: 27, container: 66, mount: 23, placement: 13, update: 17, publish: 6 };
+
+const _: () = {
+    let Known { service, container, mount, placement, update, publish } =
+        include!(concat!(env!("OUT_DIR"), "/highest.rs"));
+    assert!(
+        service == PRESENT.service
+            && container == PRESENT.container
+            && mount == PRESENT.mount
+            && placement == PRESENT.placement
+            && update == PRESENT.update
+            && publish == PRESENT.publish,
+        "a spec has a new field, which earlier clients would erase: give it a revision"
+    );
+};
+
 impl pb::UpdateServiceRequest {
     /// The request's spec, completed with those fields of the `present` one that the client cannot know.
     pub fn completed_spec(&self, present: impl FnOnce() -> pb::ServiceSpec) -> Option<pb::ServiceSpec> {

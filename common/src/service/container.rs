@@ -192,27 +192,36 @@ impl ContainerSpec {
 
     /// The lowest feature level at which hosts understand this spec.
     pub fn level(&self) -> Level {
-        if self.mounts.iter().any(|mount| mount.sent().is_some()) {
-            return Level::KEEPS_IMAGES;
-        }
-        if self.mounts.iter().any(|mount| mount.bind.data.is_some()) {
-            return Level::KNOWS_DIRECTORIES;
-        }
-        let on_change = self.files.iter().filter_map(|file| match &file.on_change {
+        let Self {
+            mounts,
+            files,
+            stop_signal,
+            tuning,
+            // Every release knows these.
+            image: _,
+            entrypoint: _,
+            args: _,
+            env: _,
+            hostname: _,
+            workdir: _,
+            user: _,
+            labels: _,
+            stop_grace: _,
+            ports: _,
+            terminal: _,
+            dns: _,
+            extra_hosts: _,
+            privileges: _,
+            health: _,
+        } = self;
+        let on_change = files.iter().filter_map(|file| match &file.on_change {
             OnChange::Signal(signal) => Some(signal),
             OnChange::Restart | OnChange::Nothing => None,
         });
-        let has_new_signal = on_change.chain(&self.stop_signal).any(|name| !signal::is_classic(name));
-        if has_new_signal || self.tuning.apparmor.is_some() {
-            return Level::PULLS_FIRST;
-        }
-        if self.tuning.log.forward.is_some() {
-            return Level::FORWARDS_LOGS;
-        }
-        if self.tuning.shares_host() {
-            return Level::SHARES_HOST;
-        }
-        let is_plain = self.files.is_empty() && self.tuning.is_default() && self.mounts.iter().all(Mount::is_plain);
-        if is_plain { Level(0) } else { Level::HAS_GUESTS }
+        let own = Level::highest([
+            (!files.is_empty(), Level::HAS_GUESTS),
+            (on_change.chain(stop_signal).any(|name| !signal::is_classic(name)), Level::PULLS_FIRST),
+        ]);
+        mounts.iter().map(Mount::level).fold(own.max(tuning.level()), Level::max)
     }
 }

@@ -94,14 +94,38 @@ impl ServiceSpec {
     /// Whether an update from `self` to `next` replaces the tasks. A change of scale, placement, policies, routes or
     /// ingress ports does not.
     pub fn needs_new_tasks(&self, next: &ServiceSpec) -> bool {
+        let Self {
+            container,
+            sidecars,
+            forced,
+            networks,
+            resources,
+            generic,
+            resolve_early,
+            // Only the ports in the mode `host` count.
+            publish: _,
+            // These change without a new task.
+            name: _,
+            labels: _,
+            mode: _,
+            endpoint_mode: _,
+            restart: _,
+            placement: _,
+            update: _,
+            rollback: _,
+            job: _,
+            allowed: _,
+            routes: _,
+            snapshots: _,
+        } = self;
         let next = &*next.with_live_files_of(self);
-        self.container != next.container
-            || self.sidecars != next.sidecars
-            || self.forced != next.forced
-            || self.networks != next.networks
-            || self.resources != next.resources
-            || self.generic != next.generic
-            || self.resolve_early != next.resolve_early
+        *container != next.container
+            || *sidecars != next.sidecars
+            || *forced != next.forced
+            || *networks != next.networks
+            || *resources != next.resources
+            || *generic != next.generic
+            || *resolve_early != next.resolve_early
             || !self.published(PublishMode::Host).eq(next.published(PublishMode::Host))
     }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use crate::{
-    Invalid,
+    Invalid, Level,
     directory::{self, DataKind},
     name::Labels,
 };
@@ -354,15 +354,21 @@ impl Mount {
         self.kept_source().or_else(|| self.directory().filter(|_| may_be_local))
     }
 
-    /// Whether older releases understand this mount.
-    pub(super) fn is_plain(&self) -> bool {
-        let is_old_name = |name: &VolumeName| name.as_str().parse::<crate::Name>().is_ok();
-        let name = match &self.source {
-            MountSource::Volume(name) | MountSource::Anonymous(name) => is_old_name(name),
-            MountSource::Template(_) | MountSource::Sent(_) => false,
-            MountSource::Bind(_) | MountSource::Tmpfs => true,
+    /// The lowest feature level at which hosts understand this mount.
+    pub(super) fn level(&self) -> Level {
+        let Self { source, bind, volume, tmpfs, target: _, read_only: _ } = self;
+        let of_source = match source {
+            MountSource::Volume(name) | MountSource::Anonymous(name) => {
+                Level::highest([(name.as_str().parse::<crate::Name>().is_err(), Level::HAS_GUESTS)])
+            }
+            MountSource::Template(_) => Level::HAS_GUESTS,
+            MountSource::Sent(_) => Level::KEEPS_IMAGES,
+            MountSource::Bind(_) | MountSource::Tmpfs => Level::FIRST,
         };
-        name && is_default(&self.bind) && is_default(&self.volume) && is_default(&self.tmpfs)
+        of_source.max(Level::highest([
+            (!(is_default(bind) && is_default(volume) && is_default(tmpfs)), Level::HAS_GUESTS),
+            (bind.data.is_some(), Level::KNOWS_DIRECTORIES),
+        ]))
     }
 }
 
@@ -427,6 +433,6 @@ mod tests {
         }
         let mut fine = volume();
         fine.volume.subpath = "a/b".to_owned();
-        assert_eq!((fine.check(), fine.is_plain(), volume().is_plain()), (Ok(()), false, true));
+        assert_eq!((fine.check(), fine.level(), volume().level()), (Ok(()), Level::HAS_GUESTS, Level::FIRST));
     }
 }

@@ -19,7 +19,7 @@ use shoal_common::{
     container::Kind,
     node::NodeDescription,
     route::Check,
-    service::{ContainerSpec, HostAddress, ServiceSpec, UpdatePolicy},
+    service::{ContainerSpec, HostAddress, Placement, ServiceSpec, UpdatePolicy},
 };
 
 use crate::{
@@ -219,34 +219,70 @@ impl Command {
     }
 }
 
+/// The patterns name every field, so that a new one does not compile until it has its level.
 fn of_service(spec: &ServiceSpec) -> Level {
-    let is_basic = spec.sidecars.is_empty()
-        && spec.forced == 0
-        && spec.update.is_basic()
-        && spec.rollback == UpdatePolicy::default()
-        && spec.placement.preferences.is_empty()
-        && !spec.placement.rebalances
-        && spec.job.is_none()
-        && spec.generic.is_empty();
-    let own = match is_basic {
-        _ if [spec.update, spec.rollback].iter().any(|it| it.doubles || it.waits_for_health || it.stays_on_data) => {
-            Level::PROVES_RELEASES
-        }
-        _ if spec.routes.iter().any(|route| route.check != Check::LikeOld) => Level::PROVES_RELEASES,
-        _ if spec.publish.iter().any(|it| it.host_ip.is_some_and(|ip| ip.is_unspecified())) => Level::KNOWS_WAYS,
-        _ if !spec.snapshots.is_unset() => Level::HAS_SNAPSHOTS,
-        _ if !spec.routes.is_empty() => Level::HAS_ROUTES,
-        _ if spec.placement.replace_after.is_some() => Level::KNOWS_SILENCE,
-        _ if !spec.allowed.is_empty() => Level::HAS_POLICIES,
-        _ if spec.resolve_early => Level::NAMES_EARLY,
-        _ if !spec.placement.platforms.is_empty() => Level::PULLS_FIRST,
-        _ if spec.publish.iter().any(|publish| publish.host_ip.is_some()) => Level::BINDS_PORTS,
-        _ if spec.container.extra_hosts.iter().any(|(_, at)| *at == HostAddress::Gateway) => Level::SHARES_HOST,
-        true => Level(0),
-        false => Level::HAS_GUESTS,
-    };
-    let aliases = spec.networks.iter().map(|attachment| of_aliases(&attachment.aliases));
-    spec.containers().map(ContainerSpec::level).chain(aliases).fold(own, Level::max)
+    let ServiceSpec {
+        networks,
+        container,
+        placement,
+        update,
+        rollback,
+        publish,
+        sidecars,
+        forced,
+        job,
+        generic,
+        allowed,
+        resolve_early,
+        routes,
+        snapshots,
+        // Every release knows these.
+        name: _,
+        labels: _,
+        mode: _,
+        endpoint_mode: _,
+        resources: _,
+        restart: _,
+    } = spec;
+    let Placement { preferences, rebalances, platforms, replace_after, constraints: _, max_replicas_per_node: _ } =
+        placement;
+    let own = Level::highest([
+        (!sidecars.is_empty() || *forced > 0 || job.is_some() || !generic.is_empty(), Level::HAS_GUESTS),
+        (*rollback != UpdatePolicy::default() || !preferences.is_empty() || *rebalances, Level::HAS_GUESTS),
+        (container.extra_hosts.iter().any(|(_, at)| *at == HostAddress::Gateway), Level::SHARES_HOST),
+        (publish.iter().any(|it| it.host_ip.is_some()), Level::BINDS_PORTS),
+        (!platforms.is_empty(), Level::PULLS_FIRST),
+        (*resolve_early, Level::NAMES_EARLY),
+        (!allowed.is_empty(), Level::HAS_POLICIES),
+        (replace_after.is_some(), Level::KNOWS_SILENCE),
+        (!routes.is_empty(), Level::HAS_ROUTES),
+        (!snapshots.is_unset(), Level::HAS_SNAPSHOTS),
+        (publish.iter().any(|it| it.host_ip.is_some_and(|ip| ip.is_unspecified())), Level::KNOWS_WAYS),
+        (routes.iter().any(|route| route.check != Check::LikeOld), Level::PROVES_RELEASES),
+    ]);
+    let aliases = networks.iter().map(|attachment| of_aliases(&attachment.aliases));
+    let parts = spec.containers().map(ContainerSpec::level).chain(aliases).chain([update, rollback].map(of_policy));
+    parts.fold(own, Level::max)
+}
+
+fn of_policy(policy: &UpdatePolicy) -> Level {
+    let UpdatePolicy {
+        doubles,
+        waits_for_health,
+        stays_on_data,
+        // `is_basic` judges these.
+        parallelism: _,
+        delay: _,
+        order: _,
+        monitor: _,
+        failure_action: _,
+        max_failure_ratio: _,
+        timeout: _,
+    } = *policy;
+    Level::highest([
+        (!policy.is_basic(), Level::HAS_GUESTS),
+        (doubles || waits_for_health || stays_on_data, Level::PROVES_RELEASES),
+    ])
 }
 
 fn of_aliases(aliases: &[Alias]) -> Level {
