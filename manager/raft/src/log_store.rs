@@ -24,6 +24,8 @@ use crate::{
 
 /// How many of the newest entries are kept decoded. Nearly all reads for apply and replication are of those.
 const CACHED_ENTRIES: usize = 2048;
+/// The limit of their size in the log. Decoded, they take several times as much.
+const CACHED_BYTES: usize = 2 << 20;
 
 /// Limits of one message to a follower that is far behind. They are far below the size that a message may have.
 const ENTRIES_AT_ONCE: u64 = 512;
@@ -48,6 +50,7 @@ pub(crate) struct Inner {
     /// All entries from `cached_from` on, including those that are not in a file yet.
     cache: BTreeMap<u64, Cached>,
     cached_from: u64,
+    cached_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -68,13 +71,14 @@ impl Inner {
             last: mark.purged,
             cache: BTreeMap::new(),
             cached_from: mark.purged.map_or(0, |p| p.index + 1),
+            cached_bytes: 0,
         };
         if let Some((first, last)) = writer.positions().bounds() {
             inner.cached_from = first.max((last + 1).saturating_sub(CACHED_ENTRIES as u64));
             for (index, bytes) in writer.positions().read(inner.cached_from, last + 1)? {
                 let entry = decode(index, &bytes)?;
                 inner.last = Some(entry.log_id);
-                inner.cache.insert(index, Cached { entry, bytes: bytes.len() });
+                inner.keep([(index, Cached { entry, bytes: bytes.len() })], |_| true);
             }
         }
         // The stored commit index may predate a truncation, so limit it to the end of the log.
@@ -84,6 +88,24 @@ impl Inner {
 
     pub(crate) fn last(&self) -> Option<LogId> {
         self.last
+    }
+
+    /// Adds entries to the cache, and drops the oldest beyond its limits. Those stay that are not in a file yet.
+    fn keep(&mut self, entries: impl IntoIterator<Item = (u64, Cached)>, is_stored: impl Fn(u64) -> bool) {
+        for (index, cached) in entries {
+            self.cached_bytes += cached.bytes;
+            self.cached_bytes -= self.cache.insert(index, cached).map_or(0, |old| old.bytes);
+        }
+        while (self.cache.len() > CACHED_ENTRIES || self.cached_bytes > CACHED_BYTES)
+            && let Some(oldest) = self.cache.first_entry().filter(|oldest| is_stored(*oldest.key()))
+        {
+            self.cached_from = oldest.key() + 1;
+            self.cached_bytes -= oldest.remove().bytes;
+        }
+    }
+
+    fn count_bytes(&mut self) {
+        self.cached_bytes = self.cache.values().map(|cached| cached.bytes).sum();
     }
 
     /// Limits the range to entries that exist.
@@ -251,15 +273,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             let mut inner = self.inner();
             inner.last = Some(last);
-            inner.cache.extend(cached);
-            // Keep entries that are not in a file yet.
-            while inner.cache.len() > CACHED_ENTRIES
-                && inner.cache.first_key_value().is_some_and(|(index, _)| self.positions.has(*index))
-            {
-                if let Some((index, _)) = inner.cache.pop_first() {
-                    inner.cached_from = index + 1;
-                }
-            }
+            inner.keep(cached, |index| self.positions.has(index));
         }
         self.writes.ask(Op::Append { entries: pending, last }, Done::Raft(callback)).await
     }
@@ -269,6 +283,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             let mut inner = self.inner();
             inner.cache.split_off(&from);
+            inner.count_bytes();
             inner.cached_from = inner.cached_from.min(from);
             if inner.last.is_some_and(|l| l.index >= from) {
                 inner.last = last;
@@ -283,6 +298,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut inner = self.inner();
             inner.purged = Some(upto);
             inner.cache = inner.cache.split_off(&(upto.index + 1));
+            inner.count_bytes();
             inner.cached_from = inner.cached_from.max(upto.index + 1);
             if inner.last.is_none_or(|last| last.index < upto.index) {
                 inner.last = Some(upto);
@@ -325,5 +341,20 @@ mod tests {
             assert_eq!(found.len(), sent, "from {start}");
             assert_eq!(found[0].log_id.index, start);
         }
+    }
+
+    #[test]
+    fn the_cache_drops_large_entries_once_they_are_in_a_file() {
+        use openraft::entry::RaftEntry as _;
+        let (vote, committed, purged, last, cache) = Default::default();
+        let mut inner = Inner { vote, committed, purged, last, cache, cached_from: 0, cached_bytes: 0 };
+        let large = |index| {
+            let entry = Entry::new_blank(LogId::new(LeaderId { term: 1, voted_for: 1 }.to_committed(), index));
+            (index, Cached { entry, bytes: CACHED_BYTES / 2 })
+        };
+        inner.keep((0..6).map(large), |index| index < 2);
+        assert_eq!((inner.cached_from, inner.cache.len()), (2, 4));
+        inner.keep([large(6)], |_| true);
+        assert_eq!((inner.cached_from, inner.cached_bytes), (5, CACHED_BYTES));
     }
 }

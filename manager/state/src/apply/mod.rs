@@ -1,5 +1,6 @@
 //! The only way to change the state. One file for each noun; each function here carries out a committed command.
 
+mod answers;
 mod authority;
 mod claim;
 mod cluster;
@@ -210,16 +211,6 @@ impl State {
             Command::NextLevel { node, text } => {
                 self.update_node(*node, None, None, &[("next-level".to_owned(), text.clone())].into(), &[])
             }
-        }
-    }
-
-    fn remember(&mut self, id: RequestId, outcome: Outcome) {
-        self.answers.insert(id, outcome.into());
-        self.answer_order.push_back(id);
-        if self.answer_order.len() > RequestId::REMEMBERED
-            && let Some(oldest) = self.answer_order.pop_front()
-        {
-            self.answers.remove(&oldest);
         }
     }
 
