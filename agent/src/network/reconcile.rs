@@ -218,8 +218,10 @@ impl Reconciler {
     }
 
     /// Runs one pass. Returns whether nothing failed.
+    #[tracing::instrument(level = "debug", skip_all, fields(index))]
     async fn pass(&mut self, due: Due) -> bool {
         let assignment = self.assignment.borrow_and_update().clone();
+        tracing::Span::current().record("index", assignment.generation.0);
         if assignment.node.is_none() {
             // Without an assignment, everything is left as it is.
             return true;
@@ -375,6 +377,7 @@ impl Reconciler {
                 self.host.repairs().fetch_add(operations as u64, std::sync::atomic::Ordering::Relaxed);
                 tracing::info!(operations, %first, "something else changed the kernel's networking; repairing it");
             }
+            ops.iter().for_each(|op| tracing::debug!(ns = %op.ns(), "{op}"));
             let failed = self.kernel.apply_all(&ops).await;
             if !ops.is_empty() {
                 self.settle.acted(Instant::now());

@@ -342,6 +342,9 @@ impl Session {
         if next.node.as_ref().is_none_or(|n| n.id != self.credentials.current().node) {
             return Err("it sent the assignment of another node".to_owned());
         }
+        for (task, row) in &delta.tasks.upsert {
+            tracing::debug!(index = next.generation.0, %task, name = row.name, desired = ?row.desired, "assigned");
+        }
         let next = Arc::new(next);
         // Store a higher generation even if nothing else has changed: it shows how far the managers' log has come.
         if next.generation > before.generation || !delta.changes_nothing(&before) {

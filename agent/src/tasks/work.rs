@@ -46,11 +46,18 @@ pub(super) enum Outcome {
 
 impl Tasks {
     fn begin(&mut self, task: WorkloadId, activity: Activity, step: impl Future<Output = Outcome> + Send + 'static) {
+        let span = tracing::debug_span!("step", %task, index = self.assignment.borrow().generation.0);
+        span.in_scope(|| tracing::debug!("{}", activity.get()));
         if let Some(life) = self.lives.get_mut(&task) {
             life.busy = true;
             life.activity = activity;
         }
-        self.work.spawn(async move { (task, caught(step).await.unwrap_or_else(Outcome::Panicked)) });
+        let step = async move {
+            let outcome = caught(step).await.unwrap_or_else(Outcome::Panicked);
+            tracing::debug!("ended");
+            (task, outcome)
+        };
+        self.work.spawn(tracing::Instrument::instrument(step, span));
     }
 
     pub(super) fn fetch(&mut self, id: WorkloadId, image: String) {

@@ -172,12 +172,13 @@ impl Consensus {
     /// leader.
     ///
     /// An attempt with an unknown outcome is repeated, so a command that must not take effect twice needs a request id.
+    #[tracing::instrument(name = "proposal", level = "debug", skip_all, fields(command = proposal.command.name()))]
     pub async fn propose(&self, proposal: Proposal) -> Result<(LogIndex, Outcome), ProposeError> {
         let logged = self.admit(proposal).await?;
         let mut tries = self.tries()?;
         loop {
             let why = match tries.within(self.try_propose(&logged, tries.limit()).boxed()).await {
-                Ok(done) => return Ok(done),
+                Ok(done) => return Ok(noted(done)),
                 Err(why) => why,
             };
             tries.again(why).await?;
@@ -197,10 +198,11 @@ impl Consensus {
     }
 
     /// Like [`Self::propose`], but makes only one attempt, and only if this member leads.
+    #[tracing::instrument(name = "proposal", level = "debug", skip_all, fields(command = proposal.command.name()))]
     pub async fn propose_leading(&self, proposal: Proposal) -> Result<(LogIndex, Outcome), ProposeError> {
         let logged = self.admit(proposal).await?;
         match self.propose_as_leader(logged).await {
-            Ok(done) => Ok(done),
+            Ok(done) => Ok(noted(done)),
             Err(LeaderError::NotLeader) => {
                 Err(ProposeError::NoLeader { reachable: "this manager is no longer the leader".to_owned() })
             }
@@ -465,4 +467,9 @@ impl Consensus {
         let leader = metrics.current_leader?;
         Some((NodeId(leader), metrics.membership_config.get_node(&leader)?.addr.clone()))
     }
+}
+
+fn noted(done: (LogIndex, Outcome)) -> (LogIndex, Outcome) {
+    tracing::debug!(index = done.0.0, is_rejected = done.1.is_err(), "applied");
+    done
 }

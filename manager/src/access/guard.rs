@@ -8,6 +8,7 @@ use shoal_rt::{
     middleware::{Layer, Middleware, Next, Request, Response},
 };
 use tonic::{Status, body::Body};
+use tracing::Instrument as _;
 
 use super::{
     Members,
@@ -56,6 +57,7 @@ impl Middleware for Guard {
     async fn handle(self, mut request: Request, next: Next) -> Result<Response, Status> {
         let peer = request.extensions().get::<Peer>();
         let (call, permit) = self.admit(request.uri().path(), peer).await?;
+        let node = peer.and_then(|peer| peer.identity).map(|host| tracing::field::display(host.node));
         if let Some(host) = peer.and_then(|peer| peer.identity).filter(|_| call.who() == Who::Forwarder) {
             let task = request.headers().get(FOR_TASK).and_then(|id| id.to_str().ok()?.parse().ok());
             request.extensions_mut().insert(self.members.forwarded(host.node, task.map(WorkloadId))?);
@@ -63,6 +65,11 @@ impl Middleware for Guard {
         if let Some(limit) = call.request_bytes() {
             request = request.map(|body| Body::new(Bounded::new(body, limit + MESSAGE_HEAD)));
         }
-        Ok(next.run(with_deadline(call, request)).await.map(|body| Body::new(WithPermit::new(body, permit))))
+        let span = tracing::debug_span!("rpc", call = call.method(), node);
+        Ok(next
+            .run(with_deadline(call, request))
+            .instrument(span)
+            .await
+            .map(|body| Body::new(WithPermit::new(body, permit))))
     }
 }

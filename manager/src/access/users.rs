@@ -23,6 +23,7 @@ use std::{
 };
 use tokio::time::timeout;
 use tonic::{Code, Status, transport::server::UdsConnectInfo};
+use tracing::Instrument as _;
 
 use super::{
     body::{READ_TIMEOUT, too_slow, with_deadline},
@@ -224,7 +225,8 @@ impl Middleware for Gate {
         let call =
             Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("this daemon does not know {path}")))?;
         let mut attempt = Attempt { call, calling: None, target: String::new() };
-        let answer = self.answer(&mut attempt, with_deadline(call, request), next).await;
+        let span = tracing::debug_span!("rpc", call = call.method());
+        let answer = self.answer(&mut attempt, with_deadline(call, request), next).instrument(span).await;
         let refusal = match &answer {
             Ok(response) => {
                 let own = response.extensions().get::<Status>().cloned();
