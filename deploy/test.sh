@@ -136,6 +136,17 @@ count() {
         grep -oE "[0-9]+ $1" | awk '{ n += $1 } END { print n + 0 }'
 }
 
+# The 20 slowest tests of this run, if nextest has recorded them.
+slowest() {
+    local record=target/nextest/default/junit.xml
+    [ "$record" -nt "$fetching/began" ] || return 0
+    echo "== the slowest tests"
+    sed -nE 's/.*<testcase name="([^"]*)" classname="([^"]*)".* time="([0-9]+).*/\3 \2 \1/p' "$record" | sort -rn |
+        awk 'NR <= 20 { printf "%6d s  %s %s\n", $1, $2, $3 }'
+}
+
+touch "$fetching/began"
+! is ci full || echo "test: from a new clone this takes about 45 minutes on two cores; 'deploy/test.sh --changed' is quicker"
 fetch </dev/null >"$fetching/log" 2>&1 &
 fetcher=$!
 
@@ -148,12 +159,15 @@ build_status=$?
 step deps fetched || exit 1
 before=$(belongings)
 if is full; then start_lint --full; else start_lint "${packages[@]}"; fi
-[ $build_status -ne 0 ] || step tests tests
+if [ $build_status -eq 0 ]; then step tests tests; else skip tests "the build has failed"; fi
 if is ci full; then
     step_with vagrant vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
         VAGRANT_DOTFILE_PATH="$PWD/target/vagrant/machines" vagrant validate --ignore-provider
-    [ $build_status -ne 0 ] || [ "$(uname -m)" != x86_64 ] ||
+    if [ $build_status -eq 0 ] && [ "$(uname -m)" = x86_64 ]; then
         step machines tests/scripts/vm/cluster.sh --short target/debug/shoal
+    else
+        skip machines "they need a build for x86_64"
+    fi
 fi
 if is full; then step_with micromamba newer counted tests/scripts/newer.sh; fi
 if is ci full || changed '^(Cargo\.lock|deny\.toml)'; then step_with micromamba audit deploy/audit.sh; fi
@@ -164,9 +178,12 @@ step lint linted
 if is full || changed '^manager/(raft|state)/'; then step simulation counted tests/scripts/simulate.sh --check; fi
 step left left
 
+slowest
+echo "== the time of each step; lint runs beside the tests, so only its rest counts"
+printf '%s\n' "${step_times[@]}"
 passed=$(count passed)
 broken=$(( $(count failed) + $(count 'timed out') ))
 ignored=$(( $(count ignored) + $(count skipped) ))
 echo "test: $passed passed, $broken failed, $ignored ignored;" \
-    "$([ ${#failed[@]} -eq 0 ] && echo "all steps ok" || echo "failed steps: ${failed[*]}")"
+    "$([ ${#failed[@]} -eq 0 ] && echo "no step failed" || echo "failed steps: ${failed[*]}")${skipped[*]:+; skipped steps: ${skipped[*]}}"
 [ ${#failed[@]} -eq 0 ]
