@@ -93,6 +93,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Encoded once, and shared by all messages that they are in.
         .bytes(".shoal.v1.Assignment.endpoints")
         .bytes(".shoal.v1.AssignmentDelta.endpoints")
+        .bytes(".shoal.v1.AssignmentDelta.ingress_patches")
         .bytes(".shoal.v1.EndpointsPart.content")
         .compile_fds(descriptors)?;
     Ok(())

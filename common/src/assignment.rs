@@ -4,6 +4,7 @@
 //! endpoint cross the wire, not a network of thousands.
 
 mod ingress;
+mod patch;
 mod routes;
 mod tables;
 #[cfg(test)]
@@ -46,6 +47,7 @@ use crate::{
 
 pub use crate::delta::{MapDelta, Row, Table};
 pub use ingress::{FormerIngress, IngressAssignment, IngressHost, IngressIndex};
+pub use patch::{BackendsPatch, IngressPatch};
 pub use routes::{ProxyAssignment, RouteBackend, RoutesAssignment};
 pub use tables::Store;
 

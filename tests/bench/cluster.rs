@@ -81,6 +81,21 @@ impl<'a> Cluster<'a> {
         self.answer(self.control.clone().create_service(request)).map(drop)
     }
 
+    /// Creates a service whose port 80 is published on all hosts, or else has a route.
+    pub(crate) fn create_server(&self, name: &str, replicas: usize, has_route: bool) -> anyhow::Result<()> {
+        let port = pb::Publish { published: 8080, target: 80, ..Default::default() };
+        let spec = pb::ServiceSpec {
+            name: name.to_owned(),
+            mode: Some(Mode::Replicas(u32::try_from(replicas)?)),
+            container: Some(pb::ContainerSpec { image: "simulated".to_owned(), ..Default::default() }),
+            publish: Vec::from_iter((!has_route).then_some(port)),
+            routes: Vec::from_iter(has_route.then(|| "bench.test:80".to_owned())),
+            ..Default::default()
+        };
+        let request = pb::CreateServiceRequest { spec: Some(spec), ..Default::default() };
+        self.answer(self.control.clone().create_service(request)).map(drop)
+    }
+
     /// Creates services without a network, which have this many tasks together. Returns their names.
     pub(crate) fn create_services(&self, tasks: usize) -> anyhow::Result<Vec<String>> {
         let largest = Replicas::MAX_REPLICAS as usize;

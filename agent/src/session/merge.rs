@@ -1,7 +1,7 @@
 //! Applies a manager's message to the assignment.
 
 use shoal_common::assignment::{Assignment, AssignmentDelta};
-use shoal_proto::pb::assignments_reply::Kind;
+use shoal_proto::{convert::delta_after, pb::assignments_reply::Kind};
 
 /// Returns the assignment after a message, and how it differs from the one `before`.
 pub(super) fn merged(
@@ -24,7 +24,7 @@ pub(super) fn merged(
         }
         Kind::Incremental(delta) => {
             let invalid = |e| format!("it sent an invalid change of the assignment: {e}");
-            let mut delta = AssignmentDelta::try_from(delta).map_err(invalid)?;
+            let mut delta = delta_after(before, delta).map_err(invalid)?;
             before.share_specs_with(&mut delta);
             next.fold(delta.clone()).map_err(|e| e.to_string())?;
             delta

@@ -18,7 +18,7 @@ pub struct RoutesAssignment {
     pub routes: Vec<(Route, Vec<RouteBackend>)>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouteBackend {
     pub slot: Slot,

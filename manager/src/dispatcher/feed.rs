@@ -1,10 +1,7 @@
 //! What all streams of a manager share: the current state, recent states, and encoded changes.
 
 use prost::bytes::Bytes;
-use shoal_common::{
-    Generation, LogIndex, NodeId,
-    assignment::{Assignment, Endpoints},
-};
+use shoal_common::{Generation, LogIndex, NodeId, assignment::Endpoints};
 use shoal_proto::{convert::digest, pb};
 use shoal_state::{State, View, view};
 use std::{
@@ -18,6 +15,7 @@ use tokio::{
 
 use super::{
     encoded::{Encoded, Rows},
+    ingress::{IngressChanges, loses_backends},
     pace::{MAX_PAUSE, Pace},
     streams::Streams,
 };
@@ -43,6 +41,7 @@ pub(super) struct Feed {
     /// The recent states that were passed to streams, oldest first.
     kept: Mutex<VecDeque<Arc<State>>>,
     encoded: Encoded,
+    ingress: IngressChanges,
     /// Limits how many streams compute a message at once, to one less than there are cores. Raft, heartbeats and
     /// handshakes must not wait for a thousand streams.
     turns: Semaphore,
@@ -59,6 +58,7 @@ impl Feed {
             shown: watch::Sender::new(first),
             awaited: watch::Sender::new(LogIndex(0)),
             encoded: Encoded::default(),
+            ingress: IngressChanges::default(),
             turns: Semaphore::new(cores.saturating_sub(1).max(1)),
             pace: Pace::new(cores),
         }
@@ -141,15 +141,28 @@ impl Feed {
         pb::Assignment { generation: view.generation().0, endpoints: some(endpoints), ..view.rest().clone().into() }
     }
 
-    pub(super) fn change(&self, before: &View, now: &View) -> Change {
-        let rest = now.rest_changed(before);
+    pub(super) fn change(&self, before: &View, now: &View, with_patches: bool) -> Change {
+        let (mut rest, had) = (now.rest_changed(before), before.rest());
         let networks = now.networks_changed(before);
         let rows = networks.iter().map(|(network, old, new)| self.encoded.between(*network, old, new));
         let rows: Vec<Rows> = rows.collect();
-        let departs = rows.iter().any(|rows| rows.departs) || loses_hosts(before.rest(), now.rest());
+        let mut departs = rows.iter().any(|rows| rows.departs)
+            || rest.ingress.remove.iter().filter_map(|id| had.ingress.get(id)).any(|old| loses_backends(old, None));
         let endpoints = some(rows.into_iter());
-        let is_news = !endpoints.is_empty() || !rest.changes_nothing(before.rest());
-        Change { delta: pb::AssignmentDelta { endpoints, ..rest.into() }, is_news, departs }
+        let is_news = !endpoints.is_empty() || !rest.changes_nothing(had);
+        let mut ingress_patches = Vec::new();
+        rest.ingress.upsert.retain(|service, new| {
+            let Some(old) = had.ingress.get(service) else { return true };
+            let changed = self.ingress.between(*service, old, new);
+            departs |= changed.departs;
+            changed.patch.filter(|_| with_patches).map(|patch| ingress_patches.push(patch)).is_none()
+        });
+        let keeps_node = rest.node.take_if(|node| with_patches && had.node.as_ref() == Some(node)).is_some();
+        Change {
+            delta: pb::AssignmentDelta { endpoints, ingress_patches, keeps_node, ..rest.into() },
+            is_news,
+            departs,
+        }
     }
 }
 
@@ -164,17 +177,4 @@ pub(super) struct Change {
 
 fn some(rows: impl Iterator<Item = Rows>) -> Vec<Bytes> {
     rows.map(|rows| rows.bytes).filter(|bytes| !bytes.is_empty()).collect()
-}
-
-/// Whether a published port leads to fewer tasks of some host than before, or a route has lost a task.
-fn loses_hosts(before: &Assignment, now: &Assignment) -> bool {
-    before.ingress.iter().any(|(service, old)| {
-        let new = now.ingress.get(service);
-        new.is_none_or(|new| !Arc::ptr_eq(old, new)) && {
-            let (had, has) = (old.index(), new.map(|new| new.index()));
-            let is_less = |port, node| has.as_ref().map_or(0, |has| has.serving(port, node)) < had.serving(port, node);
-            old.all_ports().into_iter().any(|port| old.hosts.keys().any(|node| is_less(port, *node)))
-                || old.routes.as_ref().is_some_and(|it| it.loses_backends(new.and_then(|new| new.routes.as_ref())))
-        }
-    })
 }

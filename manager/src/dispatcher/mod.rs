@@ -11,6 +11,7 @@ mod files;
 pub(crate) mod flows;
 mod heard;
 mod images;
+mod ingress;
 mod intake;
 mod leases;
 mod pace;
@@ -144,7 +145,7 @@ impl Dispatcher for Dispatch {
         let (tx, rx) = mpsc::channel(assignments::UNREAD);
         let (handle, open, feed) = (self.handle.clone(), self.streams.open(node, from), self.feed(&manager));
         let held = AssignmentVersion { generation: LogIndex(r.have_generation), digest: r.have_digest };
-        let (sent, level) = (DeltaEncoder::new(held, state.applied), state.level);
+        let (sent, level) = (DeltaEncoder::new(held, state.applied).with_patches(r.takes_patches), state.level);
         tasks::detached("assignments of one agent", async move {
             let conditions = stale::conditions(manager.consensus.state(), node, description.conditions.clone());
             tokio::select! {

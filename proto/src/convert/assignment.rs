@@ -217,23 +217,37 @@ fn service_entry(((network, service), s): ((NetworkId, ServiceId), ServiceAssign
     }
 }
 
+pub(super) fn ingress_host(h: pb::IngressHost) -> Result<(NodeId, IngressHost), Invalid> {
+    let host = IngressHost {
+        v4: read_unless_empty("v4", &h.v4, AN_IPV4_ADDRESS)?,
+        v6: read_unless_empty("v6", &h.v6, AN_IPV6_ADDRESS)?,
+        tasks: h.tasks,
+        mesh: h.seated.map(mesh_peer).transpose()?.map(|(_, to)| MeshBackend {
+            to,
+            has_v4: h.has_v4,
+            has_v6: h.has_v6,
+        }),
+    };
+    Ok((id("node", h.node, NodeId)?, host))
+}
+
+pub(super) fn ingress_host_entry((node, h): (NodeId, IngressHost)) -> pb::IngressHost {
+    pb::IngressHost {
+        node: node.0,
+        v4: text(h.v4),
+        v6: text(h.v6),
+        tasks: h.tasks,
+        seated: h.mesh.map(|backend| mesh_peer_entry((node, backend.to))),
+        has_v4: h.mesh.is_some_and(|backend| backend.has_v4),
+        has_v6: h.mesh.is_some_and(|backend| backend.has_v6),
+    }
+}
+
 fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment>), Invalid> {
     let ports = a.ports.into_iter().enumerate();
     let value = IngressAssignment {
         ports: ports.map(|(i, p)| p.try_into().inside(format!("ports[{i}]"))).collect::<Result<_, _>>()?,
-        hosts: map("hosts", a.hosts, |h| {
-            let host = IngressHost {
-                v4: read_unless_empty("v4", &h.v4, AN_IPV4_ADDRESS)?,
-                v6: read_unless_empty("v6", &h.v6, AN_IPV6_ADDRESS)?,
-                tasks: h.tasks,
-                mesh: h.seated.map(mesh_peer).transpose()?.map(|(_, to)| MeshBackend {
-                    to,
-                    has_v4: h.has_v4,
-                    has_v6: h.has_v6,
-                }),
-            };
-            Ok((id("node", h.node, NodeId)?, host))
-        })?,
+        hosts: map("hosts", a.hosts, ingress_host)?,
         own: addresses("own", &a.own)?,
         former: map("former", a.former, |former| {
             let ports = former.ports.into_iter().map(TryInto::try_into).collect::<Result<_, Invalid>>()?;
@@ -248,15 +262,6 @@ fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment
 
 fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAssignment {
     let a = Arc::unwrap_or_clone(a);
-    let host = |(node, h): (NodeId, IngressHost)| pb::IngressHost {
-        node: node.0,
-        v4: text(h.v4),
-        v6: text(h.v6),
-        tasks: h.tasks,
-        seated: h.mesh.map(|backend| mesh_peer_entry((node, backend.to))),
-        has_v4: h.mesh.is_some_and(|backend| backend.has_v4),
-        has_v6: h.mesh.is_some_and(|backend| backend.has_v6),
-    };
     let former = |(version, former): (LogIndex, FormerIngress)| pb::FormerIngress {
         spec_version: version.0,
         ports: former.ports.into_iter().map(Into::into).collect(),
@@ -269,7 +274,7 @@ fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAs
         routes,
         former: a.former.into_iter().map(former).collect(),
         ports: a.ports.into_iter().map(Into::into).collect(),
-        hosts: a.hosts.into_iter().map(host).collect(),
+        hosts: a.hosts.into_iter().map(ingress_host_entry).collect(),
         own: texts(a.own),
         encrypted: a.encrypted,
     }
@@ -464,6 +469,8 @@ impl From<AssignmentDelta> for pb::AssignmentDelta {
         Self {
             from: d.from.0,
             to: d.to.0,
+            ingress_patches: Vec::new(),
+            keeps_node: false,
             node: d.node.map(Into::into),
             networks: d.networks.upsert.into_iter().map(network_entry).collect(),
             networks_gone: d.networks.remove.into_iter().map(|n| n.0).collect(),

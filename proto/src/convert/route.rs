@@ -53,26 +53,25 @@ pub(super) fn routes(service: &str, all: Vec<pb::RouteAssignment>) -> Result<Opt
     if all.is_empty() {
         return Ok(None);
     }
-    let backend = |_, b: pb::RouteBackend| {
-        let (slot, node) = (message("slot", b.slot)?, id("node", b.node, NodeId)?);
-        Ok(RouteBackend { slot, node, port: port("port", b.port)?, is_h2c: b.is_h2c, serves: b.serves })
-    };
+    let backend = |_, it| backend(it);
     let routes = each("routes", all, |field, r| Ok((parsed(&*field, &r.route)?, each(&field, r.backends, backend)?)))?;
     Ok(Some(RoutesAssignment { service: parsed("name", service)?, routes }))
 }
 
+pub(super) fn backend(b: pb::RouteBackend) -> Result<RouteBackend, Invalid> {
+    let (slot, node) = (message("slot", b.slot)?, id("node", b.node, NodeId)?);
+    Ok(RouteBackend { slot, node, port: port("port", b.port)?, is_h2c: b.is_h2c, serves: b.serves })
+}
+
+pub(super) fn backend_entry(RouteBackend { slot, node, port, is_h2c, serves }: RouteBackend) -> pb::RouteBackend {
+    pb::RouteBackend { slot: Some(slot.into()), node: node.0, port: port.into(), is_h2c, serves }
+}
+
 pub(super) fn route_entries(of: Option<RoutesAssignment>) -> (String, Vec<pb::RouteAssignment>) {
     let Some(RoutesAssignment { service, routes }) = of else { return Default::default() };
-    let backend = |RouteBackend { slot, node, port, is_h2c, serves }| pb::RouteBackend {
-        slot: Some(slot.into()),
-        node: node.0,
-        port: port.into(),
-        is_h2c,
-        serves,
-    };
     let routes = routes.into_iter().map(|(route, backends)| pb::RouteAssignment {
         route: route.into(),
-        backends: backends.into_iter().map(backend).collect(),
+        backends: backends.into_iter().map(backend_entry).collect(),
     });
     (service.into(), routes.collect())
 }

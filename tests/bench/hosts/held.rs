@@ -11,7 +11,7 @@ use shoal_common::{
     task::{DesiredState, TaskState},
 };
 use shoal_proto::{
-    convert::{PreparationReport, Report, TaskReport, digest},
+    convert::{PreparationReport, Report, TaskReport, delta_after, digest},
     pb::{self, assignments_reply::Kind},
 };
 
@@ -85,7 +85,7 @@ impl Held {
             }
             Kind::Incremental(mut delta) => {
                 let endpoints = std::mem::take(&mut delta.endpoints);
-                self.assignment.fold(delta.try_into()?)?;
+                self.assignment.fold(delta_after(&self.assignment, delta)?)?;
                 changes.apply(&mut self.endpoints, endpoints)?;
             }
         }

@@ -154,7 +154,7 @@ impl Host {
     async fn assignments(&self, mut client: DispatcherClient<Channel>) -> Result<(), Status> {
         let (have_generation, have_digest) = self.held().known();
         let description = Some(self.description.clone().into());
-        let request = pb::AssignmentsRequest { description, have_generation, have_digest };
+        let request = pb::AssignmentsRequest { description, have_generation, have_digest, takes_patches: true };
         let mut stream = client.assignments(request).await?.into_inner();
         let mut joined = Joined::default();
         while let Some(message) = stream.message().await? {

@@ -24,6 +24,8 @@ use crate::{
 
 /// Endpoints of the overlay for each host.
 const ENDPOINTS: usize = 2;
+/// How many replicas are added one by one.
+const ADDED: usize = 5;
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
@@ -46,6 +48,8 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
             "lost",
             "down",
             "wrong",
+            "+1 port B",
+            "+1 route B",
         ],
     );
     let (mut counts, mut times, mut memories) = (Vec::new(), Vec::new(), Vec::new());
@@ -98,6 +102,8 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
             (created.lost() + removed.lost()) as f64,
             before.fallen(&cluster.ready()?) as f64,
             (created.wrong + removed.wrong) as f64,
+            one_more(&cluster, &hosts, false)?,
+            one_more(&cluster, &hosts, true)?,
         ]);
         counts.push(hosts.len() as f64);
         times.push(took.as_secs_f64());
@@ -110,6 +116,24 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
     }
     drop(hosts);
     stage.end()
+}
+
+/// The bytes that each host gets for one more replica of a service that has one on every host, and a port or a route.
+fn one_more(cluster: &Cluster<'_>, hosts: &Hosts<'_>, has_route: bool) -> anyhow::Result<f64> {
+    let wait = |running| hosts.whole(Whole { running, endpoints: 0 }, Instant::now()).map(|_| thread::sleep(PAUSE));
+    cluster.create_server("server", hosts.len(), has_route)?;
+    wait(hosts.len())?;
+    hosts.audit()?;
+    hosts.counts();
+    for replicas in hosts.len() + 1..=hosts.len() + ADDED {
+        cluster.scale("server", replicas)?;
+        wait(replicas)?;
+    }
+    let bytes = hosts.counts().bytes;
+    hosts.audit()?;
+    anyhow::ensure!(hosts.counts().wrong == 0, "the patches do not add up to the whole rows");
+    cluster.remove_service("server")?;
+    wait(0).map(|()| bytes as f64 / (hosts.len() * ADDED) as f64)
 }
 
 /// Scales the small service up and down until all is done. Returns how long each call took, in ms.
