@@ -74,6 +74,7 @@ impl Call {
 
             Call::DispatcherAssignments => (Node, Host),
             Call::DispatcherHeartbeat => (Node, Host),
+            Call::DispatcherHeartbeats => (Node, Host),
             Call::DispatcherReportStatus => (Node, Host),
             Call::DispatcherLeave => (Node, Host),
             Call::DispatcherAwaitDeparture => (Node, Host),

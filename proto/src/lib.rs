@@ -5,12 +5,14 @@ pub mod access;
 pub mod convert;
 mod defaults;
 mod discovery;
+mod heartbeats;
 mod limits;
 pub mod parts;
 mod revision;
 
 pub use access::{Call, FOR_CALLER, FOR_TASK, Needs, Who};
 pub use discovery::{DESCRIPTORS, is_standard, services_for_users};
+pub use heartbeats::Heartbeats;
 pub use limits::{MAX_ASSIGNMENT_BYTES, MAX_MESSAGE_BYTES};
 pub use revision::SPEC_REVISION;
 

@@ -18,7 +18,7 @@ use shoal_common::{
     node::NodeDescription,
 };
 use shoal_proto::{
-    MAX_ASSIGNMENT_BYTES,
+    Heartbeats, MAX_ASSIGNMENT_BYTES,
     parts::Joined,
     pb::{self, assignments_reply::Kind, dispatcher_client::DispatcherClient},
 };
@@ -236,7 +236,7 @@ impl Session {
                 self.first_reports().await;
                 tokio::select! {
                     end = self.assignments(client.clone(), owed, stall) => end,
-                    end = self.heartbeats(DispatcherClient::new(for_heartbeats), owes, tempo) => end,
+                    end = self.heartbeats(Heartbeats::new(for_heartbeats), owes, tempo) => end,
                 }
             };
             // The session ends when any of these ends.
@@ -399,7 +399,7 @@ impl Session {
     /// Sends a heartbeat in each period, and an extra one as soon as the host has applied a generation that it `owes`.
     async fn heartbeats(
         &self,
-        mut client: DispatcherClient<Channel>,
+        mut client: Heartbeats,
         mut owes: watch::Receiver<Generation>,
         tempo: &mut Tempo,
     ) -> End {
@@ -418,8 +418,8 @@ impl Session {
             let acknowledged = Generation(request.applied_generation);
             // A busy manager may take a while, but the agent must leave a dead one well within the node timeout (5
             // periods).
-            match deadline(tempo.period() * 2, client.heartbeat(request)).await {
-                Ok(reply) => tempo.follow(Duration::from_millis(reply.into_inner().period_ms)),
+            match deadline(tempo.period() * 2, client.send(request)).await {
+                Ok(reply) => tempo.follow(Duration::from_millis(reply.period_ms)),
                 Err(status) => return End::of(self.own(), "it did not accept a heartbeat", &status),
             }
             let applied = async {

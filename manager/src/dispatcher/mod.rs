@@ -10,6 +10,7 @@ mod feed;
 mod files;
 pub(crate) mod flows;
 mod heard;
+mod heartbeats;
 mod images;
 mod ingress;
 mod intake;
@@ -28,7 +29,6 @@ use shoal_common::{
     Invalid, Level, LogIndex, NodeId, TaskId,
     node::{Availability, NodeDescription, Role},
 };
-use shoal_control::liveness;
 use shoal_proto::{
     MAX_ASSIGNMENT_BYTES, parts,
     pb::{
@@ -49,7 +49,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     Manager, ManagerHandle,
@@ -62,6 +62,7 @@ use crate::{
 };
 use assignments::DeltaEncoder;
 use feed::{AssignmentVersion, Feed};
+use heartbeats::Heartbeats;
 use intake::Intake;
 use reports::Reports;
 use streams::Streams;
@@ -77,6 +78,7 @@ const LEVEL_CHECK: Duration = Duration::from_secs(5);
 pub struct Dispatch {
     handle: ManagerHandle,
     heard: Heard,
+    heartbeats: Heartbeats,
     reports: Reports,
     intake: Intake,
     streams: Arc<Streams>,
@@ -94,8 +96,9 @@ pub fn service(handle: ManagerHandle, heard: Heard, tasks: &Tasks) -> Boxed<Disp
     tasks.forever("balance of agents", async move {
         shutdown.run_until_cancelled(balancing).await;
     });
+    let heartbeats = Heartbeats { handle: handle.clone(), heard: heard.clone(), streams: Arc::clone(&streams) };
     Boxed::new(
-        DispatcherServer::new(Dispatch { handle, heard, reports, intake, streams, feed, others })
+        DispatcherServer::new(Dispatch { handle, heard, heartbeats, reports, intake, streams, feed, others })
             .max_encoding_message_size(MAX_ASSIGNMENT_BYTES),
     )
 }
@@ -109,6 +112,7 @@ async fn state_for_a_pull(manager: &crate::Manager) -> Arc<State> {
 #[tonic::async_trait]
 impl Dispatcher for Dispatch {
     type AssignmentsStream = BoxStream<'static, Result<pb::AssignmentsReply, Status>>;
+    type HeartbeatsStream = BoxStream<'static, Result<pb::HeartbeatReply, Status>>;
 
     async fn assignments(
         &self,
@@ -134,7 +138,7 @@ impl Dispatcher for Dispatch {
         describe(&manager, node, from, description.clone()).await?;
         // The call counts as a heartbeat even if it is refused below, so the host's tasks keep running while it
         // retries.
-        self.alive(&manager, node)?;
+        self.heartbeats.alive(&manager, node)?;
         let state = manager.consensus.state().borrow().clone();
         state.admits(&description).map_err(refused)?;
         let knows = description.level;
@@ -165,26 +169,15 @@ impl Dispatcher for Dispatch {
     }
 
     async fn heartbeat(&self, request: Request<pb::HeartbeatRequest>) -> Result<Response<pb::HeartbeatReply>, Status> {
-        let manager = self.handle.manager()?;
-        let node = peer::node(&request)?.node;
-        let known = |state: &State| state.nodes.contains_key(&node);
-        let (known_here, nodes) = {
-            let states = manager.consensus.state();
-            let here = states.borrow();
-            (known(&here), here.nodes.len())
-        };
-        // This member may be behind, so ask the leader before calling the node removed.
-        if !known_here && !known(&*manager.consensus.read().await.map_err(refused)?) {
-            return Err(removed(node));
-        }
-        let request = request.into_inner();
-        self.streams.applied(node, LogIndex(request.applied_generation));
-        if let Some(report) = request.checkup {
-            self.handle.health_reports().record(node, report);
-        }
-        self.alive(&manager, node)?;
-        let period = liveness::PERIOD * liveness::slowness(nodes);
-        Ok(Response::new(pb::HeartbeatReply { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX) }))
+        self.heartbeats.answer(peer::node(&request)?.node, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn heartbeats(
+        &self,
+        request: Request<Streaming<pb::HeartbeatRequest>>,
+    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        self.handle.manager()?;
+        Ok(Response::new(self.heartbeats.clone().answer_all(peer::node(&request)?.node, request.into_inner())))
     }
 
     async fn list_checkups(
@@ -392,20 +385,6 @@ impl Dispatch {
         *current = Arc::downgrade(&feed);
         tasks::detached("states for streams of assignments", Arc::clone(&feed).run(Arc::clone(&self.streams)));
         feed
-    }
-
-    fn alive(&self, manager: &Manager, node: NodeId) -> Result<(), Status> {
-        self.heard.tell(node);
-        let nodes = manager.consensus.state().borrow().nodes.len();
-        if !self.heard.is_stuck(nodes) {
-            return Ok(());
-        }
-        let leader = manager.consensus.leadership().borrow().leader;
-        Err(Status::unavailable(match leader {
-            Some(leader) if leader == manager.node => "no majority of the managers answers this one".to_owned(),
-            Some(leader) => format!("this manager cannot reach the leader, {leader}"),
-            None => "this manager knows no leader".to_owned(),
-        }))
     }
 }
 

@@ -13,6 +13,7 @@ use std::{
 use rand::seq::SliceRandom as _;
 use shoal_common::{NodeId, node::NodeDescription};
 use shoal_proto::{
+    Heartbeats,
     parts::Joined,
     pb::{self, dispatcher_client::DispatcherClient},
 };
@@ -133,7 +134,7 @@ impl Host {
         let Ok(Ok((channel, for_heartbeats))) = timeout(patience, connecting).await else {
             return Some("no connection".to_owned());
         };
-        let heartbeats = Arc::clone(self).heartbeats(DispatcherClient::new(for_heartbeats), Arc::clone(tempo));
+        let heartbeats = Arc::clone(self).heartbeats(Heartbeats::new(for_heartbeats), Arc::clone(tempo));
         let client = DispatcherClient::new(channel).max_decoding_message_size(shoal_proto::MAX_ASSIGNMENT_BYTES);
         let (call, ended) = tokio::select! {
             ended = self.assignments(client.clone()) => ("assignments", ended),
@@ -175,11 +176,7 @@ impl Host {
         Ok(())
     }
 
-    async fn heartbeats(
-        self: Arc<Self>,
-        mut client: DispatcherClient<Channel>,
-        tempo: Arc<Mutex<Tempo>>,
-    ) -> Result<(), Status> {
+    async fn heartbeats(self: Arc<Self>, mut client: Heartbeats, tempo: Arc<Mutex<Tempo>>) -> Result<(), Status> {
         let mut checkup_due = Instant::now();
         loop {
             let begun = Instant::now();
@@ -190,9 +187,9 @@ impl Host {
             let applied_generation = self.held().generation().0;
             let request = pb::HeartbeatRequest { applied_generation, failed_operations: 0, checkup };
             let period = lock(&tempo).period();
-            let answered = deadline(period * 2, client.heartbeat(request)).await;
+            let answered = deadline(period * 2, client.send(request)).await;
             self.common.tally.heartbeat(begun.elapsed());
-            lock(&tempo).follow(Duration::from_millis(answered?.into_inner().period_ms));
+            lock(&tempo).follow(Duration::from_millis(answered?.period_ms));
             let next = begun + lock(&tempo).period();
             let _ = timeout_at(next, self.owes.notified()).await;
         }
