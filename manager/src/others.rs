@@ -52,8 +52,10 @@ impl Others {
             answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
         };
         let answer = timeout(limit, answer).await;
+        // A new handshake would add to the load of a manager that is only slow. Pings end the connection to a dead one.
+        let is_kept = self.is_urgent && answer.is_err();
         let answer = answer.unwrap_or_else(|_| Err(format!("{to} did not answer within {} s", limit.as_secs_f32())));
-        if answer.is_err() {
+        if answer.is_err() && !is_kept {
             self.channels.forget(to, addr);
         }
         answer

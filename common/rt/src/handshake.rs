@@ -84,6 +84,11 @@ impl Queues {
         shaking.await
     }
 
+    /// Waits for a host's turn, and gives it back.
+    pub(crate) async fn pass(&self) {
+        drop(self.others.acquire().await);
+    }
+
     /// Waits for the client's first bytes, and leaves them in the socket.
     async fn queue_of(&self, stream: &TcpStream) -> &Semaphore {
         let mut hello = [0; HELLO_BYTES];

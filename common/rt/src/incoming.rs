@@ -25,7 +25,7 @@ use tonic::transport::{Server, server::Connected};
 
 use crate::{
     Credentials, Peer, PeerIdentity, UserPeer,
-    apart::Threads,
+    apart::{self, Threads},
     clock,
     connections::{Connections, Counted},
     handshake::{Configs, Queues},
@@ -81,6 +81,22 @@ pub struct Divided {
     pub raft: Incoming,
     pub heartbeats: Incoming,
     pub users: Incoming,
+    pub host_queues: HostQueues,
+}
+
+/// The queues in which a connecting host waits until its first heartbeat is read.
+#[derive(Debug, Clone)]
+pub struct HostQueues {
+    handshakes: Arc<Queues>,
+    heartbeats: Handle,
+}
+
+impl HostQueues {
+    /// Waits in each of them, like a host.
+    pub async fn pass(self) {
+        self.handshakes.pass().await;
+        apart::on(&self.heartbeats, async {}).await;
+    }
 }
 
 type Queue = mpsc::Sender<io::Result<Connection>>;
@@ -111,7 +127,7 @@ impl Incoming {
     /// Accepts on `listener` until `shutdown`. Each handshake uses the certificate that is in force then.
     pub fn new(listener: TcpListener, credentials: Credentials, shutdown: CancellationToken) -> Self {
         let (calls, ready) = mpsc::channel(READY);
-        let connections = start(listener, credentials, shutdown, Servers::One(calls));
+        let connections = start(listener, credentials, shutdown, Servers::One(calls), Arc::default());
         Self { ready, connections }
     }
 
@@ -124,10 +140,17 @@ impl Incoming {
     ) -> Divided {
         let [(calls, for_calls), (raft, for_raft), (heartbeats, for_heartbeats), (users, for_users)] =
             [READY; 4].map(mpsc::channel);
-        let connections =
-            start(listener, credentials, shutdown, Servers::Divided { threads, calls, raft, heartbeats, users });
+        let host_queues = HostQueues { handshakes: Arc::default(), heartbeats: threads.heartbeats.clone() };
+        let servers = Servers::Divided { threads, calls, raft, heartbeats, users };
+        let connections = start(listener, credentials, shutdown, servers, Arc::clone(&host_queues.handshakes));
         let of = |ready| Self { ready, connections: connections.clone() };
-        Divided { calls: of(for_calls), raft: of(for_raft), heartbeats: of(for_heartbeats), users: of(for_users) }
+        Divided {
+            calls: of(for_calls),
+            raft: of(for_raft),
+            heartbeats: of(for_heartbeats),
+            users: of(for_users),
+            host_queues,
+        }
     }
 
     /// All open connections that were accepted here.
@@ -141,12 +164,13 @@ fn start(
     credentials: Credentials,
     shutdown: CancellationToken,
     servers: Servers,
+    queues: Arc<Queues>,
 ) -> Connections {
     let connections = Connections::default();
     let all = connections.clone();
     tokio::spawn(async move {
         tokio::select! {
-            () = accept(listener, credentials.clone(), all.clone(), servers) => {}
+            () = accept(listener, credentials.clone(), all.clone(), servers, queues) => {}
             () = expire(all, credentials) => {}
             () = shutdown.cancelled() => {}
         }
@@ -165,10 +189,15 @@ async fn expire(connections: Connections, credentials: Credentials) {
     }
 }
 
-async fn accept(listener: TcpListener, credentials: Credentials, connections: Connections, servers: Servers) {
+async fn accept(
+    listener: TcpListener,
+    credentials: Credentials,
+    connections: Connections,
+    servers: Servers,
+    queues: Arc<Queues>,
+) {
     let mut identity = credentials.current();
     let mut acceptor = Configs::of(&identity);
-    let queues = Arc::new(Queues::default());
     loop {
         let (stream, addr) = match listener.accept().await {
             Ok(accepted) => accepted,

@@ -36,7 +36,7 @@ impl Cluster {
         };
         let known = access::Members::new(self.handle.clone(), Arc::new(is_manager));
         let threads = self.threads.clone();
-        let incoming::Divided { calls, raft, heartbeats, mut users } =
+        let incoming::Divided { calls, raft, heartbeats, mut users, host_queues } =
             Incoming::divided(listener, credentials.clone(), tasks.shutdown(), threads);
         let departed = access::close_departed(known.clone(), calls.connections());
         let ended = tasks.shutdown();
@@ -90,6 +90,7 @@ impl Cluster {
             slot: self.slot.clone(),
             handle: self.handle.clone(),
             heard: self.heard.clone(),
+            host_queues,
             raft_threads: self.threads.raft.clone(),
             tasks: tasks.clone(),
         };

@@ -75,6 +75,7 @@ pub(crate) struct RoleController {
     pub(crate) slot: watch::Sender<Option<Manager>>,
     pub(crate) handle: ManagerHandle,
     pub(crate) heard: Heard,
+    pub(crate) host_queues: shoal_rt::incoming::HostQueues,
     pub(crate) raft_threads: Handle,
     pub(crate) tasks: Tasks,
 }
@@ -238,8 +239,11 @@ impl RoleController {
     /// was replaced; any other failure ends the daemon.
     fn start_manager(&self, manager: Manager, lost: &mpsc::Sender<Fault>) -> Tasks {
         let leading = self.tasks.part();
-        leading
-            .forever("leader", leader::run(manager.clone(), self.heard.clone(), self.storage.clone(), leading.clone()));
+        let (heard, storage, raft_threads) = (self.heard.clone(), self.storage.clone(), self.raft_threads.clone());
+        leading.forever("leader", leader::run(manager.clone(), heard, storage, raft_threads, leading.clone()));
+        let (ended, queues) = (leading.shutdown(), self.host_queues.clone());
+        let probing = self.heard.clone().probe(move || queues.clone().pass());
+        leading.forever("probe of queues", async move { ended.run_until_cancelled(probing).await.unwrap_or(()) });
         let (member, fatal) = (manager.consensus.clone(), leading.fatal().clone());
         let full = lost.clone();
         let (ended, locking) = (leading.shutdown(), lock::run(manager.clone(), self.config.raft_dir()));

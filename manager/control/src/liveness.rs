@@ -26,14 +26,7 @@ const SMALL_CLUSTER: usize = 1_000;
 /// s.
 pub const FIRST_CONTACT: Duration = Duration::from_secs(30);
 
-/// Up to this many nodes that fall silent at once always count as down, however small the cluster is.
-const FEW: usize = 5;
-/// If more than [`FEW`] nodes, and more than 1/`SHARE` of the ready nodes, fall silent at once, an overloaded leader or
-/// network is the likelier cause. These nodes get a second timeout, once.
-const SHARE: usize = 5;
-
-/// How long a leader that hears no heartbeat from its own host assumes that it is overloaded. Meanwhile it marks no
-/// node as down, because replacing tasks would add load. After this long, a fault of that host's agent is more likely.
+/// For how long at most a node's timeout is put off because the managers could not have heard it.
 pub const DEAF: Duration = Duration::from_secs(60);
 
 /// The factor by which [`PERIOD`] and [`TIMEOUT`] grow in a cluster with this many nodes.
@@ -44,10 +37,11 @@ pub fn slowness(nodes: usize) -> u32 {
 
 /// Times are milliseconds of one steady clock with any origin. Do not use the wall clock, which can jump.
 ///
-/// Every node gets a whole timeout from the moment when this leader first knows of it, so that a new leader marks no
-/// node as down before it could hear from it. The same happens after a pause (a stopped process, a starved machine): a
-/// leader that did not listen for a whole timeout cannot know that others were silent. If a large part of the cluster
-/// falls silent at once, it gets a second timeout.
+/// **Silence counts only while the managers could have heard.** So a node gets a whole timeout after each of these:
+///
+/// - this leader has first known of it, or has been paused for a whole timeout;
+/// - some manager was [behind](Liveness::behind), so that a host may have waited there;
+/// - the node could have noticed that the manager which relayed its heartbeats is lost.
 ///
 /// A heartbeat or a new state only costs work for the nodes that it concerns.
 #[derive(Debug, Clone)]
@@ -64,17 +58,27 @@ pub struct Liveness {
     timeout: Duration,
     /// The time of the last call.
     attentive_at: Timestamp,
-    /// The leader's own node, and its last heartbeat.
-    own: Option<(NodeId, Timestamp)>,
+    /// When a manager was last behind.
+    behind_at: Timestamp,
+    /// The last message of each other manager.
+    relays: BTreeMap<NodeId, Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Contact {
-    /// The last heartbeat, or the beginning of the node's first timeout.
+    /// The beginning of the node's present timeout.
     at: Timestamp,
+    /// The last heartbeat, or the beginning of the node's first timeout.
+    silent_since: Timestamp,
     heard: bool,
-    /// Whether the node fell silent together with too many others, and has got its second timeout.
-    doubted: bool,
+    /// The other manager that has relayed the last heartbeat.
+    through: Option<NodeId>,
+}
+
+impl Contact {
+    fn unheard(at: Timestamp) -> Self {
+        Self { at, silent_since: at, heard: false, through: None }
+    }
 }
 
 impl Liveness {
@@ -88,23 +92,25 @@ impl Liveness {
             least: timeout,
             timeout,
             attentive_at: now,
-            own: None,
+            behind_at: now,
+            relays: BTreeMap::new(),
         }
     }
 
-    /// Sets the leader's own node. See [`DEAF`].
-    #[must_use]
-    pub fn on(self, node: NodeId) -> Self {
-        Self { own: Some((node, self.attentive_at)), ..self }
-    }
-
-    /// The node's agent sent a heartbeat.
-    pub fn heard(&mut self, node: NodeId, now: Timestamp) {
+    /// The node's agent sent a heartbeat, to this leader or `through` another manager.
+    pub fn heard(&mut self, node: NodeId, through: Option<NodeId>, now: Timestamp) {
         self.attend(now);
-        if self.own.is_some_and(|(own, _)| own == node) {
-            self.own = Some((node, now));
-        }
-        self.set(node, Contact { at: now, heard: true, doubted: false });
+        self.set(node, Contact { heard: true, through, ..Contact::unheard(now) });
+    }
+
+    /// Another manager has reported, as it does in each [`PERIOD`].
+    pub fn relayed(&mut self, manager: NodeId, now: Timestamp) {
+        self.relays.insert(manager, now);
+    }
+
+    /// Some manager does not keep up with the handshakes and heartbeats of its hosts.
+    pub fn behind(&mut self, now: Timestamp) {
+        self.behind_at = now;
     }
 
     /// Nodes whose liveness differs from that in the state, for `Command::SetLiveness`.
@@ -113,7 +119,8 @@ impl Liveness {
         self.attend(now);
         self.follow(&state.nodes, now);
         if self.deadlines.first().is_some_and(|(at, _)| *at <= now) {
-            self.doubt(state, now);
+            self.put_off(now);
+            self.gather(state, now);
         }
         while let Some(&(at, node)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
             self.deadlines.remove(&(at, node));
@@ -147,26 +154,33 @@ impl Liveness {
         next.map_or(half, |(at, _)| (*at).min(half))
     }
 
-    /// Extends the timeouts if many nodes are silent at once, or if the leader does not hear its own host. Nodes that fall silent
-    /// together do so within one heartbeat period, so they can be counted half a timeout before their deadlines.
-    fn doubt(&mut self, state: &State, now: Timestamp) {
+    /// Restarts each timeout that has ended, but during which the managers may not have heard the node.
+    fn put_off(&mut self, now: Timestamp) {
+        // A host leaves a manager within three of its five periods.
+        let notice = self.timeout * 3 / 5;
+        let due = Vec::from_iter(self.deadlines.range(..=(now, NodeId(u64::MAX))).map(|(_, node)| *node));
+        for node in due {
+            let Some(contact) = self.contacts.get(&node).copied() else { continue };
+            // A manager that is lost says enough about its own host.
+            let relay = contact.through.filter(|manager| *manager != node).and_then(|it| self.relays.get(&it));
+            let noticed = relay.map(|last| *last + notice).filter(|noticed| *noticed <= now);
+            let at = self.behind_at.max(noticed.unwrap_or_default()).min(contact.silent_since + DEAF);
+            if at > contact.at {
+                self.set(node, Contact { at, heard: false, ..contact });
+            }
+        }
+    }
+
+    /// Lets most hosts go down in one entry, because otherwise the tasks of the first would be replaced. Nodes that fall
+    /// silent together do so within one heartbeat period, so they can be counted half a timeout before their deadlines.
+    fn gather(&mut self, state: &State, now: Timestamp) {
         let is_ready = |node: &Node| node.liveness == node::Liveness::Ready;
-        // The lower bound is longer than an agent needs to find another manager.
-        let is_deaf = self.own.is_some_and(|(_, at)| (self.timeout * 3 / 4..DEAF).contains(&now.since(at)));
-        let soon = (now + self.timeout / 2, NodeId(u64::MAX));
-        let silent = self.deadlines.range(..=soon).map(|(_, node)| *node);
-        let silent: Vec<NodeId> = silent
-            .filter(|id| state.nodes.get(id).is_some_and(is_ready))
-            .filter(|id| is_deaf || self.contacts.get(id).is_some_and(|contact| !contact.doubted))
-            .collect();
-        let ready = || state.nodes.values().filter(|node| is_ready(node)).count();
-        if is_deaf || (silent.len() > FEW && silent.len() * SHARE > ready()) {
-            silent.into_iter().for_each(|id| self.set(id, Contact { at: now, heard: false, doubted: true }));
-        } else if silent.len() * 2 > ready() {
-            // Most hosts go down in one entry. Otherwise the tasks of the first would be replaced.
-            let contacts: Vec<_> = silent.iter().filter_map(|id| Some((*id, *self.contacts.get(id)?))).collect();
-            let at = contacts.iter().map(|(_, contact)| contact.at).max().unwrap_or(now);
-            contacts.into_iter().for_each(|(id, contact)| self.set(id, Contact { at, ..contact }));
+        let soon = self.deadlines.range(..=(now + self.timeout / 2, NodeId(u64::MAX))).map(|(_, node)| *node);
+        let silent = soon.filter(|id| state.nodes.get(id).is_some_and(is_ready));
+        let silent = Vec::from_iter(silent.filter_map(|id| Some((id, *self.contacts.get(&id)?))));
+        if silent.len() * 2 > state.nodes.values().filter(|node| is_ready(node)).count() {
+            let at = silent.iter().map(|(_, contact)| contact.at).max().unwrap_or(now);
+            silent.into_iter().for_each(|(id, contact)| self.set(id, Contact { at, ..contact }));
         }
     }
 
@@ -181,7 +195,7 @@ impl Liveness {
                     if !self.contacts.contains_key(id) {
                         let is_new = node.liveness == node::Liveness::Unknown;
                         let extra = if is_new { FIRST_CONTACT.saturating_sub(self.timeout) } else { Duration::ZERO };
-                        self.set(*id, Contact { at: now + extra, heard: false, doubted: false });
+                        self.set(*id, Contact::unheard(now + extra));
                     }
                     self.open.insert(*id);
                 }
@@ -211,12 +225,13 @@ impl Liveness {
             self.deadlines.remove(&(contact.at + self.timeout, node));
         }
         self.open.remove(&node);
+        self.relays.remove(&node);
     }
 
     fn attend(&mut self, now: Timestamp) {
         if now.since(self.attentive_at) >= self.timeout {
             let all: Vec<NodeId> = self.contacts.keys().copied().collect();
-            all.into_iter().for_each(|node| self.set(node, Contact { at: now, heard: false, doubted: false }));
+            all.into_iter().for_each(|node| self.set(node, Contact::unheard(now)));
         }
         self.attentive_at = self.attentive_at.max(now);
     }

@@ -2,8 +2,9 @@
 
 use shoal_common::NodeId;
 use shoal_control::liveness::slowness;
+use shoal_rt::clock;
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -13,6 +14,13 @@ use tokio::{sync::Notify, time::Instant};
 /// second and reconnects within 0.1 s, so it finds another manager before the node timeout of 5 s. An election takes
 /// less than this, so it does not drive all agents away from a healthy manager. All these times grow with the cluster.
 const STUCK: Duration = Duration::from_secs(3);
+
+/// How often a manager tries the way of a host's heartbeats, and how long that, or a real heartbeat, may take.
+const PROBE_EVERY: Duration = Duration::from_millis(500);
+const BEHIND: Duration = Duration::from_secs(1);
+
+/// Each node with the other manager that has relayed its heartbeat.
+pub(crate) type Nodes = BTreeMap<NodeId, Option<NodeId>>;
 
 /// The nodes whose heartbeats have not reached the leader yet. Clones share the data.
 #[derive(Debug, Clone, Default)]
@@ -26,18 +34,66 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    nodes: BTreeSet<NodeId>,
+    nodes: Nodes,
     since: Option<Instant>,
+    /// The other managers that have reported since the leader last asked.
+    relays: BTreeSet<NodeId>,
+    /// When the last probe that has arrived began.
+    probed: Option<Instant>,
+    /// When this manager, or one that reports to it, was last known to be behind.
+    behind_at: Option<Instant>,
 }
 
 impl Heard {
     /// Records a heartbeat of this node.
     pub fn tell(&self, node: NodeId) {
+        self.add([(node, None)]);
+    }
+
+    /// Records the report of another manager.
+    pub(crate) fn relay(&self, manager: NodeId, nodes: impl Iterator<Item = NodeId>, is_behind: bool) {
         let mut waiting = self.waiting();
-        waiting.nodes.insert(node);
-        waiting.since.get_or_insert_with(Instant::now);
+        waiting.relays.insert(manager);
+        waiting.behind_at = is_behind.then(Instant::now).or(waiting.behind_at);
         drop(waiting);
-        self.0.told.notify_one();
+        self.add(nodes.map(|node| (node, Some(manager))));
+    }
+
+    fn add(&self, nodes: impl IntoIterator<Item = (NodeId, Option<NodeId>)>) {
+        let mut waiting = self.waiting();
+        waiting.nodes.extend(nodes);
+        if !waiting.nodes.is_empty() {
+            waiting.since.get_or_insert_with(Instant::now);
+            drop(waiting);
+            self.0.told.notify_one();
+        }
+    }
+
+    pub(crate) fn take_relays(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.waiting().relays)
+    }
+
+    /// Measures whether this manager keeps up. `way` waits in each queue that a connecting host has to pass.
+    pub async fn probe<F: Future<Output = ()>>(self, way: impl Fn() -> F) {
+        self.waiting().probed = Some(Instant::now());
+        loop {
+            let began = Instant::now();
+            way().await;
+            {
+                let mut waiting = self.waiting();
+                if waiting.probed.replace(began).is_some_and(|before| before.elapsed() > BEHIND) {
+                    waiting.behind_at = Some(Instant::now());
+                }
+            }
+            clock::tick(PROBE_EVERY).await;
+        }
+    }
+
+    /// Whether a host may have been trying in vain to be heard, now or in the last moment.
+    pub(crate) fn is_behind(&self) -> bool {
+        let waiting = self.waiting();
+        [waiting.probed, waiting.since].into_iter().flatten().any(|at| at.elapsed() > BEHIND)
+            || waiting.behind_at.is_some_and(|at| at.elapsed() < BEHIND)
     }
 
     /// Whether heartbeats have not reached a leader for too long, in a cluster of this size.
@@ -46,7 +102,7 @@ impl Heard {
     }
 
     /// Waits for the next heartbeats.
-    pub async fn next(&self) -> BTreeSet<NodeId> {
+    pub(crate) async fn next(&self) -> Nodes {
         loop {
             let told = self.0.told.notified();
             let nodes = self.waiting().nodes.clone();
@@ -58,9 +114,9 @@ impl Heard {
     }
 
     /// Records that the leader has received the heartbeats of these nodes.
-    pub fn delivered(&self, nodes: &BTreeSet<NodeId>) {
+    pub(crate) fn delivered(&self, nodes: &Nodes) {
         let mut waiting = self.waiting();
-        waiting.nodes.retain(|n| !nodes.contains(n));
+        waiting.nodes.retain(|node, _| !nodes.contains_key(node));
         waiting.since = (!waiting.nodes.is_empty()).then(Instant::now);
     }
 
@@ -85,15 +141,15 @@ mod tests {
         heard.tell(one);
         heard.tell(one);
         assert!(!heard.is_stuck(2));
-        assert_eq!(heard.next().await, [one].into());
+        assert_eq!(heard.next().await, [(one, None)].into());
         // The heartbeat was not delivered, so it is returned again.
-        assert_eq!(heard.next().await, [one].into());
+        assert_eq!(heard.next().await, [(one, None)].into());
         heard.tell(two);
-        heard.delivered(&[one].into());
-        assert_eq!(heard.next().await, [two].into());
+        heard.delivered(&[(one, None)].into());
+        assert_eq!(heard.next().await, [(two, None)].into());
         tokio::time::advance(STUCK).await;
         assert!(heard.is_stuck(2) && !heard.is_stuck(10_000));
-        heard.delivered(&[one, two].into());
+        heard.delivered(&[(one, None), (two, None)].into());
         assert!(!heard.is_stuck(2));
     }
 
@@ -103,5 +159,27 @@ mod tests {
         heard.tell(NodeId(1));
         heard.clear();
         assert!(tokio::time::timeout(STUCK, heard.next()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_manager_is_behind_while_its_probe_waits_and_for_a_moment_after_it() {
+        let (heard, queue) = (Heard::default(), tokio::sync::Mutex::new(()));
+        let after = async |time| {
+            tokio::time::sleep(time).await;
+            heard.is_behind()
+        };
+        let steps = async {
+            assert!(!after(BEHIND * 3).await);
+            let held = queue.lock().await;
+            assert!(after(BEHIND * 3).await);
+            drop(held);
+            assert!(after(BEHIND / 2).await && !after(BEHIND * 2).await);
+            heard.relay(NodeId(2), [].into_iter(), true);
+            assert!(heard.is_behind() && !heard.is_stuck(2));
+        };
+        tokio::select! {
+            () = heard.clone().probe(|| async { drop(queue.lock().await) }) => {}
+            () = steps => {}
+        }
     }
 }

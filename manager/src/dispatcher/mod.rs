@@ -248,9 +248,8 @@ impl Dispatcher for Dispatch {
         if !manager.consensus.state().borrow().is_manager(sender) {
             return Err(Status::permission_denied(format!("{sender} is not a manager any more")));
         }
-        for node in request.into_inner().nodes {
-            self.heard.tell(NodeId(node));
-        }
+        let pb::RelayHeartbeatsRequest { nodes, is_behind } = request.into_inner();
+        self.heard.relay(sender, nodes.into_iter().map(NodeId), is_behind);
         Ok(Response::new(pb::RelayHeartbeatsReply {}))
     }
 

@@ -1,10 +1,8 @@
 //! A follower forwards the heartbeats that it has received to the leader.
 
-use shoal_common::NodeId;
-use shoal_control::liveness::slowness;
+use shoal_control::liveness::{PERIOD, slowness};
 use shoal_proto::pb::{RelayHeartbeatsRequest, dispatcher_client::DispatcherClient};
-use std::collections::BTreeSet;
-use tokio::time::{Duration, sleep};
+use tokio::time::{Duration, sleep, timeout};
 use tonic::{Code, Response};
 
 use crate::{Heard, Manager, others::Others};
@@ -17,9 +15,12 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn run(manager: Manager, heard: Heard) {
     let (urgent, usual) = (Others::urgent(), Others::default());
     loop {
-        let nodes = heard.next().await;
-        let forwarded = match forward(&manager, &urgent, &nodes).await {
-            Ok(false) => forward(&manager, &usual, &nodes).await,
+        // Without any message, the leader would take this manager for lost.
+        let nodes = timeout(PERIOD - WINDOW, heard.next()).await.unwrap_or_default();
+        let request =
+            RelayHeartbeatsRequest { nodes: nodes.keys().map(|n| n.0).collect(), is_behind: heard.is_behind() };
+        let forwarded = match forward(&manager, &urgent, request.clone()).await {
+            Ok(false) => forward(&manager, &usual, request).await,
             forwarded => forwarded,
         };
         match forwarded {
@@ -31,9 +32,8 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
 }
 
 /// Returns false if the leader is of an older version, which takes no urgent calls.
-async fn forward(manager: &Manager, others: &Others, nodes: &BTreeSet<NodeId>) -> Result<bool, String> {
+async fn forward(manager: &Manager, others: &Others, request: RelayHeartbeatsRequest) -> Result<bool, String> {
     let leader = manager.consensus.leadership().borrow().leader.ok_or("there is no leader")?;
-    let request = RelayHeartbeatsRequest { nodes: nodes.iter().map(|n| n.0).collect() };
     let call = |mut leader: DispatcherClient<_>| async move {
         match leader.relay_heartbeats(request).await {
             Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(false)),

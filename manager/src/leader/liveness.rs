@@ -1,7 +1,7 @@
 //! Tracks which nodes are alive, and for how long the others have been silent.
 
 use futures::future::{Fuse, FusedFuture as _, FutureExt as _};
-use shoal_common::{NodeId, Timestamp};
+use shoal_common::Timestamp;
 use shoal_control::{Leases, Liveness, liveness::TIMEOUT};
 use shoal_rt::Paced;
 use shoal_state::{Command, State};
@@ -21,7 +21,7 @@ const LEASES_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {
     let states = manager.consensus.state();
-    watch(manager.node, states, &heard, |command| propose(&manager, command)).await;
+    watch(states, &heard, |command| propose(&manager, command)).await;
 }
 
 /// Logs that a node has been down for longer than the lease of one of its tasks.
@@ -45,7 +45,6 @@ fn steady_time(origin: Instant) -> Timestamp {
 /// Heartbeats are also taken while a proposal waits. Otherwise a leader with a slow disk would refuse them, and its
 /// agents would leave it.
 async fn watch<P: Future<Output = bool>>(
-    own: NodeId,
     states: watch::Receiver<Arc<State>>,
     heard: &Heard,
     propose: impl Fn(Command) -> P,
@@ -53,7 +52,7 @@ async fn watch<P: Future<Output = bool>>(
     let mut states = Paced::new(states, PAUSE);
     let origin = Instant::now();
     let now = || steady_time(origin);
-    let mut liveness = Liveness::new(now(), TIMEOUT).on(own);
+    let mut liveness = Liveness::new(now(), TIMEOUT);
     let mut backoff = retry();
     let mut wake_at = origin;
     let mut rest_until = origin;
@@ -71,9 +70,10 @@ async fn watch<P: Future<Output = bool>>(
             biased;
             nodes = heartbeats => {
                 gathered = Instant::now() + GATHER;
-                for node in &nodes {
-                    liveness.heard(*node, now());
+                if heard.is_behind() {
+                    liveness.behind(now());
                 }
+                nodes.iter().for_each(|(node, through)| liveness.heard(*node, *through, now()));
                 heard.delivered(&nodes);
             }
             done = &mut proposing, if !proposing.is_terminated() => {
@@ -86,6 +86,10 @@ async fn watch<P: Future<Output = bool>>(
             // Wake on a new state, so that the timeout of a new node starts now.
             changed = states.changed() => if changed.is_err() { return },
             () = sleep_until(wake_at) => {}
+        }
+        heard.take_relays().into_iter().for_each(|manager| liveness.relayed(manager, now()));
+        if heard.is_behind() {
+            liveness.behind(now());
         }
         let state = states.borrow_and_update().clone();
         let verdicts = liveness.verdicts(&state, now());
@@ -107,7 +111,7 @@ async fn watch<P: Future<Output = bool>>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_common::{LogIndex, Mtu, node::NodeDescription, service::Amount};
+    use shoal_common::{LogIndex, Mtu, NodeId, node::NodeDescription, service::Amount};
     use shoal_state::{ClusterSettings, Proposal};
     use std::sync::Mutex;
 
@@ -170,7 +174,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = watch(node, seen, &heard, proposals) => panic!("it ended"),
+            () = watch(seen, &heard, proposals) => panic!("it ended"),
             () = agent => {}
         }
         // The loop has proposed that the node is ready, and waits for the result.
@@ -187,7 +191,7 @@ mod tests {
             std::future::ready(false)
         };
         heard.tell(node);
-        let watching = tokio::time::timeout(Duration::from_secs(2), watch(node, seen, &heard, proposals));
+        let watching = tokio::time::timeout(Duration::from_secs(2), watch(seen, &heard, proposals));
         assert!(watching.await.is_err());
         assert!(*proposed.lock().unwrap() > 3);
     }

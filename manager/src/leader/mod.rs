@@ -18,9 +18,10 @@ mod snapshots;
 mod uploads;
 
 use shoal_control::snapshots::upkeep::Lane;
-use shoal_rt::{Backoff, Tasks, clock};
+use shoal_rt::{Backoff, Tasks, apart, clock};
 use shoal_state::{Command, Proposal};
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 use crate::{Heard, Manager, snapshots::Storage};
 
@@ -34,7 +35,7 @@ const DUTIES_END: Duration = Duration::from_secs(1);
 /// Runs the leader's duties while this member leads. Otherwise it forwards heartbeats to the leader.
 ///
 /// Each loop has its own task, so that a long decision or a proposal on a slow disk delays no heartbeat.
-pub async fn run(manager: Manager, heard: Heard, storage: Storage, tasks: Tasks) {
+pub async fn run(manager: Manager, heard: Heard, storage: Storage, raft_threads: Handle, tasks: Tasks) {
     let mut leadership = manager.consensus.leadership();
     let shutdown = tasks.shutdown();
     loop {
@@ -63,7 +64,9 @@ pub async fn run(manager: Manager, heard: Heard, storage: Storage, tasks: Tasks)
             }
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {
-            begin(&duties, "forwarding of heartbeats", forward::run(manager.clone(), heard.clone()));
+            // On the main threads, it would wait behind the handshakes of hosts.
+            let forwarding = apart::on(&raft_threads, forward::run(manager.clone(), heard.clone()));
+            begin(&duties, "forwarding of heartbeats", forwarding);
         }
         let turned = async {
             while leadership.changed().await.is_ok() {

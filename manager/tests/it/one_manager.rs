@@ -139,7 +139,11 @@ async fn a_workers_certificate_does_not_pass_for_a_manager() {
     let channel = shoal_rt::connect(stage.addr, Expect::AnyManager, &worker).await.unwrap();
     let raft = pb::raft_client::RaftClient::new(channel).read_index(pb::ReadIndexRequest {}).await.unwrap_err();
     assert_eq!(raft.code(), Code::PermissionDenied);
-    let answer = stage.dispatcher(&worker).await.relay_heartbeats(pb::RelayHeartbeatsRequest { nodes: vec![1] }).await;
+    let answer = stage
+        .dispatcher(&worker)
+        .await
+        .relay_heartbeats(pb::RelayHeartbeatsRequest { nodes: vec![1], is_behind: false })
+        .await;
     assert_eq!(answer.unwrap_err().code(), Code::PermissionDenied);
 }
 

@@ -21,7 +21,7 @@ fn run(liveness: &mut Liveness, lab: &mut Lab, from: Timestamp, until: Timestamp
     let mut now = from;
     while now < until {
         for &node in nodes {
-            liveness.heard(NodeId(node), now);
+            liveness.heard(NodeId(node), None, now);
         }
         let verdicts = liveness.verdicts(&lab.state, now);
         for (node, verdict) in verdicts {
@@ -37,22 +37,27 @@ fn of(lab: &Lab, node: u64) -> shoal_common::node::Liveness {
 }
 
 #[test]
-fn a_leader_that_does_not_hear_its_own_host_calls_nobody_down_for_a_while() {
-    for (speaking, then) in [([1], [Ready, Down, Down]), ([2], [Down, Ready, Down])] {
-        let (mut lab, begin) = (Lab::new(3), Timestamp(7_000));
-        let mut liveness = Liveness::new(begin, TIMEOUT).on(NodeId(1));
-        let now = run(&mut liveness, &mut lab, begin, begin + (DEAF - TIMEOUT), &[]);
-        assert_eq!([1, 2, 3].map(|node| of(&lab, node)), [Ready; 3]);
-        run(&mut liveness, &mut lab, now, now + TIMEOUT * 2, &speaking);
-        assert_eq!([1, 2, 3].map(|node| of(&lab, node)), then);
+fn silence_does_not_count_while_a_manager_is_behind_for_at_most_a_minute() {
+    for (behind_for, down_at) in [(0, 5), (3, 8), (20, 25), (100, 65)] {
+        let (mut lab, second) = (Lab::new(3), |n: u64| Timestamp(n * 1000));
+        let mut liveness = Liveness::new(second(0), TIMEOUT);
+        for n in 0..=down_at {
+            assert_eq!(of(&lab, 3), Ready, "{behind_for}: {n}");
+            if n <= behind_for {
+                liveness.behind(second(n));
+            }
+            run(&mut liveness, &mut lab, second(n), second(n + 1), &[1, 2]);
+        }
+        assert_eq!(of(&lab, 3), Down, "{behind_for}");
     }
+    assert_eq!(DEAF + TIMEOUT, Duration::from_secs(65));
 }
 
 #[test]
 fn a_new_leader_gives_every_node_a_whole_timeout() {
     let mut lab = Lab::new(3);
     let begin = Timestamp(7_000);
-    let mut liveness = Liveness::new(begin, TIMEOUT).on(NodeId(1));
+    let mut liveness = Liveness::new(begin, TIMEOUT);
     let now = run(&mut liveness, &mut lab, begin, begin + TIMEOUT, &[1, 2]);
     assert_eq!([of(&lab, 1), of(&lab, 2), of(&lab, 3)], [Ready, Ready, Ready]);
     assert_eq!(liveness.verdicts(&lab.state, now), [(NodeId(3), Down)]);
@@ -66,13 +71,13 @@ fn a_node_that_speaks_is_ready_at_once_and_one_that_never_does_goes_down() {
     let now = run(&mut liveness, &mut lab, begin, begin + TIMEOUT * 3, &[1]);
     let (a, b) = (lab.add_node(2), lab.add_node(3));
     assert_eq!(liveness.verdicts(&lab.state, now), [], "a node that has just joined has its time too");
-    liveness.heard(a, now);
+    liveness.heard(a, None, now);
     assert_eq!(liveness.verdicts(&lab.state, now), [(a, Ready)]);
     let now = run(&mut liveness, &mut lab, now, now + (FIRST_CONTACT - TIMEOUT), &[1, a.0]);
     assert_eq!([of(&lab, a.0), of(&lab, b.0)], [Ready, Unknown], "it may still be looking for this leader");
     let now = run(&mut liveness, &mut lab, now, now + TIMEOUT * 2, &[1, a.0]);
     assert_eq!([of(&lab, a.0), of(&lab, b.0)], [Ready, Down]);
-    liveness.heard(b, now);
+    liveness.heard(b, None, now);
     assert_eq!(liveness.verdicts(&lab.state, now), [(b, Ready)]);
 }
 
@@ -81,7 +86,7 @@ fn a_host_that_left_gets_no_more_verdicts() {
     let mut lab = Lab::new(2);
     let mut liveness = Liveness::new(Timestamp(0), TIMEOUT);
     lab.propose(Command::LeaveCluster { node: NodeId(2) }).unwrap();
-    liveness.heard(NodeId(2), Timestamp(1));
+    liveness.heard(NodeId(2), None, Timestamp(1));
     assert_eq!(liveness.verdicts(&lab.state, Timestamp(1)), [], "its last heartbeat came late");
 }
 
@@ -128,24 +133,19 @@ fn nodes_of_a_large_cluster_have_more_time() {
 }
 
 #[test]
-fn many_nodes_that_fall_silent_at_once_get_a_second_timeout() {
-    let mut lab = Lab::new(20);
-    let mut liveness = Liveness::new(Timestamp(0), TIMEOUT);
-    let nodes: Vec<u64> = (1..=20).collect();
-    let down = |lab: &Lab| nodes.iter().filter(|node| of(lab, **node) == Down).count();
-    let now = run(&mut liveness, &mut lab, Timestamp(0), Timestamp(10_000), &nodes);
-    // The first five nodes stop half a second before the sixth.
-    let now = run(&mut liveness, &mut lab, now, now + Duration::from_millis(500), &nodes[5..]);
-    let now = run(&mut liveness, &mut lab, now, now + TIMEOUT, &nodes[6..]);
-    assert_eq!(down(&lab), 0, "so many at once get a second timeout");
-    let later = run(&mut liveness.clone(), &mut lab, now, now + TIMEOUT * 2, &nodes);
-    assert_eq!((down(&lab), of(&lab, 1)), (0, Ready), "{later:?}");
-    let now = run(&mut liveness, &mut lab, now, now + TIMEOUT + Duration::from_millis(500), &nodes[6..]);
-    assert_eq!(down(&lab), 6, "they had two timeouts");
-
-    // A few silent nodes count as down at once.
-    run(&mut liveness, &mut lab, now, now + TIMEOUT + Duration::from_millis(500), &nodes[9..]);
-    assert_eq!(down(&lab), 9);
+fn the_hosts_of_a_lost_manager_have_time_to_find_another() {
+    for (is_lost, down_at) in [(false, [5, 5]), (true, [5, 8])] {
+        let (mut lab, second) = (Lab::new(6), |n: u64| Timestamp(n * 1000));
+        let mut liveness = Liveness::new(second(0), TIMEOUT);
+        [2, 3].into_iter().for_each(|node| liveness.heard(NodeId(node), Some(NodeId(2)), second(0)));
+        for n in 0..10 {
+            if n == 0 || !is_lost {
+                liveness.relayed(NodeId(2), second(n));
+            }
+            run(&mut liveness, &mut lab, second(n), second(n + 1), &[1, 4, 5, 6]);
+            assert_eq!([2, 3].map(|node| of(&lab, node) == Down), down_at.map(|at| n >= at), "{is_lost}: {n}");
+        }
+    }
 }
 
 /// The same rule without the optimisation: it checks every node each time.
@@ -208,7 +208,7 @@ proptest! {
             now = now + Duration::from_millis(pause);
             match what {
                 0 | 1 => {
-                    liveness.heard(NodeId(node), now);
+                    liveness.heard(NodeId(node), None, now);
                     plain.attend(now);
                     plain.contacts.insert(NodeId(node), (now, true));
                 }

@@ -57,7 +57,7 @@ impl Stage {
         handle.send_replace(Some(founded.manager.clone()));
         let here = tokio::runtime::Handle::current;
         let threads = Threads { raft: here(), hosts: here(), heartbeats: here() };
-        let incoming::Divided { calls, raft, heartbeats, users } =
+        let incoming::Divided { calls, raft, heartbeats, users, .. } =
             Incoming::divided(listener, founded.manager.credentials.clone(), shutdown.clone(), threads);
         let connections = calls.connections();
         let incoming = futures::stream::select_all([calls, raft, heartbeats]);
@@ -80,7 +80,10 @@ impl Stage {
         tokio::spawn(server);
         let blobs = shoal_manager::blobs::Blobs::new(dir.path().join("uploads"), 0);
         let storage = shoal_manager::snapshots::Storage { restic: shoal_restic::Restic::new(dir.path()), blobs };
-        tasks.forever("leader", leader::run(founded.manager.clone(), heard, storage, tasks.clone()));
+        tasks.forever(
+            "leader",
+            leader::run(founded.manager.clone(), heard, storage, tokio::runtime::Handle::current(), tasks.clone()),
+        );
         Self {
             manager: founded.manager,
             addr,

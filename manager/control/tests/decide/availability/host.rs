@@ -180,7 +180,7 @@ impl World {
         self.follow_assignment(index, node)?;
         self.report(index, node);
         self.prepare(index, node);
-        self.liveness.heard(node, self.steady());
+        self.liveness.heard(node, None, self.steady());
         Ok(())
     }
 
