@@ -22,10 +22,10 @@ use shoal_proto::{
     parts::Joined,
     pb::{self, assignments_reply::Kind, dispatcher_client::DispatcherClient},
 };
-use shoal_rt::{Credentials, Removed, Tempo, connect::connect_session, passed_on, tls::Purpose};
+use shoal_rt::{Attempts, Credentials, Removed, Tempo, connect::connect_session, passed_on, tls::Purpose};
 use shoal_runtime::Volumes;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::Future,
     net::SocketAddr,
     sync::{Arc, OnceLock},
@@ -137,15 +137,28 @@ impl Session {
 
     async fn rounds(&self, shutdown: CancellationToken) {
         let (mut tempo, mut stall) = (Tempo::default(), Stall::default());
-        let mut last = None;
+        let (mut last, mut attempts) = (None, Attempts::default());
         let mut removal = Removal::default();
         'rounds: loop {
-            let mut refusals = 0;
+            let mut refusals = BTreeSet::new();
             let managers = self.managers(last);
             let known = managers.len();
-            for (node, addr) in managers {
+            for (asked, addr) in managers {
+                let credentials = self.credentials.clone();
+                let connect = async move {
+                    let channel = connect_session(Purpose::Heartbeats, addr, asked, &credentials).await;
+                    channel.map(|channel| (addr, channel)).map_err(|error| chain(&error))
+                };
+                let connected =
+                    shutdown.run_until_cancelled(attempts.next(asked, tempo.connect_timeout(), connect)).await;
                 let begun = Instant::now();
-                let end = self.with((node, addr), &mut tempo, &mut stall, &shutdown).await;
+                let (node, addr, end) = match connected {
+                    None => return,
+                    Some(Err(why)) => (asked, addr, End::Lost(why)),
+                    Some(Ok((node, (addr, channel)))) => {
+                        (node, addr, self.with((node, addr), channel, &mut tempo, &mut stall, &shutdown).await)
+                    }
+                };
                 let mut is_settled = false;
                 if self.session_state.send_if_modified(|session_state| std::mem::take(&mut session_state.connected)) {
                     removal.accepted();
@@ -156,7 +169,7 @@ impl Session {
                     End::Shutdown => return,
                     End::Renewed => continue 'rounds,
                     End::Removed(reason) => {
-                        refusals += 1;
+                        refusals.insert(node);
                         self.log_failure(&format!("manager {node} at {addr} refuses this host"), reason);
                     }
                     End::Lost(reason) => {
@@ -168,7 +181,7 @@ impl Session {
                     }
                 }
             }
-            let removed = removal.is_certain(refusals, known, Instant::now());
+            let removed = removal.is_certain(refusals.len(), known, Instant::now());
             if removed {
                 self.drop_assignment().await;
                 self.session_state
@@ -207,10 +220,12 @@ impl Session {
         managers
     }
 
-    /// Runs one session, from connecting to its end.
+    /// Runs one session to its end. Heartbeats have their own connection. Otherwise they would queue behind megabytes of
+    /// assignments.
     async fn with(
         &self,
         (node, addr): (NodeId, SocketAddr),
+        for_heartbeats: Channel,
         tempo: &mut Tempo,
         stall: &mut Stall,
         shutdown: &CancellationToken,
@@ -219,32 +234,30 @@ impl Session {
         let mut surroundings = self.surroundings.clone();
         found.mark_unchanged();
         surroundings.mark_unchanged();
-        let session = async {
-            let patience = tempo.connect_timeout();
-            // Heartbeats get their own connection. Otherwise they would queue behind megabytes of assignments.
-            let connect = |purpose| connect_session(purpose, addr, node, &self.credentials);
-            let connecting = futures::future::try_join(connect(Purpose::Calls), connect(Purpose::Heartbeats));
-            let (channel, for_heartbeats) = match timeout(patience, connecting).await {
-                Ok(Ok(channels)) => channels,
-                Ok(Err(error)) => return End::Lost(chain(&error)),
-                Err(_) => return End::Lost(format!("no answer within {} s", patience.as_secs())),
+        let ((owed, owes), (has_calls, mut calls_begun)) = (watch::channel(Generation(0)), watch::channel(false));
+        let calls = async {
+            let channel = match connect_session(Purpose::Calls, addr, node, &self.credentials).await {
+                Ok(channel) => channel,
+                Err(error) => return End::Lost(chain(&error)),
             };
             let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
             self.manager.send_replace(Some(client.clone()));
-            let (owed, owes) = watch::channel(Generation(0));
-            let alive = async {
+            has_calls.send_replace(true);
+            let assignments = async {
                 self.first_reports().await;
-                tokio::select! {
-                    end = self.assignments(client.clone(), owed, stall) => end,
-                    end = self.heartbeats(Heartbeats::new(for_heartbeats), owes, tempo) => end,
-                }
+                self.assignments(client.clone(), owed, stall).await
             };
-            // The session ends when any of these ends.
             tokio::select! {
-                end = alive => end,
+                end = assignments => end,
                 end = self.confirm_departures(client.clone()) => end,
                 end = self.report(client.clone()) => end,
             }
+        };
+        // Heartbeats do not wait for the second handshake, except for the first reports of a daemon.
+        let heartbeats = async {
+            drop(calls_begun.wait_for(|has_calls| *has_calls || self.first_reports_due.get().is_some()).await);
+            self.first_reports().await;
+            self.heartbeats(Heartbeats::new(for_heartbeats), owes, tempo).await
         };
         let _manager = ManagerGuard(&self.manager);
         let age = SESSION_AGE.mul_f64(rand::random_range(0.75..1.0));
@@ -255,7 +268,8 @@ impl Session {
             // A host describes itself only at the beginning of a session.
             Ok(()) = found.changed() => End::Renewed,
             Ok(()) = surroundings.changed() => End::Renewed,
-            end = session => end,
+            end = calls => end,
+            end = heartbeats => end,
         }
     }
 

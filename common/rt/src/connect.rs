@@ -4,7 +4,7 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use shoal_common::NodeId;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
@@ -23,6 +23,8 @@ struct Limits {
     keepalive: Duration,
 }
 
+/// The timeout of TCP alone, which the other kernel answers however busy its daemon is. TCP would pause for longer and longer.
+pub const REACH_TIMEOUT: Duration = Duration::from_secs(3);
 const USUAL: Limits = Limits { connect: Duration::from_secs(3), keepalive: Duration::from_secs(2) };
 /// The keepalive of a session is long, because its heartbeats already detect a lost manager (see [`crate::Tempo`]).
 /// Frequent pings of 10,000 hosts would cost the managers more than all heartbeats.
@@ -53,7 +55,7 @@ pub async fn connect(addr: SocketAddr, expect: Expect, credentials: &Credentials
     connect_for(Purpose::Calls, USUAL, addr, expect, credentials).await
 }
 
-/// A channel of an agent's session. The caller limits how long it waits.
+/// A channel of an agent's session. It waits long for a busy manager, so the caller tries others meanwhile.
 pub async fn connect_session(
     purpose: Purpose,
     addr: SocketAddr,
@@ -114,7 +116,7 @@ where
                 None => None,
             };
             let tls = TlsConnector::from(config().map_err(io::Error::other)?);
-            let stream = TcpStream::connect(addr).await?;
+            let stream = timeout(REACH_TIMEOUT, TcpStream::connect(addr)).await??;
             stream.set_nodelay(true)?;
             let stream = tls.connect(name, stream).await?;
             if turn.is_some() {

@@ -2,6 +2,7 @@
 //! and mutual TLS between hosts.
 
 pub mod apart;
+mod attempts;
 pub mod backoff;
 mod boxed;
 pub mod bucket;
@@ -32,6 +33,7 @@ pub mod token;
 mod turns;
 mod user_key;
 
+pub use attempts::Attempts;
 pub use backoff::Backoff;
 pub use boxed::Boxed;
 pub use bucket::{Buckets, Rate};

@@ -44,7 +44,7 @@ async fn ask(
 ) -> anyhow::Result<Identity> {
     let manager = common.managers.values().cycle().nth(number % common.managers.len() + attempt);
     let config = tls::joiner(common.token.ca)?;
-    let received = Arc::clone(&common.tally.bytes);
+    let received = Arc::clone(&common.tally.wire);
     let channel =
         wire::connect(address, *manager.context("no manager")?, MANAGER_NAME.to_owned(), config, received).await?;
     let request = pb::JoinRequest {

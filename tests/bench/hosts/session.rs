@@ -18,7 +18,7 @@ use shoal_proto::{
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use shoal_rt::{
-    Backoff, Identity, Tempo, apart, passed_on, peer,
+    Attempts, Backoff, Identity, Tempo, apart, passed_on, peer,
     tls::{self, Purpose},
 };
 use tokio::{
@@ -91,12 +91,21 @@ impl Host {
 
     async fn run(self: Arc<Self>) {
         let tempo = Arc::new(Mutex::new(Tempo::default()));
-        let mut last = None;
+        let (mut last, mut attempts) = (None, Attempts::default());
         'rounds: loop {
-            for (manager, addr) in self.managers(last) {
+            for (asked, addr) in self.managers(last) {
+                let (this, patience) = (Arc::clone(&self), lock(&tempo).connect_timeout());
+                let connect = async move {
+                    let connecting = Arc::clone(&this).connect(Purpose::Heartbeats, asked, addr);
+                    Ok((addr, apart::on(&this.common.heartbeats, connecting).await.map_err(|e| e.to_string())?))
+                };
+                let Ok((manager, (addr, channel))) = attempts.next(asked, patience, connect).await else {
+                    last = Some(asked);
+                    continue;
+                };
                 let begun = Instant::now();
                 let ended = tokio::select! {
-                    why = self.session(manager, addr, &tempo) => why,
+                    why = self.session((manager, addr), channel, &tempo) => why,
                     () = self.renew.notified() => None,
                 };
                 let was_connected = self.connected.swap(false, Ordering::Relaxed);
@@ -125,21 +134,26 @@ impl Host {
     }
 
     /// Returns why the session has failed, or `None` if its manager has passed the host on.
-    async fn session(self: &Arc<Self>, manager: NodeId, addr: SocketAddr, tempo: &Arc<Mutex<Tempo>>) -> Option<String> {
-        let (threads, patience) = (&self.common.heartbeats, lock(tempo).connect_timeout());
-        let connecting = async {
-            let for_heartbeats = apart::on(threads, Arc::clone(self).connect(Purpose::Heartbeats, manager, addr));
-            tokio::try_join!(Arc::clone(self).connect(Purpose::Calls, manager, addr), for_heartbeats)
-        };
-        let Ok(Ok((channel, for_heartbeats))) = timeout(patience, connecting).await else {
-            return Some("no connection".to_owned());
-        };
+    async fn session(
+        self: &Arc<Self>,
+        (manager, addr): (NodeId, SocketAddr),
+        for_heartbeats: Channel,
+        tempo: &Arc<Mutex<Tempo>>,
+    ) -> Option<String> {
         let heartbeats = Arc::clone(self).heartbeats(Heartbeats::new(for_heartbeats), Arc::clone(tempo));
-        let client = DispatcherClient::new(channel).max_decoding_message_size(shoal_proto::MAX_ASSIGNMENT_BYTES);
+        let calls = async {
+            let Ok(channel) = Arc::clone(self).connect(Purpose::Calls, manager, addr).await else {
+                return ("connection", Err(Status::unavailable("it has failed")));
+            };
+            let client = DispatcherClient::new(channel).max_decoding_message_size(shoal_proto::MAX_ASSIGNMENT_BYTES);
+            tokio::select! {
+                ended = self.assignments(client.clone()) => ("assignments", ended),
+                ended = self.report(client) => ("report", ended),
+            }
+        };
         let (call, ended) = tokio::select! {
-            ended = self.assignments(client.clone()) => ("assignments", ended),
-            ended = apart::on(threads, heartbeats) => ("heartbeat", ended),
-            ended = self.report(client) => ("report", ended),
+            ended = calls => ended,
+            ended = apart::on(&self.common.heartbeats, heartbeats) => ("heartbeat", ended),
         };
         match ended {
             Ok(()) => Some(format!("{call}: end of stream")),
@@ -148,8 +162,8 @@ impl Host {
     }
 
     async fn connect(self: Arc<Self>, purpose: Purpose, manager: NodeId, addr: SocketAddr) -> anyhow::Result<Channel> {
-        let (config, received) = (tls::client(&self.identity, purpose)?, Arc::clone(&self.common.tally.bytes));
-        wire::connect(self.address, addr, peer::node_name(manager), config, received).await
+        let config = tls::client(&self.identity, purpose)?;
+        wire::connect(self.address, addr, peer::node_name(manager), config, Arc::clone(&self.common.tally.wire)).await
     }
 
     async fn assignments(&self, mut client: DispatcherClient<Channel>) -> Result<(), Status> {

@@ -11,12 +11,13 @@ use std::{
 
 use shoal_common::NodeId;
 
+use super::wire::Wire;
+
 pub(super) struct Tally {
     begun: Instant,
     /// The time of the last change on any host, in microseconds since `begun`.
     last_change: AtomicU64,
-    /// Bytes from managers to hosts, including TLS.
-    pub(super) bytes: Arc<AtomicU64>,
+    pub(super) wire: Arc<Wire>,
     counts: Mutex<Counts>,
 }
 
@@ -31,6 +32,7 @@ pub(crate) struct Counts {
     /// The managers' response times to heartbeats, in ms.
     pub(crate) heartbeats: Vec<f64>,
     pub(crate) bytes: u64,
+    pub(crate) connections: u64,
 }
 
 impl Counts {
@@ -45,8 +47,8 @@ impl Counts {
 
 impl Default for Tally {
     fn default() -> Self {
-        let (last_change, bytes, counts) = Default::default();
-        Self { begun: Instant::now(), last_change, bytes, counts }
+        let (last_change, wire, counts) = Default::default();
+        Self { begun: Instant::now(), last_change, wire, counts }
     }
 }
 
@@ -85,7 +87,8 @@ impl Tally {
         for (why, times) in &counts.why {
             eprintln!("{times} sessions lost: {why}");
         }
-        Counts { bytes: self.bytes.swap(0, Ordering::Relaxed), ..counts }
+        let [bytes, connections] = [&self.wire.bytes, &self.wire.connections].map(|it| it.swap(0, Ordering::Relaxed));
+        Counts { bytes, connections, ..counts }
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {

@@ -11,7 +11,8 @@ use std::{
 
 use anyhow::Context as _;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpSocket;
+use shoal_rt::connect::{REACH_TIMEOUT, SESSION_KEEPALIVE};
+use tokio::{net::TcpSocket, time::timeout};
 use tokio_rustls::{
     TlsConnector,
     rustls::{ClientConfig, pki_types::ServerName},
@@ -19,31 +20,41 @@ use tokio_rustls::{
 use tokio_util::io::InspectReader;
 use tonic::transport::{Channel, Endpoint};
 
-/// `name` must match the manager's certificate. `received` counts the bytes from the manager, including TLS.
+#[derive(Debug, Default)]
+pub(super) struct Wire {
+    /// Bytes from managers to hosts, including TLS.
+    pub(super) bytes: AtomicU64,
+    /// The connections that the kernels of managers have accepted.
+    pub(super) connections: AtomicU64,
+}
+
+/// `name` must match the manager's certificate.
 pub(super) async fn connect(
     from: Ipv4Addr,
     to: SocketAddr,
     name: String,
     config: Arc<ClientConfig>,
-    received: Arc<AtomicU64>,
+    counted: Arc<Wire>,
 ) -> anyhow::Result<Channel> {
     let name = ServerName::try_from(name)?;
     let connector = tower::service_fn(move |_| {
-        let (name, tls, received) = (name.clone(), TlsConnector::from(Arc::clone(&config)), Arc::clone(&received));
+        let (name, tls, counted) = (name.clone(), TlsConnector::from(Arc::clone(&config)), Arc::clone(&counted));
         async move {
             let socket = TcpSocket::new_v4()?;
             socket.bind((from, 0).into())?;
-            let stream = socket.connect(to).await?;
+            let stream = timeout(REACH_TIMEOUT, socket.connect(to)).await??;
+            counted.connections.fetch_add(1, Ordering::Relaxed);
             stream.set_nodelay(true)?;
             let count = move |bytes: &[u8]| {
-                received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                counted.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             };
             Ok::<_, io::Error>(TokioIo::new(tls.connect(name, InspectReader::new(stream, count)).await?))
         }
     });
     let endpoint = Endpoint::from_shared(format!("http://{to}"))?
-        .http2_keep_alive_interval(shoal_rt::connect::SESSION_KEEPALIVE)
-        .keep_alive_timeout(shoal_rt::connect::SESSION_KEEPALIVE)
+        .connect_timeout(SESSION_KEEPALIVE)
+        .http2_keep_alive_interval(SESSION_KEEPALIVE)
+        .keep_alive_timeout(SESSION_KEEPALIVE)
         .keep_alive_while_idle(true);
     endpoint.connect_with_connector(connector).await.with_context(|| format!("connect to {to}"))
 }
