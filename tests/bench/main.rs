@@ -20,6 +20,7 @@ mod stage;
 mod stats;
 mod swarm;
 mod table;
+mod throttle;
 
 use std::process::ExitCode;
 

@@ -72,7 +72,19 @@ pub(crate) const ROWS: &[Row] = &[
         name: "failover",
         what: "HOSTSxTASKS: the leader is killed",
         sizes: "200",
-        run: |sizes, _| failover::run(sizes),
+        run: |sizes, _| failover::run(sizes, false),
+    },
+    Row {
+        name: "starved",
+        what: "HOSTSxPERCENT: the leader is killed, and each other manager has only that share of a core",
+        sizes: "600x10",
+        run: |sizes, _| failover::run(sizes, true),
+    },
+    Row {
+        name: "churn",
+        what: "SERVICESxROUNDS: the memory of each daemon after a stack is deployed and removed so often, and twice as often",
+        sizes: "60x1000",
+        run: |sizes, _| stack::churn(sizes),
     },
     Row {
         name: "burn",

@@ -11,7 +11,9 @@ use super::{
 };
 use crate::{
     args::{Peer, Size},
+    machine,
     swarm::{self, Swarm},
+    table::Table,
 };
 
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
@@ -42,6 +44,26 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
         let other =
             Load { tasks, create: &|| swarm.deploy_stack("many", &file), remove: &|| swarm.remove_stack("many") };
         compare(&table, &lab, &own, Some((swarm, &other)))?;
+    }
+    lab.down()
+}
+
+/// The services have no tasks, so that the rounds are quick.
+pub(super) fn churn(sizes: &[Size]) -> anyhow::Result<()> {
+    let lab = Lab::up(Shape { managers: 3, workers: 1 }, None)?;
+    let table = Table::begin("churn: resident MiB of each daemon", &["rounds", "m1", "m2", "m3", "w1"]);
+    let file = lab.dir("m1")?.join("churn.yaml");
+    let deploy = format!("stack deploy --detach --resolve-image never -c {} many", file.display());
+    for size in sizes {
+        fs::write(&file, stack(size.count, 0, "page", SUBNET))?;
+        for round in 1..=2 * size.load() {
+            lab.shoal("m1", deploy.split(' '))?.success()?;
+            lab.shoal("m1", ["stack", "rm", "many"])?.success()?;
+            if round % size.load() == 0 {
+                let resident = ["m1", "m2", "m3", "w1"].map(|host| machine::resident(lab.daemon(host)?));
+                table.row(&[Ok(round as f64)].into_iter().chain(resident).collect::<anyhow::Result<Vec<_>>>()?);
+            }
+        }
     }
     lab.down()
 }
