@@ -36,7 +36,9 @@ impl Etcd {
         for n in MEMBERS {
             let data = dir.join(format!("etcd-{n}"));
             let log = fs::File::create(data.with_extension("log"))?;
-            let member = Command::new("nsenter")
+            // Like each manager, it gets a session of its own, and not this program's priority.
+            let member = Command::new("setsid")
+                .args(["nice", "-n", &(-crate::stage::NICE).to_string(), "nsenter"])
                 .arg(format!("--net=/proc/{namespace_of}/ns/net"))
                 .args(["--", "etcd", "--name", &format!("e{n}"), "--data-dir"])
                 .arg(&data)
