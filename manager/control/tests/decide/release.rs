@@ -141,3 +141,24 @@ fn a_new_image_stays_on_the_host_that_has_the_old_layers() {
     lab.settle_in_time();
     assert_eq!((new_ones(&lab, web), lab.in_slot(web, 1).node), (1, host));
 }
+
+#[test]
+fn a_version_that_stays_on_its_data_is_still_checked_after_the_pause_and_in_later_updates() {
+    use shoal_common::service::{Mount, MountSource};
+    let (mut lab, web) = updating(1, |spec| {
+        spec.routes = vec!["a.test:80".parse().unwrap()];
+        spec.update = UpdatePolicy { stays_on_data: true, ..UpdatePolicy::default() };
+        spec.container.mounts.push(Mount::new(MountSource::Volume("rows".parse().unwrap()), "/data"));
+    });
+    let (started, routes) = (lab.service(web).update.as_ref().unwrap().started, ["a.test".to_owned()].into());
+    lab.propose(Command::Orchestrate { changes: vec![TaskChange::NoteAnswered { service: web, started, routes }] })
+        .unwrap();
+    lab.settle();
+    lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+    lab.settle_in_time();
+    assert_eq!((lab.update_status(web).0, lab.in_slot(web, 1).start_checks.routes.len()), (UpdateState::Paused, 1));
+    lab.update(web, |spec| spec.container.image = "newer".to_owned());
+    lab.settle();
+    let task = lab.in_slot(web, 1);
+    assert_eq!((task.spec.container.image.as_str(), task.start_checks.routes.len()), ("newer", 1));
+}

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use super::Entry;
 use crate::{
     TaskReport,
-    state::{Service, State},
+    state::{Service, State, Task},
 };
 
 impl State {
@@ -22,13 +22,20 @@ impl State {
             return StartChecks::default();
         }
         let is_newest = version == service.spec_version;
-        let update = service.update.as_ref().filter(|update| is_newest && update.state.is_under_way());
+        let update = service.unfinished_update().filter(|_| is_newest);
         let answered = update.and_then(|update| update.answered.as_ref());
         let check = |route: &Route| {
             let old_passes = answered.is_some_and(|answered| answered.contains(&route.address()));
             Some(RouteCheck { old_passes, ..route.request()? }).filter(|_| old_passes || route.check != Check::LikeOld)
         };
         StartChecks { routes: spec.routes.iter().filter_map(check).collect(), grace: spec.update.grace() }
+    }
+
+    /// What the last good version has answered, if an unfinished update knows that and no task of it is left to ask.
+    pub(super) fn still_answered(&self, before: &Service) -> Option<BTreeSet<String>> {
+        let update = before.unfinished_update()?;
+        let is_good = |task: &Task| task.is_serving() && Some(task.spec_version) == update.good;
+        update.answered.clone().filter(|_| !self.tasks_of_service(before.id).any(is_good))
     }
 
     pub(super) fn note_answered(&mut self, id: ServiceId, started: Timestamp, routes: &BTreeSet<String>) -> bool {

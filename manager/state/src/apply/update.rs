@@ -92,7 +92,7 @@ impl State {
             after: TaskId(self.last_id),
             back_to,
             good: self.last_good(before),
-            answered: None,
+            answered: self.still_answered(before).filter(|_| !rollback),
             follows_restart: false,
         })
     }
