@@ -9,7 +9,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-/// The requests of one route and service in one table, so all had the same tasks to go to.
+/// The requests of one route and service that all had the same tasks to go to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
     pub id: u64,

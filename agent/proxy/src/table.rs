@@ -22,7 +22,7 @@ use crate::{
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// How long a service is sampled after the last call for it.
-const SAMPLED_FOR: Duration = Duration::from_secs(3);
+const SAMPLED_FOR: Duration = Duration::from_secs(8);
 
 type TaskKey = (String, SocketAddr, bool);
 
@@ -93,7 +93,20 @@ impl Table {
             let rest = (100_u32.saturating_sub(taken) * 1000 / unweighted).max(1);
             let serving =
                 Vec::from_iter(share.backends.iter().filter_map(|backend| self.task(before, backend, workers)));
-            let sample = (rand::random(), serving.iter().map(|_| Arc::default()).collect());
+            // A sample goes on while its tasks are the same, whatever happens to other routes.
+            let is_same = |old: &&Share| {
+                Arc::ptr_eq(&old.meter, &meter)
+                    && old.serving.iter().map(Arc::as_ptr).eq(serving.iter().map(Arc::as_ptr))
+            };
+            let had = before
+                .sites
+                .get(host)
+                .into_iter()
+                .flat_map(|site| &site.routes)
+                .flat_map(|it| &it.shares)
+                .find(is_same);
+            let new = || (rand::random(), serving.iter().map(|_| Arc::default()).collect());
+            let sample = had.map_or_else(new, |old| old.sample.clone());
             Share { meter, weight: share.weight.map_or(rest, |percent| u32::from(percent) * 1000), serving, sample }
         });
         let shares = shares.collect();
@@ -212,6 +225,15 @@ mod tests {
             *counts.entry(task.name.clone()).or_default() += 1;
         }
         counts.into_iter().map(|(name, count)| (name, (count + 500) / 1000)).filter(|(_, share)| *share > 0).collect()
+    }
+
+    #[test]
+    fn a_sample_outlives_changes_of_other_routes() {
+        let first = Table::after(&Table::default(), config(&[("", "a", None, "++")]), 1);
+        let second = Table::after(&first, config(&[("", "a", None, "++"), ("/b", "b", None, "+")]), 1);
+        let third = Table::after(&second, config(&[("", "a", None, "+++")]), 1);
+        let [first, second, third] = [first, second, third].map(|table| table.sample("a")[0].id);
+        assert!(first == second && second != third);
     }
 
     #[test]

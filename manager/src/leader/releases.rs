@@ -1,32 +1,35 @@
 //! Fetches the evidence that updates need from the hosts. [`shoal_control::release`] makes the decisions.
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use shoal_common::{LogIndex, NodeId, ServiceId, TaskId, Timestamp};
+use shoal_common::{LogIndex, ServiceId, TaskId, Timestamp, route::RouteCheck};
 use shoal_control::release::{self, Answers, Comparison};
+use shoal_diagnosis::trace::url::Url;
 use shoal_proto::pb;
-use shoal_rt::clock;
-use shoal_state::{Command, Service, State, Task, TaskChange};
+use shoal_rt::{Channels, Expect, clock, connect::root_cause};
+use shoal_state::{Command, Node, Service, State, Task, TaskChange};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{PAUSE, propose};
 use crate::{
     Manager,
-    probes::{answer, connect, within},
+    probes::{Probes, answer, connect, within},
     routes::proxies,
 };
 
 /// How many old tasks are asked for their answers. One that passes is enough.
 const OLD_TASKS_ASKED: usize = 2;
-const OLD_TASK_TIMEOUT: Duration = Duration::from_secs(6);
+const OLD_TASK_TIMEOUT: Duration = Duration::from_millis(7500);
+/// The part of that time which is left for a proxy, if the task's host does not answer.
+const PROXY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How many health checks of one service are asked for at a time, and how long one may take.
 const CHECKS_AT_ONCE: usize = 32;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(35);
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
-const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One update: its service, its version and its beginning.
 type Key = (ServiceId, LogIndex, Timestamp);
@@ -100,8 +103,14 @@ impl Followed<'_> {
     /// The addresses of the routes that an old task answers.
     async fn answered_by(self, state: &State, service: &Service, old: &Task) -> Vec<String> {
         let (addresses, checks): (Vec<_>, Vec<_>) = release::requests_for(service, old).into_iter().unzip();
-        let routes = checks.into_iter().map(Into::into).collect();
-        let passed = self.check(state, old, routes, OLD_TASK_TIMEOUT).await;
+        let routes = checks.iter().cloned().map(Into::into).collect();
+        let asked = Instant::now();
+        let mut passed = self.check(state, old, routes, OLD_TASK_TIMEOUT - PROXY_TIMEOUT).await;
+        if passed.is_empty() {
+            // The task may still serve, although its host's daemon does not answer.
+            let each = checks.iter().map(|check| passes_through_a_proxy(state, old, check, asked + OLD_TASK_TIMEOUT));
+            passed = join_all(Vec::from_iter(each)).await;
+        }
         addresses.into_iter().zip(passed).filter_map(|(address, has_passed)| has_passed.then_some(address)).collect()
     }
 
@@ -139,13 +148,13 @@ impl Followed<'_> {
     }
 
     async fn compare_versions(self) {
-        let mut comparison = Comparison::default();
+        let (mut comparison, channels) = (Comparison::default(), Channels::default());
         while let Some((state, service)) = self.now() {
             if !release::has_both_versions(&service, &state) {
                 sleep(PAUSE).await;
                 continue;
             }
-            let asked = Vec::from_iter(proxies::asked(&state).map(|node| self.samples(&state, node.id)));
+            let asked = Vec::from_iter(proxies::asked(&state).map(|node| self.samples(&channels, node)));
             for sample in join_all(asked).await.into_iter().flatten() {
                 note(&mut comparison, &sample, &service, &state);
             }
@@ -160,11 +169,27 @@ impl Followed<'_> {
         }
     }
 
-    async fn samples(self, state: &State, node: NodeId) -> Vec<pb::AnswerSample> {
+    /// The connection stays, because a busy host would not finish a handshake for each sample in time.
+    async fn samples(self, channels: &Channels, node: &Node) -> Vec<pb::AnswerSample> {
+        let (id, addr, credentials) = (node.id, node.description.control_addr, self.manager.credentials.clone());
+        let connecting = channels.get(id, addr, || async move {
+            shoal_rt::connect(addr, Expect::Node(id), &credentials).await.map_err(|error| root_cause(&error))
+        });
         let request = pb::SampleAnswersRequest { service: self.key.0.0 };
-        let call = async { answer(connect(self.manager, state, node).await?.sample_answers(request)).await };
-        within(SAMPLE_TIMEOUT, call).await.unwrap_or_default().samples
+        let call = async { answer(Probes::new(connecting.await?).sample_answers(request)).await };
+        let reply = within(SAMPLE_TIMEOUT, call).await;
+        reply
+            .inspect_err(|why| tracing::info!(node = %id, "cannot get a proxy's counts: {why}"))
+            .unwrap_or_default()
+            .samples
     }
+}
+
+async fn passes_through_a_proxy(state: &State, old: &Task, check: &RouteCheck, deadline: Instant) -> bool {
+    let url = Url { is_tls: true, host: check.host.clone(), path: check.path.clone() };
+    let Some(node) = proxies::asked(state).find(|node| Some(node.id) != old.node) else { return false };
+    let answer = timeout_at(deadline, proxies::ask(state, node, &url)).await;
+    answer.is_ok_and(|answer| answer.is_ok_and(|it| it.task.is_some() && it.status < 500))
 }
 
 /// Adds a sample, in which tasks are known by their hosts and ports.
