@@ -9,6 +9,7 @@ use shoal_common::ServiceId;
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
+use std::collections::BTreeSet;
 
 use super::show::Show;
 use crate::failure::{Exit, Failure};
@@ -29,7 +30,7 @@ impl From<Unconverged> for Failure {
 
 /// Waits for a change of a service. `version` is the service's version after that change.
 pub(crate) async fn follow(client: &Client, name: &str, id: u64, version: u64, wait: &Wait) -> Result<(), Failure> {
-    Ok(watched(client, (name, id), Watch::new(version, wait.timeout, now()), wait, &remedy(name)).await?)
+    Ok(watched(client, (name, id), Watch::new(version, wait.timeout, now()), wait, &remedy(name)).await.map(drop)?)
 }
 
 /// Like [`follow`], for a change that gives no task a new version, such as a rebalance.
@@ -40,25 +41,26 @@ pub(crate) async fn follow_moves(
     wait: &Wait,
 ) -> Result<(), Failure> {
     let watch = Watch::new(service.version, wait.timeout, now()).moved();
-    Ok(watched(client, (name, service.id), watch, wait, &remedy(name)).await?)
+    Ok(watched(client, (name, service.id), watch, wait, &remedy(name)).await.map(drop)?)
 }
 
 fn remedy(name: &str) -> String {
     format!("fix it with 'shoal service update', or go back with 'shoal service rollback {name}'")
 }
 
-/// `remedy` is the advice for a paused update.
+/// Returns the ids of the tasks that run. `remedy` is the advice for a paused update.
 pub(crate) async fn watched(
     client: &Client,
     (name, id): (&str, u64),
     watch: Watch,
     wait: &Wait,
     remedy: &str,
-) -> Result<(), Unconverged> {
-    let (mut show, mut spec_version) = (Show::new(wait.quiet), None);
+) -> Result<BTreeSet<u64>, Unconverged> {
+    let (mut show, mut spec_version, mut running) = (Show::new(wait.quiet), None, BTreeSet::new());
     let progress = |summary: &Summary, warnings: &[String]| {
         // After a rollback, the service has another version than the one that has failed.
         spec_version = spec_version.or(Some(summary.spec_version).filter(|version| *version > 0));
+        running.clone_from(&summary.running);
         warnings.iter().for_each(|warning| show.warn(warning));
         show.update(summary, now());
     };
@@ -73,7 +75,7 @@ pub(crate) async fn watched(
         }
     };
     let is_of_service = !matches!(verdict, Verdict::Removed | Verdict::TimedOut);
-    let Err(mut failure) = ended_as(name, verdict, remedy, &mut show) else { return Ok(()) };
+    let Err(mut failure) = ended_as(name, verdict, remedy, &mut show) else { return Ok(running) };
     if let Some((task, lines)) = last_words(client, name, spec_version.unwrap_or_default()).await {
         failure.message += &format!("\nthe last lines of {task}:\n    {}", lines.join("\n    "));
     }

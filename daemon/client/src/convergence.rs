@@ -72,6 +72,8 @@ pub struct Summary {
     /// Old tasks that have not ended yet.
     pub leaving: u32,
     pub tasks: Vec<TaskLine>,
+    /// The ids of the tasks that run.
+    pub running: BTreeSet<u64>,
     /// What the update waits for, if the tasks do not show it.
     pub update: String,
     /// The tasks that stay because their slots cannot go on, by reason.
@@ -268,6 +270,7 @@ impl Watch {
             wanted: service.wanted,
             leaving: leaving - count(blocked.iter().filter(|t| !stays(t)).count()),
             tasks: latest.values().map(|t| self.line(t)).collect(),
+            running: self.running.clone(),
             update: match service.waits_for.as_str() {
                 _ if service.has_completed_before => {
                     "the job had completed with this version, and is not run again".to_owned()
@@ -445,7 +448,7 @@ impl<'a> ParsedTask<'a> {
     }
 }
 
-pub(crate) fn why_ended(task: &pb::Task) -> String {
+pub fn why_ended(task: &pb::Task) -> String {
     let status = task.status.clone().unwrap_or_default();
     match (status.message.as_str(), status.exit_code) {
         ("", Some(code)) => format!("ended with exit code {code}"),

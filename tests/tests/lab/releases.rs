@@ -76,15 +76,18 @@ def site(request, start):
 struct Shop<'l>(&'l Lab);
 
 impl Shop<'_> {
-    fn open<'l>(lab: &'l Lab, server: &str, health: &str) -> anyhow::Result<Shop<'l>> {
+    fn write<'l>(lab: &'l Lab, file: &str) -> anyhow::Result<Shop<'l>> {
         lab.import("page")?;
         let dir = lab.dir("m1")?.join("shop");
         fs::create_dir_all(dir.join("app"))?;
         fs::write(dir.join("app/app.py"), APP_PY)?;
         fs::write(dir.join("app/app.js"), APP_JS)?;
-        let file = COMPOSE.replace("SERVER", server).replace("HEALTH", health).replace("DIR", &dir.to_string_lossy());
-        fs::write(dir.join("compose.yaml"), file)?;
-        let shop = Shop(lab);
+        fs::write(dir.join("compose.yaml"), file.replace("DIR", &dir.to_string_lossy()))?;
+        Ok(Shop(lab))
+    }
+
+    fn open<'l>(lab: &'l Lab, server: &str, health: &str) -> anyhow::Result<Shop<'l>> {
+        let shop = Shop::write(lab, &COMPOSE.replace("SERVER", server).replace("HEALTH", health))?;
         shop.up("one")?.success()?;
         shop.runs("one").map(|()| shop)
     }
@@ -178,6 +181,44 @@ fn evidence_counts_until_the_update_has_ended_and_no_visitor_can_forge_it() -> a
         })?;
         ensure!(shop.sh("shoal trace http://shop.test/broken")?.stdout.contains("RouteFailing"));
         shop.runs("two")
+    })
+}
+
+/// `web` passes each request on to `api`. `slow` keeps `up` waiting after `worker` has converged.
+const BEHIND: &str = r#"
+name: shop
+x-usual: &usual {image: page, stop_signal: SIGKILL, deploy: {update_config: {monitor: 1s}}}
+x-node: &node {<<: *usual, volumes: ["./app:/app:ro", "/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"]}
+services:
+  web:
+    <<: *node
+    command: [/usr/bin/node, -e, "net.createServer(c => stream.pipeline(c, net.connect(80, 'api'), c, () => {})).listen(80)"]
+    x-shoal-routes: ["shop.test:80"]
+  api: {<<: *node, command: /usr/bin/node /app/app.js, environment: ["RELEASE=${API:-one}"]}
+  worker:
+    <<: *usual
+    environment: ["RELEASE=${WORKER:-one}"]
+    command: [sh, -c, '[ $$RELEASE = one ] && exec idle; sleep 6; echo out of luck; exit 1']
+  slow:
+    <<: *usual
+    command: idle
+    environment: ["RELEASE=${WORKER:-one}"]
+    deploy: {update_config: {monitor: "${WATCHED:-1s}"}, rollback_config: {monitor: 1s}}
+"#;
+
+#[test]
+fn up_fails_if_a_service_behind_a_route_breaks_it_or_a_task_fails_while_others_are_awaited() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        let shop = Shop::write(lab, BEHIND)?;
+        let up = |variables: &str| shop.sh(&format!("{variables} shoal up --resolve-image never"));
+        eventually("the first deploy answers", SETTLE_TIMEOUT, || up("")?.success())?;
+        shop.runs("one")?;
+        for (variables, why) in [("API=errors", "answered before"), ("WORKER=two WATCHED=12s", "out of luck")] {
+            let said = up(variables)?.failure(5)?;
+            ensure!(said.contains(why), "{said}");
+            shop.runs("one")?;
+        }
+        Ok(())
     })
 }
 

@@ -18,6 +18,9 @@ use crate::{
 /// How many services are watched at a time.
 const WATCHED_MAX: usize = 64;
 
+/// The tasks with which each changed service has converged.
+pub(super) type Converged = BTreeMap<String, BTreeSet<u64>>;
+
 /// A deploy that the managers have accepted.
 #[derive(Debug)]
 pub(super) struct Accepted {
@@ -31,7 +34,7 @@ pub(super) struct Accepted {
 /// Says what has changed, and waits until all services of the deploy run, also those that have not changed.
 pub(super) async fn converge(client: &Client, stack: &str, reply: pb::StackReply, wait: &Wait) -> Result<(), Failure> {
     let accepted = Accepted::announce(client, reply).await?;
-    let failures = accepted.wait(client, [wait; 2], &remedy(stack), &|_, _| false).await;
+    let (_, failures) = accepted.wait(client, [wait; 2], &remedy(stack), &|_, _| false).await;
     report_all(failures.into_iter().map(|(_, it)| it.failure).collect())
 }
 
@@ -58,7 +61,7 @@ impl Accepted {
         Ok(Self { services: names.into_iter().zip(found).collect(), changed, dependencies })
     }
 
-    /// Returns the services that have not converged. The second [`Wait`] is for those that have not changed. The wait
+    /// Also returns the services that have not converged. The second [`Wait`] is for those that have not changed. The wait
     /// ends early after a failure that `is_decisive`.
     pub(super) async fn wait(
         &self,
@@ -66,14 +69,21 @@ impl Accepted {
         waits: [&Wait; 2],
         remedy: &str,
         is_decisive: &(dyn Fn(&str, &Unconverged) -> bool + Sync),
-    ) -> Vec<(String, Unconverged)> {
+    ) -> (Converged, Vec<(String, Unconverged)>) {
+        let mut converged = Converged::new();
         let (results, mut failures) = (watch::Sender::new(BTreeMap::new()), Vec::new());
         let followed = self.services.iter().filter(|_| !waits[0].detach);
         let followed = Vec::from_iter(followed.map(|it| self.follow(client, it, waits, remedy, results.subscribe())));
         let mut followed = stream::iter(followed).buffer_unordered(WATCHED_MAX);
         while let Some((name, ended)) = followed.next().await {
             results.send_modify(|results| _ = results.insert(name, ended.is_ok()));
-            let Err(unconverged) = ended else { continue };
+            let unconverged = match ended {
+                Ok(running) => {
+                    converged.extend(self.changed.get(name).cloned().zip(Some(running)));
+                    continue;
+                }
+                Err(unconverged) => unconverged,
+            };
             let is_last = is_decisive(name, &unconverged);
             failures.push((name.to_owned(), unconverged));
             if is_last {
@@ -82,7 +92,7 @@ impl Accepted {
         }
         drop(followed);
         note_paths(client, Vec::from_iter(self.changed.clone())).await;
-        failures
+        (converged, failures)
     }
 
     /// `results` says for each service whose wait has ended whether it has converged.
@@ -93,13 +103,13 @@ impl Accepted {
         [wait, of_kept]: [&Wait; 2],
         remedy: &str,
         mut results: watch::Receiver<BTreeMap<&'s str, bool>>,
-    ) -> (&'s str, Result<(), Unconverged>) {
+    ) -> (&'s str, Result<BTreeSet<u64>, Unconverged>) {
         let is_changed = self.changed.contains(name);
         if service.next_run_ms > 0 {
             if is_changed && service.running > 0 {
                 out::note(format!("the present run of {name} goes on with its old version"));
             }
-            return (name, Ok(()));
+            return (name, Ok(BTreeSet::new()));
         }
         let (wait, began) = (if is_changed { wait } else { of_kept }, now());
         let watch = Watch::new(service.version, wait.timeout, began);

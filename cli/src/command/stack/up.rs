@@ -28,6 +28,7 @@ use shoal_flags::args::{
 };
 use shoal_proto::pb;
 use std::{collections::BTreeSet, iter, process::ExitCode};
+use tonic::Code;
 
 use super::{
     converge::{Accepted, remedy},
@@ -46,6 +47,7 @@ use hosts::Hosts;
 use layout::Deployed;
 use mounts::Packed;
 use names::Names;
+use verify::Answered;
 
 /// All that is known before anything is built.
 struct Prepared {
@@ -65,10 +67,17 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         return dry_run(daemon, a).await.map_err(of_dry_run);
     }
     let Prepared { client, hosts, mut request, builds, packed, present, staying } = prepare(daemon, a).await?;
-    client.control().deploy_stack(pb::DeployStackRequest { dry_run: true, ..request.clone() }).await?;
+    let trial = pb::DeployStackRequest { dry_run: true, ..request.clone() };
+    match client.control().deploy_stack(trial.clone()).await {
+        // Until this stack has sent its files, equal ones of another stack count as that stack's.
+        Err(refusal) if refusal.code() == Code::PermissionDenied && !packed.is_empty() => {
+            send_mounts(&client, &packed, a.wait.quiet).await.map_err(|_| refusal)?;
+            client.control().deploy_stack(trial).await?
+        }
+        tried => tried?,
+    };
     let built = Build::run_all(&builds, &client, a).await?;
-    let mounts = packed.iter().map(|Packed { shown, target, image }| send(&client, target, shown, image, a.wait.quiet));
-    stream::iter(Vec::from_iter(mounts)).buffered(CALLS_AT_ONCE).try_collect::<Vec<_>>().await?;
+    send_mounts(&client, &packed, a.wait.quiet).await?;
     // Images travel one after the other, because they may share layers.
     for (name, image) in builds.iter().zip(&built).flat_map(|(it, image)| it.names.iter().zip(iter::repeat(image))) {
         let target = Target { name: name.clone(), is_unnamed: false, stack: request.name.clone() };
@@ -84,21 +93,30 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
             .for_each(|container| container.image.clone_from(&pinned));
     }
     let stack = request.name.clone();
+    let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request).await };
     let mut accepted = Accepted::announce(&client, deploy::send(&client, request).await?).await?;
     ended::start_again(&client, &mut accepted, &present).await?;
     let goes_back = |name: &str, why: &Unconverged| {
         !a.no_rollback && why.is_of_service && accepted.changed.contains(name) && !staying.contains(name)
     };
     let (waits, remedy) = ([&a.wait, &Wait { quiet: true, ..a.wait }], remedy(&stack));
-    let (mut failures, mut deployed) = (accepted.wait(&client, waits, &remedy, &goes_back).await, Vec::new());
+    let ((converged, mut failures), mut deployed) =
+        (accepted.wait(&client, waits, &remedy, &goes_back).await, Vec::new());
+    let mut is_refuted = failures.iter().any(|(name, why)| goes_back(name, why));
     if failures.is_empty() {
         deployed =
             services::list(&client, &Vec::from_iter(accepted.services.iter().map(|(name, _)| name.clone()))).await?;
     }
     if failures.is_empty() && !a.wait.detach {
-        failures = verify::faults(&client, &accepted, &deployed).await;
+        failures = verify::faults(&client, &accepted, &deployed, &converged, &answered).await;
+        // A route of a service that has not changed may have been broken by another service.
+        is_refuted = failures.iter().any(|(name, why)| {
+            goes_back(name, why)
+                || answered.had(&deployed, name)
+                    && accepted.changed.iter().any(|it| goes_back(it, why) && !staying.contains(name))
+        });
     }
-    if failures.iter().any(|(name, why)| goes_back(name, why)) {
+    if is_refuted {
         back::go_back(&client, &accepted, &present, &staying, a.wait.timeout).await;
     } else if !failures.is_empty() {
         out::note("no service has gone back, so the stack may run parts of two releases");
@@ -115,6 +133,11 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     hosts.published(&deployed).iter().try_for_each(out::line)?;
     route::print_urls(&routes)?;
     Ok(ExitCode::SUCCESS)
+}
+
+async fn send_mounts(client: &Client, packed: &[Packed], is_quiet: bool) -> Result<(), Failure> {
+    let each = packed.iter().map(|Packed { shown, target, image }| send(client, target, shown, image, is_quiet));
+    stream::iter(Vec::from_iter(each)).buffered(CALLS_AT_ONCE).try_collect::<Vec<_>>().await.map(drop)
 }
 
 async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {

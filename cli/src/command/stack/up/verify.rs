@@ -1,34 +1,112 @@
-//! The last look before `up` says that a stack is up: its servers run this deploy, and its routes answer.
+//! The last look before `up` says that a stack is up: its servers run this deploy, none of its new tasks has failed since, and
+//! its routes answer.
 
 use futures::future::join_all;
-use shoal_client::Client;
-use shoal_common::{finding::Code, route::Route};
+use shoal_client::{Client, convergence::why_ended, findings::last_words, state::TaskExt as _, wait::tasks};
+use shoal_common::{finding::Code, route::Route, task::TaskState};
 use shoal_proto::pb;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::{Instant, sleep};
 
 use super::ended::is_server;
 use crate::{
-    command::stack::converge::Accepted,
+    command::stack::converge::{Accepted, Converged},
     failure::{Exit, Failure},
     out,
     progress::follow::Unconverged,
 };
 
+/// How long a route that answered before may go on failing, because a service behind it may still be starting.
+const ERRORS_MAX: Duration = Duration::from_secs(20);
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// The URLs that had a good answer before the deploy.
+#[derive(Debug, Default)]
+pub(super) struct Answered(BTreeSet<String>);
+
+enum Answer {
+    Good,
+    Error(String),
+    None(String),
+    /// The managers could not ask.
+    Unknown,
+}
+
+impl Answered {
+    /// Asks for the routes of the request.
+    pub(super) async fn now(client: &Client, request: &pb::DeployStackRequest) -> Self {
+        let urls = BTreeSet::from_iter(request.services.iter().flat_map(urls));
+        let answers = join_all(Vec::from_iter(urls.iter().map(|url| ask(client, url)))).await;
+        Self(urls.into_iter().zip(answers).filter(|(_, it)| matches!(it, Answer::Good)).map(|(url, _)| url).collect())
+    }
+
+    /// Whether one of the routes of this service had an answer.
+    pub(super) fn had(&self, all: &[pb::Service], name: &str) -> bool {
+        let specs = all.iter().filter_map(|it| it.spec.as_ref()).filter(|spec| spec.name == name);
+        specs.flat_map(urls).any(|url| self.0.contains(&url))
+    }
+
+    /// An answer with an error is only a warning if there was no good one before, because some APIs always have one at their root.
+    async fn fault(&self, client: &Client, url: String) -> Option<String> {
+        let end = Instant::now() + ERRORS_MAX;
+        loop {
+            match ask(client, &url).await {
+                Answer::Good | Answer::Unknown => return None,
+                Answer::None(why) => return Some(format!("{url} does not answer: {why}")),
+                Answer::Error(why) if !self.0.contains(&url) => {
+                    out::note(format!(
+                        "warning: {url} fails: {why}; if it should, give its route check=PATH or check=none"
+                    ));
+                    return None;
+                }
+                Answer::Error(_) if Instant::now() < end => sleep(ASK_EVERY).await,
+                Answer::Error(why) => return Some(format!("{url} answered before this deploy, and now fails: {why}")),
+            }
+        }
+    }
+}
+
+/// A canary is not asked for, because another service may answer.
+fn urls(spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {
+    let requests =
+        spec.routes.iter().filter_map(|it| it.parse::<Route>().ok().filter(|it| it.weight.is_none())?.request());
+    requests.map(|request| format!("https://{}{}", request.host, request.path))
+}
+
+async fn ask(client: &Client, url: &str) -> Answer {
+    let asked = pb::TraceRequest { from: url.to_owned(), is_brief: true, ..Default::default() };
+    let Ok(reply) = client.diagnosis().trace(asked).await else { return Answer::Unknown };
+    let pb::TraceReply { code, message, .. } = reply.into_inner();
+    match code.parse() {
+        Ok(Code::RouteUnanswered | Code::NothingListens | Code::ListensOnLoopback) => Answer::None(message),
+        Ok(Code::RouteFailing) => Answer::Error(message),
+        // The request comes before the certificate.
+        Ok(Code::CertificateMissing) => Answer::Good,
+        _ if code.is_empty() => Answer::Good,
+        _ => Answer::Unknown,
+    }
+}
+
 /// The services that are not well. `now` has those of `accepted`, in the same order.
-pub(super) async fn faults(client: &Client, accepted: &Accepted, now: &[pb::Service]) -> Vec<(String, Unconverged)> {
+pub(super) async fn faults(
+    client: &Client,
+    accepted: &Accepted,
+    now: &[pb::Service],
+    converged: &Converged,
+    answered: &Answered,
+) -> Vec<(String, Unconverged)> {
     let each = accepted.services.iter().zip(now).map(|((name, deployed), now)| async move {
         let spec = now.spec.as_ref()?;
         // Each run of a scheduled job has a version of its own.
         let (why, is_of_service) = if now.spec_version != deployed.spec_version && now.next_run_ms == 0 {
             (format!("somebody has changed service {name} during this deploy"), false)
+        } else if let Some(why) = later_failure(client, name, deployed, converged).await {
+            (why, true)
         } else if is_server(spec) && now.wanted > 0 && now.running == 0 {
-            (
-                format!(
-                    "service {name} has a port or a route, but its program has ended: see 'shoal service logs {name}'"
-                ),
-                true,
-            )
+            let look = format!("see 'shoal service logs {name}'");
+            (format!("service {name} has a port or a route, but its program has ended: {look}"), true)
         } else {
-            let asked = join_all(Vec::from_iter(spec.routes.iter().map(|route| unanswered(client, route)))).await;
+            let asked = join_all(Vec::from_iter(urls(spec).map(|url| answered.fault(client, url)))).await;
             (asked.into_iter().flatten().next()?, true)
         };
         Some((name.clone(), Unconverged { failure: Failure::new(Exit::NotConverged, why), is_of_service }))
@@ -36,24 +114,18 @@ pub(super) async fn faults(client: &Client, accepted: &Accepted, now: &[pb::Serv
     join_all(Vec::from_iter(each)).await.into_iter().flatten().collect()
 }
 
-/// Why a proxy gets no answer for the route. An answer with an error is only a warning, because some APIs always have one
-/// at their root. A canary is not asked for, because another service may answer.
-async fn unanswered(client: &Client, route: &str) -> Option<String> {
-    let request = route.parse::<Route>().ok().filter(|route| route.weight.is_none())?.request()?;
-    let url = format!("https://{}{}", request.host, request.path);
-    let asked = pb::TraceRequest { from: url.clone(), is_brief: true, ..Default::default() };
-    let pb::TraceReply { code, message, .. } = client.diagnosis().trace(asked).await.ok()?.into_inner();
-    match code.parse().ok()? {
-        Code::RouteUnanswered | Code::NothingListens | Code::ListensOnLoopback => {
-            Some(format!("{url} does not answer: {message}"))
-        }
-        code => {
-            if code == Code::RouteFailing {
-                out::note(format!(
-                    "warning: {url} fails: {message}; if it should, give its route check=PATH or check=none"
-                ));
-            }
-            None
-        }
-    }
+/// Describes a new task that had converged, and has failed while `up` waited for other services.
+async fn later_failure(client: &Client, name: &str, deployed: &pb::Service, converged: &Converged) -> Option<String> {
+    let ran = converged.get(name)?;
+    let has_failed = |task: &pb::Task| {
+        ran.contains(&task.id)
+            && task.spec_version == deployed.spec_version
+            && matches!(task.state(), Some(TaskState::Failed | TaskState::Unhealthy))
+    };
+    let task = tasks(client, name, "").await.ok()?.into_iter().find(has_failed)?;
+    let why = format!("service {name} has failed since its start: {}: {}", task.name, why_ended(&task));
+    Some(match last_words(client, name, deployed.spec_version).await {
+        Some((task, lines)) => format!("{why}\nthe last lines of {task}:\n    {}", lines.join("\n    ")),
+        None => why,
+    })
 }
