@@ -187,9 +187,13 @@ impl Guests {
 
     /// Why a guest is not connected yet.
     pub fn obstacle(&self, guest: WorkloadId) -> Option<String> {
-        let converged = self.converged.borrow();
-        let closed = converged.closed.get(&guest).cloned();
-        closed.or_else(|| converged.failure(&self.assignment.borrow(), guest).map(|failure| failure.why))
+        let failure = || self.converged.borrow().failure(&self.assignment.borrow(), guest).map(|failure| failure.why);
+        self.closed_port(guest).or_else(failure)
+    }
+
+    /// Why the host cannot publish one of the guest's ports.
+    pub fn closed_port(&self, guest: WorkloadId) -> Option<String> {
+        self.converged.borrow().closed.get(&guest).cloned()
     }
 
     pub fn find(&self, key: &GuestKey) -> Option<WorkloadId> {

@@ -243,13 +243,15 @@ impl guests_server::Guests for GuestService {
         let key = key(&r.container, &r.link)?;
         let guests: Guests = self.cluster.guests().await?;
         let found = guests.find(&key).filter(|id| !guests.gone().contains(id));
-        let found = found.and_then(|id| Some((format!("guest-{}", id.0), guests.describe(id)?)));
-        let Some((netns, guest)) = found else { return Ok(Response::new(pb::CheckGuestReply::default())) };
+        let found = found.and_then(|id| Some((id, guests.describe(id)?)));
+        let Some((id, guest)) = found else { return Ok(Response::new(pb::CheckGuestReply::default())) };
+        let netns = format!("guest-{}", id.0);
         let differences = self.cluster.host().check_network(NetworkId(guest.network)).await;
         let mut differences = differences.map_err(Status::unavailable)?;
         // Ignore differences that concern other containers of the network, or other hosts.
         differences.retain(|command| command.split(' ').any(|word| word == netns || word == guest.host_link));
-        Ok(Response::new(pb::CheckGuestReply { guest: Some(guest), differences }))
+        let closed_port = guests.closed_port(id).unwrap_or_default();
+        Ok(Response::new(pb::CheckGuestReply { guest: Some(guest), differences, closed_port }))
     }
 
     async fn get_readiness(

@@ -107,6 +107,13 @@ impl Daemon {
         answer.guest.map(|guest| Ok((attached(guest)?, answer.differences))).transpose()
     }
 
+    /// Why the host cannot publish one of a container's ports.
+    pub(super) async fn closed_port(&self, container: &str, link: &LinkName) -> Result<Option<String>, CallError> {
+        let request = pb::CheckGuestRequest { container: container.to_owned(), link: link.to_string() };
+        let why = self.client().await?.guests().check(request).await?.into_inner().closed_port;
+        Ok(Some(why).filter(|why| !why.is_empty()))
+    }
+
     /// The subnets of a network, if containers can be connected to it now.
     pub(super) async fn subnets(&self, network: &str) -> Result<Vec<Subnet>, CallError> {
         let request = pb::GetReadinessRequest { network: network.to_owned() };

@@ -9,14 +9,18 @@ use axum::{
     http::{StatusCode, Uri},
 };
 use ipnet::IpNet;
-use shoal_common::{Invalid, guest::Wiring, port::PortSpec};
+use shoal_common::{
+    Invalid,
+    guest::Wiring,
+    port::{PortSpec, Protocol},
+};
 use shoal_guest::docker::{self, Answer, Call, Endpoint, Pool};
 use shoal_proto::pb;
 use shoal_rt::durable;
 use std::{
     ffi::OsString,
     fs, io,
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -40,6 +44,8 @@ const LEASE: Duration = Duration::from_secs(120);
 const LEASE_PREFIX: &str = "docker-";
 /// The name that Shoal records for the link of an endpoint. Docker chooses the real name in the container.
 const LINK: &str = "eth0";
+/// The time in which the daemon reports a port that it has opened.
+const PORT_REPORT: Duration = Duration::from_millis(500);
 /// How often a plugin server checks whether another one has replaced it.
 const LEASE_CHECK: Duration = Duration::from_secs(1);
 
@@ -173,10 +179,27 @@ impl Plugin {
                     timeout(RELEASE_TIMEOUT, publish(&self.daemon.clone().patiently(Duration::ZERO), endpoint, &[]))
                         .await;
             }
-            Call::Publish { endpoint, ports } => publish(&self.daemon, endpoint, &ports).await?,
+            Call::Publish { endpoint, ports } => {
+                publish(&self.daemon, endpoint.clone(), &ports).await?;
+                self.refuse_taken(&endpoint, &ports).await?;
+            }
             Call::DeleteEndpoint { endpoint } => self.daemon.detach(&endpoint, &LINK.parse()?).await?,
         }
         Ok(Answer::Done)
+    }
+
+    /// Fails if another program has one of the ports, as Docker's own networks do.
+    ///
+    /// The daemon's word alone is not enough. When a container's ports move here from another network, Docker has
+    /// closed them only a moment ago, and the daemon has not tried them again yet.
+    async fn refuse_taken(&self, endpoint: &str, ports: &[PortSpec]) -> Result<(), CallError> {
+        let link = LINK.parse()?;
+        if self.daemon.closed_port(endpoint, &link).await?.is_none() || !ports.iter().any(is_taken) {
+            return Ok(());
+        }
+        // It may be Shoal that has opened the port meanwhile.
+        sleep(PORT_REPORT).await;
+        self.daemon.closed_port(endpoint, &link).await?.map_or(Ok(()), |why| Err(refused(why)))
     }
 
     /// Frees a leased address. It fails at once if the daemon does not run.
@@ -274,6 +297,16 @@ async fn publish(daemon: &Daemon, endpoint: String, ports: &[PortSpec]) -> Resul
         // A manager of an earlier release takes this for an incomplete guest. The endpoint has had its ports all along.
         Err(status) if status.code() != tonic::Code::InvalidArgument => Err(status.into()),
         Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Whether the host cannot open this port now.
+fn is_taken(port: &PortSpec) -> bool {
+    let at = (port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.host_port.unwrap_or(0));
+    match port.protocol {
+        Protocol::Tcp => TcpListener::bind(at).is_err(),
+        Protocol::Udp => UdpSocket::bind(at).is_err(),
+        Protocol::Sctp => false,
     }
 }
 

@@ -17,8 +17,9 @@ use tonic::Status;
 
 use super::{dice::Dice, disk::Disk, oracle};
 use crate::{
+    Consensus,
     appended::Appended,
-    Consensus, codec, rt, server,
+    codec, rt, server,
     store::{self, Owner},
     transport::{Kind, Pieces, SendError, Transport},
     types::TypeConfig,

@@ -47,6 +47,10 @@ fn containers_of_docker_reach_shoals_and_leave_nothing() -> anyhow::Result<()> {
 
         let taken = docker.run(["run", "--rm", "-p", "8080:80", "page", "true"])?;
         ensure!(!taken.status.success(), "the port of a guest is not held: {taken}");
+        docker.run(["run", "-d", "--name", "owner", "-p", "8083:80", "page", "serve"])?.success()?;
+        let second = docker.run(["run", "--rm", "--network", "blue", "-p", "8083:80", "page", "true"])?;
+        ensure!(!second.status.success() && second.to_string().contains("8083"), "a guest has a taken port: {second}");
+        docker.run(["rm", "--force", "owner"])?.success()?;
 
         // Docker gives a container's ports to the network that it chooses as the way out.
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "--ipv6", "amber"])?.success()?;
