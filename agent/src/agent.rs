@@ -114,6 +114,7 @@ impl Agent {
             routing: Default::default(),
             closed: BTreeSet::new(),
             answering: BTreeSet::new(),
+            routed_elsewhere: BTreeSet::new(),
         };
         // Until the kernel has been read, report the WireGuard keys that the managers already know. Otherwise other hosts would
         // stop sending to this one whenever its daemon starts.

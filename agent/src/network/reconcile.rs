@@ -35,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     debounce::Debounce,
+    default_routes,
     ports::Ports,
     progress::{Converged, Failure, LinkFacts},
     scope, tunnels,
@@ -69,6 +70,8 @@ pub(crate) struct Reconciler {
     found: watch::Sender<LinkFacts>,
     /// The keys of the WireGuard peers that answer ([`HostFacts::answering`]), as observed last.
     answering: BTreeSet<PublicKey>,
+    /// [`HostFacts::routed_elsewhere`], as observed last.
+    routed_elsewhere: BTreeSet<WorkloadId>,
     assignment: watch::Receiver<Arc<Assignment>>,
     converged: watch::Sender<Converged>,
     worlds: Desired,
@@ -126,6 +129,7 @@ impl Reconciler {
             facts,
             found,
             answering: BTreeSet::new(),
+            routed_elsewhere: BTreeSet::new(),
             assignment,
             converged,
             worlds: Desired::default(),
@@ -255,7 +259,11 @@ impl Reconciler {
         // The firewall forwards a published port only once the resolver listens there.
         let closed = self.ports.shut();
         // Many changes do not concern the network, for example a container that began to run.
-        if is_other || other_underlay || closed != self.facts.closed || self.answering != self.facts.answering {
+        let other_facts = closed != self.facts.closed
+            || self.answering != self.facts.answering
+            || self.routed_elsewhere != self.facts.routed_elsewhere;
+        if is_other || other_underlay || other_facts {
+            self.facts.routed_elsewhere.clone_from(&self.routed_elsewhere);
             self.facts.closed = closed;
             self.facts.answering.clone_from(&self.answering);
             let mut wanted = self.worlds.world(&assignment, &self.facts, &namespaces.wanted);
@@ -349,6 +357,7 @@ impl Reconciler {
                         let keys = tunnels::keys(tunnel);
                         self.found.send_if_modified(|found| std::mem::replace(&mut found.keys, keys) != found.keys);
                     }
+                    default_routes::note(&mut self.routed_elsewhere, &self.desired, &actual);
                     recognise(&mut actual, &self.before);
                     actual.namespaces.append(&mut expected.namespaces);
                     actual

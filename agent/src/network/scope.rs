@@ -70,6 +70,7 @@ mod tests {
     fn world(tasks: &[u64]) -> World {
         let facts = HostFacts {
             answering: Default::default(),
+            routed_elsewhere: BTreeSet::new(),
             vtep: "192.0.2.1".parse().unwrap(),
             underlay_mtu: Mtu::ETHERNET,
             keeps_idle: true,

@@ -68,6 +68,13 @@ impl<'l> Podman<'l> {
         offer(self.lab, self.host, network, behind)
     }
 
+    /// Offers a network that has nothing to do with Shoal, and gives its containers a default route.
+    pub fn own_network(&self, name: &str, subnet: &str) -> anyhow::Result<()> {
+        let (leases, routes) = (self.dir.join("leases"), json!([{"dst": "0.0.0.0/0"}]));
+        let ipam = json!({"type": "host-local", "subnet": subnet, "routes": routes, "dataDir": leases});
+        list(self.lab, self.host, name, &[json!({"type": "bridge", "bridge": name, "isGateway": true, "ipam": ipam})])
+    }
+
     /// Offers a network of the plugin `bridge`, which gets its addresses from a network of Shoal's.
     pub fn bridge(&self, name: &str, network: &str) -> anyhow::Result<()> {
         let ipam = json!({"type": "shoal-ipam", "network": network, "socket": socket(self.lab, self.host)?});

@@ -65,6 +65,9 @@ pub struct HostFacts {
     pub closed: BTreeSet<Listener>,
     /// The keys of other hosts that answer through this host's WireGuard links.
     pub answering: BTreeSet<PublicKey>,
+    /// The guests whose containers have a default route on another link, such as that of their runtime's own network.
+    /// Their answers to clients outside might leave there.
+    pub routed_elsewhere: BTreeSet<WorkloadId>,
 }
 
 /// Computes successive desired worlds, and reuses the parts that have not changed.

@@ -69,6 +69,7 @@ pub(super) struct Inputs {
     tasks: Vec<(WorkloadId, bool, Arc<TaskAssignment>)>,
     guests: Vec<(WorkloadId, bool, Arc<GuestAssignment>)>,
     closed: BTreeSet<Listener>,
+    routed_elsewhere: BTreeSet<WorkloadId>,
     index: Option<NodeIndex>,
     serves: bool,
 }
@@ -94,6 +95,7 @@ impl Inputs {
             }),
             guests: rows(cx, &cx.assignment.guests, |it| publishing.contains(&it.spec.key.container)),
             closed: cx.host.closed.clone(),
+            routed_elsewhere: cx.host.routed_elsewhere.clone(),
             index: cx.node.mesh.map(|own| own.index),
             serves: cx.mesh.as_ref().is_some_and(|mesh| mesh.serves()),
         }
@@ -170,7 +172,7 @@ impl Ports {
         let Some(behind) = behind else { return };
         let at = SocketAddr::new(host_ip.unwrap_or(unspecified(is_v4)), entry.port);
         let listener = Listener { transport: entry.transport, at };
-        // Other runtimes hold the ports of their guests themselves. Docker does not for the network of a plugin.
+        // Other runtimes decide themselves whether a guest may have a port. Docker leaves that to the plugin.
         if !cx.assignment.guests.contains_key(&id) || cx.is_moved(id) {
             self.listeners.insert(listener, ListenerTargets { publisher: Publisher::Container(id), to: vec![behind] });
         }
@@ -184,8 +186,8 @@ impl Ports {
 
     fn inwards(&mut self, cx: &Context<'_>, id: WorkloadId, port: u16, is_v4: bool, by: Way) -> Option<LocalTarget> {
         let PortWay { link: way, is_detour } = ways::of_ports(cx.ways(cx.local.get(&id)?, is_v4))?;
-        // Another guest of the same container may have its default route.
-        let is_detour = is_detour || !cx.may_route(id);
+        // Another link of the same container may have its default route.
+        let is_detour = is_detour || !cx.may_route(id) || cx.host.routed_elsewhere.contains(&id);
         let to = SocketAddr::new(way.own, port);
         let inwards = match &way.network.kind {
             NetworkKind::Overlay { vni, .. } => {

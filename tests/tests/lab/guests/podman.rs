@@ -96,8 +96,13 @@ fn podman_moves_containers_between_networks_and_leaves_nothing() -> anyhow::Resu
         only(lab, "blue", &[])?;
         w1.run(["start", "left"])?.success()?;
         ensure!(members(lab, "blue")?.get("left").is_some_and(|ip| ip == LEFT), "it has its address again");
-        let url = "http://172.31.0.101:8080/";
-        eventually("its port answers", SETTLE_TIMEOUT, || lab.exec("w2", ["curl", "-sS", "-m1", url])?.success())?;
+        let answers = || lab.exec("w2", ["curl", "-sS", "-m1", "http://172.31.0.101:8080/"])?.success();
+        eventually("its port answers", SETTLE_TIMEOUT, answers)?;
+        w1.own_network("own", "10.99.0.0/24")?;
+        w1.run(["network", "connect", "own", "left"])?.success()?;
+        let route = w1.exec("left", &["ip", "route", "get", "172.31.0.102"])?.success()?;
+        ensure!(route.contains("via 10.99.0.1"), "{route}");
+        eventually("its port answers beside another default route", SETTLE_TIMEOUT, answers)?;
 
         w1.run(["rm", "--force", "left"])?.success()?;
         w2.run(["rm", "--force", "right"])?.success()?;
