@@ -4,6 +4,7 @@ mod metrics;
 mod partial;
 mod paths;
 mod slots;
+mod spans;
 mod workloads;
 
 use anyhow::{Context as _, ensure};
