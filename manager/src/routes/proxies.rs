@@ -6,7 +6,7 @@ use shoal_common::{
     node::Liveness,
     route::{CHALLENGE_PATH, HostName, TRACE_HEADER},
 };
-use shoal_diagnosis::trace::url::{Answer, Url};
+use shoal_diagnosis::trace::url::{Answer, Unanswered, Url};
 use shoal_rt::connect::root_cause;
 use shoal_state::{Node, State};
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(crate) fn asked(state: &State) -> impl Iterator<Item = &Node> {
     state.proxy_hosts().filter(|node| node.liveness == Liveness::Ready).take(MAX_ASKED)
 }
 
-async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, String> {
+async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, Unanswered> {
     // This fails only if it has been done before.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = Client::builder()
@@ -41,12 +41,17 @@ async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, String> 
         .tls_info(true)
         .user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")));
     let cluster = state.cluster.as_ref().map_or("", |cluster| &cluster.settings.id);
-    let request =
-        client.build().map_err(|error| root_cause(&error))?.get(url.to_string()).header(TRACE_HEADER, cluster);
-    request.send().await.map_err(|error| root_cause(&error))
+    let unanswered = |error: reqwest::Error| {
+        if error.is_timeout() && !error.is_connect() {
+            Unanswered::Hangs(ANSWER_TIMEOUT)
+        } else {
+            Unanswered::Failed(root_cause(&error))
+        }
+    };
+    client.build().map_err(unanswered)?.get(url.to_string()).header(TRACE_HEADER, cluster).send().await.map_err(unanswered)
 }
 
-pub(crate) async fn ask(state: &State, node: &Node, url: &Url) -> Result<Answer, String> {
+pub(crate) async fn ask(state: &State, node: &Node, url: &Url) -> Result<Answer, Unanswered> {
     let response = get(state, node, url).await?;
     let stored = state.domains.get(&url.host).and_then(|it| super::pem::chain(it.certificate()?.chain.as_bytes()).ok());
     let shown = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);

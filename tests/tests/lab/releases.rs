@@ -213,7 +213,7 @@ fn up_fails_if_a_service_behind_a_route_breaks_it_or_a_task_fails_while_others_a
         let up = |variables: &str| shop.sh(&format!("{variables} shoal up --resolve-image never"));
         eventually("the first deploy answers", SETTLE_TIMEOUT, || up("")?.success())?;
         shop.runs("one")?;
-        for (variables, why) in [("API=errors", "answered before"), ("WORKER=two WATCHED=12s", "out of luck")] {
+        for (variables, why) in [("API=errors", "answered before"), ("API=hangs", "no answer within"), ("WORKER=two WATCHED=12s", "out of luck")] {
             let said = up(variables)?.failure(5)?;
             ensure!(said.contains(why), "{said}");
             shop.runs("one")?;

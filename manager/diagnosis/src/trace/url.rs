@@ -9,7 +9,7 @@ use shoal_common::{
 };
 use shoal_proto::pb;
 use shoal_state::{Rejection, Rights, State, Task};
-use std::{collections::BTreeSet, fmt, net::IpAddr, str::FromStr};
+use std::{collections::BTreeSet, fmt, net::IpAddr, str::FromStr, time::Duration};
 
 use super::verdict::{UNKNOWN, Verdict, hop};
 use crate::routes;
@@ -55,6 +55,14 @@ pub struct Answer {
     pub has_other_certificate: bool,
 }
 
+/// Why a request to a proxy has no [`Answer`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Unanswered {
+    Failed(String),
+    /// The proxy has taken the request. Without a task it would have answered within this time.
+    Hangs(Duration),
+}
+
 /// The route of a URL, with a row for each of its services.
 #[derive(Debug)]
 pub struct Routed<'s> {
@@ -90,11 +98,11 @@ impl<'s> Routed<'s> {
         tasks.filter(|(task, _)| task.gets_traffic()).min_by_key(|(task, _)| task.name() != name)
     }
 
-    /// `addresses` is what the name resolves to.
+    /// `addresses` is what the name resolves to, if DNS was asked.
     pub fn judge(
         &self,
-        answers: &[(NodeId, Result<Answer, String>)],
-        addresses: &BTreeSet<IpAddr>,
+        answers: &[(NodeId, Result<Answer, Unanswered>)],
+        addresses: Option<&BTreeSet<IpAddr>>,
         now: Timestamp,
     ) -> Verdict {
         let (mut verdict, host, first) = (Verdict::default(), &self.url.host, &self.shares[0]);
@@ -132,7 +140,9 @@ impl<'s> Routed<'s> {
             verdict.push(pb::Hop { saw, ..hop("cert", "", format!("{host} has its certificate")) }, fault);
         }
         let is_in_order = verdict.fault.is_none();
-        self.name(&mut verdict, addresses);
+        if let Some(addresses) = addresses {
+            self.name(&mut verdict, addresses);
+        }
         verdict.about(if is_in_order { host.as_str() } else { &first.service })
     }
 
@@ -155,10 +165,13 @@ impl<'s> Routed<'s> {
 }
 
 /// Describes an answer, and names its fault.
-fn proxy(answer: &Result<Answer, String>) -> (String, Option<Code>) {
+fn proxy(answer: &Result<Answer, Unanswered>) -> (String, Option<Code>) {
     let Answer { status, task, has_other_certificate } = match answer {
         Ok(answer) => answer,
-        Err(why) => return (format!("the request gets no answer: {why}"), Some(Code::ProxyDown)),
+        Err(Unanswered::Failed(why)) => return (format!("the request gets no answer: {why}"), Some(Code::ProxyDown)),
+        Err(Unanswered::Hangs(time)) => {
+            return (format!("the task gives no answer within {} s", time.as_secs()), Some(Code::RouteFailing));
+        }
     };
     match (task.as_deref(), status) {
         (None, _) => (format!("another program answers, with {status}"), Some(Code::ProxyDown)),

@@ -16,7 +16,7 @@ use crate::{
     progress::follow::Unconverged,
 };
 
-/// How long a route that answered before may go on failing, because a service behind it may still be starting.
+/// How long a route may go on failing, because a service behind it may still be starting.
 const ERRORS_MAX: Duration = Duration::from_secs(20);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
@@ -52,14 +52,14 @@ impl Answered {
         loop {
             match ask(client, &url).await {
                 Answer::Good | Answer::Unknown => return None,
-                Answer::None(why) => return Some(format!("{url} does not answer: {why}")),
                 Answer::Error(why) if !self.0.contains(&url) => {
                     out::note(format!(
                         "warning: {url} fails: {why}; if it should, give its route check=PATH or check=none"
                     ));
                     return None;
                 }
-                Answer::Error(_) if Instant::now() < end => sleep(ASK_EVERY).await,
+                Answer::Error(_) | Answer::None(_) if Instant::now() < end => sleep(ASK_EVERY).await,
+                Answer::None(why) => return Some(format!("{url} does not answer: {why}")),
                 Answer::Error(why) => return Some(format!("{url} answered before this deploy, and now fails: {why}")),
             }
         }
