@@ -48,7 +48,14 @@ async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, Unanswer
             Unanswered::Failed(root_cause(&error))
         }
     };
-    client.build().map_err(unanswered)?.get(url.to_string()).header(TRACE_HEADER, cluster).send().await.map_err(unanswered)
+    client
+        .build()
+        .map_err(unanswered)?
+        .get(url.to_string())
+        .header(TRACE_HEADER, cluster)
+        .send()
+        .await
+        .map_err(unanswered)
 }
 
 pub(crate) async fn ask(state: &State, node: &Node, url: &Url) -> Result<Answer, Unanswered> {

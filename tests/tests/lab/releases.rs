@@ -222,6 +222,42 @@ fn up_fails_if_a_service_behind_a_route_breaks_it_or_a_task_fails_while_others_a
     })
 }
 
+/// Each profile adds a service that takes requests from `web`, and fails them.
+const BESIDE: &str = r#"
+name: shop
+x-node: &node
+  image: page
+  stop_signal: SIGKILL
+  deploy: {update_config: {monitor: 1s}}
+  volumes: ["./app:/app:ro", "/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"]
+  command: /usr/bin/node /app/app.js
+  environment: [RELEASE=errors]
+services:
+  web: {<<: *node, environment: [], x-shoal-routes: ["shop.test:80"]}
+  api: {<<: *node, profiles: [bad], x-shoal-routes: ["shop.test/api:80"]}
+  canary: {<<: *node, profiles: [bad], x-shoal-routes: ["host=shop.test,port=80,weight=30"]}
+"#;
+
+#[test]
+fn new_services_that_fail_give_their_requests_back() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        let shop = Shop::write(lab, BESIDE)?;
+        lab.import_with("page", &["ENV RELEASE=one"])?;
+        let serves = |release: &str| {
+            eventually(release, SETTLE_TIMEOUT, || {
+                let seen = &shop.answers("/")? | &shop.answers("/api")?;
+                ensure!(seen == [release.to_owned()].into(), "{seen:?}");
+                Ok(())
+            })
+        };
+        shop.sh("shoal up --resolve-image never")?.success()?;
+        serves("one")?;
+        let said = shop.sh("shoal up --resolve-image never --profile bad")?.failure(5)?;
+        ensure!(said.contains("at its canary") && said.contains("shop.test/api answered before"), "{said}");
+        serves("one")
+    })
+}
+
 /// Each bad release, and then a quarter of 52 good ones while all cores are busy.
 fn table(server: &str, health: &str) -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {

@@ -28,6 +28,8 @@ pub(super) struct Accepted {
     pub(super) services: Vec<(String, pb::Service)>,
     /// The services that it has created or changed.
     pub(super) changed: BTreeSet<String>,
+    /// The services that it removes, at once or when the others run.
+    pub(super) pruned: BTreeSet<String>,
     dependencies: Vec<pb::Dependency>,
 }
 
@@ -55,10 +57,11 @@ impl Accepted {
             those.map(|change| change.name.clone()).collect()
         };
         let (changed, kept) = (services(&[Outcome::Created, Outcome::Changed]), services(&[Outcome::Kept]));
+        let pruned = services(&[Outcome::Removed, Outcome::Leaving]);
         let names = in_order(&changed | &kept, &dependencies);
         let found = if names.is_empty() { Vec::new() } else { services::list(client, &names).await? };
         clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
-        Ok(Self { services: names.into_iter().zip(found).collect(), changed, dependencies })
+        Ok(Self { services: names.into_iter().zip(found).collect(), changed, pruned, dependencies })
     }
 
     /// Also returns the services that have not converged. The second [`Wait`] is for those that have not changed. The wait

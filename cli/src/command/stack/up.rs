@@ -117,7 +117,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         });
     }
     if is_refuted {
-        back::go_back(&client, &accepted, &present, &staying, a.wait.timeout).await;
+        back::go_back(&client, &stack, &accepted, &present, &staying, &answered, a.wait.timeout).await;
     } else if !failures.is_empty() {
         out::note("no service has gone back, so the stack may run parts of two releases");
     }

@@ -29,9 +29,8 @@ pub(super) async fn trace(
     {
         requests.push(async move { (node.id, proxies::ask(state, node, url).await) });
     }
-    let (answers, addresses) = tokio::join!(join_all(requests), async {
-        if is_brief { None } else { Some(addresses(&url.host).await) }
-    });
+    let (answers, addresses) =
+        tokio::join!(join_all(requests), async { if is_brief { None } else { Some(addresses(&url.host).await) } });
     let ends = pb::TraceReply { from: url.to_string(), to: routed.address().to_owned(), ..Default::default() };
     let mut reply = routed.judge(&answers, addresses.as_ref(), clock::now()).reply(ends);
     let failed = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).find(|it| it.status >= 502);

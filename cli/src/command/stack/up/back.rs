@@ -6,7 +6,7 @@
 use futures::future::join_all;
 use shoal_client::{Client, services, state::TaskExt as _, volumes, wait::tasks};
 use shoal_common::{
-    route::Route,
+    route::{Route, is_below},
     service::{Mount, MountSource, ServiceSpec, UpdateState},
     task::TaskState,
 };
@@ -14,6 +14,7 @@ use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use std::{collections::BTreeSet, time::Duration};
 
+use super::verify::Answered;
 use crate::{
     command::stack::converge::Accepted,
     failure::{Exit, Failure},
@@ -46,23 +47,32 @@ enum Step {
 /// Says what it has done and left. `present` are the services before the deploy.
 pub(super) async fn go_back(
     client: &Client,
+    stack: &str,
     accepted: &Accepted,
     present: &[pb::Service],
     staying: &BTreeSet<String>,
+    answered: &Answered,
     timeout: Option<Duration>,
 ) {
     let changed = Vec::from_iter(accepted.services.iter().filter(|(name, _)| accepted.changed.contains(name)));
     let before = |deployed: &pb::Service| present.iter().find(|was| was.id == deployed.id);
-    if changed.iter().all(|(_, deployed)| before(deployed).is_none()) {
-        return;
-    }
+    let left = services::list(client, &[]).await.unwrap_or_else(|_| present.to_vec());
+    let (kept, removed): (Vec<_>, Vec<_>) = present.iter().partition(|was| left.iter().any(|it| it.id == was.id));
+    let earlier = kept.into_iter().filter_map(|it| it.spec.as_ref());
     let earlier =
-        changed.iter().filter(|(name, _)| !staying.contains(name)).filter_map(|(_, it)| before(it)?.spec.as_ref());
-    let earlier = Vec::from_iter(earlier);
+        Vec::from_iter(earlier.filter(|it| !(staying.contains(&it.name) && accepted.changed.contains(&it.name))));
     for (name, new) in changed.iter().filter(|(_, deployed)| before(deployed).is_none()) {
-        if let Err(failure) = make_way(client, name, new, &earlier).await {
+        if let Err(failure) = make_way(client, name, new, &earlier, answered).await {
             out::note(format!("warning: {name} keeps its routes and ports: {}", failure.message));
         }
+    }
+    // After a first deploy there is nothing to go back to.
+    if accepted.pruned.is_empty() && accepted.services.iter().all(|(_, deployed)| before(deployed).is_none()) {
+        return;
+    }
+    let removed = removed.into_iter().filter_map(|it| it.spec.as_ref()).map(|spec| &spec.name);
+    for name in removed.filter(|name| accepted.pruned.contains(*name)) {
+        out::note(format!("warning: this deploy has removed {name}; 'shoal stack rollback {stack}' brings it back"));
     }
     let wait = &Wait { detach: false, quiet: true, timeout };
     let each = changed.into_iter().map(|(name, deployed)| async move {
@@ -171,15 +181,29 @@ fn is_unfinished(service: &pb::Service) -> bool {
     matches!(update(service), Some(UpdateState::Updating | UpdateState::Paused))
 }
 
-/// Takes from a new service the routes and ports that others need to go back.
-async fn make_way(client: &Client, name: &str, new: &pb::Service, earlier: &[&pb::ServiceSpec]) -> Result<(), Failure> {
-    let address = |route: &String| route.parse::<Route>().ok().filter(|it| it.weight.is_none()).map(|it| it.address());
-    let routes = BTreeSet::from_iter(earlier.iter().flat_map(|spec| &spec.routes).filter_map(address));
+/// Whether a new service has to give up a route: another service needs its address to go back, or has answered there
+/// before the deploy.
+fn is_in_the_way(route: &Route, earlier: &[Route], has_answered: bool) -> bool {
+    earlier.iter().filter(|it| it.weight.is_none()).any(|it| {
+        let covers = it.host == route.host && is_below(route.path.as_bytes(), &it.path);
+        (route.weight.is_none() && it.has_address_of(route)) || (has_answered && covers)
+    })
+}
+
+/// Takes from a new service the routes and ports that others have had.
+async fn make_way(
+    client: &Client,
+    name: &str,
+    new: &pb::Service,
+    earlier: &[&pb::ServiceSpec],
+    answered: &Answered,
+) -> Result<(), Failure> {
+    let routes = Vec::from_iter(earlier.iter().flat_map(|spec| &spec.routes).flat_map(|it| it.parse::<Route>()));
     let port = |it: &pb::Publish| (it.published, it.protocol.clone());
     let ports =
         BTreeSet::from_iter(earlier.iter().flat_map(|spec| &spec.publish).filter(|it| it.published != 0).map(port));
     let give_up = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
-        spec.routes.retain(|route| address(route).is_none_or(|address| !routes.contains(&address)));
+        spec.routes.retain(|route| !route.parse().is_ok_and(|it| is_in_the_way(&it, &routes, answered.has(&it))));
         spec.publish.retain(|it| !ports.contains(&port(it)));
         Ok::<_, Failure>(())
     };
@@ -231,6 +255,22 @@ mod tests {
             Facts { deployed: &service(7, 6, "updating"), ..facts },
         ] {
             assert!(matches!(decide(stays), Step::Stay(_)), "{stays:?}");
+        }
+    }
+
+    #[test]
+    fn a_new_service_gives_back_only_what_another_one_serves() {
+        let earlier = ["a.test/shop:80".parse().unwrap()];
+        for (route, if_answered, otherwise) in [
+            ("a.test/shop:81", true, true),
+            ("a.test/shop/api:80", true, false),
+            ("host=a.test,path=/shop,port=80,weight=10", true, false),
+            ("a.test/shopping:80", false, false),
+            ("b.test/shop:80", false, false),
+        ] {
+            let found =
+                [true, false].map(|has_answered| is_in_the_way(&route.parse().unwrap(), &earlier, has_answered));
+            assert_eq!(found, [if_answered, otherwise], "{route}");
         }
     }
 

@@ -18,6 +18,8 @@ use crate::{
 
 /// How long a route may go on failing, because a service behind it may still be starting.
 const ERRORS_MAX: Duration = Duration::from_secs(20);
+/// How many requests a canary gets on average. It gets none once in 3,000 times.
+const CANARY_REQUESTS: u32 = 8;
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The URLs that had a good answer before the deploy.
@@ -46,6 +48,33 @@ impl Answered {
         specs.flat_map(urls).any(|url| self.0.contains(&url))
     }
 
+    pub(super) fn has(&self, route: &Route) -> bool {
+        url(route).is_some_and(|url| self.0.contains(&url))
+    }
+
+    /// Asks for a canary's URL until it has probably had a request, and judges only its own answers.
+    async fn canary_fault(&self, client: &Client, service: &str, route: Route) -> Option<String> {
+        let url = url(&route).filter(|url| self.0.contains(url))?;
+        let requests = CANARY_REQUESTS * 100 / route.weight.map(u32::from).filter(|weight| *weight > 0)?;
+        let (own, end) = (format!(" {service}."), Instant::now() + ERRORS_MAX);
+        loop {
+            let mut fault = None;
+            for _ in 0..requests {
+                if let Answer::Error(why) | Answer::None(why) = ask(client, &url).await {
+                    fault = Some(why).filter(|why| why.contains(&own));
+                }
+                if fault.is_some() || Instant::now() > end + ERRORS_MAX {
+                    break;
+                }
+            }
+            let why = fault?;
+            if Instant::now() >= end {
+                return Some(format!("{url} answered before this deploy, and now fails at its canary: {why}"));
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
     /// An answer with an error is only a warning if there was no good one before, because some APIs always have one at their root.
     async fn fault(&self, client: &Client, url: String) -> Option<String> {
         let end = Instant::now() + ERRORS_MAX;
@@ -66,11 +95,16 @@ impl Answered {
     }
 }
 
-/// A canary is not asked for, because another service may answer.
+fn routes(spec: &pb::ServiceSpec) -> impl Iterator<Item = Route> {
+    spec.routes.iter().flat_map(|it| it.parse())
+}
+
+fn url(route: &Route) -> Option<String> {
+    route.request().map(|request| format!("https://{}{}", request.host, request.path))
+}
+
 fn urls(spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {
-    let requests =
-        spec.routes.iter().filter_map(|it| it.parse::<Route>().ok().filter(|it| it.weight.is_none())?.request());
-    requests.map(|request| format!("https://{}{}", request.host, request.path))
+    routes(spec).filter_map(|route| url(&route))
 }
 
 async fn ask(client: &Client, url: &str) -> Answer {
@@ -106,8 +140,14 @@ pub(super) async fn faults(
             let look = format!("see 'shoal service logs {name}'");
             (format!("service {name} has a port or a route, but its program has ended: {look}"), true)
         } else {
-            let asked = join_all(Vec::from_iter(urls(spec).map(|url| answered.fault(client, url)))).await;
-            (asked.into_iter().flatten().next()?, true)
+            let asked = routes(spec).map(|route| async move {
+                match route.weight {
+                    None => answered.fault(client, url(&route)?).await,
+                    Some(_) if accepted.changed.contains(name) => answered.canary_fault(client, name, route).await,
+                    Some(_) => None,
+                }
+            });
+            (join_all(Vec::from_iter(asked)).await.into_iter().flatten().next()?, true)
         };
         Some((name.clone(), Unconverged { failure: Failure::new(Exit::NotConverged, why), is_of_service }))
     });
