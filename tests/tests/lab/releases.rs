@@ -198,7 +198,7 @@ services:
   worker:
     <<: *usual
     environment: ["RELEASE=${WORKER:-one}"]
-    command: [sh, -c, '[ $$RELEASE = one ] && exec idle; sleep 6; echo out of luck; exit 1']
+    command: [sh, -c, 'until [ -e /tmp/end ]; do [ $$RELEASE = two ] && sleep 6 && break; sleep 0.2; done; echo out of luck; exit 1']
   slow:
     <<: *usual
     command: idle
@@ -218,6 +218,11 @@ fn up_fails_if_a_service_behind_a_route_breaks_it_or_a_task_fails_while_others_a
             ensure!(said.contains(why), "{said}");
             shop.runs("one")?;
         }
+        // The worker ends once, as at the restart of its database.
+        let ends_once = "(until shoal service inspect shop_worker | grep -q RELEASE=good && shoal service inspect shop_worker | grep -q '\"completed'; \
+                         do sleep 0.2; done; sleep 2; shoal exec shop_worker.1 touch /tmp/end) & WORKER=good WATCHED=12s";
+        let said = up(ends_once)?;
+        ensure!(said.status.success() && said.stderr.contains("has failed once"), "{said}");
         Ok(())
     })
 }

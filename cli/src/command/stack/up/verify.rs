@@ -1,4 +1,4 @@
-//! The last look before `up` says that a stack is up: its servers run this deploy, none of its new tasks has failed since, and
+//! The last look before `up` says that a stack is up: its servers run this deploy, none of its new tasks goes on failing, and
 //! its routes answer.
 
 use futures::future::join_all;
@@ -20,6 +20,8 @@ use crate::{
 const ERRORS_MAX: Duration = Duration::from_secs(20);
 /// How many requests a canary gets on average. It gets none once in 3,000 times.
 const CANARY_REQUESTS: u32 = 8;
+/// How long the successor of a failed task may take to start, and how long it is watched at most.
+const SUCCESSOR_MAX: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The URLs that had a good answer before the deploy.
@@ -155,14 +157,36 @@ pub(super) async fn faults(
 }
 
 /// Describes a new task that had converged, and has failed while `up` waited for other services.
+///
+/// The restart of another service may have caused that. So the failure counts only if the service does not then run for
+/// as long as the task had.
 async fn later_failure(client: &Client, name: &str, deployed: &pb::Service, converged: &Converged) -> Option<String> {
     let ran = converged.get(name)?;
-    let has_failed = |task: &pb::Task| {
-        ran.contains(&task.id)
-            && task.spec_version == deployed.spec_version
-            && matches!(task.state(), Some(TaskState::Failed | TaskState::Unhealthy))
+    let of_version = async || {
+        let all = tasks(client, name, "").await.ok()?.into_iter();
+        Some(Vec::from_iter(all.filter(|task| task.spec_version == deployed.spec_version)))
     };
-    let task = tasks(client, name, "").await.ok()?.into_iter().find(has_failed)?;
+    let has_failed = |task: &pb::Task| matches!(task.state(), Some(TaskState::Failed | TaskState::Unhealthy));
+    let before = of_version().await?;
+    let first = before.iter().find(|task| ran.contains(&task.id) && has_failed(task))?;
+    let lived = Duration::from_millis(first.status.as_ref()?.since_ms.saturating_sub(first.created_ms));
+    let is_known = |task: &pb::Task| before.iter().any(|it| it.id == task.id && has_failed(it));
+    let (began, mut runs_since) = (Instant::now(), None);
+    let task = loop {
+        let now = of_version().await?;
+        if let Some(again) = now.iter().find(|task| has_failed(task) && !is_known(task)) {
+            break again.clone();
+        }
+        if now.iter().any(|task| task.slot == first.slot && task.state() == Some(TaskState::Running)) {
+            if runs_since.get_or_insert_with(Instant::now).elapsed() > (lived + ASK_EVERY * 2).min(SUCCESSOR_MAX) {
+                out::note(format!("warning: {} has failed once during this deploy: {}", first.name, why_ended(first)));
+                return None;
+            }
+        } else if began.elapsed() > SUCCESSOR_MAX {
+            break first.clone();
+        }
+        sleep(ASK_EVERY).await;
+    };
     let why = format!("service {name} has failed since its start: {}: {}", task.name, why_ended(&task));
     Some(match last_words(client, name, deployed.spec_version).await {
         Some((task, lines)) => format!("{why}\nthe last lines of {task}:\n    {}", lines.join("\n    ")),
