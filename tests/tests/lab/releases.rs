@@ -213,7 +213,11 @@ fn up_fails_if_a_service_behind_a_route_breaks_it_or_a_task_fails_while_others_a
         let up = |variables: &str| shop.sh(&format!("{variables} shoal up --resolve-image never"));
         eventually("the first deploy answers", SETTLE_TIMEOUT, || up("")?.success())?;
         shop.runs("one")?;
-        for (variables, why) in [("API=errors", "answered before"), ("API=hangs", "no answer within"), ("WORKER=two WATCHED=12s", "out of luck")] {
+        for (variables, why) in [
+            ("API=errors", "answered before"),
+            ("API=hangs", "no answer within"),
+            ("WORKER=two WATCHED=12s", "out of luck"),
+        ] {
             let said = up(variables)?.failure(5)?;
             ensure!(said.contains(why), "{said}");
             shop.runs("one")?;
@@ -244,7 +248,8 @@ services:
 "#;
 
 #[test]
-fn new_services_that_fail_give_their_requests_back() -> anyhow::Result<()> {
+fn new_services_that_fail_give_their_requests_back_and_an_image_that_is_imported_again_is_deployed()
+-> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         let shop = Shop::write(lab, BESIDE)?;
         lab.import_with("page", &["ENV RELEASE=one"])?;
@@ -259,7 +264,10 @@ fn new_services_that_fail_give_their_requests_back() -> anyhow::Result<()> {
         serves("one")?;
         let said = shop.sh("shoal up --resolve-image never --profile bad")?.failure(5)?;
         ensure!(said.contains("at its canary") && said.contains("shop.test/api answered before"), "{said}");
-        serves("one")
+        serves("one")?;
+        lab.import_with("page", &["ENV RELEASE=two"])?;
+        shop.sh("shoal up --resolve-image never")?.success()?;
+        serves("two")
     })
 }
 

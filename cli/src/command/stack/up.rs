@@ -8,6 +8,7 @@ mod ended;
 mod find;
 mod hosts;
 mod layout;
+mod loaded;
 mod mounts;
 mod names;
 mod together;
@@ -96,6 +97,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request).await };
     let mut accepted = Accepted::announce(&client, deploy::send(&client, request).await?).await?;
     ended::start_again(&client, &mut accepted, &present).await?;
+    loaded::renew(&client, &mut accepted, &present).await?;
     let goes_back = |name: &str, why: &Unconverged| {
         !a.no_rollback && why.is_of_service && accepted.changed.contains(name) && !staying.contains(name)
     };

@@ -29,15 +29,20 @@ pub(super) async fn start_again(
         }
         if has_ended(spec, &tasks(client, name, "").await?) {
             out::note(format!("{name} has ended, and is started again"));
-            let force = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
-                spec.forced += 1;
-                Ok::<_, Failure>(())
-            };
-            services::change(client, name, false, force).await?;
-            *service = services::one(client, name).await?;
+            *service = force(client, name).await?;
         }
     }
     Ok(())
+}
+
+/// Gives a service new tasks, and returns it as it is then.
+pub(super) async fn force(client: &Client, name: &str) -> Result<pb::Service, Failure> {
+    let force = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
+        spec.forced += 1;
+        Ok::<_, Failure>(())
+    };
+    services::change(client, name, false, force).await?;
+    Ok(services::one(client, name).await?)
 }
 
 /// Whether nothing runs, nothing will by itself, and something should.
