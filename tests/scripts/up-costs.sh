@@ -2,6 +2,7 @@
 # Measures what `shoal up` costs with an image of 300 MB, here and at a round trip of 50 ms: up-costs.sh [PROGRAM]
 #
 # The builder is buildah. Its own time and bytes are measured by the same build without Shoal.
+# shellcheck disable=SC2016 # the shell of the host expands these lines
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 shoal=${1:-$repo/target/debug/shoal}
