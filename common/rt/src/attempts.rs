@@ -1,5 +1,5 @@
 //! A host's attempts to connect to its managers. A slow attempt goes on beside the next one: a busy manager would otherwise
-//! do its part of each handshake in vain, and become busier.
+//! do its part of each handshake for nothing, and become busier.
 
 use shoal_common::NodeId;
 use std::{collections::BTreeSet, time::Duration};

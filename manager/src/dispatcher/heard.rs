@@ -89,7 +89,7 @@ impl Heard {
         }
     }
 
-    /// Whether a host may have been trying in vain to be heard, now or in the last moment.
+    /// Whether a host may have failed to reach a manager, now or in the last moment.
     pub(crate) fn is_behind(&self) -> bool {
         let waiting = self.waiting();
         [waiting.probed, waiting.since].into_iter().flatten().any(|at| at.elapsed() > BEHIND)

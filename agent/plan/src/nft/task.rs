@@ -32,7 +32,7 @@ pub fn guest() -> Shared<Table> {
     TABLE.clone()
 }
 
-/// The name server that a runtime is told for one link of a guest. Each link has its own, because Podman deletes a network's
+/// The name server that a runtime gets for one link of a guest. Each link has its own, because Podman deletes a network's
 /// name server from `resolv.conf` at a disconnect, even if another network has the same one.
 pub fn resolver_of(link: &LinkName) -> IpAddr {
     nth_resolver(link.as_str().strip_prefix("eth").and_then(|n| n.parse::<u8>().ok()).unwrap_or(0) % GUEST_RESOLVERS)

@@ -112,7 +112,7 @@ impl Destination {
         Self { is_root: true, ..self.clone() }
     }
 
-    /// The ssh that has the remote shell run this line. It logs in anew, because set-up changes users and their groups.
+    /// The ssh that has the remote shell run this line. It logs in again, because set-up changes users and their groups.
     pub(crate) async fn command(&self, line: &str, attendance: Attendance) -> Command {
         let mut ssh = Command::new("ssh");
         ssh.args(connect_timeout(&self.settings(attendance).await)).args(self.login(attendance)).arg(line);

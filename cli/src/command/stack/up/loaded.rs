@@ -11,7 +11,7 @@ use crate::{command::stack::converge::Accepted, failure::Failure, out};
 /// How many hosts of one service are asked.
 const HOSTS_ASKED: usize = 16;
 
-/// Replaces the tasks of each service whose image has been loaded anew since they were created. `present` are the
+/// Replaces the tasks of each service whose image has been loaded again since they were created. `present` are the
 /// services before the deploy.
 pub(super) async fn renew(client: &Client, accepted: &mut Accepted, present: &[pb::Service]) -> Result<(), Failure> {
     let each = accepted.services.iter().map(|(name, service)| async move {
@@ -24,7 +24,7 @@ pub(super) async fn renew(client: &Client, accepted: &mut Accepted, present: &[p
     });
     let outdated = join_all(Vec::from_iter(each)).await;
     for ((name, service), _) in accepted.services.iter_mut().zip(outdated).filter(|(_, is_outdated)| *is_outdated) {
-        out::note(format!("the image of {name} has been loaded anew, so its tasks are replaced"));
+        out::note(format!("the image of {name} has been loaded again, so its tasks are replaced"));
         *service = force(client, name).await?;
         accepted.changed.insert(name.clone());
     }

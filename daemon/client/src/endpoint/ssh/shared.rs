@@ -40,7 +40,7 @@ impl SharedLogin {
         self.0.exists()
     }
 
-    /// The next command logs in anew. Those that use the login go on.
+    /// The next command logs in again. Those that use the login go on.
     pub(super) fn forget(&self) {
         // It may have ended already.
         let _ = fs::remove_file(&self.0);
