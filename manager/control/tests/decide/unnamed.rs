@@ -242,8 +242,10 @@ fn a_task_gets_the_disk_of_its_directory_and_its_user_can_give_that_up() {
     lab.has_path(1, "/srv/db", Some(DataKind::Local));
     lab.settle();
     let first = only(&lab, db).id;
-    for disk in ["/srv", "/srv/db"] {
-        reports(&mut lab, first, WritableMount { disk: Some(disk.to_owned()), ..made(Behind::Directory) }, None);
+    // The host has rebooted before its second report, and has not mounted the disk.
+    for disk in ["/srv/db", "/srv"] {
+        let (source, disk) = (Some("/srv/db".to_owned()), Some(disk.to_owned()));
+        reports(&mut lab, first, WritableMount { source, disk, ..made(Behind::Directory) }, None);
     }
     lab.report(first, TaskState::Failed);
     lab.pass(std::time::Duration::from_secs(60));

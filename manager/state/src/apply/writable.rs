@@ -18,7 +18,7 @@ impl State {
     pub(super) fn note_mounts(&mut self, node: NodeId, reports: &HostMounts) {
         for (id, mounts) in reports {
             if self.tasks.get(id).is_some_and(|task| task.node == Some(node) && !task.status.state.is_terminal()) {
-                self.change_task(*id, |task| task.mounts.clone_from(mounts));
+                self.change_task(*id, |task| task.mounts = task.mounts_after(mounts));
                 self.follow_mounts(*id);
             }
         }

@@ -108,7 +108,7 @@ impl State {
         let Inventory { volumes, mut instances, mut removed, mut mounts } = inventory;
         mounts.retain(|task, mounts| {
             let task = self.tasks.get(task).filter(|task| task.node == Some(node) && !task.status.state.is_terminal());
-            self.level >= Level::KNOWS_MOUNTS && task.is_some_and(|task| task.mounts != *mounts)
+            self.level >= Level::KNOWS_MOUNTS && task.is_some_and(|task| task.mounts != task.mounts_after(mounts))
         });
         if self.level < Level::KEEPS_DATA {
             // This level cannot log instance ids. Dropping them is safe, because the host repeats its report periodically.

@@ -24,6 +24,16 @@ impl Task {
         self.spec.container_of(at)?.mounts.iter().find(|mount| at.is_at(&mount.target))
     }
 
+    /// The task's mounts after a report of its host. What is behind a path of the host stays as it was first reported: a
+    /// container keeps the mount that it got, and after a reboot the path may lead to the empty directory below a disk.
+    pub(crate) fn mounts_after(&self, reported: &[WritableMount]) -> Vec<WritableMount> {
+        let mut mounts = Vec::from_iter(self.mounts.iter().filter(|mount| mount.source.is_some()).cloned());
+        let others = Vec::from_iter(reported.iter().filter(|new| mounts.iter().all(|kept| kept.at != new.at)).cloned());
+        mounts.extend(others);
+        mounts.sort_by(|a, b| a.at.cmp(&b.at));
+        mounts
+    }
+
     /// What becomes of the data in one of the task's mounts.
     pub fn fate(&self, mount: &WritableMount) -> Fate {
         let keeps = !self.data.discards_unnamed && unnamed::is_kept_by_default(&self.spec.container);
