@@ -53,6 +53,40 @@ pub fn requests_for(service: &Service, old: &Task) -> Vec<(String, RouteCheck)> 
     service.spec.routes.iter().filter_map(request).collect()
 }
 
+/// A request for a pending route, which shows whether another service answers there now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Precedent {
+    pub address: String,
+    pub request: RouteCheck,
+    is_below: bool,
+}
+
+impl Precedent {
+    /// A service above the route has nothing there if it answers with 404.
+    pub fn is_set_by(&self, status: u16) -> bool {
+        status < 500 && !(self.is_below && status == 404)
+    }
+}
+
+/// Whether the leader has yet to learn what other services answer at the pending routes of this one.
+pub fn lacks_precedents(service: &Service) -> bool {
+    service.pending_routes.as_ref().is_some_and(|pending| pending.answered.is_none())
+}
+
+/// The requests for the service's pending routes. A service of another protocol sets no precedent.
+pub fn precedents(service: &Service, state: &State) -> Vec<Precedent> {
+    let precedent = |route: &Route| {
+        let other = state.covering_route(service, route).filter(|other| other.is_h2c == route.is_h2c)?;
+        Some(Precedent { address: route.address(), request: route.request()?, is_below: other.path != route.path })
+    };
+    service.spec.routes.iter().filter(|route| service.is_pending(route)).filter_map(precedent).collect()
+}
+
+/// Whether the first tasks of a service have to wait, because they are given their checks when they are created.
+pub(crate) fn awaits_precedents(service: &Service, now: Timestamp, draft: &mut Draft) -> bool {
+    lacks_precedents(service) && draft.waits(service.created, OLD_ANSWERS_TIMEOUT, now)
+}
+
 /// Whether the update has to wait, because its tasks are given their checks when they are created.
 pub(crate) fn awaits_old_answers(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) -> bool {
     old_tasks_to_ask(service, state).next().is_some()

@@ -229,6 +229,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         outdated: count(outdated),
         running_images: images.into_iter().cloned().collect(),
         has_completed_before: service.has_completed_before(),
+        pending_routes: service.pending_routes.iter().flat_map(|pending| pending.addresses.iter().cloned()).collect(),
     }
 }
 

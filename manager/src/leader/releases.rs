@@ -31,10 +31,13 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(35);
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One update: its service, its version and its beginning.
+/// One update, or the creation of a service with pending routes: the service, its version and the beginning.
 type Key = (ServiceId, LogIndex, Timestamp);
 
 fn key(service: &Service, state: &State) -> Option<Key> {
+    if release::lacks_precedents(service) {
+        return Some((service.id, service.spec_version, service.created));
+    }
     let update = service.update.as_ref().filter(|_| release::is_followed(service, state))?;
     Some((service.id, service.spec_version, update.started))
 }
@@ -89,10 +92,11 @@ impl Followed<'_> {
             let (state, service) = (&state, &service);
             let old = release::old_tasks_to_ask(service, state).take(OLD_TASKS_ASKED);
             let asked = Vec::from_iter(old.map(|task| self.answered_by(state, service, task)));
-            if asked.is_empty() {
-                return;
-            }
-            let routes = join_all(asked).await.into_iter().flatten().collect();
+            let routes = match (release::lacks_precedents(service), asked.is_empty()) {
+                (true, _) => answered_by_others(state, service).await,
+                (false, false) => join_all(asked).await.into_iter().flatten().collect(),
+                (false, true) => return,
+            };
             if self.propose(vec![TaskChange::NoteAnswered { service: service.id, started: self.key.2, routes }]).await {
                 return;
             }
@@ -185,11 +189,27 @@ impl Followed<'_> {
     }
 }
 
+/// The addresses of the service's pending routes at which visitors get an answer now.
+async fn answered_by_others(state: &State, service: &Service) -> BTreeSet<String> {
+    let (precedents, deadline) = (release::precedents(service, state), Instant::now() + OLD_TASK_TIMEOUT);
+    let proxies = || proxies::asked(state).take(OLD_TASKS_ASKED);
+    let pairs = Vec::from_iter(precedents.iter().flat_map(|it| proxies().map(move |node| (it, node))));
+    let asked = Vec::from_iter(pairs.iter().map(|(it, node)| status_through(state, node, &it.request, deadline)));
+    let answers = pairs.iter().zip(join_all(asked).await);
+    let set = answers.filter(|((it, _), status)| status.is_some_and(|status| it.is_set_by(status)));
+    set.map(|((it, _), _)| it.address.clone()).collect()
+}
+
 async fn passes_through_a_proxy(state: &State, old: &Task, check: &RouteCheck, deadline: Instant) -> bool {
-    let url = Url { is_tls: true, host: check.host.clone(), path: check.path.clone() };
     let Some(node) = proxies::asked(state).find(|node| Some(node.id) != old.node) else { return false };
-    let answer = timeout_at(deadline, proxies::ask(state, node, &url)).await;
-    answer.is_ok_and(|answer| answer.is_ok_and(|it| it.task.is_some() && it.status < 500))
+    status_through(state, node, check, deadline).await.is_some_and(|status| status < 500)
+}
+
+/// What a task answers through this host's proxy.
+async fn status_through(state: &State, node: &Node, check: &RouteCheck, deadline: Instant) -> Option<u16> {
+    let url = Url { is_tls: true, host: check.host.clone(), path: check.path.clone() };
+    let answer = timeout_at(deadline, proxies::ask(state, node, &url)).await.ok()?.ok()?;
+    answer.task.map(|_| answer.status)
 }
 
 /// Adds a sample, in which tasks are known by their hosts and ports.

@@ -329,7 +329,8 @@ fn routes(state: &State, service: &Service) -> Option<RoutesAssignment> {
         Some(RouteBackend { slot: task.slot, node, port, is_h2c: route.is_h2c, serves })
     };
     let backends = |route| state.tasks_of_service(service.id).filter_map(|task| backend(task, route)).collect();
-    let routes: Vec<_> = service.spec.routes.iter().map(|route| (route.clone(), backends(route))).collect();
+    let routes = service.spec.routes.iter().filter(|route| !service.is_pending(route));
+    let routes: Vec<_> = routes.map(|route| (route.clone(), backends(route))).collect();
     (!routes.is_empty()).then(|| RoutesAssignment { service: service.spec.name.clone(), routes })
 }
 

@@ -81,7 +81,7 @@ pub use preparation::Preparation;
 pub use reach::{Floating, Policy};
 pub use record::Record;
 pub use route::{Attempts, Domain, Proxy};
-pub use service::{Earlier, Former, Run, Service, ServiceKey, UpdateStatus, Vip};
+pub use service::{Earlier, Former, PendingRoutes, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub(crate) use silence::lease_of;
 pub use snapshot::{
     Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Saved, Setup, SlotSnapshots, Snapshots, Undo,

@@ -118,16 +118,24 @@ impl Shop<'_> {
 
     /// Returns what `up` has said, and all that a client of `path` has seen meanwhile.
     fn release(&self, release: &str, path: &str) -> anyhow::Result<(Output, BTreeSet<String>)> {
+        self.visited(&[path], || self.up(release))
+    }
+
+    fn visited(
+        &self,
+        paths: &[&str],
+        act: impl FnOnce() -> anyhow::Result<Output>,
+    ) -> anyhow::Result<(Output, BTreeSet<String>)> {
         let ends = AtomicBool::new(false);
         thread::scope(|scope| {
             let client = scope.spawn(|| {
                 let mut seen = BTreeSet::new();
                 while !ends.load(Ordering::Relaxed) {
-                    seen.extend(self.answers(path)?);
+                    paths.iter().try_for_each(|path| self.answers(path).map(|answers| seen.extend(answers)))?;
                 }
                 anyhow::Ok(seen)
             });
-            let said = self.up(release);
+            let said = act();
             ends.store(true, Ordering::Relaxed);
             Ok((said?, client.join().ok().context("the client has panicked")??))
         })
@@ -231,7 +239,7 @@ fn up_fails_if_a_service_behind_a_route_breaks_it_or_a_task_fails_while_others_a
     })
 }
 
-/// Each profile adds a service that takes requests from `web`, and fails them.
+/// The profile adds services that would take requests from `web`, and fail them.
 const BESIDE: &str = r#"
 name: shop
 x-node: &node
@@ -248,8 +256,7 @@ services:
 "#;
 
 #[test]
-fn new_services_that_fail_give_their_requests_back_and_an_image_that_is_imported_again_is_deployed()
--> anyhow::Result<()> {
+fn new_services_that_fail_get_no_visitor_and_an_image_that_is_imported_again_is_deployed() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         let shop = Shop::write(lab, BESIDE)?;
         lab.import_with("page", &["ENV RELEASE=one"])?;
@@ -262,12 +269,22 @@ fn new_services_that_fail_give_their_requests_back_and_an_image_that_is_imported
         };
         shop.sh("shoal up --resolve-image never")?.success()?;
         serves("one")?;
-        let said = shop.sh("shoal up --resolve-image never --profile bad")?.failure(5)?;
-        ensure!(said.contains("at its canary") && said.contains("shop.test/api answered before"), "{said}");
+        // The file's `web` is renamed as well, and fails under its new name.
+        shop.sh("sed 's/  web: .*environment: ../  site: {<<: *node/' compose.yaml >renamed.yaml")?.success()?;
+        let up = || shop.sh("shoal up --resolve-image never -f renamed.yaml --prune --profile bad");
+        let (said, seen) = shop.visited(&["/", "/api"], up)?;
+        let said = said.failure(5)?;
+        ensure!(said.contains("answers with 500") && seen == ["one".to_owned()].into(), "{seen:?}: {said}");
         serves("one")?;
+
         lab.import_with("page", &["ENV RELEASE=two"])?;
-        shop.sh("shoal up --resolve-image never")?.success()?;
-        serves("two")
+        shop.sh("shoal up --resolve-image never --prune")?.success()?;
+        serves("two")?;
+        shop.sh("sed -i s/=errors/=three/ renamed.yaml")?.success()?;
+        let (said, seen) = shop.visited(&["/", "/api"], up)?;
+        ensure!(seen.iter().all(|it| it == "two" || it == "three"), "{seen:?}");
+        said.success()?;
+        serves("three")
     })
 }
 

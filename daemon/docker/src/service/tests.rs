@@ -88,6 +88,7 @@ fn web() -> pb::Service {
         outdated: 2,
         running_images: vec!["demo:0@sha256:00".into()],
         has_completed_before: false,
+        pending_routes: Vec::new(),
         update: Some(pb::UpdateStatus {
             good_version: 0,
             state: "paused".into(),

@@ -81,6 +81,7 @@ pub(crate) fn decide<'a>(
     hostname::name(tasks, state, draft);
     retire(service, tasks, state, draft);
     let waits = match order::turn(service, tasks, state, draft) {
+        Turn::Now | Turn::Later(_) if release::awaits_precedents(service, now, draft) => false,
         Turn::Now if release::awaits_old_answers(service, state, now, draft) => false,
         Turn::Now => adapt(service, None, tasks, board, now, draft),
         Turn::Next => false,

@@ -7,7 +7,7 @@ use shoal_common::{
     service::{FailureAction, ServiceSpec, UpdateOrder, UpdatePolicy, UpdateState},
     task::TaskState,
 };
-use shoal_control::release::{old_tasks_to_ask, tasks_to_prove};
+use shoal_control::release::{old_tasks_to_ask, precedents, tasks_to_prove};
 use shoal_state::{Command, TaskChange};
 
 use crate::lab::Lab;
@@ -93,6 +93,34 @@ fn a_new_task_must_answer_what_the_old_version_does_and_what_its_user_names() {
     let new = lab.running(web).into_iter().find(|task| task.spec.container.image == "new").unwrap();
     let asked = new.start_checks.routes.iter().map(|check| format!("{}{}", check.host, check.path));
     assert_eq!(Vec::from_iter(asked), ["a.test/", "b.test/up"]);
+}
+
+#[test]
+fn a_new_service_must_answer_what_others_answer_at_its_routes_until_it_has_served() {
+    let mut lab = Lab::new(1);
+    lab.create("web", 1, |spec| spec.routes = vec!["a.test:80".parse().unwrap()]);
+    lab.settle_in_time();
+    let routes =
+        ["host=a.test,port=80,weight=5", "a.test/api:80", "host=a.test,path=/rpc,port=80,protocol=h2c", "b.test:80"];
+    let new = lab.create("new", 1, |spec| spec.routes = routes.map(|route| route.parse().unwrap()).into());
+    lab.settle();
+    let service = lab.service(new);
+    assert_eq!(service.spec.routes.iter().filter(|route| service.is_pending(route)).count(), 3);
+    let mut asked =
+        Vec::from_iter(precedents(service, &lab.state).iter().map(|it| (it.address.clone(), it.is_set_by(404))));
+    asked.sort();
+    assert_eq!(asked, [("a.test".to_owned(), true), ("a.test/api".to_owned(), false)]);
+    assert_eq!(lab.state.tasks_of_service(new).count(), 0);
+
+    let noted =
+        TaskChange::NoteAnswered { service: new, started: service.created, routes: ["a.test".to_owned()].into() };
+    lab.propose(Command::Orchestrate { changes: vec![noted] }).unwrap();
+    lab.settle();
+    let first = lab.in_slot(new, 1);
+    assert_eq!((first.start_checks.routes.len(), &lab.service(new).pending_routes), (1, &None));
+    lab.report(first.id, TaskState::Failed);
+    lab.settle_in_time();
+    assert_eq!(lab.in_slot(new, 1).start_checks.routes, []);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use super::Entry;
 use crate::{
     TaskReport,
-    state::{Service, State, Task},
+    state::{PendingRoutes, Service, State, Task},
 };
 
 impl State {
@@ -23,7 +23,8 @@ impl State {
         }
         let is_newest = version == service.spec_version;
         let update = service.unfinished_update().filter(|_| is_newest);
-        let answered = update.and_then(|update| update.answered.as_ref());
+        let of_others = service.pending_routes.as_ref().and_then(|pending| pending.answered.as_ref());
+        let answered = of_others.or(update.and_then(|update| update.answered.as_ref()));
         let check = |route: &Route| {
             let old_passes = answered.is_some_and(|answered| answered.contains(&route.address()));
             Some(RouteCheck { old_passes, ..route.request()? }).filter(|_| old_passes || route.check != Check::LikeOld)
@@ -38,13 +39,35 @@ impl State {
         update.answered.clone().filter(|_| !self.tasks_of_service(before.id).any(is_good))
     }
 
+    /// Leaves with other services the requests that these new ones would take from them.
+    pub(super) fn defer_routes(&mut self, new: impl Iterator<Item = ServiceId>) {
+        for id in new.filter(|_| self.level >= Level::PROVES_RELEASES).collect::<Vec<_>>() {
+            let Some(service) = self.services.get(&id) else { continue };
+            let covered = service.spec.routes.iter().filter(|route| self.covering_route(service, route).is_some());
+            let addresses = BTreeSet::from_iter(covered.map(Route::address));
+            if !addresses.is_empty()
+                && let Some(service) = self.services.get_mut(&id)
+            {
+                service.pending_routes = Some(PendingRoutes { addresses, answered: None });
+            }
+        }
+    }
+
+    /// Gives a service its pending routes, if this task of it serves.
+    pub(super) fn release_routes(&mut self, id: TaskId) {
+        let service = self.tasks.get(&id).filter(|task| task.is_serving()).map(|task| task.service);
+        let service = service.filter(|id| self.services.get(id).is_some_and(|it| it.pending_routes.is_some()));
+        if let Some(service) = service.and_then(|id| self.services.get_mut(&id)) {
+            service.pending_routes = None;
+        }
+    }
+
     pub(super) fn note_answered(&mut self, id: ServiceId, started: Timestamp, routes: &BTreeSet<String>) -> bool {
-        let update = self.services.get_mut(&id).and_then(|service| service.update.as_mut());
-        let Some(update) = update.filter(|update| update.started == started && update.answered.is_none()) else {
-            return false;
-        };
-        update.answered = Some(routes.clone());
-        true
+        let Some(service) = self.services.get_mut(&id) else { return false };
+        let pending = service.pending_routes.as_mut().filter(|_| service.created == started);
+        let update = service.update.as_mut().filter(|update| update.started == started);
+        let mut open = pending.map(|it| &mut it.answered).into_iter().chain(update.map(|it| &mut it.answered));
+        open.find(|answered| answered.is_none()).map(|answered| *answered = Some(routes.clone())).is_some()
     }
 
     pub(super) fn refute(&mut self, id: TaskId) -> bool {

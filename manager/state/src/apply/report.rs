@@ -47,6 +47,7 @@ impl State {
                 task.started = task.started.or(Some(entry.at));
             }
         });
+        self.release_routes(report.task);
         if report.state.is_terminal() {
             self.count_end(report.task);
         }

@@ -50,6 +50,7 @@ impl State {
             owner: None,
             replaces: BTreeSet::new(),
             renamed_from: BTreeSet::new(),
+            pending_routes: None,
         };
         self.settle_service(&mut service, &BTreeSet::new())?;
         self.services.insert(id, service);

@@ -59,6 +59,7 @@ pub enum TaskChange {
     /// Real requests show that the running task is broken. It becomes unhealthy.
     Reject { task: TaskId, why: String },
     /// See [`crate::UpdateStatus::answered`]. Skipped unless the update that began at `started` is the present one.
+    /// For a service with pending routes, `started` is the time of its creation.
     NoteAnswered { service: ServiceId, started: Timestamp, routes: BTreeSet<String> },
     /// Forgets a former version. Skipped while a task that has not ended has it.
     Retire { service: ServiceId, spec_version: LogIndex },

@@ -5,7 +5,7 @@ use shoal_common::{
     LogIndex, Name, Timestamp,
     file::FileKind,
     proxy::ProxySettings,
-    route::{HostName, Route},
+    route::{HostName, Route, is_below},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -104,6 +104,11 @@ impl Service {
         own.into_iter().find(|own| own.has_address_of(route)).unwrap_or(route)
     }
 
+    /// Whether proxies leave the route out, because no task has served yet and another service takes its requests.
+    pub fn is_pending(&self, route: &Route) -> bool {
+        self.pending_routes.as_ref().is_some_and(|pending| pending.addresses.contains(&route.address()))
+    }
+
     /// Whether every host needs to know where the service's tasks are.
     pub(crate) fn is_published(&self) -> bool {
         self.all_ingress().next().is_some() || !self.spec.routes.is_empty()
@@ -118,6 +123,14 @@ impl State {
 
     pub fn routes(&self) -> impl Iterator<Item = (&Service, &Route)> {
         self.routed().flat_map(|service| service.spec.routes.iter().map(move |route| (service, route)))
+    }
+
+    /// The route of a running service that gets the requests of `route` while that is left out.
+    pub fn covering_route(&self, of: &Service, route: &Route) -> Option<&Route> {
+        let covers = |other: &Route| other.host == route.host && is_below(route.path.as_bytes(), &other.path);
+        let others = self.routes().filter(|(service, other)| service.id != of.id && covers(other));
+        let served = others.filter(|(service, _)| self.tasks_of_service(service.id).any(Task::is_serving));
+        served.map(|(_, other)| other).max_by_key(|other| other.path.len())
     }
 
     pub fn has_routes(&self) -> bool {

@@ -80,6 +80,18 @@ pub struct Service {
     /// Those of them that were this service under an earlier name. It gets what their tasks write as they end.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub renamed_from: BTreeSet<ServiceId>,
+    /// Set until the first task serves, if the service was created for requests that other services got.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_routes: Option<PendingRoutes>,
+}
+
+/// Routes of a new service whose requests stay with other services for now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PendingRoutes {
+    pub addresses: BTreeSet<String>,
+    /// Those of them at which the other services answer. `None` until they have been asked.
+    pub answered: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,7 +14,7 @@ use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use std::{collections::BTreeSet, time::Duration};
 
-use super::verify::Answered;
+use super::verify::{Answered, routes};
 use crate::{
     command::stack::converge::Accepted,
     failure::{Exit, Failure},
@@ -62,7 +62,8 @@ pub(super) async fn go_back(
     let earlier =
         Vec::from_iter(earlier.filter(|it| !(staying.contains(&it.name) && accepted.changed.contains(&it.name))));
     for (name, new) in changed.iter().filter(|(_, deployed)| before(deployed).is_none()) {
-        if let Err(failure) = make_way(client, name, new, &earlier, answered).await {
+        let new = left.iter().find(|now| now.id == new.id).unwrap_or(new);
+        if let Err(failure) = make_way(client, name, new, &earlier, &accepted.pruned, answered).await {
             out::note(format!("warning: {name} keeps its routes and ports: {}", failure.message));
         }
     }
@@ -191,19 +192,29 @@ fn is_in_the_way(route: &Route, earlier: &[Route], has_answered: bool) -> bool {
 }
 
 /// Takes from a new service the routes and ports that others have had.
+///
+/// A pending route gets no visitors, so it stays unless another service needs its address to go back. Without it, the
+/// service's tasks would count as running, and the `pruned` services would be removed.
 async fn make_way(
     client: &Client,
     name: &str,
     new: &pb::Service,
     earlier: &[&pb::ServiceSpec],
+    pruned: &BTreeSet<String>,
     answered: &Answered,
 ) -> Result<(), Failure> {
-    let routes = Vec::from_iter(earlier.iter().flat_map(|spec| &spec.routes).flat_map(|it| it.parse::<Route>()));
+    let all = Vec::from_iter(earlier.iter().flat_map(|spec| routes(spec)));
+    let staying = earlier.iter().filter(|spec| !pruned.contains(&spec.name));
+    let staying = Vec::from_iter(staying.flat_map(|spec| routes(spec)));
+    let has_to_go = |route: Route| match new.pending_routes.contains(&route.address()) {
+        true => is_in_the_way(&route, &staying, false),
+        false => is_in_the_way(&route, &all, answered.has(&route)),
+    };
     let port = |it: &pb::Publish| (it.published, it.protocol.clone());
     let ports =
         BTreeSet::from_iter(earlier.iter().flat_map(|spec| &spec.publish).filter(|it| it.published != 0).map(port));
     let give_up = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
-        spec.routes.retain(|route| !route.parse().is_ok_and(|it| is_in_the_way(&it, &routes, answered.has(&it))));
+        spec.routes.retain(|route| !route.parse().is_ok_and(has_to_go));
         spec.publish.retain(|it| !ports.contains(&port(it)));
         Ok::<_, Failure>(())
     };

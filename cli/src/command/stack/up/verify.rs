@@ -97,7 +97,7 @@ impl Answered {
     }
 }
 
-fn routes(spec: &pb::ServiceSpec) -> impl Iterator<Item = Route> {
+pub(super) fn routes(spec: &pb::ServiceSpec) -> impl Iterator<Item = Route> {
     spec.routes.iter().flat_map(|it| it.parse())
 }
 
