@@ -13,6 +13,7 @@ mod field;
 mod file;
 mod finding;
 mod guest;
+mod ingress;
 mod lan;
 mod mount;
 mod network;

@@ -8,8 +8,8 @@ use shoal_common::{
 use std::sync::Arc;
 
 use super::{
-    assignment::{ingress_host, ingress_host_entry},
     field::{id, map},
+    ingress::{ingress_host, ingress_host_entry},
     reach::{addresses, texts},
     route::{backend, backend_entry},
 };
