@@ -5,9 +5,10 @@
 //! later entries.
 //!
 //! Usually nobody is watching. So `apply` only keeps the changed rows, which other parts of the state share. Watchers
-//! derive the events from them.
+//! derive the events from them. Old rows lose their large specs, so that the history has a limit in bytes.
 
 mod event;
+mod specs;
 
 use imbl::ordmap::DiffItem;
 use shoal_common::{LogIndex, Timestamp};
@@ -19,6 +20,8 @@ pub use event::{Event, Subject, Workload};
 
 /// How many changes are kept. Creating and starting a task makes three.
 const CHANGES: usize = 16_384;
+/// How many bytes of large specs, as the log encodes them, the history keeps after the state has dropped them.
+const SPEC_BYTES: usize = 4 << 20;
 
 /// What one entry of the log has changed.
 #[derive(Debug, Clone)]
@@ -28,6 +31,8 @@ pub struct Happened {
     /// The audit record of the user who requested the change.
     pub by: Option<Arc<Record>>,
     changes: Vec<Change>,
+    /// The size of the large specs that this entry has dropped from the state.
+    spec_bytes: usize,
 }
 
 /// The old and the new value of a row.
@@ -42,6 +47,10 @@ enum Change {
 }
 
 impl Happened {
+    fn new(entry: LogIndex, at: Timestamp, by: Option<Arc<Record>>, changes: Vec<Change>) -> Self {
+        Self { entry, at, by, spec_bytes: specs::dropped_bytes(&changes), changes }
+    }
+
     pub fn events(&self) -> Vec<Event> {
         let mut events = Vec::new();
         for change in &self.changes {
@@ -61,6 +70,9 @@ pub(crate) struct History {
     begins: Option<LogIndex>,
     entries: imbl::Vector<Arc<Happened>>,
     changes: usize,
+    /// How many of the oldest entries have lost their large specs, and the `spec_bytes` of the others.
+    reduced: usize,
+    spec_bytes: usize,
 }
 
 /// Always equal: managers that started from different snapshots remember different events of the same state.
@@ -105,7 +117,7 @@ impl State {
         });
         self.history.begins.get_or_insert(before.applied);
         if !changes.is_empty() {
-            self.history.push(Happened { entry: entry.index, at: entry.at, by, changes });
+            self.history.push(Happened::new(entry.index, entry.at, by, changes));
         }
     }
 }
@@ -125,13 +137,23 @@ fn rows<'a, K: Ord + 'a, V: 'a>(
 impl History {
     fn push(&mut self, happened: Happened) {
         self.changes += happened.changes.len();
+        self.spec_bytes += happened.spec_bytes;
         self.entries.push_back(Arc::new(happened));
         while self.changes > CHANGES
             && self.entries.len() > 1
             && let Some(oldest) = self.entries.pop_front()
         {
             self.changes -= oldest.changes.len();
+            self.spec_bytes -= oldest.spec_bytes;
+            self.reduced = self.reduced.saturating_sub(1);
             self.begins = Some(oldest.entry);
+        }
+        // The oldest come first, because the earlier changes of a task hold the same spec as its removal.
+        while self.spec_bytes > SPEC_BYTES && self.reduced + 1 < self.entries.len() {
+            let oldest = Arc::make_mut(&mut self.entries[self.reduced]);
+            specs::reduce(&mut oldest.changes);
+            self.spec_bytes -= std::mem::take(&mut oldest.spec_bytes);
+            self.reduced += 1;
         }
     }
 }
@@ -147,7 +169,7 @@ mod tests {
         state.history.begins = Some(LogIndex(7));
         let push = |state: &mut State, entry, changes| {
             let changes = vec![Change::Other(event::sample()); changes];
-            state.history.push(Happened { entry: LogIndex(entry), at: Timestamp(0), by: None, changes });
+            state.history.push(Happened::new(LogIndex(entry), Timestamp(0), None, changes));
         };
         (8..=11).for_each(|entry| push(&mut state, entry, CHANGES / 2));
         assert_eq!(state.history_begins(), LogIndex(9));

@@ -56,3 +56,24 @@ fn a_services_life_is_told_in_dockers_words() {
     let last = w.state.happened_after(middle).last().unwrap().events().pop().unwrap();
     assert!(matches!(last.workload, Some(Workload::Task(t)) if t.id == task), "with the labels that it had");
 }
+
+#[test]
+fn old_events_stay_but_let_go_of_large_specs() {
+    let mut w = World::three_nodes();
+    let begin = w.state.applied;
+    let mut specs = Vec::new();
+    for round in 0..200 {
+        let mut large = spec("web", 1, &[]);
+        large.container.args = vec![format!("{round} {}", "x".repeat(50_000))];
+        let service = w.service(large);
+        w.orchestrate(vec![w.create(service, 1, Some(2))]);
+        let task = w.task(service, 1);
+        w.report(2, task, TaskState::Failed);
+        specs.push(std::sync::Arc::downgrade(&w.state.tasks[&task].spec));
+        w.apply(Command::RemoveService { service }).unwrap();
+        w.orchestrate(vec![TaskChange::Forget { task }]);
+    }
+    let kept = specs.iter().skip_while(|spec| spec.strong_count() == 0).count();
+    assert!((70..=90).contains(&kept), "{kept} specs of 50 kB are kept");
+    assert_eq!(told(&w.state, begin).iter().filter(|event| *event == "task web.1 remove").count(), 200);
+}
