@@ -33,10 +33,13 @@ for ns in /run/shoal/netns/*; do
     done
 done";
 
-/// Prints everything that the reconciler maintains on a host, without counters and random numbers.
+/// Prints everything that the reconciler maintains on a host, without counters and random numbers. The chains and sets of a
+/// table are sorted, because `nft` lists them in the order of their creation.
 const PICTURE: &str = "look() {
     echo \"== $1\"
-    $2 nft list tables | sort | while read table; do $2 nft -s list $table; done
+    $2 nft list tables | sort | while read table; do
+        $2 nft -s list $table | awk '/^\t(chain|set|map) / { part = $1 $2 } NF && !/^}/ { print part, $0 }' | sort -s -t ' ' -k 1,1
+    done
     $2 ip -br link | sed 's/@[^ ]*//' | sort
     $2 ip -br address | sed 's/@[^ ]*//' | sort
     $2 bridge fdb show | grep -v ' dev lo ' | sort
