@@ -48,6 +48,11 @@ is() { [[ " $* " == *" $mode "* ]]; }
 # Whether a path that matches this pattern has changed, with --changed.
 changed() { grep -qE "$1" <<<"${changes:-}"; }
 
+if is ci full; then
+    # Such a run compiles everything once, and a panic names its line without debug information too.
+    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-0}
+fi
+
 if [ "$(id -u)" -ne 0 ]; then
     echo "test: run as root: the tests create network namespaces, nftables tables, mounts and cgroups" >&2
     exit 1
