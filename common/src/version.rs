@@ -123,6 +123,7 @@ impl Level {
     pub const HAS_HOST_ACCESS: Self = Self(7);
     pub const PROVES_RELEASES: Self = Self(7);
     pub const LIMITS_ANSWERS: Self = Self(7);
+    pub const JUDGES_HOSTS: Self = Self(7);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

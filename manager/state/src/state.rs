@@ -87,7 +87,7 @@ pub use snapshot::{
     Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Saved, Setup, SlotSnapshots, Snapshots, Undo,
     VolumeHistory,
 };
-pub use task::{Task, TaskSpec};
+pub use task::{Task, TaskSpec, TriedHosts};
 pub use upload::{Upload, UploadName};
 pub use user::{Key, User};
 
@@ -251,6 +251,9 @@ pub struct State {
     /// ended ones are forgotten.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub(crate) failures: Table<(ServiceId, Slot), (LogIndex, u32)>,
+    /// Where the ended tasks of each replica slot have served and failed.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub tried: Table<(ServiceId, Slot), TriedHosts>,
     /// How many endpoints and VIPs each service and container holds in a network. The key is a name (`service web`),
     /// because tasks that are shutting down keep their addresses after their service is gone.
     pub(crate) holders: Table<(NetworkId, String), u64>,

@@ -1,6 +1,6 @@
 //! Chooses the best node for a task: the fewest failed starts of its service, then the fewest tasks of its service,
 //! then the fewest tasks overall, then round-robin. A node with a condition that makes tasks fail only gets what fits
-//! nowhere else.
+//! nowhere else. After a failure, a slot returns to where it has served, and then tries the nodes where it has not failed.
 //!
 //! The nodes that fit are in heaps ([`branch`]), so each placed task costs one pop and one push. Nodes only get fuller while a
 //! service is being placed, so a node that refuses once is out until the next call.
@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{NodeId, task::Slot};
-use shoal_state::{Node, Service};
+use shoal_state::{Node, Service, TriedHosts};
 
 use super::{
     branch::{self, Branch},
@@ -100,7 +100,7 @@ impl<'s> Spread<'s> {
             }
             (None, Slot::Replica(_)) => self.data.hosts(wish.slot).and_then(|hosts| match hosts {
                 Some(hosts) => self.among(board, &hosts, wish),
-                None => self.anywhere(board, own, wish),
+                None => self.after_failure(board, wish).map_or_else(|| self.anywhere(board, own, wish), Ok),
             }),
         };
         match &found {
@@ -117,6 +117,27 @@ impl<'s> Spread<'s> {
             most @ 1.. if present >= most + freed => Err(Refusal::Full),
             _ => filter::check_capacity(board, node, &self.service.spec, wish.old),
         }
+    }
+
+    /// The node for a slot whose last task has failed, because its host may have been the cause.
+    fn after_failure(&mut self, board: &Board<'_>, wish: Wish<'_>) -> Option<NodeId> {
+        let is_last = |it: &&TriedHosts| !it.failed.is_empty() && wish.old.is_none_or(|old| old.task.id < it.task);
+        let tried = board.state.tried.get(&(self.service.id, wish.slot)).filter(is_last)?;
+        // The failures of another version may be its own, so they keep this one only from hosts that never had it.
+        let is_excused = |node: &NodeId| tried.version != self.service.spec_version && Some(*node) == tried.served;
+        let failed = Vec::from_iter(tried.failed.iter().copied().filter(|node| !is_excused(node)));
+        let avoids = &wish.avoids.iter().chain(&failed).copied().collect();
+        let is_well = |id: &NodeId| board.state.nodes.get(id).is_some_and(|node| !node.description.is_avoided());
+        let served = tried.served.filter(is_well).and_then(|node| self.again(board, node, Wish { avoids, ..wish }));
+        served
+            .or_else(|| self.best(board, Wish { avoids, ..wish }).ok())
+            .or_else(|| failed.iter().find_map(|node| self.again(board, *node, wish)))
+    }
+
+    /// A node that the slot has had before, if it still fits.
+    fn again(&mut self, board: &Board<'_>, node: NodeId, wish: Wish<'_>) -> Option<NodeId> {
+        let shares = self.choice(node)?.of_service > 0 && self.data.is_exclusive(node);
+        (!shares).then(|| self.only(board, node, wish).ok()).flatten()
     }
 
     /// `own` is the node of the task that is replaced.

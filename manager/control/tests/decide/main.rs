@@ -13,6 +13,7 @@ mod lab;
 mod liveness;
 mod nodes;
 mod order;
+mod outages;
 mod preference;
 mod preparation;
 mod properties;

@@ -1,13 +1,13 @@
-//! What the state records for restarts: how often the tasks of a slot fail, and which tasks their hosts may resume.
+//! What the state records for restarts: how often and where the tasks of a slot fail, and which tasks their hosts may resume.
 
 use shoal_common::{
     Level, ServiceId, TaskId,
     service::{RestartCondition, ServiceSpec},
-    task::{DesiredState, TaskState},
+    task::{DesiredState, Slot, TaskState},
 };
 use std::time::Duration;
 
-use crate::state::{State, slots_of};
+use crate::state::{State, TriedHosts, slots_of};
 
 /// If a task fails after it has run for this long, the count of failures in its slot starts again.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
@@ -18,18 +18,48 @@ impl State {
         let Some(task) = self.tasks.get(&id).filter(|_| self.level >= Level::KNOWS_FAILURES) else { return };
         let (slot, version) = ((task.service, task.slot), task.spec_version);
         let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-        if !has_failed || task.desired != DesiredState::Running {
+        let has_failed = has_failed && task.desired == DesiredState::Running;
+        let ran = task.started.map(|started| task.status.since.since(started));
+        let was_stable = ran.is_some_and(|ran| ran >= STABLE_AFTER);
+        let monitor = self.services.get(&slot.0).map_or(STABLE_AFTER, |service| service.spec.update.monitor);
+        if was_stable || (!has_failed && ran.is_some_and(|ran| ran >= monitor)) {
+            self.note_host(id, true);
+        } else if has_failed {
+            self.note_host(id, false);
+        }
+        if !has_failed {
             self.failures.remove(&slot);
             return;
         }
-        let was_stable = task.started.is_some_and(|started| task.status.since.since(started) >= STABLE_AFTER);
         let before = self.failures.get(&slot).filter(|(of, _)| *of == version && !was_stable);
         let count = before.map_or(1, |(_, count)| count.saturating_add(1));
         self.failures.insert(slot, (version, count));
         self.change_task(id, |task| task.failures = Some(count));
     }
 
+    /// Records what its host has made of a task that has ended.
+    pub(super) fn note_host(&mut self, id: TaskId, has_served: bool) {
+        let task = self
+            .tasks
+            .get(&id)
+            .filter(|task| self.level >= Level::JUDGES_HOSTS && self.services.contains_key(&task.service));
+        let Some((task, node)) = task.and_then(|task| Some((task, task.node?))) else { return };
+        let (slot @ (_, Slot::Replica(_)), version) = ((task.service, task.slot), task.spec_version) else { return };
+        let mut tried = TriedHosts { served: Some(node), failed: Vec::new(), version, task: id };
+        if !has_served {
+            let before = self.tried.get(&slot);
+            let earlier = before.filter(|it| it.version == version).into_iter().flat_map(|it| &it.failed);
+            tried.served = before.and_then(|it| it.served);
+            tried.failed = earlier.copied().filter(|other| *other != node).chain([node]).collect();
+            tried.failed.drain(..tried.failed.len().saturating_sub(TriedHosts::FAILED_MAX));
+        }
+        self.tried.insert(slot, tried);
+    }
+
     pub(super) fn forget_failures(&mut self, service: ServiceId) {
+        for slot in self.tried.range(slots_of(service)).map(|(slot, _)| *slot).collect::<Vec<_>>() {
+            self.tried.remove(&slot);
+        }
         for slot in self.failures.range(slots_of(service)).map(|(slot, _)| *slot).collect::<Vec<_>>() {
             self.failures.remove(&slot);
         }

@@ -96,6 +96,7 @@ impl<'a> Rights<'a> {
             slots: _,
             successors: _,
             failures: _,
+            tried: _,
             holders: _,
             last_id: _,
             last_vni: _,

@@ -58,6 +58,7 @@ impl Rights<'_> {
             slots,
             successors,
             failures,
+            tried,
             stopping,
             publishing,
             services_by_network,
@@ -141,6 +142,7 @@ impl Rights<'_> {
         own.slots = filtered(slots, |(service, _), _| has(service));
         own.successors = filtered(successors, |(service, _), _| has(service));
         own.failures = filtered(failures, |(service, _), _| has(service));
+        own.tried = filtered(tried, |(service, _), _| has(service));
         own.publishing = among(publishing, has);
         own.services_by_network = among(services_by_network, |(_, service)| has(service));
         own.stopping = among(stopping, |(_, task)| own.tasks.contains_key(task));

@@ -140,6 +140,23 @@ impl Task {
     }
 }
 
+/// What the hosts have made of a slot's tasks. This cannot be read from the tasks, because ended ones are forgotten.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TriedHosts {
+    /// The host of the last task that has worked.
+    pub served: Option<NodeId>,
+    /// The hosts on which tasks of `version` have failed since then. The latest comes last.
+    pub failed: Vec<NodeId>,
+    pub version: LogIndex,
+    /// The task whose end was recorded last.
+    pub task: TaskId,
+}
+
+impl TriedHosts {
+    pub(crate) const FAILED_MAX: usize = 16;
+}
+
 /// An update that changes one of these fields gives the service a new `spec_version`. See
 /// [`ServiceSpec::needs_new_tasks`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,60 @@
+//! Ordinary failures that last, and after which a service has to serve all the same.
+
+use std::time::Duration;
+
+use shoal_common::{
+    NodeId, ServiceId,
+    service::{FailureAction, UpdateState},
+    task::TaskState,
+};
+use shoal_state::{Command, Task};
+
+use crate::lab::Lab;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Lets time pass, while the programs of the tasks that `fails` names exit at their start.
+fn live(lab: &mut Lab, seconds: u32, fails: impl Fn(&Task) -> bool) {
+    for _ in 0..seconds {
+        while lab.lead() | lab.agents_with(|task| if fails(task) { TaskState::Failed } else { TaskState::Running }) {}
+        lab.pass(SECOND);
+    }
+}
+
+/// The nodes and the images of the tasks that serve.
+fn serving(lab: &Lab, service: ServiceId) -> Vec<(u64, &str)> {
+    let mut all = Vec::from_iter(lab.running(service).iter().map(|it| (it.node.unwrap().0, &*it.spec.container.image)));
+    all.sort_unstable();
+    all
+}
+
+#[test]
+fn a_slot_returns_from_a_bad_host_to_where_it_has_served_also_in_a_rollback() {
+    let mut lab = Lab::new(1);
+    lab.create("others", 3, |spec| spec.container.image = "other".to_owned());
+    let web = lab.create("web", 1, |spec| spec.update.failure_action = FailureAction::Rollback);
+    let is_misplaced = |task: &Task| task.node != Some(NodeId(1));
+    live(&mut lab, 70, is_misplaced);
+    (2..=9).for_each(|n| _ = lab.add_node(n));
+    lab.ready();
+    lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+    live(&mut lab, 12, is_misplaced);
+    assert_eq!(serving(&lab, web), [(1, "busybox")]);
+
+    live(&mut lab, 10, is_misplaced);
+    lab.update(web, |spec| spec.container.args = vec!["new".to_owned()]);
+    live(&mut lab, 12, is_misplaced);
+    assert_eq!((serving(&lab, web), lab.update_status(web).0), (vec![(1, "busybox")], UpdateState::RollbackCompleted));
+}
+
+#[test]
+fn a_slot_that_has_never_served_tries_each_host_once() {
+    let mut lab = Lab::new(4);
+    lab.create("others", 3, |spec| spec.placement.constraints = vec!["node.id==node-4".parse().unwrap()]);
+    let web = lab.create("web", 1, |_| {});
+    live(&mut lab, 30, |task| task.node != Some(NodeId(4)));
+    assert_eq!((serving(&lab, web), lab.tasks(web).len()), (vec![(4, "busybox")], 4));
+    lab.propose(Command::RemoveService { service: web }).unwrap();
+    live(&mut lab, 1, |_| false);
+    assert!(lab.state.tried.is_empty());
+}
