@@ -111,7 +111,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return self.end(next, flaw, goal);
         }
         if next.silent {
-            return match self.is_held(next) {
+            return match self.is_held(next, goal) {
                 Some(why) => self.block(next, None, why),
                 None => self.end(next, None, goal),
             };
@@ -129,6 +129,10 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             self.draft.explain(old.task.id, false, || stays(old, cause, "its successor has yet to prove itself"));
             return Standing::Moving;
         }
+        // The managers may be the ones who are cut off. Other hosts then still lead their clients to the old task.
+        if old.silent && old.is_running() && cause.is_none() && !is_flawed && self.hosts.board.are_most_silent() {
+            return self.block(old, None, "so are most hosts, so it is kept beside its successor".to_owned());
+        }
         self.end(old, cause, goal)
     }
 
@@ -137,15 +141,11 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let (slot, service) = (old.task.slot, self.hosts.at(goal.version));
         let is_on_its_node = |data: &shoal_state::Data| Some(data.node) == old.task.node;
         let is_tied = self.state.data_of(old.task.slot_name(), &service.spec).any(is_on_its_node);
-        if !is_tied && let Some(why) = self.is_held(old).or_else(|| silence::still_writes(old.task, self.state)) {
+        if !is_tied && let Some(why) = self.is_held(old, goal).or_else(|| silence::still_writes(old.task, self.state)) {
             return self.block(old, None, why);
         }
         // Keep the task for the return of its host, unless there is nothing to keep, or the two cannot coexist.
-        let gives_up = !old.is_running()
-            || old.task.lease.is_some()
-            || self.service.spec.job.is_some()
-            || has_data(service, slot, self.state)
-            || self.hosts.check_addresses(goal.version, None).is_err();
+        let gives_up = !old.is_running() || !self.may_run_twice(old, goal);
         let wish = Wish { old: Some(Replaced { task: old.task, ends_first: gives_up }), ..Wish::of(slot) };
         let (spec_version, node) = match self.choose(goal, wish) {
             Ok((version, node)) => (version, Some(node)),
@@ -161,8 +161,16 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         Standing::Moving
     }
 
-    fn is_held(&mut self, silent: TaskView<'a>) -> Option<String> {
-        silence::holds(self.service, silent.node?, self.hosts.board, self.now, &mut self.draft)
+    fn may_run_twice(&mut self, silent: TaskView<'a>, goal: &Goal<'r>) -> bool {
+        silent.task.lease.is_none()
+            && self.service.spec.job.is_none()
+            && !has_data(self.hosts.at(goal.version), silent.task.slot, self.state)
+            && self.hosts.check_addresses(goal.version, None).is_ok()
+    }
+
+    fn is_held(&mut self, silent: TaskView<'a>, goal: &Goal<'r>) -> Option<String> {
+        let is_harmless = self.may_run_twice(silent, goal) && !self.state.may_still_write(silent.task);
+        silence::holds(self.service, silent.node?, is_harmless, self.hosts.board, self.now, &mut self.draft)
     }
 
     /// Whether a successor of the task has failed, and the next has to wait. Where the restart policy allows no further

@@ -19,6 +19,8 @@ use crate::{
 
 /// How long the other hosts may take to return, after most hosts were silent or have booted.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long stateless tasks wait while most hosts are silent.
+const MOST_SILENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a daemon that has announced its restart may take for it.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -50,10 +52,11 @@ pub(crate) fn follow(
 }
 
 /// Why the service's tasks on this silent node are not replaced now. A drain says that the user does not expect the
-/// host back.
+/// host back. `is_harmless` says that the task loses nothing by a successor, and may run beside it.
 pub(super) fn holds(
     service: &Service,
     node: &Node,
+    is_harmless: bool,
     board: &Board<'_>,
     now: Timestamp,
     draft: &mut Draft,
@@ -62,8 +65,12 @@ pub(super) fn holds(
     let why = match held_by_user(service, node, board.state, now, draft) {
         Some(why) => why,
         None if node.availability == Availability::Drain => return None,
+        None if board.are_most_silent() && !is_harmless => {
+            format!("so are most hosts, so the task is not given up; {}", if_off(node, board.state))
+        }
         None if board.are_most_silent() => {
-            format!("so are most hosts, so no task is replaced; {}", if_off(node, board.state))
+            let waits = draft.waits(node.liveness_since, MOST_SILENT_TIMEOUT, now);
+            return waits.then(|| format!("so are most hosts, so it gets {MOST_SILENT_TIMEOUT:?} to return"));
         }
         None if outage.is_some_and(|at| draft.waits(at, OUTAGE_TIMEOUT, now)) => {
             format!("other hosts have just returned, so it gets {OUTAGE_TIMEOUT:?} to follow")

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use shoal_common::{
     NodeId, ServiceId,
+    node::{Availability, Liveness},
     service::{FailureAction, UpdateState},
     task::TaskState,
 };
@@ -57,4 +58,22 @@ fn a_slot_that_has_never_served_tries_each_host_once() {
     lab.propose(Command::RemoveService { service: web }).unwrap();
     live(&mut lab, 1, |_| false);
     assert!(lab.state.tried.is_empty());
+}
+
+#[test]
+fn stateless_tasks_wait_two_minutes_for_most_hosts_and_keep_their_old_tasks() {
+    let mut lab = Lab::new(4);
+    lab.availability(1, Availability::Pause);
+    let web = lab.create("web", 2, |_| {});
+    live(&mut lab, 10, |_| false);
+    let before = serving(&lab, web).iter().map(|it| it.0).collect::<Vec<_>>();
+    lab.availability(1, Availability::Active);
+    lab.propose(Command::SetLiveness { nodes: (2..=4).map(|n| (NodeId(n), Liveness::Down)).collect() }).unwrap();
+    live(&mut lab, 119, |_| false);
+    assert_eq!(serving(&lab, web), []);
+    live(&mut lab, 60, |_| false);
+    assert_eq!((serving(&lab, web), lab.live(web).len()), (vec![(1, "busybox"); 2], 4));
+    lab.ready();
+    live(&mut lab, 1, |_| false);
+    assert_eq!(serving(&lab, web).iter().map(|it| it.0).collect::<Vec<_>>(), before);
 }

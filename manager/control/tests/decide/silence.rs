@@ -75,7 +75,7 @@ fn a_replacement_waits_for_the_time_that_its_cause_gives() {
         ),
         (|lab, web, _| lab.update(web, |spec| spec.placement.replace_after = Some(ReplaceAfter::Never)), None),
         (|lab, _, node| drop(lab.propose(Command::AnnounceRestart { node: NodeId(node) })), Some(60)),
-        (most_are_silent, None),
+        (most_are_silent, Some(120)),
         // One of two silent hosts returns.
         (
             |lab, _, node| {
@@ -97,7 +97,8 @@ fn a_replacement_waits_for_the_time_that_its_cause_gives() {
         lab.liveness(node(&first), Liveness::Down);
         lab.settle_in_time();
         let next = lab.running(web).first().map(|task| task.created.since(since).as_secs());
-        assert_eq!((next, lab.reasons(web).len()), (seconds, usize::from(seconds.is_none())), "case {nth}");
+        let is_kept = seconds.is_none() || lab.state.are_most_silent();
+        assert_eq!((next, lab.reasons(web).len()), (seconds, usize::from(is_kept)), "case {nth}");
     }
 }
 
