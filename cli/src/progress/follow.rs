@@ -57,10 +57,12 @@ pub(crate) async fn watched(
     remedy: &str,
 ) -> Result<BTreeSet<u64>, Unconverged> {
     let (mut show, mut spec_version, mut running) = (Show::new(wait.quiet), None, BTreeSet::new());
+    let mut stranded = Vec::new();
     let progress = |summary: &Summary, warnings: &[String]| {
         // After a rollback, the service has another version than the one that has failed.
         spec_version = spec_version.or(Some(summary.spec_version).filter(|version| *version > 0));
         running.clone_from(&summary.running);
+        stranded.clone_from(&summary.stranded);
         warnings.iter().for_each(|warning| show.warn(warning));
         show.update(summary, now());
     };
@@ -74,6 +76,7 @@ pub(crate) async fn watched(
             return Err(of_wait(Failure::new(Exit::NotConverged, message)));
         }
     };
+    stranded.iter().for_each(|replica| show.warn(replica));
     let is_of_service = !matches!(verdict, Verdict::Removed | Verdict::TimedOut);
     let Err(mut failure) = ended_as(name, verdict, remedy, &mut show) else { return Ok(running) };
     if let Some((task, lines)) = last_words(client, name, spec_version.unwrap_or_default()).await {

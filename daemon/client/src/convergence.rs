@@ -5,7 +5,8 @@
 //! task is surplus. A job has converged when all its tasks have completed. If there are new tasks, this must hold for
 //! the service's monitor time. The managers watch the tasks of an update themselves, and say when it is complete.
 //!
-//! A task of a silent host does not count as running, and no wait expects its end.
+//! A task of a silent host does not count as running, and no wait expects its end. If nothing can replace it, a release
+//! or an unchanged service converges without it, as long as another task runs.
 
 use shoal_common::{
     Timestamp,
@@ -78,6 +79,8 @@ pub struct Summary {
     pub update: String,
     /// The tasks that stay because their slots cannot go on, by reason.
     pub blocked: BTreeMap<String, Vec<String>>,
+    /// Describes each replica that the wait does without.
+    pub stranded: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -196,7 +199,9 @@ impl Watch {
         // A global service wants no task on a silent host.
         let counts = |t: &ParsedTask<'_>| !t.task.is_unknown || (t.wanted && matches!(t.slot, Slot::Replica(_)));
         let counts = |t: &ParsedTask<'_>| counts(t) && !(service.has_completed_before && t.state.is_terminal());
-        let tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).filter(counts).collect();
+        let mut tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).filter(counts).collect();
+        let stranded = self.take_stranded(service, &mut tasks);
+        let wanted = service.wanted.saturating_sub(count(stranded.len()));
         self.note_failures(service, &tasks);
 
         let only_moves = self.only_moves;
@@ -224,11 +229,8 @@ impl Watch {
         let leaving = count(tasks.iter().filter(|t| !(t.state.is_terminal() || stays(t))).count());
         self.note_update(service);
         let updates = self.update.as_ref().is_some_and(|update| update.state.is_under_way());
-        let whole = done >= service.wanted
-            && live_current <= service.wanted
-            && leaving == 0
-            && !updates
-            && !service.is_rebalancing;
+        let whole =
+            done >= wanted && live_current <= service.wanted && leaving == 0 && !updates && !service.is_rebalancing;
         let running = latest.values().filter(|t| t.state == TaskState::Running).map(|t| t.task.id).collect();
         let same = running == self.running;
         let begun = match self.is_kept {
@@ -277,13 +279,28 @@ impl Watch {
                 }
                 _ if repeats => REPEATS.to_owned(),
                 why if !why.is_empty() && !has_pending && blocked.is_empty() => why.to_owned(),
-                _ => self.update_line(leaving > 0 || done < service.wanted),
+                _ => self.update_line(leaving > 0 || done < wanted),
             },
+            stranded,
             blocked: blocked.iter().fold(BTreeMap::new(), |mut all, t| {
                 all.entry(t.task.reason.clone()).or_default().push(t.task.name.clone());
                 all
             }),
         };
+    }
+
+    /// Removes the tasks of silent hosts that the wait does without, and describes those whose slots have no other task.
+    fn take_stranded(&self, service: &pb::Service, tasks: &mut Vec<ParsedTask<'_>>) -> Vec<String> {
+        let is_release = service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms);
+        let is_live = |t: &ParsedTask<'_>| t.wanted && !t.state.is_terminal() && !t.task.is_unknown;
+        if !(self.is_kept || is_release) || !tasks.iter().any(|t| is_live(t) && t.state == TaskState::Running) {
+            return Vec::new();
+        }
+        let silent = Vec::from_iter(tasks.extract_if(.., |t| t.task.is_unknown && t.task.is_blocked));
+        let filled = BTreeSet::from_iter(tasks.iter().filter(|t| is_live(t)).map(|t| t.slot));
+        let alone = silent.iter().filter(|t| !filled.contains(&t.slot));
+        let described = alone.map(|t| (t.slot, format!("{} does not serve: {}", t.task.name, t.task.reason)));
+        BTreeMap::from_iter(described).into_values().collect()
     }
 
     fn note_update(&mut self, service: &pb::Service) {

@@ -3,6 +3,10 @@
 //! The budget is the parallelism of the service's policy. A slot uses it while it does not serve, while it has two
 //! tasks, and until its new task has proven itself. So a serving task ends only if at least `replicas - parallelism`
 //! others go on serving. The slots whose data a user moves end together, so they do not hold up each other.
+//!
+//! A *stranded* slot is one that no decision can bring back, because its host is silent or none fits. It holds up only a
+//! step that would end the last serving task, or that ends a task while the stranded slot has data or an identity: that
+//! may be the second of three members of a quorum.
 
 use shoal_common::{
     Level, Timestamp,
@@ -37,6 +41,11 @@ pub(super) struct Budget {
     pub(super) frees_at: Option<Timestamp>,
     /// The slots that do not serve, and are not on their way to that.
     failing: Vec<Slot>,
+    /// Those of them that are stranded, and are counted in `used`.
+    stranded: Vec<Slot>,
+    /// How many slots serve.
+    serving: usize,
+    is_stateless: bool,
 }
 
 impl Budget {
@@ -58,7 +67,9 @@ impl Budget {
             || spec.placement.max_replicas_per_node > 0
             || spec.published(PublishMode::Host).next().is_some();
         let ahead = if is_updating && !reserves && state.level >= Level::PROVES_RELEASES { PREPARED_AHEAD } else { 0 };
-        Self { limit, ahead, used: fresh, preparing: 0, moved: 0, frees_at: None, failing: Vec::new() }
+        let is_stateless = !is_tied(service, state) && !spec.has_single_writers();
+        let (preparing, moved, frees_at, failing, stranded, serving) = Default::default();
+        Self { limit, ahead, used: fresh, preparing, moved, frees_at, failing, stranded, serving, is_stateless }
     }
 
     /// Counts what a slot uses at the beginning of a decision.
@@ -69,11 +80,9 @@ impl Budget {
         goal: &Goal<'a>,
         now: Timestamp,
     ) {
+        self.serving += usize::from(history.live().any(|view| view.serves()));
         let Some(task) = history.current().filter(|view| view.serves() && history.successor().is_none()) else {
-            // A global service is not short of a task on a host that has never had room for one.
-            let is_spare =
-                matches!(history.slot(), Slot::Node(_)) && history.tasks().iter().all(|it| it.node.is_none());
-            if !is_spare && !has_completed(service, history) {
+            if !is_spare(history) && !has_completed(service, history) {
                 self.take(goal);
             }
             return;
@@ -95,9 +104,21 @@ impl Budget {
         self.failing.push(slot);
     }
 
-    /// One of the failing slots, if they alone use the budget up.
-    pub(super) fn blocker(&self) -> Option<Slot> {
-        self.failing.first().copied().filter(|_| self.failing.len() >= self.limit)
+    pub(super) fn note_stranded(&mut self, history: &SlotHistory<'_, '_>) {
+        self.stranded.extend((!is_spare(history)).then(|| history.slot()));
+    }
+
+    /// The stranded slots that do not hold up a switch, in which the old task may be the one that `ends_first`.
+    fn excused(&self, ends_first: bool) -> &[Slot] {
+        if !ends_first || (self.is_stateless && self.serving > 1) { &self.stranded } else { &[] }
+    }
+
+    /// One of the failing slots and their number, if they alone use the budget up.
+    pub(super) fn blocker(&self, ends_first: bool) -> Option<(Slot, usize)> {
+        let excused = self.excused(ends_first);
+        let count = self.failing.len() - excused.len();
+        let first = (count >= self.limit).then(|| self.failing.iter().find(|slot| !excused.contains(slot)));
+        first.flatten().map(|slot| (*slot, count))
     }
 
     pub(super) fn is_unused(&self) -> bool {
@@ -105,9 +126,9 @@ impl Budget {
     }
 
     /// Whether one more serving slot may begin to prepare.
-    pub(super) fn may_prepare(&self, goal: &Goal<'_>, draft: &mut Draft) -> bool {
+    pub(super) fn may_prepare(&self, goal: &Goal<'_>, ends_first: bool, draft: &mut Draft) -> bool {
         let is_early = goal.moved.is_none() && self.failing.is_empty() && self.preparing < self.ahead;
-        is_early || self.has_room(self.preparing, goal, draft)
+        is_early || self.has_room(self.preparing, goal, ends_first, draft)
     }
 
     pub(super) fn prepare(&mut self, goal: &Goal<'_>) {
@@ -115,9 +136,10 @@ impl Budget {
     }
 
     /// Lets a serving slot switch to its next task, if there is room.
-    pub(super) fn switch(&mut self, goal: &Goal<'_>, draft: &mut Draft) -> bool {
-        let has_room = self.has_room(0, goal, draft);
+    pub(super) fn switch(&mut self, goal: &Goal<'_>, ends_first: bool, draft: &mut Draft) -> bool {
+        let has_room = self.has_room(0, goal, ends_first, draft);
         if has_room {
+            self.serving -= usize::from(ends_first);
             self.take(goal);
         }
         has_room
@@ -128,9 +150,15 @@ impl Budget {
         self.moved += usize::from(goal.moved.is_some());
     }
 
-    fn has_room(&self, besides: usize, goal: &Goal<'_>, draft: &mut Draft) -> bool {
-        let has_room = self.used + besides - goal.moved.map_or(0, |_| self.moved) < self.limit;
+    fn has_room(&self, besides: usize, goal: &Goal<'_>, ends_first: bool, draft: &mut Draft) -> bool {
+        let excused = self.excused(ends_first).len() + goal.moved.map_or(0, |_| self.moved);
+        let has_room = (self.used + besides).saturating_sub(excused) < self.limit;
         self.frees_at.into_iter().filter(|_| !has_room).for_each(|at| draft.wake(at));
         has_room
     }
+}
+
+/// A global service is not short of a task on a host that has never had room for one.
+fn is_spare(history: &SlotHistory<'_, '_>) -> bool {
+    matches!(history.slot(), Slot::Node(_)) && history.tasks().iter().all(|it| it.node.is_none())
 }

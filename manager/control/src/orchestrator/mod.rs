@@ -189,6 +189,19 @@ fn adapt<'a>(
     waits
 }
 
+/// Whether a blocked slot is without a host that answers, and the present update is not the cause of that.
+fn is_stranded(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
+    let is_of_update = |view: &TaskView<'_>| {
+        let update = service.update.as_ref().filter(|update| update.state.is_under_way());
+        update.is_some_and(|it| view.task.status.since >= it.started && view.task.node.is_some())
+    };
+    match history.current() {
+        Some(task) if task.is_pending() => !history.tasks().iter().any(is_of_update),
+        Some(_) => history.live().all(|view| view.silent),
+        None => false,
+    }
+}
+
 /// Gives each slot its goal, and takes its next step. Returns how the slots in `filled` stand, and whether any other
 /// slot waits.
 fn advance<'r, 'a: 'r>(
@@ -221,13 +234,22 @@ fn advance<'r, 'a: 'r>(
         if let Some(Next::Move(_, node)) = moves {
             goal.node = Some(node);
         }
-        let standing = replacer.advance(slot, Some(history), goal);
+        let standing = match replacer.advance(slot, Some(history), goal) {
+            Standing::Blocked(why) if replacer.awaits.is_none() && is_stranded(service, history) => {
+                Standing::Stranded(why)
+            }
+            standing => standing,
+        };
+        let is_blocked = matches!(standing, Standing::Blocked(_) | Standing::Stranded(_));
         let (is_settled, is_moving) = (standing == Standing::Settled, standing == Standing::Moving);
         is_rebalanced |= moves.is_some() && !is_moving && !is_settled;
-        if matches!(standing, Standing::Blocked(_)) && !history.live().any(|view| view.serves()) {
+        if is_blocked && !history.live().any(|view| view.serves()) {
             replacer.budget.note_failing(slot);
         }
-        if !is_settled && !matches!(standing, Standing::Blocked(_)) {
+        if matches!(standing, Standing::Stranded(_)) {
+            replacer.budget.note_stranded(history);
+        }
+        if !is_settled && !is_blocked {
             unneeded.remove(&slot);
         }
         standings[at] = standing;

@@ -50,6 +50,8 @@ pub(super) enum Standing {
     Queued,
     /// It waits for a repair or for a user, for this reason.
     Blocked(String),
+    /// Like `Blocked`, for a slot that does not serve and that no decision can bring back: its host is silent, or none fits.
+    Stranded(String),
     /// No host could prepare for its next task, for this reason.
     Unprepared(String),
 }

@@ -190,7 +190,13 @@ impl<'u> Update<'u> {
             trial.progress == Progress::Left
                 || matches!(standing, Standing::Unprepared(_)) && trial.progress != Progress::Done
         };
-        let open = || slots.iter().filter(|slot| slot.0.progress != Progress::Done && !is_left(slot));
+        // A stranded slot gets the version when it can, if other slots have proven that.
+        let is_proven =
+            slots.iter().any(|(trial, standing)| trial.progress == Progress::Done && *standing == Standing::Settled);
+        let is_over = |slot: &&(&Trial, Standing)| {
+            slot.0.progress == Progress::Done || is_left(slot) || (is_proven && matches!(slot.1, Standing::Stranded(_)))
+        };
+        let open = || slots.iter().filter(|slot| !is_over(slot));
         if open().next().is_none() {
             // Even if the policy tolerates the failures, an update that has left slots behind is not complete.
             let left = failures(slots.iter().filter(is_left));
@@ -201,8 +207,9 @@ impl<'u> Update<'u> {
                 (false, true) => self.step(UpdateState::RollbackPaused, reasons(&left)),
             });
         }
-        let (timeout, waits) =
-            (self.policy.timeout, |it: &Standing| matches!(it, Standing::Queued | Standing::Blocked(_)));
+        let (timeout, waits) = (self.policy.timeout, |it: &Standing| {
+            matches!(it, Standing::Queued | Standing::Blocked(_) | Standing::Stranded(_))
+        });
         if timeout.is_zero() || !open().all(|(_, standing)| waits(standing)) {
             return None;
         }
@@ -214,8 +221,10 @@ impl<'u> Update<'u> {
         if draft.waits(since, timeout, self.now) {
             return None;
         }
-        let blocked =
-            slots.iter().find_map(|(_, it)| if let Standing::Blocked(why) = it { Some(&**why) } else { None });
+        let blocked = slots.iter().find_map(|(_, standing)| match standing {
+            Standing::Blocked(why) | Standing::Stranded(why) => Some(&**why),
+            Standing::Settled | Standing::Moving | Standing::Queued | Standing::Unprepared(_) => None,
+        });
         Some(self.stop(format!("no progress for {timeout:?}: {}", blocked.unwrap_or("too few replicas serve"))))
     }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use shoal_common::{
     NodeId, ServiceId,
     node::{Availability, Liveness},
-    service::{FailureAction, UpdateState},
+    service::{FailureAction, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
 };
 use shoal_state::{Command, Task};
 
-use crate::lab::Lab;
+use crate::{data::mount, lab::Lab};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -76,4 +76,48 @@ fn stateless_tasks_wait_two_minutes_for_most_hosts_and_keep_their_old_tasks() {
     lab.ready();
     live(&mut lab, 1, |_| false);
     assert_eq!(serving(&lab, web).iter().map(|it| it.0).collect::<Vec<_>>(), before);
+}
+
+/// Loses the last of these replicas, each on its own host, and then releases a new image.
+fn released_beside_a_dead_host(replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -> (Lab, ServiceId) {
+    let mut lab = Lab::new(replicas.into());
+    lab.add_node(9);
+    lab.ready();
+    lab.availability(u64::from(replicas) + 1, Availability::Pause);
+    let web = lab.create("web", replicas, |spec| {
+        spec.placement.max_replicas_per_node = 1;
+        change(spec);
+    });
+    live(&mut lab, 10, |_| false);
+    lab.liveness(replicas.into(), Liveness::Down);
+    lab.update(web, |spec| spec.container.image = "new".to_owned());
+    for _ in 0..30 {
+        live(&mut lab, 1, |_| false);
+        assert_ne!(serving(&lab, web), []);
+    }
+    (lab, web)
+}
+
+#[test]
+fn a_dead_host_blocks_no_release_of_stateless_replicas() {
+    let (mut lab, web) = released_beside_a_dead_host(3, |_| {});
+    assert_eq!((serving(&lab, web), lab.update_status(web).0), (vec![(1, "new"), (2, "new")], UpdateState::Completed));
+    lab.ready();
+    live(&mut lab, 10, |_| false);
+    assert_eq!(serving(&lab, web), [(1, "new"), (2, "new"), (3, "new")]);
+}
+
+#[test]
+fn a_release_stops_neither_the_last_replica_nor_a_second_one_with_data() {
+    let last = released_beside_a_dead_host(2, |_| {});
+    let with_data = released_beside_a_dead_host(3, |spec| spec.container.mounts = vec![mount("data")]);
+    for (lab, web) in [last, with_data] {
+        assert!(serving(&lab, web).iter().all(|(_, image)| *image == "busybox"));
+        assert!(lab.reasons(web).concat().contains("'--update-parallelism 2' allows that"), "{:?}", lab.reasons(web));
+    }
+    let (lab, web) = released_beside_a_dead_host(3, |spec| {
+        (spec.container.mounts, spec.update.order) = (vec![mount("data")], UpdateOrder::StartFirst);
+        spec.placement.max_replicas_per_node = 0;
+    });
+    assert_eq!(serving(&lab, web), [(1, "new"), (2, "new")]);
 }

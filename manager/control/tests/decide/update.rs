@@ -132,16 +132,19 @@ fn scaling_does_not_touch_tasks_that_run() {
 }
 
 #[test]
-fn a_slot_that_fits_nowhere_uses_the_budget_up() {
-    for (parallelism, state, new) in [(1, U::Paused, 0), (2, U::Completed, 2)] {
+fn a_slot_that_fits_nowhere_uses_the_budget_up_only_if_it_has_an_identity() {
+    for (arg, parallelism, state, new) in
+        [("{{.Task.Slot}}", 1, U::Paused, 0), ("{{.Task.Slot}}", 2, U::Completed, 2), ("", 1, U::Completed, 2)]
+    {
         let mut lab = Lab::new(1);
         let web = lab.create("web", 3, |spec| {
             (spec.placement.max_replicas_per_node, spec.update.parallelism) = (2, parallelism);
+            spec.container.env = [("MEMBER".to_owned(), arg.to_owned())].into();
         });
         lab.settle();
         new_image(&mut lab, web);
         lab.settle();
-        assert_eq!(lab.reasons(web).iter().any(|why| why.contains("web.3 does not serve")), parallelism == 1);
+        assert_eq!(lab.reasons(web).iter().any(|why| why.contains("web.3 does not serve")), new == 0);
         lab.settle_in_time();
         assert_eq!((lab.update_status(web).0, updated(&lab, web), lab.running(web).len()), (state, new, 2));
     }

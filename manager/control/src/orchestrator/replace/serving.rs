@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_common::{Level, NodeId, data::SlotName, preparation::PreparationStatus};
+use shoal_common::{Level, NodeId, data::SlotName, preparation::PreparationStatus, service::UpdateState};
 use shoal_state::{Data, TaskChange};
 
 use super::{Replacer, Standing, stays};
@@ -56,8 +56,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     }
 
     fn reserve(&mut self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> Standing {
-        if old.serves() && !self.budget.may_prepare(goal, &mut self.draft) {
-            return self.queue(old, cause);
+        let ends_first = self.replaced(old, goal).ends_first;
+        if old.serves() && !self.budget.may_prepare(goal, ends_first, &mut self.draft) {
+            return self.queue(old, cause, ends_first);
         }
         if let Some(why) = self.awaits.filter(|_| goal.version == self.service.spec_version) {
             return self.block(old, Some(cause), why.to_owned());
@@ -131,11 +132,12 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             }
             return Standing::Moving;
         }
-        if old.serves() && !self.budget.switch(goal, &mut self.draft) {
+        let ends_first = self.replaced(old, goal).ends_first;
+        if old.serves() && !self.budget.switch(goal, ends_first, &mut self.draft) {
             self.budget.prepare(goal);
-            return self.queue(old, cause);
+            return self.queue(old, cause, ends_first);
         }
-        if self.replaced(old, goal).ends_first {
+        if ends_first {
             return self.end(old, Some(cause), goal);
         }
         let (old, spec_version) = (old.task.id, goal.version);
@@ -163,12 +165,15 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         })
     }
 
-    fn queue(&mut self, old: TaskView<'a>, cause: Cause<'r>) -> Standing {
-        let (name, blocker) = (&self.service.spec.name, self.budget.blocker());
+    fn queue(&mut self, old: TaskView<'a>, cause: Cause<'r>, ends_first: bool) -> Standing {
+        let (name, blocker) = (&self.service.spec.name, self.budget.blocker(ends_first));
         self.draft.explain(old.task.id, blocker.is_some(), || match blocker {
-            Some(slot) => {
-                let why =
-                    format!("{name}.{slot} does not serve, and the update parallelism lets no further replica stop");
+            Some((slot, count)) => {
+                let is_rollback = self.service.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
+                let flag = format!("--{}-parallelism {}", if is_rollback { "rollback" } else { "update" }, count + 1);
+                let why = format!(
+                    "{name}.{slot} does not serve, and the update parallelism lets no further replica stop; '{flag}' allows that"
+                );
                 stays(old, Some(cause), &why)
             }
             None => stays(old, Some(cause), "it waits for its turn"),

@@ -1,6 +1,7 @@
 //! The laws. They judge by the log and by the processes of the hosts, and use none of the orchestrator's code.
 //!
 //! - **A.** No decision takes the serving replicas below `replicas - parallelism`, or below `replicas` with start-first.
+//!   Stateless replicas without a host that answers do not count, as long as another one serves.
 //! - **B.** No slot gets a failed version outside an update that is under way.
 //! - **C.** A stop-first slot with data never has two running processes on that data.
 //! - **D.** A slot never starts on other data than its own.
@@ -84,7 +85,15 @@ impl Ledger {
                     service.spec.update
                 };
                 let spare = if policy.order == UpdateOrder::StartFirst { 0 } else { policy.parallelism };
-                if has < had && has < replicas.saturating_sub(spare) as usize {
+                let slots = |test: &dyn Fn(&Task) -> bool| {
+                    BTreeSet::from_iter(
+                        before.tasks_of_service(service.id).filter(|it| it.is_live() && test(it)).map(|it| it.slot),
+                    )
+                };
+                let has_host = |task: &Task| task.node.is_some() && before.silent_node(task).is_none();
+                let lost = slots(&|_| true).difference(&slots(&has_host)).count();
+                let excused = if has > 0 && service.spec.container.mounts.is_empty() { lost } else { 0 };
+                if has < had && has + excused < replicas.saturating_sub(spare) as usize {
                     return Err(format!("law A: a decision leaves {has} of {replicas} replicas of {name}"));
                 }
             }
