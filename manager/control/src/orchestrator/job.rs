@@ -9,8 +9,13 @@ use crate::{board::TaskView, draft::Draft, history::SlotHistory, scheduler::filt
 /// How many more tasks the service may have now. Only a job has a limit.
 pub(super) fn free_concurrency(service: &Service, tasks: &[TaskView<'_>]) -> usize {
     let Some(job) = service.spec.job.as_ref().filter(|job| job.max_concurrent > 0) else { return usize::MAX };
-    let present = tasks.iter().filter(|view| !view.lost && !view.task.status.state.is_terminal()).count();
+    let present = tasks.iter().filter(|it| !it.lost && !is_cut_off(it) && !it.task.status.state.is_terminal()).count();
     (job.max_concurrent as usize).saturating_sub(present)
+}
+
+/// Whether this is the task of a global job on a silent host. No other host can do its work, so none waits for it.
+fn is_cut_off(view: &TaskView<'_>) -> bool {
+    view.silent && matches!(view.task.slot, Slot::Node(_))
 }
 
 /// Records that a scheduled job has finished its run.
@@ -25,7 +30,8 @@ pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &
 
 /// Whether the next run may begin when it is due: the last one is over, or none of its tasks can start.
 pub fn may_run_again(service: &Service, state: &State, now: Timestamp) -> bool {
-    let live = || state.tasks_of_service(service.id).filter(|task| task.is_live());
+    let live =
+        || state.tasks_of_service(service.id).filter(|task| task.is_live() && !is_cut_off(&TaskView::of(state, task)));
     let is_stuck = live().next().is_some() && live().all(|task| task.node.is_none() && !task.status.message.is_empty());
     is_stuck || run_is_over(service, state, now)
 }
@@ -35,7 +41,7 @@ pub fn may_run_again(service: &Service, state: &State, now: Timestamp) -> bool {
 pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {
     let mut tasks: Vec<TaskView<'_>> =
         state.tasks_of_service(service.id).map(|task| TaskView::of(state, task)).collect();
-    if tasks.iter().any(TaskView::is_live) {
+    if tasks.iter().any(|view| view.is_live() && !is_cut_off(view)) {
         return false;
     }
     if service.waits_for_its_time() || service.rests() {

@@ -5,9 +5,10 @@ use std::time::Duration;
 use shoal_common::{
     NodeId, ServiceId,
     node::{Availability, Liveness},
-    service::{FailureAction, ServiceSpec, UpdateOrder, UpdateState},
+    service::{FailureAction, Job, Mode, RestartCondition, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
 };
+use shoal_control::may_run_again;
 use shoal_state::{Command, Task};
 
 use crate::{data::mount, lab::Lab};
@@ -120,4 +121,22 @@ fn a_release_stops_neither_the_last_replica_nor_a_second_one_with_data() {
         spec.placement.max_replicas_per_node = 0;
     });
     assert_eq!(serving(&lab, web), [(1, "new"), (2, "new")]);
+}
+
+#[test]
+fn a_host_that_dies_during_a_global_job_holds_up_no_other_host() {
+    let mut lab = Lab::new(3);
+    let job = lab.create("job", 0, |spec| {
+        (spec.mode, spec.job) = (Mode::Global, Some(Job { max_concurrent: 1, schedule: None }));
+        spec.restart.condition = RestartCondition::OnFailure;
+    });
+    lab.settle();
+    lab.liveness(lab.running(job)[0].node.unwrap().0, Liveness::Down);
+    for _ in 0..2 {
+        lab.settle();
+        assert!(!may_run_again(lab.service(job), &lab.state, lab.now));
+        lab.report(lab.running(job)[0].id, TaskState::Complete);
+    }
+    lab.settle();
+    assert!(may_run_again(lab.service(job), &lab.state, lab.now));
 }
