@@ -6,11 +6,13 @@ mod schedules;
 mod split;
 mod writers;
 
-use shoal_common::Invalid;
+use shoal_common::{Invalid, service::Mode};
 use shoal_state::{
     Service, State,
     table::{key_of, sides},
 };
+
+use crate::scheduler::filter::unmet;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Consequences {
@@ -26,6 +28,7 @@ impl Consequences {
             let [old, Some(new)] = sides(&row) else { continue };
             split::check(old, new, after, &mut found);
             found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
+            found.warnings.extend(fits_nowhere(old, new, after));
             let earlier = old.or_else(|| renamed(new, before));
             found.warnings.extend(schedules::weakened(earlier, new, before));
         }
@@ -40,6 +43,15 @@ impl Consequences {
         }
         found
     }
+}
+
+/// A global service that no host suits has all the tasks that it wants, so nothing else would mention it.
+fn fits_nowhere(old: Option<&Service>, new: &Service, state: &State) -> Option<String> {
+    let (name, placement) = (&new.spec.name, &new.spec.placement);
+    let is_new = old.is_none_or(|old| old.spec.placement.constraints != placement.constraints);
+    let fits = || state.nodes.values().any(|node| !node.left && unmet(node, placement).is_none());
+    (new.spec.mode == Mode::Global && is_new && !fits())
+        .then(|| format!("no host meets the constraints of the global service {name}, so it runs nowhere"))
 }
 
 /// A new service under its earlier name.

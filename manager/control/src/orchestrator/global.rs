@@ -2,13 +2,14 @@
 //!
 //! A node that is down, is paused or has not sent a heartbeat yet keeps its task, and gets no new one.
 //! A node that is drained, does not meet a constraint or cannot run the image has none. A node without enough resources
-//! still has a slot: its task is pending and says why.
+//! still has a slot: its task is pending and says why. A node that only the newest version excludes keeps its task until
+//! the update is complete.
 
 use shoal_common::{
     node::{Availability, Liveness},
     task::Slot,
 };
-use shoal_state::{Service, State};
+use shoal_state::{Node, Service, State};
 
 use super::Slots;
 use crate::{history::SlotHistory, scheduler::filter};
@@ -44,6 +45,10 @@ pub(super) fn slots<'s, 'a>(
         match (history, unmet) {
             (None, None) if usable => slots.fresh.push(slot),
             (None, _) => {}
+            (Some(history), Some(_)) if keeps_good_version(service, node, state) => {
+                let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
+                if is_paused && usable { slots.filled.push(history) } else { slots.pinned.push(history) }
+            }
             (Some(history), Some(index)) => {
                 let what = service.spec.placement.constraints.get(index);
                 let what = what.map_or_else(String::new, |constraint| constraint.to_string());
@@ -62,6 +67,17 @@ pub(super) fn slots<'s, 'a>(
     }
     slots.surplus.extend(histories.map(|history| (history, NODE_GONE.to_owned())));
     slots
+}
+
+/// Whether the node suits the last good version of an unfinished update. A writer of shared storage makes way at once, because
+/// the new hosts start without waiting for it.
+fn keeps_good_version(service: &Service, node: &Node, state: &State) -> bool {
+    let good = service.spec_at(state.good_version(service, Slot::Node(node.id)));
+    node.availability != Availability::Drain
+        && node.liveness != Liveness::Down
+        && good.is_some_and(|spec| {
+            filter::unmet(node, &spec.placement).is_none() && !spec.mounts().any(|it| state.writes_shared(node.id, it))
+        })
 }
 
 const NODE_GONE: &str = "its node was removed from the cluster";

@@ -8,7 +8,7 @@ use shoal_common::{
     service::{FailureAction, Job, Mode, RestartCondition, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
 };
-use shoal_control::may_run_again;
+use shoal_control::{Consequences, may_run_again};
 use shoal_state::{Command, Task};
 
 use crate::{data::mount, lab::Lab};
@@ -139,4 +139,31 @@ fn a_host_that_dies_during_a_global_job_holds_up_no_other_host() {
     }
     lab.settle();
     assert!(may_run_again(lab.service(job), &lab.state, lab.now));
+}
+
+#[test]
+fn a_global_service_leaves_its_host_only_for_a_version_that_works_on_the_new_one() {
+    let mut lab = Lab::new(2);
+    let at = |host: &str, image: &str, spec: &mut ServiceSpec| {
+        spec.placement.constraints = vec![format!("node.hostname=={host}").parse().unwrap()];
+        (spec.mode, spec.container.image) = (Mode::Global, image.to_owned());
+    };
+    let is_broken = |task: &Task| task.spec.container.image == "broken";
+    let edge = lab.create("edge", 0, |spec| at("host-1", "old", spec));
+    live(&mut lab, 10, is_broken);
+    lab.update(edge, |spec| at("host-2", "broken", spec));
+    live(&mut lab, 30, is_broken);
+    assert_eq!((serving(&lab, edge), lab.update_status(edge).0), (vec![(1, "old")], UpdateState::Paused));
+    lab.report(lab.running(edge)[0].id, TaskState::Failed);
+    live(&mut lab, 10, is_broken);
+    assert_eq!(serving(&lab, edge), [(1, "old")]);
+    lab.update(edge, |spec| at("host-2", "new", spec));
+    live(&mut lab, 2, is_broken);
+    assert_eq!(serving(&lab, edge), [(1, "old"), (2, "new")]);
+    live(&mut lab, 10, is_broken);
+    assert_eq!(serving(&lab, edge), [(2, "new")]);
+
+    let before = lab.state.clone();
+    lab.update(edge, |spec| at("mistyped", "new", spec));
+    assert!(Consequences::of(&before, &lab.state).warnings.concat().contains("runs nowhere"));
 }
