@@ -8,10 +8,10 @@ use shoal_common::{
     port::{PublishMode, PublishedPort},
     preparation::PreparationStatus,
     service::{
-        Amount, ServiceSpec,
+        Amount, RestartCondition, ServiceSpec,
         generic::{Given, Need},
     },
-    task::{DesiredState, TaskState},
+    task::{DesiredState, Slot, TaskState},
 };
 use shoal_state::{Node, Service, State, Table, Task};
 
@@ -235,6 +235,23 @@ impl<'a> Board<'a> {
         excess(node.description.capacity, used.reserved)
     }
 
+    /// The reservations of the slots that have their data on the node, and are between two tasks. There are none for a slot
+    /// that is one of them, because they would otherwise wait for each other.
+    pub(crate) fn kept(&self, node: NodeId, own: (ServiceId, Slot)) -> Amount {
+        let state = self.state;
+        let claimed = state.claims_on(node).filter_map(|(claim, _)| {
+            let service = state.services.named(claim.of.service.as_str()).filter(|it| claim.counts_for(&it.spec))?;
+            (service.spec.resources.reservations != Amount::default()).then_some(((service.id, claim.of.slot), service))
+        });
+        let mut resting = BTreeMap::from_iter(claimed);
+        resting.retain(|slot, service| {
+            starts_again(service, slot.1, node, state) && !state.preparations.contains_key(slot)
+        });
+        let others = resting.values().filter(|_| !resting.contains_key(&own));
+        let loads = others.map(|service| Load { live: 0, reserved: service.spec.resources.reservations });
+        loads.fold(Load::default(), Load::plus).reserved
+    }
+
     pub(crate) fn has_port(&self, node: NodeId, port: &PublishedPort, old: Option<Replaced<'_>>) -> bool {
         let tasks = self.holders(node, old).flat_map(|task| &task.ports);
         let containers = self.state.containers_of_node(node).flat_map(|container| &container.ports);
@@ -293,8 +310,21 @@ impl<'a> Board<'a> {
     }
 }
 
+/// Whether the slot's last task on the node has ended by itself, and the slot needs another.
+fn starts_again(service: &Service, slot: Slot, node: NodeId, state: &State) -> bool {
+    let last = state.tasks_of_node(node).filter(|task| (task.service, task.slot) == (service.id, slot)).last();
+    last.filter(|task| TaskView::of(state, task).ended_by_itself()).is_some_and(|task| {
+        match service.spec.restart.condition {
+            _ if service.spec.job.is_some() => false,
+            RestartCondition::Any => true,
+            RestartCondition::OnFailure => task.status.state != TaskState::Complete,
+            RestartCondition::None => false,
+        }
+    })
+}
+
 /// By how much `amount` exceeds `other`.
-fn excess(amount: Amount, other: Amount) -> Amount {
+pub(crate) fn excess(amount: Amount, other: Amount) -> Amount {
     Amount {
         nano_cpus: amount.nano_cpus.saturating_sub(other.nano_cpus),
         memory_bytes: amount.memory_bytes.saturating_sub(other.memory_bytes),

@@ -16,7 +16,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{
-    Command, Order, State, Task, TaskChange,
+    Command, Order, Service, State, Task, TaskChange,
     table::{key, sides},
 };
 
@@ -165,6 +165,9 @@ impl Survey {
                 load.map(|(node, load)| (node, load.reserved)).filter(|(_, reserved)| *reserved != Amount::default())
             };
             capacity_changed |= reserved(was) != reserved(is) || things(old) != things(new);
+            // An ended task may have kept its reservation for its slot.
+            let reserves = |task: &Arc<Task>| task.spec.resources.reservations != Amount::default();
+            capacity_changed |= new.is_none() && !before.claims.is_empty() && old.is_some_and(reserves);
             // A service that was created again waits for the tasks of the removed one.
             capacity_changed |= old.is_some_and(|task| !state.services.contains_key(&task.service));
         }
@@ -179,6 +182,8 @@ impl Survey {
                 self.dirty.insert(service.id);
                 put(&mut self.awaiting, service.id, new.is_some_and(|service| !service.awaits.is_empty()));
             }
+            let reserves = |service: &Service| service.spec.resources.reservations != Amount::default();
+            capacity_changed |= !before.claims.is_empty() && old.into_iter().chain(new).any(reserves);
             if let (Some(removed), None) = (old, new) {
                 self.waiting.remove(&removed.id);
                 self.dirty.extend(&removed.replaces);
@@ -214,6 +219,7 @@ impl Survey {
             || was.orders.diff(&is.orders).flat_map(|row| sides(&row)).flatten().any(is_fetch);
         capacity_changed |= before.instances.diff(&state.instances).next().is_some();
         for row in before.claims.diff(&state.claims) {
+            capacity_changed = true;
             let names = sides(&row).into_iter().flatten().map(|claim| claim.of.service.as_str());
             for service in names.filter_map(|name| state.find_service(name)) {
                 // Whether the tasks that it has replaced are waited for depends on where its data is.

@@ -1,11 +1,13 @@
 //! Services with one task on every node that fits.
 //!
-//! A node that is down, is paused or has not sent a heartbeat yet keeps its task, and gets no new one.
+//! A node that is down, is paused or has not sent a heartbeat yet keeps its task, and gets no new one, except that a
+//! paused node restarts a task that has ended by itself.
 //! A node that is drained, does not meet a constraint or cannot run the image has none. A node without enough resources
 //! still has a slot: its task is pending and says why. A node that only the newest version excludes keeps its task until
 //! the update is complete.
 
 use shoal_common::{
+    Level,
     node::{Availability, Liveness},
     task::Slot,
 };
@@ -57,7 +59,9 @@ pub(super) fn slots<'s, 'a>(
             (Some(history), None) if node.availability == Availability::Drain => {
                 slots.vacated.push((history, format!("{} is drained", node.description.hostname)));
             }
-            (Some(history), None) if usable => slots.filled.push(history),
+            (Some(history), None) if usable || (service.spec.job.is_none() && restarts(&history, node, state)) => {
+                slots.filled.push(history)
+            }
             // A pending task must not keep waiting for the node.
             (Some(history), None) if node.liveness == Liveness::Down && history.current().is_some() && !is_placed => {
                 slots.vacated.push((history, format!("{} is down", node.description.hostname)));
@@ -67,6 +71,13 @@ pub(super) fn slots<'s, 'a>(
     }
     slots.surplus.extend(histories.map(|history| (history, NODE_GONE.to_owned())));
     slots
+}
+
+fn restarts(history: &SlotHistory<'_, '_>, node: &Node, state: &State) -> bool {
+    state.level >= Level::JUDGES_HOSTS
+        && node.liveness == Liveness::Ready
+        && history.current().is_none()
+        && history.last().ended_by_itself()
 }
 
 /// Whether the node suits the last good version of an unfinished update. A writer of shared storage makes way at once, because

@@ -6,8 +6,8 @@ use std::{
 };
 
 use shoal_common::{
-    Level, LogIndex, NodeId, Timestamp, data::SlotName, preparation::PreparationStatus, service::NetworkAttachment,
-    task::Slot,
+    Level, LogIndex, NodeId, Timestamp, data::SlotName, node::Availability, preparation::PreparationStatus,
+    service::NetworkAttachment, task::Slot,
 };
 use shoal_state::{Node, Service};
 
@@ -37,6 +37,8 @@ pub(super) struct Hosts<'h, 'a> {
     /// Whether the networks of each version have free addresses.
     addresses: BTreeMap<LogIndex, Result<(), String>>,
     are_checking: Option<bool>,
+    /// See [`paused_host`].
+    paused: Option<BTreeMap<Slot, &'a Node>>,
 }
 
 impl<'h, 'a> Hosts<'h, 'a> {
@@ -47,7 +49,7 @@ impl<'h, 'a> Hosts<'h, 'a> {
         histories: &'h [SlotHistory<'h, 'a>],
     ) -> Self {
         let (spreads, with_images, addresses) = Default::default();
-        Self { board, service, former, histories, spreads, with_images, addresses, are_checking: None }
+        Self { board, service, former, histories, spreads, with_images, addresses, are_checking: None, paused: None }
     }
 
     pub(super) fn at(&self, version: LogIndex) -> &'h Service {
@@ -62,7 +64,14 @@ impl<'h, 'a> Hosts<'h, 'a> {
             let data = Data::of(service, histories.iter(), board.state);
             Spread::new(board, service, &occupancy(service, histories, board), data)
         });
-        spread.place(board, wish)
+        spread.place(board, wish).or_else(|why| {
+            let paused = self.paused.get_or_insert_with(|| histories.iter().filter_map(paused_host).collect());
+            let may_restart =
+                board.state.level >= Level::JUDGES_HOSTS && service.spec.job.is_none() && wish.old.is_none();
+            let node =
+                paused.get(&wish.slot).filter(|node| may_restart && spread.restart_in_place(board, node, wish.slot));
+            node.map(|node| node.id).ok_or(why)
+        })
     }
 
     /// Whether a host that was chosen earlier still fits. The slot's data must be there, unless it `is_moved` there.
@@ -117,6 +126,12 @@ impl<'h, 'a> Hosts<'h, 'a> {
         let nodes = || histories.iter().flat_map(SlotHistory::live).filter(has_them).filter_map(|view| view.task.node);
         self.with_images.entry(version).or_insert_with(|| nodes().collect()).contains(&node)
     }
+}
+
+/// The host on which the slot's last task has ended by itself, if that is paused. A restart there is no new task for it.
+fn paused_host<'a>(history: &SlotHistory<'_, 'a>) -> Option<(Slot, &'a Node)> {
+    let last = history.tasks().iter().rfind(|view| view.task.node.is_some()).filter(|view| view.ended_by_itself())?;
+    Some((history.slot(), last.node.filter(|node| node.availability == Availability::Pause)?))
 }
 
 fn occupancy(service: &Service, histories: &[SlotHistory<'_, '_>], board: &Board<'_>) -> Occupancy {

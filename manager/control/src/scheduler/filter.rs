@@ -35,6 +35,8 @@ pub(crate) enum Refusal {
     Unchecked,
     Memory,
     Cpu,
+    /// What is left belongs to slots that have their data there, and are between two tasks.
+    Kept,
     /// The first of the needed host ports that is in use.
     Port(u16, Protocol),
     /// The index of the first needed generic resource of which too few are free.
@@ -49,12 +51,22 @@ pub(crate) enum Refusal {
 
 /// Checks the rules whose result does not change while tasks are placed.
 pub(crate) fn standing(state: &State, node: &Node, placement: &Placement) -> Result<(), Refusal> {
+    standing_at(node.availability, state, node, placement)
+}
+
+/// Like [`standing`], as if the node had this availability.
+pub(crate) fn standing_at(
+    availability: Availability,
+    state: &State,
+    node: &Node,
+    placement: &Placement,
+) -> Result<(), Refusal> {
     match node.liveness {
         Liveness::Down => return Err(Refusal::Down),
         Liveness::Unknown => return Err(Refusal::Unknown),
         Liveness::Ready => {}
     }
-    match node.availability {
+    match availability {
         Availability::Drain => return Err(Refusal::Drained),
         Availability::Pause => return Err(Refusal::Paused),
         Availability::Active => {}

@@ -99,6 +99,9 @@ pub(crate) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> Strin
             cores(needs.nano_cpus),
             cores(tally.most_left.nano_cpus)
         ),
+        Refusal::Kept => {
+            format!("{} the rest for a restarting task that has its data there", if one { "keeps" } else { "keep" })
+        }
         Refusal::Port(port, protocol) => format!("{have} port {port}/{protocol} in use"),
         Refusal::Generic(index) => {
             let kind = service.spec.generic.0.keys().nth(index).map_or("", String::as_str);

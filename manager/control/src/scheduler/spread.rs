@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_common::{NodeId, task::Slot};
+use shoal_common::{NodeId, node::Availability, service::Amount, task::Slot};
 use shoal_state::{Node, Service, TriedHosts};
 
 use super::{
@@ -17,7 +17,7 @@ use super::{
     filter::{self, Refusal},
     sentence::Refusals,
 };
-use crate::board::{Board, Replaced};
+use crate::board::{Board, Replaced, excess};
 
 /// Where the tasks of a service are. Each node comes once for each task.
 #[derive(Debug, Default)]
@@ -110,12 +110,34 @@ impl<'s> Spread<'s> {
         found
     }
 
+    /// Starts a slot's task again on a paused node, if that fits in all other respects.
+    pub(crate) fn restart_in_place(&mut self, board: &mut Board<'_>, node: &Node, slot: Slot) -> bool {
+        let has_data = match slot {
+            Slot::Replica(_) => self.data.hosts(slot).is_ok_and(|hosts| hosts.is_none_or(|it| it.contains(&node.id))),
+            Slot::Node(_) => self.data.check_is_on(slot, node.id).is_ok(),
+        };
+        let fits = has_data
+            && filter::standing_at(Availability::Active, board.state, node, &self.service.spec.placement).is_ok()
+            && self.check(board, node, Wish::of(slot)).is_ok();
+        if fits {
+            board.place(node.id, self.service, None);
+        }
+        fits
+    }
+
     fn check(&self, board: &Board<'_>, node: &Node, wish: Wish<'_>) -> Result<(), Refusal> {
         let present = self.present.get(&node.id).copied().unwrap_or(0) + board.placed(self.service.id, node.id);
         let freed = u32::from(wish.old.and_then(|old| old.freed_on(node.id)).is_some());
         match self.service.spec.placement.max_replicas_per_node {
-            most @ 1.. if present >= most + freed => Err(Refusal::Full),
-            _ => filter::check_capacity(board, node, &self.service.spec, wish.old),
+            most @ 1.. if present >= most + freed => return Err(Refusal::Full),
+            _ => filter::check_capacity(board, node, &self.service.spec, wish.old)?,
+        }
+        let needs = self.service.spec.resources.reservations;
+        let free = || excess(board.left(node, wish.old), board.kept(node.id, (self.service.id, wish.slot)));
+        if needs == Amount::default() || excess(needs, free()) == Amount::default() {
+            Ok(())
+        } else {
+            Err(Refusal::Kept)
         }
     }
 

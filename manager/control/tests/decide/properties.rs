@@ -270,7 +270,9 @@ fn check_decision(lab: &Lab) {
                 | TaskChange::Forget { .. } => continue,
             };
             let node = lab.state.nodes.get(&node).unwrap();
-            assert!(node.is_schedulable(), "{service} to {node:?}");
+            let restarts = node.availability == Availability::Pause
+                && lab.state.tasks_of_node(node.id).any(|it| it.service == service);
+            assert!(node.is_schedulable() || restarts, "{service} to {node:?}");
             let ssd = node.labels.contains_key("disk");
             assert!(ssd || lab.service(service).spec_at(version).unwrap().placement.constraints.is_empty());
         }

@@ -3,7 +3,7 @@
 use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, TaskId,
     data::{SlotName, VolumeInstances},
-    node::Liveness,
+    node::{Availability, Liveness},
     service::{Mode, NetworkAttachment, ServiceSpec},
     task::{Actor, DesiredState, Slot, TaskState, TaskStatus},
 };
@@ -13,7 +13,7 @@ use super::{Entry, not_found};
 use crate::{
     command::{Contact, TaskChange},
     reply::{Outcome, Rejection, Reply},
-    state::{Service, State, Task},
+    state::{Node, Service, State, Task},
 };
 
 impl State {
@@ -228,13 +228,19 @@ impl State {
     }
 
     /// The volume instances that the slot's task would get on the node. `None` if the node takes no new tasks, lacks
-    /// some of the slot's data, or is not the node that a global slot names.
+    /// some of the slot's data, or is not the node that a global slot names. A paused node takes a slot that it has had.
     fn may_place(&self, spec: &ServiceSpec, slot: Slot, node: NodeId) -> Option<VolumeInstances> {
         let fits = match slot {
             Slot::Replica(_) => true,
             Slot::Node(named) => named == node,
         };
-        self.nodes.get(&node).filter(|node| fits && node.is_schedulable())?;
+        let restarts = |node: &Node| {
+            let is_own = |task: &Task| task.slot == slot && task.service_name == spec.name;
+            self.level >= Level::JUDGES_HOSTS
+                && (node.availability, node.liveness) == (Availability::Pause, Liveness::Ready)
+                && self.tasks_of_node(node.id).any(is_own)
+        };
+        self.nodes.get(&node).filter(|node| fits && (node.is_schedulable() || restarts(node)))?;
         self.instances_for(SlotName { service: spec.name.clone(), slot }, spec, node)
     }
 
