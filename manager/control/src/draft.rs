@@ -152,6 +152,7 @@ fn text_bytes(change: &TaskChange) -> usize {
         | TaskChange::EndRun { .. }
         | TaskChange::Assign { .. }
         | TaskChange::Orphan { .. }
+        | TaskChange::GiveUp { .. }
         | TaskChange::Forget { .. } => 0,
     }
 }

@@ -3,8 +3,8 @@
 //! The leader calls [`decide`] when the state has changed or [`Decision::wake_at`] has come, proposes the result, and
 //! calls it again. The result depends only on the state and the time, so a new leader continues where the old one
 //! stopped, and a command that was lost or refused is decided again. A [`Survey`] gives the same result, but only
-//! examines what has changed since its last decision. Only [`Liveness`] and [`Leases`] have a memory of their own: how
-//! long each node has been silent, by this leader's clock.
+//! examines what has changed since its last decision. Only [`Liveness`], [`Leases`] and [`deadlines`] have a memory of their
+//! own: how long each node has been silent or idle, by this leader's clock.
 //!
 //! Start reading at [`decide`], then `survey` (which services to examine), `orchestrator` (which tasks there should be)
 //! and `scheduler` (on which node).
@@ -17,6 +17,7 @@ extern crate self as shoal_control;
 mod board;
 pub mod certificates;
 mod consequences;
+pub mod deadlines;
 mod draft;
 pub mod drain;
 pub mod floating;

@@ -2,7 +2,11 @@
 
 use futures::future::{Fuse, FusedFuture as _, FutureExt as _};
 use shoal_common::Timestamp;
-use shoal_control::{Leases, Liveness, liveness::TIMEOUT};
+use shoal_control::{
+    Leases, Liveness,
+    deadlines::{self, Deadlines},
+    liveness::TIMEOUT,
+};
 use shoal_rt::Paced;
 use shoal_state::{Command, State};
 use std::{pin::pin, sync::Arc};
@@ -34,6 +38,22 @@ pub(super) async fn confirm_silence(manager: Manager) {
             propose(&manager, command).await;
         }
         shoal_rt::clock::tick(LEASES_EVERY).await;
+    }
+}
+
+/// Gives up the tasks that their hosts do not start or end.
+pub(super) async fn enforce_deadlines(manager: Manager, heard: Heard) {
+    let (origin, mut deadlines) = (Instant::now(), Deadlines::default());
+    loop {
+        shoal_rt::clock::tick(deadlines::PERIOD).await;
+        // The reports of hosts may be waiting at a manager.
+        if heard.is_behind() {
+            deadlines = Deadlines::default();
+        }
+        let state = manager.consensus.state().borrow().clone();
+        for command in deadlines.overdue(&state, steady_time(origin)) {
+            propose(&manager, command).await;
+        }
     }
 }
 

@@ -48,6 +48,7 @@ pub async fn run(manager: Manager, heard: Heard, storage: Storage, raft_threads:
             tracing::info!(term, "this manager leads");
             begin(&duties, "leader: liveness", liveness::run(manager.clone(), heard.clone()));
             begin(&duties, "leader: leases", liveness::confirm_silence(manager.clone()));
+            begin(&duties, "leader: deadlines", liveness::enforce_deadlines(manager.clone(), heard.clone()));
             begin(&duties, "leader: orchestration", orchestrate::run(manager.clone()));
             begin(&duties, "leader: releases", releases::run(manager.clone()));
             begin(&duties, "leader: jobs", jobs::run(manager.clone()));

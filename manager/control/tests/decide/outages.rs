@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use shoal_common::{
-    NodeId, ServiceId,
+    NodeId, ServiceId, Timestamp,
     node::{Availability, Liveness},
     service::{FailureAction, Job, Mode, RestartCondition, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
 };
-use shoal_control::{Consequences, may_run_again};
+use shoal_control::{Consequences, deadlines::Deadlines, may_run_again};
 use shoal_state::{Command, Task};
 
 use crate::{
@@ -203,4 +203,23 @@ fn a_paused_host_restarts_what_fits_nowhere_else() {
     lab.scale(services[1], 2);
     live(&mut lab, 10, |_| false);
     assert_eq!(services.map(|it| serving(&lab, it).len()), [1, 1, 1]);
+}
+
+#[test]
+fn a_stateless_task_that_its_host_does_not_start_goes_elsewhere() {
+    let mut lab = Lab::new(2);
+    lab.availability(2, Availability::Pause);
+    let [web, db] = [vec![], vec![mount("data")]].map(|mounts| {
+        lab.create(if mounts.is_empty() { "web" } else { "db" }, 1, |spec| spec.container.mounts = mounts)
+    });
+    lab.lead_on();
+    lab.availability(2, Availability::Active);
+    let mut deadlines = Deadlines::default();
+    for (second, hosts) in [(0, [1, 1]), (59, [1, 1]), (60, [2, 1])] {
+        for command in deadlines.overdue(&lab.state, Timestamp(second * 1000)) {
+            lab.propose(command).unwrap();
+        }
+        lab.lead_on();
+        assert_eq!([web, db].map(|it| lab.where_live(it)[0].1), hosts);
+    }
 }

@@ -254,6 +254,7 @@ fn check_decision(lab: &Lab) {
                 | TaskChange::CancelPreparation { .. }
                 | TaskChange::Prove { .. }
                 | TaskChange::Refute { .. }
+                | TaskChange::GiveUp { .. }
                 | TaskChange::Reject { .. }
                 | TaskChange::NoteAnswered { .. }
                 | TaskChange::Retire { .. }

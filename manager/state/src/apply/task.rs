@@ -74,6 +74,7 @@ impl State {
             }
             TaskChange::Shutdown { task, why } => self.shut_down(entry, *task, why),
             TaskChange::Orphan { task } => self.orphan_task(entry, *task),
+            TaskChange::GiveUp { task, state } => self.give_up_overdue(entry, *task, *state),
             TaskChange::Forget { task } => self.forget_task(*task),
         }
     }
@@ -309,6 +310,23 @@ impl State {
             return false;
         }
         let why = task.node.map(|node| format!("the task was given up because {} was down", self.hostname(node)));
+        self.leave_behind(entry, id, why.unwrap_or_default())
+    }
+
+    fn give_up_overdue(&mut self, entry: Entry, id: TaskId, state: TaskState) -> bool {
+        let task = self.tasks.get(&id).filter(|task| task.status.state == state && self.is_expendable(task));
+        let Some((task, node)) = task.filter(|_| !state.is_terminal()).and_then(|task| Some((task, task.node?))) else {
+            return false;
+        };
+        let step = if task.is_stopping() { "end" } else { "start" };
+        let why = format!("the task was given up because {} did not {step} it in time", self.hostname(node));
+        self.note_host(id, false);
+        self.leave_behind(entry, id, why)
+    }
+
+    /// Counts a task as ended, although it may still run.
+    fn leave_behind(&mut self, entry: Entry, id: TaskId, why: String) -> bool {
+        let Some(task) = self.tasks.get(&id) else { return false };
         if let Some(node) = task.node {
             let (name, endpoints) = (format!("task {}", task.name()), task.endpoints.clone());
             self.hold_on_lans(node, (id, &name), &endpoints);
@@ -316,7 +334,7 @@ impl State {
         self.change_task(id, |task| {
             task.status.state = TaskState::Orphaned;
             task.status.since = entry.at;
-            task.status.message = why.unwrap_or_default();
+            task.status.message = why;
         })
     }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp,
     service::{UpdateState, VolumeName},
-    task::Slot,
+    task::{Slot, TaskState},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,6 +92,8 @@ pub enum TaskChange {
     /// Gives up a task whose node is down, and frees its addresses. Skipped while it
     /// [may still write](crate::State::may_still_write).
     Orphan { task: TaskId },
+    /// Gives up a task whose host is ready, and has not started or ended it in time. Skipped unless it still has this state.
+    GiveUp { task: TaskId, state: TaskState },
     /// Forgets an ended task.
     Forget { task: TaskId },
 }
@@ -106,6 +108,7 @@ impl TaskChange {
             Self::CancelPreparation { .. } => Level::PREPARES_TASKS,
             Self::Prove { .. } | Self::Retire { .. } => Level::KEEPS_VERSIONS,
             Self::Refute { .. } | Self::Reject { .. } | Self::NoteAnswered { .. } => Level::PROVES_RELEASES,
+            Self::GiveUp { .. } => Level::JUDGES_HOSTS,
             Self::SetContact { .. } => Level::KNOWS_SILENCE,
             Self::Prepare { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
             Self::Claim { .. } | Self::EndMoveLease { .. } => Level::KEEPS_DATA,

@@ -9,7 +9,7 @@ use shoal_common::{
     Level, NodeId, TaskId, Timestamp,
     data::SlotName,
     node::{Availability, Liveness},
-    service::{ReplaceAfter, ServiceSpec, UpdateOrder},
+    service::{Mount, ReplaceAfter, ServiceSpec, UpdateOrder},
     task::Slot,
 };
 use std::time::Duration;
@@ -57,6 +57,22 @@ impl State {
             Some(time) => node.liveness != Liveness::Down || node.silent_for < time,
             None => self.is_single_writer(task, node.id),
         }
+    }
+
+    /// Whether another task may take this one's place without knowing of its end: it is a replica that keeps no data.
+    pub fn is_expendable(&self, task: &Task) -> bool {
+        let keeps_data = |mount: &Mount| {
+            mount.claimed_source().is_some() || task.node.is_some_and(|it| self.writes_shared(it, mount))
+        };
+        let may_run_twice = |service: &Service| {
+            service.spec.job.is_none()
+                && service.spec.placement.replace_after.is_none()
+                && !self.may_have_data(&service.spec)
+        };
+        matches!(task.slot, Slot::Replica(_))
+            && !task.spec.mounts().any(keeps_data)
+            && task.mounts.iter().all(|mount| !task.fate(mount).ties())
+            && self.services.get(&task.service).is_some_and(may_run_twice)
     }
 
     /// The lease that the task would get on this node. A task that cannot run on another host gets no successor there,
