@@ -1,8 +1,9 @@
 //! The laws of availability, in a deterministic simulation of the real state and leader with modelled hosts.
 //!
-//! A history mixes the commands of an operator with faults, one second at a time. `laws` has what must hold.
+//! A history mixes the commands of an operator with faults, one second at a time. `laws` and `clients` have what must hold.
 //! `SHOAL_TEST_HISTORIES` sets the number of histories, and `SHOAL_TEST_FIRST_SEED` the first one.
 
+mod clients;
 mod host;
 mod laws;
 mod operator;
@@ -13,7 +14,7 @@ use std::{
 };
 
 use shoal_common::{NodeId, Timestamp, node::Availability};
-use shoal_control::{Leases, Liveness, decide, liveness::TIMEOUT};
+use shoal_control::{Leases, Liveness, deadlines::Deadlines, decide, liveness::TIMEOUT};
 use shoal_state::{Command, State, TaskChange, violations};
 
 use crate::{
@@ -38,6 +39,8 @@ enum Planted {
     SupervisorsDoNotFreeze,
     DirectoriesHoldNoData,
     LeaderNeverPrepares,
+    LeaderForgetsWhereSlotsFailed,
+    LeaderHasNoDeadlines,
 }
 
 struct World {
@@ -50,6 +53,7 @@ struct World {
     elected_at: u64,
     liveness: Liveness,
     leases: Leases,
+    deadlines: Deadlines,
     moving: Option<Move>,
     ledger: Ledger,
     planted: Option<Planted>,
@@ -69,6 +73,7 @@ impl World {
             elected_at: 0,
             liveness: Liveness::new(Timestamp(0), TIMEOUT),
             leases: Leases::default(),
+            deadlines: Deadlines::default(),
             moving: None,
             ledger: Ledger::default(),
             planted,
@@ -99,6 +104,7 @@ impl World {
         self.pass(40)?;
         self.lead_on()?;
         laws::each_slot_is_at_its_goal_or_says_why(&self.lab.state, self.lab.now)?;
+        self.await_answers()?;
         self.repair();
         self.pass(12)?;
         self.deploy_good_versions();
@@ -111,6 +117,15 @@ impl World {
         laws::has_recovered(&self.lab.state, self.lab.now)?;
         assert_eq!(violations(&self.lab.state), Vec::<String>::new());
         Ok(self.ledger.ended)
+    }
+
+    /// Leaves all faults in place until law F holds.
+    fn await_answers(&mut self) -> Result<(), String> {
+        let end = self.clock + clients::BOUND_SECONDS;
+        while self.clock < end && clients::are_answered(&self.lab.state, &self.hosts, self.clock).is_err() {
+            self.pass(5)?;
+        }
+        clients::are_answered(&self.lab.state, &self.hosts, self.clock)
     }
 
     fn note(&mut self, what: impl FnOnce() -> String) {
@@ -147,7 +162,9 @@ impl World {
     fn watch_hosts(&mut self) {
         let nodes = self.liveness.verdicts(&self.lab.state, self.steady());
         let verdicts = (!nodes.is_empty()).then_some(Command::SetLiveness { nodes });
-        for command in verdicts.into_iter().chain(self.leases.expired(&self.lab.state, self.steady())) {
+        let mut overdue = self.deadlines.overdue(&self.lab.state, self.steady());
+        overdue.retain(|_| self.planted != Some(Planted::LeaderHasNoDeadlines));
+        for command in verdicts.into_iter().chain(self.leases.expired(&self.lab.state, self.steady())).chain(overdue) {
             self.note(|| format!("  {command:?}"));
             self.lab.propose(command).unwrap();
         }
@@ -187,6 +204,7 @@ impl World {
             Some(Planted::LeaderForgetsGoodVersions) => {
                 changed(|state| each_service(state, |it| it.update.iter_mut().for_each(|update| update.good = None)))
             }
+            Some(Planted::LeaderForgetsWhereSlotsFailed) => changed(|state| state.tried = Default::default()),
             Some(Planted::LeaderNeverPrepares) => {
                 let mut commands = changed(|_| {});
                 commands.retain_mut(|command| {
@@ -207,7 +225,7 @@ impl World {
         self.elected_at = self.clock + after;
         self.lab.survey = Default::default();
         self.liveness = Liveness::new(Timestamp(self.elected_at * 1000), TIMEOUT);
-        self.leases = Leases::default();
+        (self.leases, self.deadlines) = Default::default();
         self.lab.pass(Duration::from_secs([0, 0, 1, 30][self.random.below(4)]));
     }
 
@@ -244,6 +262,8 @@ fn each_law_catches_a_planted_fault() {
         ("law C", Planted::SupervisorsDoNotFreeze),
         ("law D", Planted::DirectoriesHoldNoData),
         ("law E", Planted::LeaderNeverPrepares),
+        ("law F", Planted::LeaderForgetsWhereSlotsFailed),
+        ("law F", Planted::LeaderHasNoDeadlines),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
         assert!((0..500).any(is_caught), "{law} misses {planted:?}");

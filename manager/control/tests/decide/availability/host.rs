@@ -32,10 +32,14 @@ pub(super) struct Host {
     pub(super) has_daemon: bool,
     pub(super) has_link: bool,
     pub(super) has_registry: bool,
+    /// Whether programs exit soon after their start on this host.
+    pub(super) is_bad: bool,
+    /// Whether the daemon still sends heartbeats and reports, but acts on no assignment.
+    pub(super) is_hung: bool,
     /// Whether the daemon has described the host to a manager since its start.
     pub(super) has_session: bool,
     pub(super) boots: u64,
-    images: BTreeSet<String>,
+    pub(super) images: BTreeSet<String>,
     /// The identity of the data in its volume, and that volume's instance.
     pub(super) volume: Option<(u64, VolumeInstanceId)>,
     /// The identity of the data in its directory.
@@ -59,6 +63,8 @@ pub(super) struct Process {
     deadline: Option<u64>,
     /// The identity of the data that it writes to.
     pub(super) data: Option<u64>,
+    /// Whether it has started on a bad host.
+    pub(super) is_doomed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +92,7 @@ impl Process {
             (Phase::Starting, "broken") => failed,
             (Phase::Starting, "hanging") => Phase::Starting,
             (Phase::Starting, _) if age >= self.slowness => Phase::Running,
+            (Phase::Running, _) if self.is_doomed => failed,
             (Phase::Running, "brief") if age >= 2 => failed,
             (Phase::Running, "late") if age >= 12 => failed,
             (Phase::Running, _) if age >= 6 && self.task.service_name.as_str() == "job" => {
@@ -106,6 +113,8 @@ impl Host {
             has_daemon: true,
             has_link: true,
             has_registry: true,
+            is_bad: false,
+            is_hung: false,
             has_session: false,
             boots: 0,
             images: BTreeSet::new(),
@@ -177,9 +186,14 @@ impl World {
             let boot_id = Some(host.boots);
             self.lab.describe(node.0, |description| description.boot_id = boot_id);
         }
-        self.follow_assignment(index, node)?;
+        let is_hung = self.hosts[index].is_hung;
+        if !is_hung {
+            self.follow_assignment(index, node)?;
+        }
         self.report(index, node);
-        self.prepare(index, node);
+        if !is_hung {
+            self.prepare(index, node);
+        }
         self.liveness.heard(node, None, self.steady());
         Ok(())
     }
@@ -220,7 +234,8 @@ impl World {
             };
             data.map_or(Ok(()), |data| self.ledger.check_start(&task, data))?;
             let (slowness, deadline) = ([0, 1, 1, 3, 8][self.random.below(5)], deadline(&task));
-            host.processes.insert(task.id, Process { task, phase, since: clock, slowness, deadline, data });
+            let is_doomed = host.is_bad;
+            host.processes.insert(task.id, Process { task, phase, since: clock, slowness, deadline, data, is_doomed });
             host.has_news = true;
         }
         Ok(())

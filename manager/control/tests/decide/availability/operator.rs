@@ -182,8 +182,10 @@ impl World {
     }
 
     fn fail(&mut self, index: usize) {
-        let what =
-            self.pick(&["power", "link", "link", "daemon", "restart", "registry", "crash", "leader", "outage", "cut"]);
+        let what = self.pick(&[
+            "power", "link", "link", "daemon", "restart", "registry", "crash", "leader", "outage", "cut", "bad", "bad",
+            "hung",
+        ]);
         let node = self.hosts[index].node;
         self.note(|| format!("{node:?} fails: {what}"));
         let (has_leader, host) = (self.has_leader(), &mut self.hosts[index]);
@@ -197,6 +199,8 @@ impl World {
                 (host.has_daemon, host.has_session) = (false, false);
             }
             "registry" => host.has_registry = false,
+            "bad" => host.is_bad = true,
+            "hung" => host.is_hung = true,
             "crash" => {
                 let running = host.processes.values_mut().filter(|process| process.phase == Phase::Running);
                 running.take(1).for_each(|process| process.phase = Phase::Ended(TaskState::Failed));
@@ -224,6 +228,7 @@ impl World {
         let host = &mut self.hosts[index];
         (host.has_power, host.has_daemon, host.has_link, host.has_registry, host.has_news) =
             (true, true, true, true, true);
+        (host.is_bad, host.is_hung) = (false, false);
     }
 
     /// Deploys a version that works for each service, as an operator would at the end of a bad day.
