@@ -99,6 +99,7 @@ pub(crate) fn row(id: u64, node: NodeId, serving: bool) -> Arc<EndpointAssignmen
         aliases: vec![],
         serving,
         early: false,
+        keeps_name: false,
         is_host: false,
     })
 }

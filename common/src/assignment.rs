@@ -217,6 +217,9 @@ pub struct EndpointAssignment {
     /// DNS names resolve to this endpoint although it does not serve yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub early: bool,
+    /// The endpoint's own names resolve to it, and not those of its service. Its host is silent, and it has its slot's data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_name: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
     /// Whether this is the endpoint of the host itself, on a network with host access. It has no names.
@@ -232,6 +235,10 @@ impl EndpointAssignment {
 
     pub fn is_named(&self) -> bool {
         self.serving || self.early
+    }
+
+    pub fn has_own_names(&self) -> bool {
+        self.is_named() || self.keeps_name
     }
 }
 

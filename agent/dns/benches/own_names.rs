@@ -73,6 +73,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
                 aliases: vec![],
                 serving: true,
                 early: false,
+                keeps_name: false,
                 is_host: false,
             };
             a.endpoints.entry(BLUE).or_default().insert(WorkloadId(n.into()), Arc::new(endpoint));

@@ -65,6 +65,7 @@ pub(crate) fn endpoint(network: NetworkId, service: u64, name: &str, v4: &str, s
         aliases: vec![],
         serving,
         early: false,
+        keeps_name: false,
         is_host: false,
     }
 }

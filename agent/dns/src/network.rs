@@ -271,7 +271,7 @@ impl Network {
     /// The querying container (`asks`) finds itself even before it serves.
     fn runs(&self, of: OwnerId, asks: Option<WorkloadId>) -> bool {
         match of {
-            OwnerId::Endpoint(id) => asks == Some(id) || self.endpoints.get(&id).is_some_and(|row| row.is_named()),
+            OwnerId::Endpoint(id) => asks == Some(id) || self.endpoints.get(&id).is_some_and(|row| row.has_own_names()),
             OwnerId::Service(id) | OwnerId::Tasks(id) => self.instances(id).next().is_some(),
         }
     }

@@ -91,6 +91,7 @@ mod tests {
             aliases: vec![],
             serving,
             early: false,
+            keeps_name: false,
             is_host: false,
         })
     }

@@ -177,6 +177,7 @@ fn host_endpoint(state: &State, network: NetworkId, node: &Node) -> Option<Endpo
         aliases: Vec::new(),
         serving: false,
         early: false,
+        keeps_name: false,
         is_host: true,
         may_filter: true,
         owner: None,
@@ -197,6 +198,7 @@ fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
         aliases: spec.attachment.aliases.iter().map(Name::to_string).chain([id]).collect(),
         serving: true,
         early: false,
+        keeps_name: false,
         is_host: false,
         may_filter: state.level >= Level::PROBES_PATHS,
         owner: None,
@@ -221,6 +223,7 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
             .collect(),
         serving: task.gets_traffic(),
         early: task.spec.resolve_early && task.is_live() && !task.gets_traffic(),
+        keeps_name: state.level >= Level::JUDGES_HOSTS && task.keeps_name(),
         is_host: false,
         may_filter: state.level >= Level::PROBES_PATHS
             && (task.spec.container.may_filter() || task.spec.sidecars.iter().any(|s| s.container.may_filter())),
@@ -243,6 +246,7 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         aliases: aliases.collect(),
         serving: container.is_serving(),
         early: false,
+        keeps_name: false,
         is_host: false,
         // The containers of a pod may set up a firewall in its network stack.
         may_filter: state.level >= Level::PROBES_PATHS

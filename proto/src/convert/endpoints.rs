@@ -70,6 +70,7 @@ fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId
         serving: e.serving,
         may_filter: e.may_filter,
         early: e.early,
+        keeps_name: e.keeps_name,
         is_host: e.is_host,
         owner: e.owner.map(Owner::try_from).transpose()?,
     };
@@ -87,6 +88,7 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         serving,
         may_filter,
         early,
+        keeps_name,
         owner,
         is_host,
     } = Arc::unwrap_or_clone(e);
@@ -105,6 +107,7 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         serving,
         may_filter,
         early,
+        keeps_name,
         is_host,
         owner: owner.map(Into::into),
     }
@@ -175,6 +178,7 @@ mod tests {
             aliases: vec![],
             serving: true,
             early: false,
+            keeps_name: false,
             is_host: false,
             owner: Some(Owner { stack: "shop".parse().unwrap(), is_team: true }),
         })

@@ -157,6 +157,7 @@ mod tests {
                 aliases: vec![],
                 serving: *serving,
                 early: false,
+                keeps_name: false,
                 is_host: false,
             };
             (TaskId(*task), Arc::new(row))

@@ -67,7 +67,7 @@ impl Network {
     pub(crate) fn tasks_behind(&self, name: &[u8], asks: Option<WorkloadId>) -> impl Iterator<Item = Task<'_>> {
         self.owners(name, asks).into_iter().flat_map(|(_, owners)| owners).flat_map(|owner| {
             let (one, service) = match owner.of {
-                OwnerId::Endpoint(id) => (self.task(id).filter(|task| task.endpoint.is_named()), None),
+                OwnerId::Endpoint(id) => (self.task(id).filter(|task| task.endpoint.has_own_names()), None),
                 OwnerId::Service(id) | OwnerId::Tasks(id) => (None, Some(id)),
             };
             one.into_iter().chain(service.into_iter().flat_map(|id| self.tasks_of(id)))

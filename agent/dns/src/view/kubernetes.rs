@@ -187,7 +187,7 @@ fn tasks<'z>(
     let found = named.chain(address_of(host).and_then(|ip| network.task_at(ip)));
     let belongs = |task: &Task<'_>| {
         task.service_and_slot().is_some_and(|(name, _)| name.as_bytes() == service)
-            && (task.endpoint.is_named() || asks == Some(task.id))
+            && (task.endpoint.has_own_names() || asks == Some(task.id))
     };
     found.filter(belongs).map(|task| (task.id, task)).collect()
 }

@@ -9,7 +9,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_control::{Consequences, deadlines::Deadlines, may_run_again};
-use shoal_state::{Command, Task};
+use shoal_state::{Command, Task, assignment};
 
 use crate::{
     data::mount,
@@ -222,4 +222,18 @@ fn a_stateless_task_that_its_host_does_not_start_goes_elsewhere() {
         lab.lead_on();
         assert_eq!([web, db].map(|it| lab.where_live(it)[0].1), hosts);
     }
+}
+
+#[test]
+fn a_replica_with_data_keeps_the_name_of_its_slot_while_its_host_is_silent() {
+    let mut lab = Lab::new(3);
+    let blue = lab.network("blue", "10.0.1.0/24");
+    let pg =
+        lab.create("pg", 2, |spec| (spec.container.mounts, spec.networks) = (vec![mount("data")], vec![blue.clone()]));
+    live(&mut lab, 10, |_| false);
+    let [primary, standby] = [1, 2].map(|slot| lab.in_slot(pg, slot).clone());
+    lab.liveness(primary.node.unwrap().0, Liveness::Down);
+    live(&mut lab, 10, |_| false);
+    let row = &assignment(&lab.state, standby.node.unwrap()).unwrap().endpoints[&blue.network][&primary.id];
+    assert_eq!((row.has_own_names(), row.is_named()), (true, false));
 }

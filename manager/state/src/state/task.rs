@@ -127,6 +127,13 @@ impl Task {
             && self.contact != Contact::Unknown
     }
 
+    /// Whether the task's host is silent, and the name of its slot has no other task to lead to.
+    pub(crate) fn keeps_name(&self) -> bool {
+        (self.has_claimed || self.lease.is_some() || !self.data.unnamed.is_empty())
+            && self.is_live()
+            && (self.status.state, self.contact) == (TaskState::Running, Contact::Unknown)
+    }
+
     /// Whether the task was told to end, and may still run.
     pub fn is_stopping(&self) -> bool {
         self.desired == DesiredState::Shutdown && !self.status.state.is_terminal()
