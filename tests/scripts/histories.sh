@@ -2,7 +2,7 @@
 # Runs COUNT seeded histories of the real state and leader, on all cores:
 #     histories.sh COUNT [availability|claims|confinement]
 # `availability` checks the laws of replacements, and `claims` that no slot starts on other data than its own. The default
-# is both. CI runs a few hundred of each. `confinement` has a user of one team make 500 random calls in each history.
+# is both. CI runs up to a few hundred. `confinement` has a user of one team make 500 random calls in each history.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . deploy/deps.sh

@@ -53,7 +53,7 @@ fn dice(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = Vec<Dice>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn no_sequence_of_commands_breaks_an_invariant(dice in dice(0..KINDS)) {

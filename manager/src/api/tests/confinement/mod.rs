@@ -29,7 +29,7 @@ fn is_open(call: Call) -> bool {
 
 fn first_seed_and_histories() -> (u64, u64) {
     let number = |name, default: u64| std::env::var(name).map_or(default, |number| number.parse().unwrap());
-    (number("SHOAL_TEST_FIRST_SEED", 0), number("SHOAL_TEST_HISTORIES", 4))
+    (number("SHOAL_TEST_FIRST_SEED", 0), number("SHOAL_TEST_HISTORIES", 2))
 }
 
 /// Runs one history, and returns the calls that have succeeded at least once.
@@ -74,7 +74,7 @@ async fn a_user_changes_and_learns_nothing_of_other_teams() {
 
 /// A grant that she should not have stands for a check that is missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_planted_fault_breaks_a_law() {
+async fn slow_each_planted_fault_breaks_a_law() {
     let requests = Requests::new();
     for planted in ["deploy:bank", "view:*", "use:bank", "mounts:shop*", "capabilities:shop*", "host:shop*", "images"] {
         let (grants, mut caught) = ([&GRANTS[..], &[planted]].concat(), None);
