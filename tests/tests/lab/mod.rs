@@ -27,6 +27,7 @@ mod limits;
 mod marks;
 mod members;
 mod options;
+mod outages;
 mod paths;
 mod pods;
 mod policy;

@@ -271,6 +271,19 @@ fn a_task_of_a_silent_host_neither_counts_nor_holds_up_the_wait() {
 }
 
 #[test]
+fn only_a_release_does_without_a_replica_that_nothing_can_replace() {
+    let lost = || blocked(pb::Task { is_unknown: true, ..task(1, 1, 5, D::Running, S::Running, "") });
+    let both = |version| reply(7, version, 2, "any", vec![lost(), task(2, 2, version, D::Running, S::Running, "")]);
+    let mut watch = Watch::new(7, None, T0);
+    watch.observe(&updating(both(7), "completed"), T0);
+    assert_eq!(watch.verdict(after(1000)), Verdict::Converged);
+    assert_eq!(watch.summary().stranded, ["web.1 does not serve: no host fits"]);
+    for said in [both(5), updating(reply(7, 7, 1, "any", vec![lost()]), "updating")] {
+        assert!(matches!(verdict_after(7, &[(0, said)], 10_000), Verdict::Stuck { .. }));
+    }
+}
+
+#[test]
 fn a_rebalance_converges_during_a_paused_update() {
     let tasks = vec![task(1, 1, 7, D::Shutdown, S::Failed, "exit 1"), task(2, 1, 5, D::Running, S::Running, "")];
     let paused = updating(reply(7, 7, 1, "none", tasks), "paused");
