@@ -214,7 +214,10 @@ impl Session {
     /// All known managers in random order, so that a thousand agents spread over them. The last one used comes last.
     fn managers(&self, last: Option<NodeId>) -> Vec<(NodeId, SocketAddr)> {
         let assigned = self.assignment.borrow().node.as_ref().map(|n| n.managers.clone()).filter(|m| !m.is_empty());
-        let mut managers: Vec<_> = assigned.unwrap_or_else(|| self.first_managers.clone()).into_iter().collect();
+        let mut managers = assigned.unwrap_or_else(|| self.first_managers.clone());
+        // Only a session can correct the assignment after this host's address has changed.
+        managers.entry(self.own()).and_modify(|addr| *addr = self.description.control_addr);
+        let mut managers = Vec::from_iter(managers);
         managers.shuffle(&mut rand::rng());
         managers.sort_by_key(|(node, _)| Some(*node) == last);
         managers

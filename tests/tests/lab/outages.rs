@@ -50,3 +50,18 @@ fn a_program_leaves_a_bad_host_and_a_release_goes_on_without_a_dead_one() -> any
         serves(lab, "172.31.0.11", "two")
     })
 }
+
+#[test]
+fn a_single_server_works_again_at_a_new_address() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;
+        lab.lab(["stop", "m1"])?.success()?;
+        sh(lab, "m1", "ip address flush dev eth0 && ip address add 172.31.0.23/24 dev eth0")?;
+        std::fs::write(lab.dir("m1")?.join("daemon.toml"), "advertise-addr = '172.31.0.23'")?;
+        lab.lab(["start", "m1"])?.success()?;
+        let update = "shoal service update --detach --no-resolve-image --env-add RELEASE=two web";
+        eventually("the manager takes a change", SETTLE_TIMEOUT, || sh(lab, "m1", update))?;
+        serves(lab, "172.31.0.23", "two")
+    })
+}
