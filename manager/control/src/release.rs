@@ -84,7 +84,7 @@ pub fn precedents(service: &Service, state: &State) -> Vec<Precedent> {
 
 /// Whether the first tasks of a service have to wait, because they are given their checks when they are created.
 pub(crate) fn awaits_precedents(service: &Service, now: Timestamp, draft: &mut Draft) -> bool {
-    lacks_precedents(service) && draft.waits(service.created, OLD_ANSWERS_TIMEOUT, now)
+    lacks_precedents(service) && draft.waits(service.updated, OLD_ANSWERS_TIMEOUT, now)
 }
 
 /// Whether the update has to wait, because its tasks are given their checks when they are created.

@@ -339,7 +339,7 @@ impl State {
             let service = service.filter(|service| service.is_published())?;
             let former = Vec::from_iter(service.former.iter().map(|(version, it)| (*version, it.ingress.clone())));
             let routes = Vec::from_iter(service.specs().map(|spec| spec.routes.clone()));
-            let routes = (routes, service.pending_routes.is_some());
+            let routes = (routes, service.pending_routes.as_ref().map(|it| it.addresses.clone()));
             Some((service.ingress.clone(), former, service.spec.networks.clone(), routes, service.spec_version))
         };
         if published(old) != published(new) {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use shoal_common::{
     ServiceId,
-    service::{FailureAction, ServiceSpec, UpdateOrder, UpdatePolicy, UpdateState},
+    node::Liveness,
+    service::{FailureAction, ReplaceAfter, ServiceSpec, UpdateOrder, UpdatePolicy, UpdateState},
     task::TaskState,
 };
 use shoal_control::release::{old_tasks_to_ask, precedents, tasks_to_prove};
@@ -121,6 +122,27 @@ fn a_new_service_must_answer_what_others_answer_at_its_routes_until_it_has_serve
     lab.report(first.id, TaskState::Failed);
     lab.settle_in_time();
     assert_eq!(lab.in_slot(new, 1).start_checks.routes, []);
+}
+
+#[test]
+fn pending_routes_follow_changes_and_depend_on_no_hosts_silence() {
+    let mut lab = Lab::new(3);
+    let web = lab.create("web", 1, |spec| spec.routes = vec!["a.test:80".parse().unwrap()]);
+    lab.settle_in_time();
+    let old = lab.in_slot(web, 1).node.unwrap();
+    lab.update(web, |spec| spec.placement.replace_after = Some(ReplaceAfter::Never));
+    lab.liveness(old.0, Liveness::Down);
+    lab.lead_on();
+    let api = lab.create("api", 1, |spec| spec.routes = vec!["a.test/api:80".parse().unwrap()]);
+    lab.update(api, |spec| spec.routes = vec!["a.test/v1:80".parse().unwrap()]);
+    assert!(lab.service(api).is_pending(&lab.service(api).spec.routes[0]));
+    lab.pass(MONITOR * 2);
+    lab.lead_on();
+    let first = lab.in_slot(api, 1).clone();
+    lab.liveness(first.node.unwrap().0, Liveness::Down);
+    lab.lead_on();
+    lab.report(first.id, TaskState::Running);
+    assert_eq!(lab.service(api).pending_routes, None);
 }
 
 #[test]

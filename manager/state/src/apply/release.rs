@@ -39,25 +39,28 @@ impl State {
         update.answered.clone().filter(|_| !self.tasks_of_service(before.id).any(is_good))
     }
 
-    /// Leaves with other services the requests that these new ones would take from them.
-    pub(super) fn defer_routes(&mut self, new: impl Iterator<Item = ServiceId>) {
-        for id in new.filter(|_| self.level >= Level::PROVES_RELEASES).collect::<Vec<_>>() {
-            let Some(service) = self.services.get(&id) else { continue };
+    /// Leaves with other services the requests that these would take from them, as long as they have never served.
+    pub(super) fn defer_routes(&mut self, changed: BTreeSet<ServiceId>, before: &State) {
+        let is_new = |id: &ServiceId| before.services.get(id).is_none_or(|it| it.pending_routes.is_some());
+        for id in changed.into_iter().filter(is_new) {
+            let Some(service) = self.services.get(&id).filter(|_| self.level >= Level::PROVES_RELEASES) else {
+                continue;
+            };
             let covered = service.spec.routes.iter().filter(|route| self.covering_route(service, route).is_some());
             let addresses = BTreeSet::from_iter(covered.map(Route::address));
-            if !addresses.is_empty()
+            if service.pending_routes.as_ref().is_none_or(|pending| pending.addresses != addresses)
                 && let Some(service) = self.services.get_mut(&id)
             {
-                service.pending_routes = Some(PendingRoutes { addresses, answered: None });
+                service.pending_routes = (!addresses.is_empty()).then_some(PendingRoutes { addresses, answered: None });
             }
         }
     }
 
-    /// Gives a service its pending routes, if this task of it serves.
+    /// Gives a service its pending routes, if this task of it runs. Its host may still count as silent.
     pub(super) fn release_routes(&mut self, id: TaskId) {
-        let service = self.tasks.get(&id).filter(|task| task.is_serving()).map(|task| task.service);
-        let service = service.filter(|id| self.services.get(id).is_some_and(|it| it.pending_routes.is_some()));
-        if let Some(service) = service.and_then(|id| self.services.get_mut(&id)) {
+        let task = self.tasks.get(&id).filter(|task| task.is_live() && task.status.state == TaskState::Running);
+        let service = task.and_then(|task| self.services.get(&task.service)).filter(|it| it.pending_routes.is_some());
+        if let Some(service) = service.map(|it| it.id).and_then(|id| self.services.get_mut(&id)) {
             service.pending_routes = None;
         }
     }

@@ -182,7 +182,7 @@ impl State {
             self.pass_routed_names(before);
         }
         self.note_unused_names(before, entry);
-        self.defer_routes(changed.into_iter().filter(|id| !before.services.contains_key(id)));
+        self.defer_routes(changed, before);
         Ok(())
     }
 

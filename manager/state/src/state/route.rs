@@ -129,7 +129,7 @@ impl State {
     pub fn covering_route(&self, of: &Service, route: &Route) -> Option<&Route> {
         let covers = |other: &Route| other.host == route.host && is_below(route.path.as_bytes(), &other.path);
         let others = self.routes().filter(|(service, other)| service.id != of.id && covers(other));
-        let served = others.filter(|(service, _)| self.tasks_of_service(service.id).any(Task::is_serving));
+        let served = others.filter(|(service, _)| self.tasks_of_service(service.id).any(Task::gets_traffic));
         served.map(|(_, other)| other).max_by_key(|other| other.path.len())
     }
 
