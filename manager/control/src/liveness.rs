@@ -26,6 +26,9 @@ const SMALL_CLUSTER: usize = 1_000;
 /// s.
 pub const FIRST_CONTACT: Duration = Duration::from_secs(30);
 
+/// How long a host waits for a manager that does not answer, before it tries the next.
+const ATTEMPT: Duration = Duration::from_secs(3);
+
 /// For how long at most a node's timeout is put off because the managers could not have heard it.
 pub const DEAF: Duration = Duration::from_secs(60);
 
@@ -62,6 +65,7 @@ pub struct Liveness {
     behind_at: Timestamp,
     /// The last message of each other manager.
     relays: BTreeMap<NodeId, Timestamp>,
+    follows_outage: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -94,7 +98,14 @@ impl Liveness {
             attentive_at: now,
             behind_at: now,
             relays: BTreeMap::new(),
+            follows_outage: false,
         }
+    }
+
+    /// Hosts have been without any manager, and try one after the other. So their first timeout begins later, by an attempt
+    /// at each manager that a quorum can do without. Call this before [`Liveness::verdicts`].
+    pub fn follow_outage(&mut self) {
+        self.follows_outage = true;
     }
 
     /// The node's agent sent a heartbeat, to this leader or `through` another manager.
@@ -188,13 +199,16 @@ impl Liveness {
     fn follow(&mut self, nodes: &Rows<Node>, now: Timestamp) {
         self.use_timeout(self.least * slowness(nodes.len()));
         let before = std::mem::replace(&mut self.nodes, nodes.clone());
+        let managers = || nodes.values().filter(|node| node.role == node::Role::Manager).count();
+        let spare = if std::mem::take(&mut self.follows_outage) { managers().saturating_sub(1) / 2 } else { 0 };
+        let search = ATTEMPT * slowness(nodes.len()) * u32::try_from(spare).unwrap_or_default();
         for row in before.diff(nodes) {
             match row {
                 DiffItem::Remove(id, _) => self.forget(*id),
                 DiffItem::Add(id, node) | DiffItem::Update { new: (id, node), .. } => {
                     if !self.contacts.contains_key(id) {
                         let is_new = node.liveness == node::Liveness::Unknown;
-                        let extra = if is_new { FIRST_CONTACT.saturating_sub(self.timeout) } else { Duration::ZERO };
+                        let extra = if is_new { FIRST_CONTACT.saturating_sub(self.timeout) } else { search };
                         self.set(*id, Contact::unheard(now + extra));
                     }
                     self.open.insert(*id);

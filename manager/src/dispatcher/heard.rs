@@ -35,7 +35,9 @@ struct Inner {
 #[derive(Debug, Default)]
 struct Waiting {
     nodes: Nodes,
+    /// Since when something has not reached the leader.
     since: Option<Instant>,
+    has_reached_a_leader: bool,
     /// The other managers that have reported since the leader last asked.
     relays: BTreeSet<NodeId>,
     /// When the last probe that has arrived began.
@@ -118,6 +120,23 @@ impl Heard {
         let mut waiting = self.waiting();
         waiting.nodes.retain(|node, _| !nodes.contains_key(node));
         waiting.since = (!waiting.nodes.is_empty()).then(Instant::now);
+        waiting.has_reached_a_leader = true;
+    }
+
+    /// Records that a report which began `at` has not reached the leader, even one without heartbeats. A manager that is
+    /// stuck drops what it has, because the leader would take a host that has died since for alive.
+    pub(crate) fn undelivered(&self, at: Instant, nodes: usize) {
+        self.waiting().since.get_or_insert(at);
+        if self.is_stuck(nodes) {
+            self.waiting().nodes.clear();
+        }
+    }
+
+    /// Records that this manager leads. Returns whether hosts have probably been without a manager until now.
+    pub(crate) fn lead(&self, nodes: usize) -> bool {
+        let was_cut_off = self.is_stuck(nodes) || !self.waiting().has_reached_a_leader;
+        self.delivered(&Nodes::new());
+        was_cut_off
     }
 
     /// Forgets heartbeats that reached no leader. A later leader would mistake them for new ones.
@@ -151,6 +170,19 @@ mod tests {
         assert!(heard.is_stuck(2) && !heard.is_stuck(10_000));
         heard.delivered(&[(one, None), (two, None)].into());
         assert!(!heard.is_stuck(2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_manager_that_is_cut_off_refuses_its_first_host_and_keeps_no_old_heartbeat() {
+        let heard = Heard::default();
+        heard.delivered(&Nodes::new());
+        heard.undelivered(Instant::now(), 2);
+        tokio::time::advance(STUCK).await;
+        assert!(heard.is_stuck(2));
+        heard.tell(NodeId(1));
+        heard.undelivered(Instant::now(), 2);
+        assert!(tokio::time::timeout(STUCK, heard.next()).await.is_err());
+        assert_eq!([heard.lead(2), heard.is_stuck(2), heard.lead(2)], [true, false, false]);
     }
 
     #[tokio::test(start_paused = true)]

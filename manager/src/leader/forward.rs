@@ -2,7 +2,7 @@
 
 use shoal_control::liveness::{PERIOD, slowness};
 use shoal_proto::pb::{RelayHeartbeatsRequest, dispatcher_client::DispatcherClient};
-use tokio::time::{Duration, sleep, timeout};
+use tokio::time::{Duration, Instant, sleep, timeout};
 use tonic::{Code, Response};
 
 use crate::{Heard, Manager, others::Others};
@@ -19,13 +19,18 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
         let nodes = timeout(PERIOD - WINDOW, heard.next()).await.unwrap_or_default();
         let request =
             RelayHeartbeatsRequest { nodes: nodes.keys().map(|n| n.0).collect(), is_behind: heard.is_behind() };
+        let began = Instant::now();
         let forwarded = match forward(&manager, &urgent, request.clone()).await {
             Ok(false) => forward(&manager, &usual, request).await,
             forwarded => forwarded,
         };
         match forwarded {
             Ok(_) => heard.delivered(&nodes),
-            Err(why) => tracing::debug!(why, "heartbeats do not reach the leader"),
+            Err(why) => {
+                tracing::debug!(why, "heartbeats do not reach the leader");
+                let nodes = manager.consensus.state().borrow().nodes.len();
+                heard.undelivered(began, nodes);
+            }
         }
         sleep(WINDOW).await;
     }

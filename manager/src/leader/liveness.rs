@@ -69,10 +69,14 @@ async fn watch<P: Future<Output = bool>>(
     heard: &Heard,
     propose: impl Fn(Command) -> P,
 ) {
+    let nodes = states.borrow().nodes.len();
     let mut states = Paced::new(states, PAUSE);
     let origin = Instant::now();
     let now = || steady_time(origin);
     let mut liveness = Liveness::new(now(), TIMEOUT);
+    if heard.lead(nodes) {
+        liveness.follow_outage();
+    }
     let mut backoff = retry();
     let mut wake_at = origin;
     let mut rest_until = origin;

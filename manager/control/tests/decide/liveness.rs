@@ -64,6 +64,21 @@ fn a_new_leader_gives_every_node_a_whole_timeout() {
 }
 
 #[test]
+fn after_an_outage_hosts_have_time_to_try_the_managers_that_may_be_dead() {
+    let (mut lab, second) = (Lab::new(7), |n: u64| Timestamp(n * 1000));
+    for node in (2..=5).map(NodeId) {
+        let (role, labels_add, labels_remove) = (Some(node::Role::Manager), Default::default(), Vec::new());
+        lab.propose(Command::UpdateNode { node, availability: None, role, labels_add, labels_remove }).unwrap();
+    }
+    let mut liveness = Liveness::new(second(0), TIMEOUT);
+    liveness.follow_outage();
+    for (from, until, verdict) in [(0, 11, Ready), (11, 12, Down)] {
+        run(&mut liveness, &mut lab, second(from), second(until), &[1, 2, 3, 6]);
+        assert_eq!(of(&lab, 7), verdict);
+    }
+}
+
+#[test]
 fn a_node_that_speaks_is_ready_at_once_and_one_that_never_does_goes_down() {
     let mut lab = Lab::new(1);
     let begin = Timestamp(0);
