@@ -98,9 +98,21 @@ impl Heard {
             || waiting.behind_at.is_some_and(|at| at.elapsed() < BEHIND)
     }
 
-    /// Whether heartbeats have not reached a leader for too long, in a cluster of this size.
+    /// Whether heartbeats have not reached a leader for too long, in a cluster of this size. A manager that was behind
+    /// meanwhile is probably slow rather than cut off, and waits twice as long: hosts that move would add to the load.
     pub fn is_stuck(&self, nodes: usize) -> bool {
-        self.waiting().since.is_some_and(|since| since.elapsed() >= STUCK * slowness(nodes))
+        let waiting = self.waiting();
+        waiting.since.is_some_and(|since| {
+            let is_slow = waiting.behind_at.is_some_and(|at| at >= since)
+                || waiting.probed.is_some_and(|at| at.elapsed() > BEHIND);
+            since.elapsed() >= STUCK * slowness(nodes) * (1 + u32::from(is_slow))
+        })
+    }
+
+    /// Records that this manager has heard of a new leader, which gives each host a whole timeout.
+    pub(crate) fn follow_new_leader(&self) {
+        let mut waiting = self.waiting();
+        waiting.since = waiting.since.map(|_| Instant::now());
     }
 
     /// Waits for the next heartbeats.
@@ -183,6 +195,19 @@ mod tests {
         heard.undelivered(Instant::now(), 2);
         assert!(tokio::time::timeout(STUCK, heard.next()).await.is_err());
         assert_eq!([heard.lead(2), heard.is_stuck(2), heard.lead(2)], [true, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_manager_keeps_its_hosts_for_longer_and_a_new_leader_starts_the_time_again() {
+        let heard = Heard::default();
+        heard.tell(NodeId(1));
+        heard.waiting().behind_at = Some(Instant::now());
+        for is_stuck in [false, true] {
+            tokio::time::advance(STUCK).await;
+            assert_eq!(heard.is_stuck(2), is_stuck);
+        }
+        heard.follow_new_leader();
+        assert!(!heard.is_stuck(2));
     }
 
     #[tokio::test(start_paused = true)]
