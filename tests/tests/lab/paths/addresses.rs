@@ -176,7 +176,9 @@ fn a_fixed_address_answers_from_its_new_container_while_neighbours_remember_the_
     lab.import("page")?;
     sh(lab, "m1", "shoal network create --subnet 10.70.0.0/24 --subnet fd70::/64 fixed")?;
     // Without an announcement, the old entries would outlast the test.
-    sh(lab, "m1", "for time in /proc/sys/net/ipv[46]/neigh/shb*/base_reachable_time_ms; do echo 600000 >$time; done")?;
+    let remember = "bridge=$(ip -brief address show to 10.70.0.1 | cut -d ' ' -f 1); \
+                    for family in ipv4 ipv6; do echo 600000 >/proc/sys/net/$family/neigh/$bridge/base_reachable_time_ms; done";
+    eventually("the network has its bridge", SETTLE_TIMEOUT, || sh(lab, "m1", remember))?;
     for n in 1..=2 {
         let addresses = format!("--ip 10.70.0.9 --ip6 fd70::9 --mac-address 02:00:00:00:00:0{n}");
         sh(lab, "m1", &format!("shoal run -d --name c{n} --network fixed {addresses} -p 8080:80 page serve"))?;
