@@ -83,7 +83,7 @@ impl<'a> Cluster<'a> {
 
     /// Creates a service whose port 80 is published on all hosts, or else has a route.
     pub(crate) fn create_server(&self, name: &str, replicas: usize, has_route: bool) -> anyhow::Result<()> {
-        let port = pb::Publish { published: 8080, target: 80, ..Default::default() };
+        let port = pb::Publish { published: 8080, target: 80, protocol: "tcp".to_owned(), ..Default::default() };
         let spec = pb::ServiceSpec {
             name: name.to_owned(),
             mode: Some(Mode::Replicas(u32::try_from(replicas)?)),
