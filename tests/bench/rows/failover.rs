@@ -34,7 +34,8 @@ pub(super) fn run(sizes: &[Size], are_slow: bool) -> anyhow::Result<()> {
         hosts.grow_to(size.count)?;
         let leader = stage.leader()?;
         let other = stage.cluster(stage.followers(leader).next().context("there are followers")?);
-        other.create_service("many", tasks, None)?;
+        let services = other.create_services(tasks)?;
+        other.create_service("empty", 0, None)?;
         let all = Whole { running: tasks, endpoints: 0 };
         hosts.whole(all, Instant::now())?;
         let before = hosts.ready()?;
@@ -47,7 +48,7 @@ pub(super) fn run(sizes: &[Size], are_slow: bool) -> anyhow::Result<()> {
         let pid = Pid::from_raw(stage.lab.daemon(&leader.name)?.cast_signed()).context("a daemon has a number")?;
         kill_process(pid, Signal::KILL)?;
         // A manager gives up a write after 5 s, so try again.
-        while other.scale("many", tasks).is_err() && begun.elapsed() < WRITE_TIMEOUT {}
+        while other.scale("empty", 0).is_err() && begun.elapsed() < WRITE_TIMEOUT {}
         let write = begun.elapsed();
         // Hosts of the killed manager notice its end before the write is done.
         hosts.connected()?;
@@ -68,7 +69,7 @@ pub(super) fn run(sizes: &[Size], are_slow: bool) -> anyhow::Result<()> {
         ]);
 
         stage.lab.lab(["start", &leader.name])?.success()?;
-        other.remove_service("many")?;
+        services.iter().map(String::as_str).chain(["empty"]).try_for_each(|service| other.remove_service(service))?;
         let none = Whole { running: 0, endpoints: 0 };
         hosts.whole(none, Instant::now())?;
     }

@@ -26,6 +26,8 @@ use crate::{
 const ENDPOINTS: usize = 2;
 /// How many replicas are added one by one.
 const ADDED: usize = 5;
+/// Managers delay a change that concerns many hosts, and an audit compares only what has arrived.
+const DELIVERY: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
@@ -123,12 +125,14 @@ fn one_more(cluster: &Cluster<'_>, hosts: &Hosts<'_>, has_route: bool) -> anyhow
     let wait = |running| hosts.whole(Whole { running, endpoints: 0 }, Instant::now()).map(|_| thread::sleep(PAUSE));
     cluster.create_server("server", hosts.len(), has_route)?;
     wait(hosts.len())?;
+    thread::sleep(DELIVERY);
     hosts.audit()?;
     hosts.counts();
     for replicas in hosts.len() + 1..=hosts.len() + ADDED {
         cluster.scale("server", replicas)?;
         wait(replicas)?;
     }
+    thread::sleep(DELIVERY);
     let bytes = hosts.counts().bytes;
     hosts.audit()?;
     anyhow::ensure!(hosts.counts().wrong == 0, "the patches do not add up to the whole rows");
