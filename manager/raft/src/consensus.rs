@@ -32,7 +32,7 @@ use crate::{
     leadership::{Leadership, QUORUM_TIMEOUT, follow, stand},
     log_store::{self, LogStore},
     machine::{Machine, Published, Raft},
-    membership::next_step,
+    membership::{is_settled, next_step},
     open::{OpenError, files_in, on_disk},
     peers::Peers,
     rt::{self, watch},
@@ -320,7 +320,7 @@ impl Consensus {
             self.0.peers.locate(*node, &addr.to_string());
         }
         let Some((change, last)) = next_step(&self.0.raft, wanted, self.0.settings.election().1 * 2).await else {
-            return Ok(self.metrics().membership_config.voter_ids().eq(wanted.keys().map(|id| id.0)));
+            return Ok(is_settled(&self.metrics(), wanted));
         };
         tracing::info!(%change, "the managers' membership changes");
         let work = self.0.raft.change_membership(change, false);

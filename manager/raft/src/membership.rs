@@ -43,6 +43,15 @@ pub(crate) async fn next_step(raft: &Raft, wanted: &BTreeMap<NodeId, SocketAddr>
     rt::timeout(timeout, confirmed).await.ok()?
 }
 
+/// Whether exactly these members vote, whatever happens to the leader. A membership counts from when it is appended, but
+/// until it is committed, the others may still have the joint configuration, and need this leader for an election.
+pub(crate) fn is_settled(metrics: &Metrics, wanted: &BTreeMap<NodeId, SocketAddr>) -> bool {
+    let membership = &metrics.membership_config;
+    *membership == metrics.committed_membership_config
+        && membership.get_joint_config().len() == 1
+        && membership.voter_ids().eq(wanted.keys().map(|id| id.0))
+}
+
 /// Decides the next step from the current membership. A member counts as reachable if `is_recent` accepts its last
 /// answer.
 fn next_change(
@@ -102,4 +111,30 @@ fn next_change(
     let idle: BTreeSet<u64> =
         present.keys().copied().filter(|id| !wanted.contains_key(id) && !voters.contains(id)).collect();
     (!idle.is_empty()).then_some((ChangeMembers::RemoveNodes(idle), voters.len() == wanted.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use openraft::{Membership, StoredMembership};
+    use std::sync::Arc;
+
+    #[test]
+    fn a_membership_is_settled_once_it_is_uniform_and_committed() {
+        let addr = SocketAddr::from(([127, 0, 0, 1], 1));
+        let stored = |configs: &[&[u64]]| {
+            let configs = configs.iter().map(|ids| ids.iter().copied().collect()).collect();
+            let nodes = BTreeMap::from([1, 2, 3].map(|id| (id, BasicNode::new(addr))));
+            Arc::new(StoredMembership::new(None, Membership::new(configs, nodes).unwrap()))
+        };
+        let (joint, uniform) = (stored(&[&[1], &[1, 2, 3]]), stored(&[&[1, 2, 3]]));
+        let wanted = BTreeMap::from([1, 2, 3].map(|id| (NodeId(id), addr)));
+        for (newest, committed, expected) in
+            [(&joint, &joint, false), (&uniform, &joint, false), (&uniform, &uniform, true)]
+        {
+            let mut metrics = Metrics::new_initial(1);
+            (metrics.membership_config, metrics.committed_membership_config) = (newest.clone(), committed.clone());
+            assert_eq!(is_settled(&metrics, &wanted), expected);
+        }
+    }
 }
