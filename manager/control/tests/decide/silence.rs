@@ -188,3 +188,18 @@ fn an_end_by_the_host_is_no_attempt() {
         lab.live(web).is_empty() && lab.reasons(web)[0].starts_with("its restart policy allows no further attempt")
     );
 }
+
+#[test]
+fn a_restart_of_a_daemon_lasts_until_its_host_is_ready_again() {
+    let (mut lab, web, first) = lab(1, |_| {});
+    lab.propose(Command::AnnounceRestart { node: first.node.unwrap() }).unwrap();
+    lab.liveness(node(&first), Liveness::Down);
+    lab.describe(node(&first), |_| {});
+    lab.lead_on();
+    assert_eq!(lab.tasks(web).len(), 1);
+
+    lab.liveness(node(&first), Liveness::Ready);
+    lab.liveness(node(&first), Liveness::Down);
+    lab.lead_on();
+    assert_eq!(lab.tasks(web).len(), 2, "the announcement counts only once");
+}

@@ -89,7 +89,9 @@ impl State {
         let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
         let has_booted = node.description.boot_id.zip(description.boot_id).is_some_and(|(before, now)| before != now);
         let (index, booted) = (self.index_for(id, description), if has_booted { Some(entry.at) } else { node.booted });
-        self.nodes.insert(id, Node { description: description.clone(), index, restarts: None, booted, ..node.clone() });
+        // A host describes itself a moment before it counts as ready again. Its tasks must not be replaced in between.
+        let restarts = node.restarts.filter(|_| self.level >= Level::JUDGES_HOSTS && node.liveness == Liveness::Down);
+        self.nodes.insert(id, Node { description: description.clone(), index, restarts, booted, ..node.clone() });
         if has_booted {
             self.note_outage(entry);
         }
@@ -190,13 +192,14 @@ impl State {
 
     /// Ignores nodes that have left or were removed.
     pub(super) fn set_liveness(&mut self, entry: Entry, nodes: &[(NodeId, Liveness)]) -> Outcome {
-        let mut made = 0;
+        let (mut made, ends_restarts) = (0, self.level >= Level::JUDGES_HOSTS);
         // An outage lasts until the entry that ends it.
         self.note_outage(entry);
         for (id, liveness) in nodes {
             if self.nodes.get(id).is_some_and(|n| n.liveness != *liveness && !n.left)
                 && let Some(node) = self.nodes.get_mut(id)
             {
+                node.restarts.take_if(|_| ends_restarts && node.liveness == Liveness::Down);
                 node.liveness = *liveness;
                 (node.liveness_since, node.silent_for) = (entry.at, Duration::ZERO);
                 made += 1;

@@ -34,7 +34,7 @@ pub struct Node {
     /// when a lease runs out, or the time of `--recover-after`.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     pub silent_for: Duration,
-    /// When the node's daemon said that it restarts, if it has not connected since.
+    /// When the node's daemon said that it restarts, if it has not returned since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarts: Option<Timestamp>,
     /// When the host last connected after a boot.
