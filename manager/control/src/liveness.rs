@@ -46,6 +46,8 @@ pub fn slowness(nodes: usize) -> u32 {
 /// - some manager was [behind](Liveness::behind), so that a host may have waited there;
 /// - the node could have noticed that the manager which relayed its heartbeats is lost.
 ///
+/// A manager may fall behind again and again. So two timeouts in all also suffice, of the time in which none was.
+///
 /// A heartbeat or a new state only costs work for the nodes that it concerns.
 #[derive(Debug, Clone)]
 pub struct Liveness {
@@ -63,6 +65,8 @@ pub struct Liveness {
     attentive_at: Timestamp,
     /// When a manager was last behind.
     behind_at: Timestamp,
+    /// For how long in all some manager was behind.
+    behind_for: Duration,
     /// The last message of each other manager.
     relays: BTreeMap<NodeId, Timestamp>,
     follows_outage: bool,
@@ -74,15 +78,11 @@ struct Contact {
     at: Timestamp,
     /// The last heartbeat, or the beginning of the node's first timeout.
     silent_since: Timestamp,
+    /// The value of [`Liveness::behind_for`] at that time.
+    behind_before: Duration,
     heard: bool,
     /// The other manager that has relayed the last heartbeat.
     through: Option<NodeId>,
-}
-
-impl Contact {
-    fn unheard(at: Timestamp) -> Self {
-        Self { at, silent_since: at, heard: false, through: None }
-    }
 }
 
 impl Liveness {
@@ -97,6 +97,7 @@ impl Liveness {
             timeout,
             attentive_at: now,
             behind_at: now,
+            behind_for: Duration::ZERO,
             relays: BTreeMap::new(),
             follows_outage: false,
         }
@@ -111,7 +112,7 @@ impl Liveness {
     /// The node's agent sent a heartbeat, to this leader or `through` another manager.
     pub fn heard(&mut self, node: NodeId, through: Option<NodeId>, now: Timestamp) {
         self.attend(now);
-        self.set(node, Contact { heard: true, through, ..Contact::unheard(now) });
+        self.set(node, Contact { heard: true, through, ..self.unheard(now) });
     }
 
     /// Another manager has reported, as it does in each [`PERIOD`].
@@ -121,6 +122,7 @@ impl Liveness {
 
     /// Some manager does not keep up with the handshakes and heartbeats of its hosts.
     pub fn behind(&mut self, now: Timestamp) {
+        self.behind_for += now.since(self.behind_at.max(self.attentive_at));
         self.behind_at = now;
     }
 
@@ -175,7 +177,9 @@ impl Liveness {
             // A manager that is lost says enough about its own host.
             let relay = contact.through.filter(|manager| *manager != node).and_then(|it| self.relays.get(&it));
             let noticed = relay.map(|last| *last + notice).filter(|noticed| *noticed <= now);
-            let at = self.behind_at.max(noticed.unwrap_or_default()).min(contact.silent_since + DEAF);
+            let second_timeout = contact.silent_since + (self.behind_for - contact.behind_before) + self.timeout;
+            let at =
+                self.behind_at.min(second_timeout).max(noticed.unwrap_or_default()).min(contact.silent_since + DEAF);
             if at > contact.at {
                 self.set(node, Contact { at, heard: false, ..contact });
             }
@@ -209,7 +213,7 @@ impl Liveness {
                     if !self.contacts.contains_key(id) {
                         let is_new = node.liveness == node::Liveness::Unknown;
                         let extra = if is_new { FIRST_CONTACT.saturating_sub(self.timeout) } else { search };
-                        self.set(*id, Contact::unheard(now + extra));
+                        self.set(*id, self.unheard(now + extra));
                     }
                     self.open.insert(*id);
                 }
@@ -224,6 +228,10 @@ impl Liveness {
         if std::mem::replace(&mut self.timeout, timeout) != timeout {
             self.deadlines = self.contacts.iter().map(|(node, contact)| (contact.at + timeout, *node)).collect();
         }
+    }
+
+    fn unheard(&self, at: Timestamp) -> Contact {
+        Contact { at, silent_since: at, behind_before: self.behind_for, heard: false, through: None }
     }
 
     fn set(&mut self, node: NodeId, contact: Contact) {
@@ -245,7 +253,7 @@ impl Liveness {
     fn attend(&mut self, now: Timestamp) {
         if now.since(self.attentive_at) >= self.timeout {
             let all: Vec<NodeId> = self.contacts.keys().copied().collect();
-            all.into_iter().for_each(|node| self.set(node, Contact::unheard(now)));
+            all.into_iter().for_each(|node| self.set(node, self.unheard(now)));
         }
         self.attentive_at = self.attentive_at.max(now);
     }

@@ -43,14 +43,29 @@ fn silence_does_not_count_while_a_manager_is_behind_for_at_most_a_minute() {
         let mut liveness = Liveness::new(second(0), TIMEOUT);
         for n in 0..=down_at {
             assert_eq!(of(&lab, 3), Ready, "{behind_for}: {n}");
-            if n <= behind_for {
-                liveness.behind(second(n));
+            for now in [second(n), Timestamp(second(n).0 + 500)] {
+                if now <= second(behind_for) {
+                    liveness.behind(now);
+                }
+                run(&mut liveness, &mut lab, now, now + Duration::from_millis(500), &[1, 2]);
             }
-            run(&mut liveness, &mut lab, second(n), second(n + 1), &[1, 2]);
         }
         assert_eq!(of(&lab, 3), Down, "{behind_for}");
     }
     assert_eq!(DEAF + TIMEOUT, Duration::from_secs(65));
+}
+
+#[test]
+fn a_manager_that_is_behind_again_and_again_only_slows_a_failover_down() {
+    let (mut lab, mut now) = (Lab::new(3), Timestamp(0));
+    let mut liveness = Liveness::new(now, TIMEOUT);
+    while of(&lab, 3) == Ready {
+        if now.0 % 4_000 >= 2_500 {
+            liveness.behind(now);
+        }
+        now = run(&mut liveness, &mut lab, now, now + Duration::from_millis(500), &[1, 2]);
+    }
+    assert!((14_000..=17_000).contains(&now.0), "{now:?}");
 }
 
 #[test]
