@@ -10,7 +10,7 @@ use std::{
 };
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
-    time::{Instant, sleep},
+    time::{Duration, Instant, sleep, timeout},
 };
 
 use super::{
@@ -22,6 +22,8 @@ use super::{
 
 /// How many recent states are kept for hosts that reconnect. The states share their unchanged parts.
 const KEPT: usize = 64;
+/// They are dropped after this time without a change, so that what a burst has removed does not stay in memory.
+const KEPT_FOR: Duration = Duration::from_secs(60);
 
 /// The assignment that a host says it has, from an earlier stream of any manager.
 #[derive(Debug, Clone, Copy)]
@@ -72,7 +74,7 @@ impl Feed {
     pub(super) async fn run(self: Arc<Self>, streams: Arc<Streams>) {
         let mut source = self.source.clone();
         let mut ready = Instant::now();
-        while source.changed().await.is_ok() {
+        while self.changed(&mut source).await {
             let state = source.borrow_and_update().clone();
             self.keep(Arc::clone(&state));
             let touched = state.touched_since(&self.shown.borrow());
@@ -93,6 +95,15 @@ impl Feed {
             }
             ready = Instant::now();
         }
+    }
+
+    /// Waits for the next state. Returns false if the manager has ended.
+    async fn changed(&self, source: &mut watch::Receiver<Arc<State>>) -> bool {
+        if let Ok(changed) = timeout(KEPT_FOR, source.changed()).await {
+            return changed.is_ok();
+        }
+        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = [self.shown.borrow().clone()].into();
+        source.changed().await.is_ok()
     }
 
     fn keep(&self, state: Arc<State>) {
@@ -177,4 +188,26 @@ pub(super) struct Change {
 
 fn some(rows: impl Iterator<Item = Rows>) -> Vec<Bytes> {
     rows.map(|rows| rows.bytes).filter(|bytes| !bytes.is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_manager_keeps_only_its_newest_state() {
+        let (states, source) = watch::channel(Arc::new(State::default()));
+        let first = Arc::downgrade(&states.borrow());
+        let steps = async {
+            states.send_replace(Arc::default());
+            sleep(KEPT_FOR / 2).await;
+            assert!(first.upgrade().is_some());
+            sleep(KEPT_FOR).await;
+            assert!(first.upgrade().is_none());
+        };
+        tokio::select! {
+            () = Arc::new(Feed::new(source)).run(Arc::default()) => panic!("it ended"),
+            () = steps => {}
+        }
+    }
 }
