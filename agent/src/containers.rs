@@ -64,7 +64,7 @@ pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
 /// Whether a shutdown or a crash of the host has ended the task, while the managers still record it as running.
 pub(crate) fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
     matches!(container, ContainerState::Exited(exit) if exit.is_by_host())
-        && (task.desired, task.known) == (DesiredState::Running, TaskState::Running)
+        && (task.desired, task.stage()) == (DesiredState::Running, TaskState::Running)
 }
 
 /// Whether an ended task keeps its network, to resume after a reboot. It does only if nobody else can have its addresses.

@@ -306,6 +306,16 @@ pub struct TaskAssignment {
     pub data: SlotData,
     #[serde(default, skip_serializing_if = "StartChecks::is_empty")]
     pub start_checks: StartChecks,
+    /// The task is known to be unhealthy, and runs on until the managers end it or a check succeeds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_recover: bool,
+}
+
+impl TaskAssignment {
+    /// How far the task's life has come for good: [`Self::known`], except that a task which may recover counts as running.
+    pub fn stage(&self) -> TaskState {
+        if self.may_recover { TaskState::Running } else { self.known }
+    }
 }
 
 /// What this host needs for a new task, while the old task still runs.

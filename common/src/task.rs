@@ -8,7 +8,7 @@ use std::{
 
 use crate::{MacAddr, Name, NetworkId, Timestamp};
 
-/// The state of a task. The order is that of a task's life, and no task moves backwards.
+/// The state of a task. The order is that of a task's life. Only an unhealthy task can move backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum TaskState {
     /// The task waits for a node or for an address; its message says which and why.
@@ -22,7 +22,8 @@ pub enum TaskState {
     /// The process runs, has passed a health check if it has one, and the host's data plane knows it: the task can be
     /// reached.
     Running,
-    /// The process runs, but its health checks have failed. Names and VIPs no longer lead to it, and the host stops it.
+    /// The process runs, but its health checks have failed. Names and VIPs no longer lead to it. Its host stops it, unless
+    /// it [may recover](crate::assignment::TaskAssignment::may_recover).
     Unhealthy,
     /// The task exited with code 0.
     Complete,

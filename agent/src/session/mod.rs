@@ -363,6 +363,7 @@ impl Session {
         for (task, row) in &delta.tasks.upsert {
             tracing::debug!(index = next.generation.0, %task, name = row.name, desired = ?row.desired, "assigned");
         }
+        self.reports.compare_health(&next, delta.tasks.upsert.keys().copied());
         let next = Arc::new(next);
         // Store a higher generation even if nothing else has changed: it shows how far the managers' log has come.
         if next.generation > before.generation || !delta.changes_nothing(&before) {

@@ -102,6 +102,17 @@ impl Reports {
         }
     }
 
+    /// Sends the health of these tasks again where the managers' record differs. The reports of two sessions may overtake
+    /// each other, and a manager that lags skips one that seems to repeat what it knows.
+    pub(crate) fn compare_health(&self, assignment: &Assignment, tasks: impl Iterator<Item = WorkloadId>) {
+        let mut merged = self.merged();
+        for id in tasks.filter(|id| assignment.tasks.get(id).is_some_and(|task| task.stage() == TaskState::Running)) {
+            if merged.latest.get(&id).is_some_and(|report| is_lacking(report, assignment)) && merged.unsent.insert(id) {
+                self.0.news.notify_one();
+            }
+        }
+    }
+
     /// The latest report of each standalone container.
     pub(crate) fn runs(&self) -> BTreeMap<WorkloadId, RunReport> {
         let run = |report: &Report| match report {
@@ -125,10 +136,12 @@ struct Merged {
 }
 
 impl Merged {
-    /// Returns whether the report is new. A task never goes back, so a late report of an earlier state is dropped.
+    /// Returns whether the report is new. A late report of an earlier state is dropped, but health is a present fact.
     fn record(&mut self, report: Report) -> bool {
         let is_new = match (self.latest.get(&report.id()), &report) {
-            (Some(Report::Task(before)), Report::Task(now)) => moves_on(before.state, now.state),
+            (Some(Report::Task(before)), Report::Task(now)) => {
+                moves_on(before.state, now.state) || recovers(before.state, now.state)
+            }
             (before, now) => before != Some(now),
         };
         if is_new {
@@ -179,9 +192,10 @@ impl Merged {
 /// Whether the managers may lack this report. An assignment does not show the steps of a start, so their reports are repeated.
 fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
     match report {
-        Report::Task(TaskReport { task, state, .. }) => {
-            assignment.tasks.get(task).is_some_and(|task| moves_on(task.known, *state))
-        }
+        Report::Task(TaskReport { task, state, .. }) => assignment
+            .tasks
+            .get(task)
+            .is_some_and(|task| moves_on(task.known, *state) || (task.may_recover && recovers(task.known, *state))),
         Report::Container(run) => assignment.containers.get(&run.container).is_some_and(|container| {
             let known = &container.known;
             (known.start, known.phase, known.exit_code, known.restarts, known.health)
@@ -190,6 +204,10 @@ fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
         // The managers remove a preparation from the assignment once they know its result, so a finished one is sent again.
         Report::Preparation(pull) => !pull.status.is_under_way(),
     }
+}
+
+fn recovers(from: TaskState, to: TaskState) -> bool {
+    (from, to) == (TaskState::Unhealthy, TaskState::Running)
 }
 
 fn moves_on(from: TaskState, to: TaskState) -> bool {
@@ -248,6 +266,21 @@ mod tests {
         assert!(merged.lacks_ends());
         merged.acknowledged(&[report(2, TaskState::Shutdown)]);
         assert!(!merged.lacks_ends());
+    }
+
+    #[test]
+    fn the_managers_learn_the_present_health_and_not_a_past_failure() {
+        let reports = Reports::default();
+        [TaskState::Unhealthy, TaskState::Running].into_iter().for_each(|state| reports.record(report(1, state)));
+        assert_eq!(reports.pending(), [report(1, TaskState::Running)]);
+        reports.acknowledged(&reports.pending());
+        let mut assignment = fixture::assignment(1, &[1]);
+        for (may_recover, repeated) in [(false, 0), (true, 1)] {
+            let task = Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(1)).unwrap());
+            (task.known, task.may_recover) = (TaskState::Unhealthy, may_recover);
+            reports.compare_health(&assignment, [WorkloadId(1)].into_iter());
+            assert_eq!(reports.pending().len(), repeated);
+        }
     }
 
     #[test]

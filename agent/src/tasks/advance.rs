@@ -114,7 +114,7 @@ impl Tasks {
             // The managers still record the task as running, so there is nothing to report.
             Some(Assigned::Task(_)) if life.resumes => {}
             Some(Assigned::Task(task)) => {
-                let status = status::of_task(task.desired, task.known, &seen);
+                let status = status::of_task(task.desired, task.stage(), &seen);
                 if let Some(status) =
                     status.and_then(|status| if is_in_use { status.before_the_end() } else { Some(status) })
                 {

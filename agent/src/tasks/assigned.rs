@@ -143,6 +143,7 @@ impl<'a> Assigned<'a> {
         match self {
             // The managers record a task as running only once it is healthy.
             Self::Task(task) => match (task.desired, task.known) {
+                _ if task.may_recover => Some(Health::Unhealthy),
                 (DesiredState::Shutdown, _) | (DesiredState::Running, TaskState::Unhealthy) => None,
                 (DesiredState::Running, TaskState::Running) => Some(Health::Healthy),
                 (DesiredState::Running, _) => Some(Health::Starting),
@@ -173,7 +174,7 @@ impl<'a> Assigned<'a> {
 
     pub(super) fn goal(self, container: Option<&ContainerState>) -> Goal<Self> {
         match self {
-            Self::Task(task) => match (task.desired, task.known) {
+            Self::Task(task) => match (task.desired, task.stage()) {
                 (DesiredState::Shutdown, _) => Goal::Stop,
                 // The managers know that the task is unhealthy, so names and VIPs lead to other tasks by now.
                 (DesiredState::Running, TaskState::Unhealthy) => Goal::Stop,

@@ -21,6 +21,11 @@ impl RestartPolicy {
     /// every manager.
     pub const MAX_ATTEMPTS: u32 = 100;
 
+    /// Whether a slot can be given up after failures.
+    pub fn is_limited(&self) -> bool {
+        self.max_attempts > 0 || self.condition == RestartCondition::None
+    }
+
     /// Refuses a `max_attempts` that could never be reached, because a failing service would then restart for ever.
     pub fn check(&self) -> Result<(), Invalid> {
         if self.max_attempts > Self::MAX_ATTEMPTS {

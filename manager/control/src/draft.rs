@@ -153,6 +153,7 @@ fn text_bytes(change: &TaskChange) -> usize {
         | TaskChange::Assign { .. }
         | TaskChange::Orphan { .. }
         | TaskChange::GiveUp { .. }
+        | TaskChange::EndUnhealthy { .. }
         | TaskChange::Forget { .. } => 0,
     }
 }

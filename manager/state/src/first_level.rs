@@ -89,6 +89,7 @@ impl From<FirstState> for State {
                 data: Default::default(),
                 mounts: Vec::new(),
                 route_ports: Default::default(),
+                may_recover: false,
                 start_checks: Default::default(),
                 id: old.id,
                 service: old.service,

@@ -52,6 +52,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         resumes: t.resumes,
         route_ports: super::route::route_ports(&t.route_ports)?,
         directories: t.directories.into_iter().collect(),
+        may_recover: t.may_recover,
         data: t.data.unwrap_or_default().try_into().inside("data")?,
         lease: (t.lease_ms != 0).then(|| Duration::from_millis(t.lease_ms)),
         start_checks: StartChecks {
@@ -93,6 +94,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         route_ports: t.route_ports.iter().map(|(target, own)| ((*target).into(), (*own).into())).collect(),
         directories: t.directories.iter().cloned().collect(),
         data: (!t.data.is_empty()).then(|| (&t.data).into()),
+        may_recover: t.may_recover,
         lease_ms: t.lease.map_or(0, millis),
         route_checks: t.start_checks.routes.iter().cloned().map(Into::into).collect(),
         health_grace_ms: millis(t.start_checks.grace),

@@ -159,6 +159,6 @@ impl Budget {
 }
 
 /// A global service is not short of a task on a host that has never had room for one.
-fn is_spare(history: &SlotHistory<'_, '_>) -> bool {
+pub(super) fn is_spare(history: &SlotHistory<'_, '_>) -> bool {
     matches!(history.slot(), Slot::Node(_)) && history.tasks().iter().all(|it| it.node.is_none())
 }

@@ -7,6 +7,7 @@ mod budget;
 pub(crate) mod claim;
 mod global;
 mod goal;
+mod health;
 mod hostname;
 mod hosts;
 pub(crate) mod job;
@@ -103,6 +104,7 @@ pub(crate) fn decide<'a>(
     };
     let is_judged = |view: &TaskView<'_>| {
         view.silent
+            || view.task.may_recover
             || view.is_live()
                 && (view.task.spec_version != service.spec_version || claim::is_unclaimed(view.task, state))
     };
@@ -152,6 +154,7 @@ fn adapt<'a>(
     let former: BTreeMap<LogIndex, Service> =
         service.former.iter().map(|(version, it)| (*version, at_version(service, *version, &it.spec))).collect();
     let staying: Vec<SlotHistory<'_, 'a>> = slots.filled.iter().chain(&slots.pinned).copied().collect();
+    health::restart_next(service, &staying, now, draft);
     let mut replacer = Replacer {
         service,
         state,

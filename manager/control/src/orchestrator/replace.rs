@@ -88,7 +88,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         match cause {
             None if !task.silent => Standing::Settled,
             // Its host is stopping it, and reports a failure.
-            _ if task.task.status.state == TaskState::Unhealthy && !task.silent => Standing::Moving,
+            _ if task.task.status.state == TaskState::Unhealthy && !task.task.may_recover && !task.silent => {
+                Standing::Moving
+            }
             _ if newest.task.id > task.task.id && restart::is_complete(self.service, &newest) => {
                 self.end(task, cause, goal)
             }

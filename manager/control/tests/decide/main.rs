@@ -6,6 +6,7 @@ mod availability;
 mod claims;
 mod data;
 mod global;
+mod health;
 mod histories;
 mod hosts;
 mod job;

@@ -255,6 +255,7 @@ fn check_decision(lab: &Lab) {
                 | TaskChange::Prove { .. }
                 | TaskChange::Refute { .. }
                 | TaskChange::GiveUp { .. }
+                | TaskChange::EndUnhealthy { .. }
                 | TaskChange::Reject { .. }
                 | TaskChange::NoteAnswered { .. }
                 | TaskChange::Retire { .. }

@@ -55,7 +55,8 @@ fn an_unhealthy_task_is_replaced_once_it_has_ended() {
     let (mut lab, web) = lab(policy(RestartCondition::OnFailure, 0, 0));
     let task = lab.in_slot(web, 1).id;
     lab.report(task, TaskState::Unhealthy);
-    assert_eq!(lab.decide().commands, vec![], "its host ends it");
+    lab.lead_on();
+    assert!(lab.in_slot(web, 1).id == task && !lab.in_slot(web, 1).may_recover, "its host ends it");
     assert!(!lab.in_slot(web, 1).is_serving());
     lab.report(task, TaskState::Failed);
     lab.settle_in_time();

@@ -1,6 +1,9 @@
 //! Reports of agents on their tasks.
 
-use shoal_common::task::{Actor, DesiredState, TaskState};
+use shoal_common::{
+    Level, TaskId,
+    task::{Actor, DesiredState, TaskState, TaskStatus},
+};
 
 use super::Entry;
 use crate::{
@@ -13,9 +16,35 @@ impl State {
     pub(super) fn report_status(&mut self, entry: Entry, reports: &[TaskReport]) -> Outcome {
         let mut made = 0;
         for report in reports {
-            made += usize::from(self.note(entry, report));
+            made += usize::from(self.note_of_host(entry, report));
         }
         Ok(Reply::Made(made))
+    }
+
+    /// Like [`Self::note`], for what the host itself has seen. Only the result of health checks can be taken back.
+    fn note_of_host(&mut self, entry: Entry, report: &TaskReport) -> bool {
+        let Some(task) = self.tasks.get(&report.task).filter(|t| t.node == Some(report.node)) else { return false };
+        if task.may_recover && report.state == TaskState::Running {
+            let status =
+                TaskStatus { state: report.state, since: entry.at, message: report.message.clone(), exit_code: None };
+            return self.change_task(report.task, |task| task.status = status);
+        }
+        let may_recover = self.level >= Level::JUDGES_HOSTS
+            && (task.status.state, report.state) == (TaskState::Running, TaskState::Unhealthy)
+            && self.services.get(&task.service).is_some_and(|service| service.spec.job.is_none());
+        let is_news = self.note(entry, report);
+        if may_recover {
+            self.change_task(report.task, |task| task.may_recover = true);
+        }
+        is_news
+    }
+
+    pub(super) fn end_unhealthy(&mut self, entry: Entry, id: TaskId) -> bool {
+        let Some(task) = self.tasks.get(&id).filter(|task| task.may_recover) else { return false };
+        if let Some(service) = self.services.get_mut(&task.service) {
+            service.ended_unhealthy = Some(entry.at);
+        }
+        self.change_task(id, |task| task.may_recover = false)
     }
 
     /// Applies a task report. A new task state must be allowed by the transition table. A report of the same state may

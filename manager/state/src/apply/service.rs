@@ -42,6 +42,7 @@ impl State {
             update: None,
             awaits: BTreeMap::new(),
             rebalances_after: None,
+            ended_unhealthy: None,
             last_run: None,
             former: BTreeMap::new(),
             completed: None,

@@ -75,6 +75,7 @@ impl State {
             TaskChange::Shutdown { task, why } => self.shut_down(entry, *task, why),
             TaskChange::Orphan { task } => self.orphan_task(entry, *task),
             TaskChange::GiveUp { task, state } => self.give_up_overdue(entry, *task, *state),
+            TaskChange::EndUnhealthy { task } => self.end_unhealthy(entry, *task),
             TaskChange::Forget { task } => self.forget_task(*task),
         }
     }
@@ -195,6 +196,7 @@ impl State {
             endpoints: Vec::new(),
             ports: Vec::new(),
             route_ports: Default::default(),
+            may_recover: false,
             given: Default::default(),
             hostname: None,
             instances: VolumeInstances::new(),
@@ -354,6 +356,7 @@ impl State {
         let Some(row) = self.tasks.get(&id) else { return false };
         let mut task = Task::clone(row);
         change(&mut task);
+        task.may_recover &= task.is_live() && task.status.state == TaskState::Unhealthy;
         let slot = (task.service, task.slot);
         if !task.is_live() && self.successors.get(&slot) == Some(&id) {
             self.successors.remove(&slot);

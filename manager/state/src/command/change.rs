@@ -94,6 +94,8 @@ pub enum TaskChange {
     Orphan { task: TaskId },
     /// Gives up a task whose host is ready, and has not started or ended it in time. Skipped unless it still has this state.
     GiveUp { task: TaskId, state: TaskState },
+    /// The task may no longer recover, so its host stops it and reports a failure. Skipped if it has recovered.
+    EndUnhealthy { task: TaskId },
     /// Forgets an ended task.
     Forget { task: TaskId },
 }
@@ -108,7 +110,7 @@ impl TaskChange {
             Self::CancelPreparation { .. } => Level::PREPARES_TASKS,
             Self::Prove { .. } | Self::Retire { .. } => Level::KEEPS_VERSIONS,
             Self::Refute { .. } | Self::Reject { .. } | Self::NoteAnswered { .. } => Level::PROVES_RELEASES,
-            Self::GiveUp { .. } => Level::JUDGES_HOSTS,
+            Self::GiveUp { .. } | Self::EndUnhealthy { .. } => Level::JUDGES_HOSTS,
             Self::SetContact { .. } => Level::KNOWS_SILENCE,
             Self::Prepare { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
             Self::Claim { .. } | Self::EndMoveLease { .. } => Level::KEEPS_DATA,

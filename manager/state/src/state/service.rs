@@ -56,6 +56,9 @@ pub struct Service {
     /// Set while the tasks are being rebalanced. Tasks with a higher id were created after the user asked for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalances_after: Option<TaskId>,
+    /// When the managers last ended one of its tasks because it was unhealthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_unhealthy: Option<Timestamp>,
     /// The last run, if the service is a job with a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<Run>,

@@ -88,6 +88,10 @@ pub struct Task {
     pub mounts: Vec<WritableMount>,
     #[serde(default, skip_serializing_if = "StartChecks::is_empty")]
     pub start_checks: StartChecks,
+    /// Whether the task has become unhealthy after it had served, and its host still checks it. It then serves again after a
+    /// successful check, unless the managers end it first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_recover: bool,
 }
 
 impl Task {

@@ -196,7 +196,11 @@ pub(super) fn task(row: &Row<Arc<Task>>, events: &mut Vec<Event>) {
         image: &task.spec.container.image,
         workload: Workload::Task(Arc::clone(&task)),
     };
-    of.happened(row.each_ref().map(|task| task.as_deref().and_then(Run::of_task)), events);
+    let [old, mut new] = row.each_ref().map(|task| task.as_deref().and_then(Run::of_task));
+    if let Some(new) = new.as_mut().filter(|_| old.is_some_and(|old| old.health.is_some())) {
+        new.health = Some(Health::Healthy);
+    }
+    of.happened([old, new], events);
 }
 
 pub(super) fn container(row: &Row<Arc<Container>>, events: &mut Vec<Event>) {

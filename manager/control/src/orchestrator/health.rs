@@ -1,0 +1,51 @@
+//! Restarts the tasks that have become unhealthy, one at a time.
+//!
+//! The checks of all replicas often fail for one cause, such as a database that is away. A restart does not help then, and
+//! costs a start, a backoff and an attempt. So an unhealthy task stays while another slot is being restarted: if that one
+//! serves again, restarts help, and if the cause ends first, the task recovers by itself.
+
+use std::time::Duration;
+
+use shoal_common::Timestamp;
+use shoal_state::{Service, TaskChange};
+
+use super::{budget::is_spare, restart::has_completed};
+use crate::{board::TaskView, draft::Draft, history::SlotHistory};
+
+/// How long a slot that does not come back holds up the next restart. It may have a fault of its own.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+pub(super) fn restart_next(service: &Service, slots: &[SlotHistory<'_, '_>], now: Timestamp, draft: &mut Draft) {
+    let is_unhealthy = |view: &TaskView<'_>| view.task.may_recover && !view.silent;
+    let serves = |slot: &SlotHistory<'_, '_>| slot.live().any(|view| view.serves());
+    let mut waiting = Vec::new();
+    for slot in slots {
+        for view in slot.live().filter(is_unhealthy) {
+            match serves(slot) {
+                true => draft.push(TaskChange::EndUnhealthy { task: view.task.id }),
+                false => waiting.push(view.task),
+            }
+        }
+    }
+    waiting.sort_by_key(|task| task.status.since);
+    let Some(first) = waiting.first() else { return };
+    let is_restarting = |slot: &&SlotHistory<'_, '_>| {
+        let is_apart = |view: TaskView<'_>| view.serves() || view.task.may_recover || view.silent || view.is_pending();
+        !slot.live().any(is_apart) && !is_spare(slot) && !has_completed(service, slot)
+    };
+    let restarting = slots.iter().find(is_restarting).map(SlotHistory::slot);
+    // With a limit on attempts, a lasting common cause would use up those of every slot.
+    let would_give_all_up = service.spec.restart.is_limited() && !slots.iter().any(serves);
+    let waits = restarting.is_some()
+        && (would_give_all_up || service.ended_unhealthy.is_some_and(|at| draft.waits(at, PATIENCE, now)));
+    if !waits {
+        draft.push(TaskChange::EndUnhealthy { task: first.id });
+    }
+    let name = &service.spec.name;
+    for task in waiting {
+        draft.explain(task.id, waits && would_give_all_up, || match restarting.filter(|_| waits) {
+            Some(slot) => format!("it is not restarted while {name}.{slot} does not serve, and may recover by itself"),
+            None => "unhealthy tasks are restarted one at a time".to_owned(),
+        });
+    }
+}

@@ -1,0 +1,77 @@
+//! Tasks that fail their health checks after they have served.
+
+use std::time::Duration;
+
+use shoal_common::{
+    ServiceId, TaskId,
+    service::{Mode, ServiceSpec},
+    task::TaskState,
+};
+
+use crate::lab::Lab;
+
+/// A service with three tasks, all of which have just become unhealthy.
+fn all_unhealthy(change: impl FnOnce(&mut ServiceSpec)) -> (Lab, ServiceId, Vec<TaskId>) {
+    let mut lab = Lab::new(3);
+    let web = lab.create("web", 3, change);
+    lab.settle_in_time();
+    let tasks = Vec::from_iter(lab.live(web).iter().map(|task| task.id));
+    tasks.iter().for_each(|task| lab.report(*task, TaskState::Unhealthy));
+    (lab, web, tasks)
+}
+
+/// Hosts stop the tasks that may not recover. New tasks get to `outcome`. Returns the most slots that were without a
+/// started task at once.
+fn live(lab: &mut Lab, web: ServiceId, seconds: u32, outcome: TaskState) -> usize {
+    let mut most = 0;
+    for _ in 0..seconds {
+        lab.lead_on();
+        for task in Vec::from_iter(lab.live(web).into_iter().cloned()) {
+            match task.status.state {
+                TaskState::Unhealthy if !task.may_recover => lab.report(task.id, TaskState::Failed),
+                TaskState::Assigned => lab.report(task.id, outcome),
+                _ => {}
+            }
+        }
+        most = most.max(3 - lab.live(web).iter().filter(|task| task.started.is_some()).count());
+        lab.pass(Duration::from_secs(1));
+    }
+    most
+}
+
+#[test]
+fn replicas_that_fail_for_a_common_cause_serve_again_when_it_ends() {
+    type Change = fn(&mut ServiceSpec);
+    let cases: [(Change, u32); 3] =
+        [(|_| {}, 100), (|spec| spec.mode = Mode::Global, 100), (|spec| spec.restart.max_attempts = 3, 1000)];
+    for (change, seconds) in cases {
+        let (mut lab, web, mut tasks) = all_unhealthy(change);
+        assert_eq!(live(&mut lab, web, seconds, TaskState::Unhealthy), 1);
+        assert!(lab.tasks(web).iter().all(|task| !task.gets_traffic()));
+        tasks.retain(|task| lab.state.tasks.contains_key(task));
+        tasks.iter().for_each(|task| lab.report(*task, TaskState::Running));
+        assert_eq!(tasks.iter().filter(|id| lab.state.tasks[*id].gets_traffic()).count(), 2);
+    }
+}
+
+#[test]
+fn replicas_that_need_a_restart_get_it_one_at_a_time() {
+    let (mut lab, web, tasks) = all_unhealthy(|_| {});
+    assert_eq!(live(&mut lab, web, 30, TaskState::Running), 1);
+    assert_eq!(lab.running(web).iter().filter(|task| !tasks.contains(&task.id)).count(), 3);
+}
+
+#[test]
+fn a_slot_that_does_not_come_back_holds_the_others_up_only_for_a_while() {
+    let (mut lab, web, _) = all_unhealthy(|_| {});
+    assert_eq!(live(&mut lab, web, 130, TaskState::Unhealthy), 2);
+}
+
+#[test]
+fn a_release_replaces_unhealthy_replicas_without_waiting() {
+    let (mut lab, web, _) = all_unhealthy(|_| {});
+    lab.update(web, |spec| spec.container.image = "mended".to_owned());
+    live(&mut lab, web, 1, TaskState::Running);
+    lab.settle_in_time();
+    assert_eq!(lab.running(web).iter().filter(|task| task.spec.container.image == "mended").count(), 3);
+}
