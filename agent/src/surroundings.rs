@@ -2,13 +2,13 @@
 
 use ipnet::IpNet;
 use shoal_common::{
-    Vtep, chain,
+    NodeId, Vtep, chain,
     condition::{Condition, Effect},
     finding::Code,
     node::NodeDescription,
 };
 use shoal_image::Space;
-use std::{net::IpAddr, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -29,6 +29,7 @@ pub(crate) struct Surroundings {
     /// The floating addresses that this host has. [`crate::failover`] keeps them up to date.
     pub(crate) floating: Vec<IpAddr>,
     pub(crate) conditions: Vec<Condition>,
+    pub(crate) unreached: BTreeSet<NodeId>,
 }
 
 impl Surroundings {
@@ -36,7 +37,7 @@ impl Surroundings {
     pub(crate) fn first(host: &Host, description: &NodeDescription) -> Self {
         let conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &[]);
         let NodeDescription { underlay, unplugged, routes, own, floating, .. } = description.clone();
-        Self { underlay, unplugged, routes, own, floating, conditions }
+        Self { underlay, unplugged, routes, own, floating, conditions, unreached: BTreeSet::new() }
     }
 }
 
@@ -65,6 +66,7 @@ pub(crate) async fn follow(
         now.conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &now.conditions);
         now.conditions.extend(converged.borrow().conditions.iter().cloned());
         now.conditions.extend(host.health_report().borrow().host_conditions());
+        now.unreached = host.health_report().borrow().paths.unreached();
         known.send_if_modified(|known| {
             now.floating.clone_from(&known.floating);
             std::mem::replace(known, now) != *known

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, SocketAddr},
     str::FromStr,
 };
 
 use crate::{
-    Invalid, Level, Mtu, Platform,
+    Invalid, Level, Mtu, NodeId, Platform,
     condition::{Condition, Effect},
     service::{Amount, generic::Offer},
     tunnel::{PublicKey, Turn},
@@ -151,10 +151,14 @@ pub struct NodeDescription {
     /// The subnets in `underlay` whose links have no carrier.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unplugged: Vec<IpNet>,
+    /// The hosts from which no overlay packet comes back, up to [`NodeDescription::MAX_UNREACHED`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreached: BTreeSet<NodeId>,
 }
 
 impl NodeDescription {
     pub const MAX_LOCAL: usize = 64;
+    pub const MAX_UNREACHED: usize = 24;
 
     /// Removes the fields that the managers of a cluster at this level could not read.
     #[must_use]
@@ -170,6 +174,9 @@ impl NodeDescription {
         }
         if level < Level::KNOWS_SILENCE {
             (self.boot_id, self.unplugged) = Default::default();
+        }
+        if level < Level::JUDGES_HOSTS {
+            self.unreached.clear();
         }
         self
     }

@@ -5,22 +5,29 @@ use shoal_common::{
     assignment::{Assignment, EndpointAssignment, Endpoints, NetworkAssignment, NetworkKind},
     condition::Condition,
     finding::Code,
+    node::NodeDescription,
     policy::PolicyMode,
 };
 use shoal_proto::pb::{self, probe_result::Outcome};
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use super::quality::{BURST, Quality};
 
 /// How many other hosts are probed on one network.
 const PEERS: usize = 3;
 /// How many paths are probed on all networks together. A host with more networks probes only the oldest ones.
-const PATHS: usize = 24;
+const PATHS: usize = NodeDescription::MAX_UNREACHED;
 /// Peers are chosen among this many endpoints of a network, so that the cost does not grow with the network.
 const WINDOW: usize = 256;
 /// A path counts as broken after this many failed rounds in a row. A single probe may meet a task that is just ending,
 /// or a host that does not know the source yet.
 const FAILURES: u32 = 3;
+/// For this many rounds, a host that reached none of its peers remembers that without probing. The managers have then
+/// taken its tasks away, and would otherwise send the next ones at once.
+const REMEMBERED_ROUNDS: u32 = 150;
 
 type Key = (NetworkId, NodeId);
 
@@ -44,8 +51,18 @@ struct Watched {
     fault: Option<(Code, u32, u32)>,
 }
 
+impl Watched {
+    fn is_broken(&self) -> bool {
+        matches!(self.fault, Some((Code::PathBroken, ..)))
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Paths(BTreeMap<Key, Watched>);
+pub(crate) struct Paths {
+    watched: BTreeMap<Key, Watched>,
+    /// How many rounds in a row had nothing to probe.
+    idle_rounds: u32,
+}
 
 fn answers(row: &EndpointAssignment) -> bool {
     row.serving && !row.may_filter
@@ -84,7 +101,7 @@ impl Paths {
     fn on(&self, network: NetworkId, from: WorkloadId, rows: &Endpoints, peers: usize) -> Vec<Path> {
         let own = rows.get(&from).map(|row| row.node);
         let failing =
-            self.0.range((network, NodeId(0))..=(network, NodeId(u64::MAX))).filter(|(_, it)| it.failures > 0);
+            self.watched.range((network, NodeId(0))..=(network, NodeId(u64::MAX))).filter(|(_, it)| it.failures > 0);
         let failing: Vec<WorkloadId> = failing.map(|(_, it)| it.path.endpoint).collect();
         let ring = rows.range(from..).chain(rows.range(..from)).take(WINDOW);
         // A failing path is probed until it passes. Another endpoint on the same remote host is used if there is one.
@@ -105,7 +122,13 @@ impl Paths {
     /// Records the results of one round, and forgets the paths that the round did not probe. The number says how many pings
     /// of a burst were answered.
     pub(crate) fn note(&mut self, round: impl IntoIterator<Item = (Path, pb::ProbeResult, u16)>) {
-        let mut before = std::mem::take(&mut self.0);
+        let mut round = round.into_iter().peekable();
+        self.idle_rounds = if round.peek().is_some() { 0 } else { self.idle_rounds.saturating_add(1) };
+        let is_isolated = self.unreached().len() >= 2 && self.watched.values().all(Watched::is_broken);
+        if is_isolated && (1..=REMEMBERED_ROUNDS).contains(&self.idle_rounds) {
+            return;
+        }
+        let mut before = std::mem::take(&mut self.watched);
         for (path, result, answered) in round {
             let mut it = before.remove(&path.key).unwrap_or(Watched {
                 path,
@@ -131,18 +154,23 @@ impl Paths {
             if fault.map(|(code, ..)| code) != it.fault.map(|(code, ..)| code) {
                 it.fault = fault;
             }
-            self.0.insert(path.key, it);
+            self.watched.insert(path.key, it);
         }
+    }
+
+    /// The hosts to which a path is broken.
+    pub(crate) fn unreached(&self) -> BTreeSet<NodeId> {
+        self.watched.iter().filter(|(_, it)| it.is_broken()).map(|((_, peer), _)| *peer).collect()
     }
 
     /// Whether the last probe of a path to this host has failed.
     pub(crate) fn fails_to(&self, node: NodeId) -> bool {
-        self.0.iter().any(|((_, peer), it)| *peer == node && it.failures > 0)
+        self.watched.iter().any(|((_, peer), it)| *peer == node && it.failures > 0)
     }
 
     /// Lists the paths whose result is known: they have passed, or count as broken.
     pub(crate) fn probed(&self) -> Vec<pb::ProbedPath> {
-        let known = self.0.iter().filter(|(_, it)| it.has_passed || it.fault.is_some());
+        let known = self.watched.iter().filter(|(_, it)| it.has_passed || it.fault.is_some());
         let row = |((network, peer), it): (&Key, &Watched)| {
             let code = it.fault.map(|(code, ..)| code).or(it.quality.is_lossy().then_some(Code::PathLossy));
             pb::ProbedPath {
@@ -160,7 +188,7 @@ impl Paths {
     /// the ids with names.
     pub(crate) fn conditions(&self, on: Option<NetworkId>) -> Vec<Condition> {
         let mut kinds: BTreeMap<Code, (BTreeMap<NodeId, Vtep>, u32, u32)> = BTreeMap::new();
-        for ((_, peer), it) in self.0.iter().filter(|((network, _), _)| on.is_none_or(|on| on == *network)) {
+        for ((_, peer), it) in self.watched.iter().filter(|((network, _), _)| on.is_none_or(|on| on == *network)) {
             if let Some((code, largest, mtu)) = it.fault {
                 kinds.entry(code).or_insert((BTreeMap::new(), largest, mtu)).0.insert(*peer, it.path.vtep);
             }
@@ -220,6 +248,16 @@ mod tests {
         assert_eq!(faults[2], [Code::PathBroken]);
         assignment.networks.get_mut(&fixture::NETWORK).unwrap().policy = PolicyMode::Enforce;
         assert_eq!(round(paths, &assignment, Outcome::Silent, 0), []);
+    }
+
+    #[test]
+    fn a_host_that_reached_nobody_remembers_that_for_a_while_without_tasks() {
+        let paths = &mut Paths::default();
+        (0..FAILURES).for_each(|_| drop(round(paths, &with_peers(2), Outcome::Silent, 0)));
+        (0..REMEMBERED_ROUNDS).for_each(|_| paths.note([]));
+        assert_eq!(paths.unreached(), [100, 101].map(NodeId).into());
+        paths.note([]);
+        assert_eq!(paths.unreached(), [].into());
     }
 
     #[test]

@@ -383,6 +383,7 @@ impl Host {
             routes: facts.routes.into_iter().collect(),
             conditions: Vec::new(),
             supports_mesh: self.0.kernel.rewrites().await.is_ok(),
+            unreached: BTreeSet::new(),
             own: facts.own,
             floating: self.0.kernel.floating().await.unwrap_or_default(),
             hostname,

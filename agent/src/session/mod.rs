@@ -292,7 +292,7 @@ impl Session {
         stall: &mut Stall,
     ) -> End {
         let LinkFacts { underlay_mtu, keys } = self.found.borrow().clone();
-        let Surroundings { underlay, unplugged, routes, own, floating, mut conditions } =
+        let Surroundings { underlay, unplugged, routes, own, floating, mut conditions, unreached } =
             self.surroundings.borrow().clone();
         conditions.extend(stall.condition());
         let description = NodeDescription {
@@ -304,6 +304,7 @@ impl Session {
             own,
             floating,
             conditions,
+            unreached,
             ..self.description.clone()
         };
         let held = pb::Assignment::from(Assignment::clone(&self.assignment.borrow().clone()));

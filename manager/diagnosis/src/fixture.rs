@@ -94,6 +94,7 @@ fn description(hostname: &str) -> NodeDescription {
         floating: Default::default(),
         own: Default::default(),
         supports_mesh: false,
+        unreached: Default::default(),
     }
 }
 

@@ -101,6 +101,7 @@ mod tests {
             floating: Default::default(),
             own: Default::default(),
             supports_mesh: false,
+            unreached: Default::default(),
         }
     }
 

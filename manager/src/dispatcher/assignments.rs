@@ -202,6 +202,7 @@ mod tests {
             floating: Default::default(),
             own: Default::default(),
             supports_mesh: false,
+            unreached: Default::default(),
         })
     }
 

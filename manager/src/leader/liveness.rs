@@ -174,6 +174,7 @@ mod tests {
             floating: Default::default(),
             own: Default::default(),
             supports_mesh: false,
+            unreached: Default::default(),
         };
         let mut state = State::default();
         let command = Command::InitCluster { cluster: Box::new(settings), node };

@@ -316,6 +316,7 @@ pub(crate) mod tests {
             floating: Default::default(),
             own: Default::default(),
             supports_mesh: false,
+            unreached: Default::default(),
         };
         Founding {
             encryption: Default::default(),

@@ -52,6 +52,11 @@ impl Command {
             Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
+                if !description.unreached.is_empty() =>
+            {
+                Level::JUDGES_HOSTS
+            }
+            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
                 if description.boot_id.is_some() || !description.unplugged.is_empty() =>
             {
                 Level::KNOWS_SILENCE

@@ -74,7 +74,7 @@ use history::History;
 pub use history::{Event, Happened, Subject, Workload};
 pub use lan::{GivenUp, Lans};
 pub use network::{Network, NetworkKey};
-pub use node::{Node, NodeKey};
+pub use node::{DataPath, Node, NodeKey};
 pub use owner::Shared;
 pub(crate) use owner::{FormerService, UploadOwner, labelled_stack};
 pub use preparation::Preparation;

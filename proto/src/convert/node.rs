@@ -2,7 +2,7 @@
 
 use crate::pb;
 use shoal_common::{
-    Invalid, Level, Mtu,
+    Invalid, Level, Mtu, NodeId,
     condition::{Condition, Effect},
     node::{Availability, DefaultBridge, Liveness, NodeDescription, Role, hostname},
     service::Amount,
@@ -39,6 +39,7 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             ("routes", d.routes.len(), LINKS),
             ("addresses", d.addresses.len(), ADDRESSES),
             ("conditions", d.conditions.len(), Condition::MAX),
+            ("unreached", d.unreached.len(), Self::MAX_UNREACHED),
             ("own", d.own.len(), Self::MAX_LOCAL),
             ("unplugged", d.unplugged.len(), d.underlay.len()),
             ("floating", d.floating.len(), shoal_common::floating::MAX),
@@ -77,6 +78,7 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             routes: each("routes", d.routes, |field, route| subnet(field, &route))?,
             conditions: each("conditions", d.conditions, |field, condition| condition.try_into().inside(field))?,
             supports_mesh: d.relays,
+            unreached: d.unreached.into_iter().map(NodeId).collect(),
             own: addresses("own", &d.own)?,
             floating: addresses("floating", &d.floating)?,
             boot_id: d.boot_id,
@@ -140,6 +142,7 @@ impl From<NodeDescription> for pb::NodeDescription {
             routes: d.routes.iter().map(ToString::to_string).collect(),
             conditions: d.conditions.into_iter().map(Into::into).collect(),
             relays: d.supports_mesh,
+            unreached: d.unreached.iter().map(|node| node.0).collect(),
             own: texts(d.own),
             floating: texts(d.floating),
             boot_id: d.boot_id,

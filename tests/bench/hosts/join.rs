@@ -81,5 +81,6 @@ fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
         floating: Default::default(),
         own: Default::default(),
         supports_mesh: false,
+        unreached: Default::default(),
     }
 }

@@ -12,9 +12,12 @@ use shoal_common::{
     service::{Constraint, Placement, ServiceSpec},
     task::Slot,
 };
-use shoal_state::{Data, Node, Service, State};
+use shoal_state::{Data, DataPath, Node, Service, State};
 
-use crate::{board::TaskView, scheduler::filter};
+use crate::{
+    board::TaskView,
+    scheduler::{data::is_tied, filter},
+};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Goal<'a> {
@@ -39,6 +42,8 @@ pub(super) enum Cause<'a> {
     LacksData(&'a Data),
     Drained(&'a Node),
     Unmet(&'a Node, &'a Constraint),
+    /// Other hosts do not reach its host's overlays.
+    Unreached(&'a Node),
     Outdated,
     Uneven,
 }
@@ -63,6 +68,9 @@ impl<'a> Goal<'a> {
         let node = view.node?;
         let placement = service.spec_at(view.task.spec_version).map(|spec| &spec.placement);
         let unmet = || placement.and_then(|it| it.constraints.get(filter::unmet(node, it)?));
+        let may_leave = || {
+            matches!(view.task.slot, Slot::Replica(_)) && service.spec.job.is_none() && !is_tied(service, self.state)
+        };
         let is_outdated = view.task.spec_version != self.version && (self.replaces_others || !view.is_running());
         match self.moved {
             Some(data) if data.node == node.id => Some(Cause::DataMoves(data)),
@@ -71,8 +79,13 @@ impl<'a> Goal<'a> {
             _ if self.node.is_some_and(|wanted| wanted != node.id) => Some(Cause::Uneven),
             _ => unmet()
                 .map(|it| Cause::Unmet(node, it))
-                .or_else(|| self.state.data_lacked_by(view.task).map(Cause::LacksData)),
+                .or_else(|| self.state.data_lacked_by(view.task).map(Cause::LacksData))
+                .or_else(|| (self.is_unreached(view) && may_leave()).then_some(Cause::Unreached(node))),
         }
+    }
+
+    pub(super) fn is_unreached(&self, view: &TaskView<'_>) -> bool {
+        view.node.is_some_and(|node| node.data_path == DataPath::Broken) && self.state.has_overlay(&view.task.networks)
     }
 }
 
@@ -83,7 +96,9 @@ impl Cause<'_> {
             Self::Outdated if is_newer => "replaced by a newer version of its service".to_owned(),
             Self::Outdated => "replaced by the last good version of its service".to_owned(),
             Self::Uneven => "moved to spread the tasks evenly".to_owned(),
-            Self::DataMoves(_) | Self::LacksData(_) | Self::Drained(_) | Self::Unmet(..) => self.to_string(),
+            Self::DataMoves(_) | Self::LacksData(_) | Self::Drained(_) | Self::Unmet(..) | Self::Unreached(_) => {
+                self.to_string()
+            }
         }
     }
 }
@@ -95,6 +110,9 @@ impl fmt::Display for Cause<'_> {
             Self::LacksData(data) => write!(f, "its slot's data is in {} on {}", data.storage.described(), data.host),
             Self::Drained(node) => write!(f, "{} is drained", node.description.hostname),
             Self::Unmet(node, constraint) => write!(f, "{} does not meet {constraint}", node.description.hostname),
+            Self::Unreached(node) => {
+                write!(f, "other hosts do not reach the overlays of {}", node.description.hostname)
+            }
             Self::Outdated => f.write_str("its service has another version"),
             Self::Uneven => f.write_str("its service is being rebalanced"),
         }

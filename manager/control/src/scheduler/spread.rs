@@ -149,7 +149,7 @@ impl<'s> Spread<'s> {
         let is_excused = |node: &NodeId| tried.version != self.service.spec_version && Some(*node) == tried.served;
         let failed = Vec::from_iter(tried.failed.iter().copied().filter(|node| !is_excused(node)));
         let avoids = &wish.avoids.iter().chain(&failed).copied().collect();
-        let is_well = |id: &NodeId| board.state.nodes.get(id).is_some_and(|node| !node.description.is_avoided());
+        let is_well = |id: &NodeId| board.state.nodes.get(id).is_some_and(|node| !node.is_avoided());
         let served = tried.served.filter(is_well).and_then(|node| self.again(board, node, Wish { avoids, ..wish }));
         served
             .or_else(|| self.best(board, Wish { avoids, ..wish }).ok())
@@ -192,7 +192,7 @@ impl<'s> Spread<'s> {
                 Err(refusal) => refused.push((node, refusal)),
             }
         }
-        let rank = |node: &&Node| (node.description.is_avoided(), self.choice(node.id));
+        let rank = |node: &&Node| (node.is_avoided(), self.choice(node.id));
         let best =
             fitting.into_iter().min_by_key(rank).ok_or_else(|| self.data.sentence(wish.slot, &refused, board))?;
         self.recount(best, 1);
@@ -251,7 +251,7 @@ impl<'s> Spread<'s> {
     }
 
     fn push(&mut self, node: &Node, load: i32, choice: Choice) {
-        let tree = if node.description.is_avoided() { &mut self.last_resort } else { &mut self.choices };
+        let tree = if node.is_avoided() { &mut self.last_resort } else { &mut self.choices };
         tree.push(&branch::path(node, &self.service.spec.placement), load, choice);
     }
 }

@@ -75,7 +75,7 @@ fn spots<'a>(service: &Service, tasks: impl Iterator<Item = TaskView<'a>>, board
     let spot = |node: &shoal_state::Node| {
         let tasks = on.remove(&node.id).unwrap_or_default();
         let free_capacity = match spec.placement.max_replicas_per_node {
-            _ if node.description.is_avoided() || filter::check_capacity(board, node, spec, None).is_err() => 0,
+            _ if node.is_avoided() || filter::check_capacity(board, node, spec, None).is_err() => 0,
             0 => usize::MAX,
             most => (most as usize).saturating_sub(tasks.len()),
         };

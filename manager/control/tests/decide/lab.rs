@@ -431,6 +431,7 @@ pub fn description(n: u64) -> NodeDescription {
         floating: Default::default(),
         own: Default::default(),
         supports_mesh: false,
+        unreached: Default::default(),
     }
 }
 

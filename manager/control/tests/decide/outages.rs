@@ -237,3 +237,30 @@ fn a_replica_with_data_keeps_the_name_of_its_slot_while_its_host_is_silent() {
     let row = &assignment(&lab.state, standby.node.unwrap()).unwrap().endpoints[&blue.network][&primary.id];
     assert_eq!((row.has_own_names(), row.is_named()), (true, false));
 }
+
+#[test]
+fn no_task_goes_to_a_host_that_its_peers_do_not_reach_and_stateless_ones_leave_it() {
+    let mut lab = Lab::new(3);
+    let blue = lab.network("blue", "10.1.0.0/24");
+    let web = lab.create("web", 3, |spec| (spec.networks, spec.update.order) = (vec![blue], UpdateOrder::StartFirst));
+    live(&mut lab, 10, |_| false);
+    for (node, unreached) in [(1, &[3][..]), (2, &[3]), (3, &[1, 2])] {
+        lab.describe(node, |it| it.unreached = unreached.iter().copied().map(NodeId).collect());
+    }
+    let avoids_it = |lab: &Lab, image| {
+        let serving = serving(lab, web);
+        serving.len() == 3 && serving.iter().all(|(node, has)| *node != 3 && *has == image)
+    };
+    live(&mut lab, 20, |_| false);
+    assert!(avoids_it(&lab, "busybox"));
+    lab.update(web, |spec| spec.container.image = "second".to_owned());
+    live(&mut lab, 30, |_| false);
+    assert!(avoids_it(&lab, "second"));
+
+    lab.update(web, |spec| {
+        (spec.container.image, spec.placement.constraints) =
+            ("third".to_owned(), vec!["node.id==node-3".parse().unwrap()]);
+    });
+    live(&mut lab, 30, |_| false);
+    assert!(avoids_it(&lab, "second"), "the old tasks stay if only that host fits");
+}

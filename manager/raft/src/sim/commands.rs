@@ -64,6 +64,7 @@ fn description(nth: u64, level: Level) -> NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
         supports_mesh: false,
+        unreached: Default::default(),
         own: Vec::new(),
         floating: Vec::new(),
         routes: Vec::new(),

@@ -304,6 +304,7 @@ fn description(hostname: &str) -> NodeDescription {
         floating: Default::default(),
         own: Default::default(),
         supports_mesh: false,
+        unreached: Default::default(),
     }
 }
 

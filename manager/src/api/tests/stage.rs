@@ -209,6 +209,7 @@ pub(super) fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
         floating: Default::default(),
         own: Default::default(),
         supports_mesh: false,
+        unreached: Default::default(),
     }
 }
 

@@ -5,6 +5,7 @@ mod authority;
 mod claim;
 mod cluster;
 mod container;
+mod data_path;
 mod deploy;
 pub(crate) mod epoch;
 mod file;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::{Entry, not_found};
 use crate::{
     reply::{Outcome, Rejection, Reply},
-    state::{Node, NodeKey, State},
+    state::{DataPath, Node, NodeKey, State},
 };
 
 impl State {
@@ -62,6 +62,7 @@ impl State {
             silent_for: Duration::ZERO,
             restarts: None,
             booted: None,
+            data_path: DataPath::Whole,
         };
         self.nodes.insert(id, node);
         self.settle_default_bridge(entry, id);
@@ -89,9 +90,13 @@ impl State {
         let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
         let has_booted = node.description.boot_id.zip(description.boot_id).is_some_and(|(before, now)| before != now);
         let (index, booted) = (self.index_for(id, description), if has_booted { Some(entry.at) } else { node.booted });
+        let has_other_paths = node.description.unreached != description.unreached;
         // A host describes itself a moment before it counts as ready again. Its tasks must not be replaced in between.
         let restarts = node.restarts.filter(|_| self.level >= Level::JUDGES_HOSTS && node.liveness == Liveness::Down);
         self.nodes.insert(id, Node { description: description.clone(), index, restarts, booted, ..node.clone() });
+        if has_other_paths {
+            self.judge_data_paths();
+        }
         if has_booted {
             self.note_outage(entry);
         }
@@ -176,6 +181,7 @@ impl State {
         self.forget_volumes_of(id);
         self.release_given_up_on(id);
         self.nodes.remove(&id);
+        self.judge_data_paths();
         Ok(Reply::Done)
     }
 
@@ -185,6 +191,7 @@ impl State {
         if !node.left {
             (node.left, node.liveness, node.liveness_since) = (true, Liveness::Down, entry.at);
         }
+        self.judge_data_paths();
         self.forget_volumes_of(id);
         self.release_given_up_on(id);
         Ok(Reply::Done)
@@ -206,6 +213,7 @@ impl State {
             }
         }
         self.note_outage(entry);
+        self.judge_data_paths();
         if made > 0 && nodes.iter().any(|(_, liveness)| *liveness == Liveness::Ready) {
             self.spread_again();
         }

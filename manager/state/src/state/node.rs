@@ -40,9 +40,33 @@ pub struct Node {
     /// When the host last connected after a boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booted: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "DataPath::is_whole")]
+    pub data_path: DataPath,
+}
+
+/// What the probes of all hosts say about the overlays of one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DataPath {
+    #[default]
+    Whole,
+    /// A path is broken, and this end is at least as likely to be the cause as the other.
+    Suspect,
+    /// Several hosts do not reach this one, and it is what their broken paths have in common.
+    Broken,
+}
+
+impl DataPath {
+    pub fn is_whole(&self) -> bool {
+        *self == Self::Whole
+    }
 }
 
 impl Node {
+    /// Whether the host gets only those tasks that fit nowhere else.
+    pub fn is_avoided(&self) -> bool {
+        self.description.is_avoided() || !self.data_path.is_whole()
+    }
+
     /// Whether the address is in the subnet of one of the node's links.
     pub fn is_on_link_of(&self, address: IpAddr) -> bool {
         let is_inside = |net: &IpNet| net.contains(&address) && ![net.network(), net.broadcast()].contains(&address);

@@ -9,7 +9,7 @@ use shoal_common::{
     Level, NodeId, TaskId, Timestamp,
     data::SlotName,
     node::{Availability, Liveness},
-    service::{Mount, ReplaceAfter, ServiceSpec, UpdateOrder},
+    service::{Mount, NetworkAttachment, ReplaceAfter, ServiceSpec, UpdateOrder},
     task::Slot,
 };
 use std::time::Duration;
@@ -73,6 +73,11 @@ impl State {
             && !task.spec.mounts().any(keeps_data)
             && task.mounts.iter().all(|mount| !task.fate(mount).ties())
             && self.services.get(&task.service).is_some_and(may_run_twice)
+    }
+
+    /// Whether tasks with these networks need the paths between hosts.
+    pub fn has_overlay(&self, networks: &[NetworkAttachment]) -> bool {
+        networks.iter().any(|it| self.networks.get(&it.network).is_some_and(|network| network.vni.is_some()))
     }
 
     /// The lease that the task would get on this node. A task that cannot run on another host gets no successor there,

@@ -151,6 +151,7 @@ pub(crate) fn description(hostname: &str) -> NodeDescription {
         floating: Default::default(),
         own: Default::default(),
         supports_mesh: false,
+        unreached: Default::default(),
     }
 }
 

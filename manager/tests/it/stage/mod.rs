@@ -187,6 +187,7 @@ pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescripti
         floating: Default::default(),
         own: Default::default(),
         supports_mesh: false,
+        unreached: Default::default(),
     }
 }
 

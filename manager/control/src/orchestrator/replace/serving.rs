@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_common::{Level, NodeId, data::SlotName, preparation::PreparationStatus, service::UpdateState};
-use shoal_state::{Data, TaskChange};
+use shoal_state::{Data, DataPath, TaskChange};
 
 use super::{Replacer, Standing, stays};
 use crate::{
@@ -38,7 +38,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return self.follow(old, cause, goal, begun.node, begun.status == PreparationStatus::Done);
         };
         let refused: BTreeSet<NodeId> = begun.refused.iter().copied().chain([begun.node]).collect();
-        if let Some(node) = self.next_to_try(replaced, own, goal, &refused, &failure) {
+        let avoided = &refused | &self.unreached(old, cause, goal);
+        if let Some(node) = self.next_to_try(replaced, own, goal, &avoided, &failure) {
             return self.prepare(old, cause, goal, node, refused);
         }
         let is_update = self.service.update.as_ref().is_some_and(|update| update.state.is_under_way());
@@ -68,11 +69,24 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return Standing::Moving;
         }
         let (only, moves_data) = (goal.node, goal.moved.is_some());
-        let wish = Wish { old: Some(self.replaced(old, goal)), only, moves_data, ..Wish::of(old.task.slot) };
+        let avoids = &self.unreached(old, cause, goal);
+        let wish = Wish { old: Some(self.replaced(old, goal)), only, moves_data, avoids, slot: old.task.slot };
         match self.hosts.choose(goal.version, wish) {
             Ok(node) => self.prepare(old, cause, goal, node, BTreeSet::new()),
+            Err(_) if !avoids.is_empty() => {
+                self.block(old, Some(cause), "no host fits whose overlays the others reach".to_owned())
+            }
             Err(why) => self.block(old, Some(cause), why),
         }
+    }
+
+    /// The hosts on which the next task would be of no use, although they fit.
+    fn unreached(&self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> BTreeSet<NodeId> {
+        let matters = self.state.has_overlay(&self.hosts.at(goal.version).spec.networks)
+            && goal.node.is_none()
+            && (matches!(cause, Cause::Unreached(_)) || !goal.is_unreached(&old));
+        let nodes = matters.then(|| self.state.nodes.values()).into_iter().flatten();
+        nodes.filter(|node| node.data_path == DataPath::Broken).map(|node| node.id).collect()
     }
 
     /// The next host to try after a failed preparation: first that of the old task, then any other. Before level 6, the
