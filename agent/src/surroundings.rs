@@ -64,6 +64,10 @@ pub(crate) async fn follow(
             }
         }
         now.conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &now.conditions);
+        now.conditions.extend(host.store().is_hung().then(|| {
+            let message = "this host applies no changes, because the disk of its data directory does not answer";
+            Condition::of(Code::Stalled, message, Effect::Avoid)
+        }));
         now.conditions.extend(converged.borrow().conditions.iter().cloned());
         now.conditions.extend(host.health_report().borrow().host_conditions());
         now.unreached = host.health_report().borrow().paths.unreached();

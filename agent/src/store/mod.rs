@@ -24,10 +24,14 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use mark::Mark;
 use rows::Rows;
+
+/// A disk counts as hung while one write takes longer than this.
+const HUNG_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -76,6 +80,8 @@ struct Problems {
     damage: Option<String>,
     /// Describes a problem that ends with the next successful write.
     failure: Option<String>,
+    /// When the write began that is under way.
+    writing_since: Option<Instant>,
 }
 
 impl AssignmentStore {
@@ -155,7 +161,18 @@ impl AssignmentStore {
         if now.generation < disk.stored {
             return Ok(());
         }
-        let written = self.write(&mut disk, now, delta);
+        self.problems().writing_since = Some(Instant::now());
+        let stored = self.store_rows_and_mark(&mut disk, now, delta);
+        self.problems().writing_since = None;
+        stored
+    }
+
+    pub(crate) fn is_hung(&self) -> bool {
+        self.problems().writing_since.is_some_and(|since| since.elapsed() > HUNG_AFTER)
+    }
+
+    fn store_rows_and_mark(&self, disk: &mut Disk, now: &Assignment, delta: &AssignmentDelta) -> Result<(), Error> {
+        let written = self.write(disk, now, delta);
         if let Err(error) = &written {
             disk.held = None;
             tracing::error!(error = chain(error), "cannot store the assignment; it would not survive a restart");

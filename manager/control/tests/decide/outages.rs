@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use shoal_common::{
     NodeId, ServiceId, Timestamp,
+    condition::Condition,
+    finding::Code,
     node::{Availability, Liveness},
     service::{FailureAction, Job, Mode, RestartCondition, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
@@ -263,4 +265,20 @@ fn no_task_goes_to_a_host_that_its_peers_do_not_reach_and_stateless_ones_leave_i
     });
     live(&mut lab, 30, |_| false);
     assert!(avoids_it(&lab, "second"), "the old tasks stay if only that host fits");
+}
+
+#[test]
+fn a_start_that_makes_no_progress_is_given_up() {
+    for (state, is_stalled, minutes) in [
+        (TaskState::Preparing, false, Some(15)),
+        (TaskState::Starting, true, Some(1)),
+        (TaskState::Starting, false, None),
+    ] {
+        let (mut lab, mut deadlines) = (Lab::new(1), Deadlines::default());
+        let web = lab.create("web", 1, |_| {});
+        lab.lead_on();
+        lab.report(lab.in_slot(web, 1).id, state);
+        lab.describe(1, |it| it.conditions.extend(is_stalled.then(|| Condition::warning(Code::Stalled, ""))));
+        assert_eq!((0..60).find(|n| !deadlines.overdue(&lab.state, Timestamp(n * 60_000)).is_empty()), minutes);
+    }
 }
