@@ -21,7 +21,8 @@ use shoal_common::{
 };
 use shoal_rt::durable;
 use std::{
-    fs, io,
+    fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -165,6 +166,11 @@ impl AssignmentStore {
         let stored = self.store_rows_and_mark(&mut disk, now, delta);
         self.problems().writing_since = None;
         stored
+    }
+
+    /// Fails if the data directory cannot take a file of this size. Blocks.
+    pub(crate) fn try_write(&self, bytes: usize) -> io::Result<()> {
+        tempfile::tempfile_in(&self.0.dir)?.write_all(&vec![1; bytes])
     }
 
     pub(crate) fn is_hung(&self) -> bool {

@@ -25,6 +25,8 @@ use crate::{Host, containers, files::Files, pulls::Pulls, resolver, session::rep
 
 /// The pauses before the retries of a pull that failed with a transient error. Each pull also retries its own requests.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(8)];
+/// More than a start writes for a container.
+const START_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Clone)]
 pub(super) struct Preparations {
@@ -75,6 +77,9 @@ impl Preparations {
                 sleep(pause).await;
             }
         }
+        let store = self.host.store().clone();
+        let written = spawn_blocking(move || store.try_write(START_BYTES)).await.map_err(|error| error.to_string())?;
+        written.map_err(|error| format!("cannot write in its data directory: {error}"))?;
         match &preparation.task {
             Some(task) => self.check(id, task).await,
             None => Ok(()),

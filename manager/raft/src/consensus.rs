@@ -431,8 +431,9 @@ impl Consensus {
         if leads && !self.is_answered().await {
             return Err(LeaderError::Unsure("no majority of the managers has answered lately".to_owned()));
         }
-        if self.space() == space::Level::Full {
-            return Err(LeaderError::Unsure("the leader's disk is full: free some space there".to_owned()));
+        if self.space() == space::Level::Full && !logged.0.command.helps_to_free_space() {
+            let why = "the leader's disk is full: free some space there; services, stacks and containers can still be removed";
+            return Err(LeaderError::Unsure(why.to_owned()));
         }
         let written = rt::timeout(self.0.settings.deadline, self.0.batches.write(logged)).await;
         written.unwrap_or_else(|_| Err(LeaderError::Unsure("no majority of the managers has answered".to_owned())))

@@ -35,7 +35,7 @@ pub enum Level {
     Enough,
     /// The disk is nearly full. The value is the percentage in use.
     Low(u64),
-    /// Nothing more can be logged until space is freed.
+    /// Only commands that help to free space are logged.
     Full,
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn watch(raft: Raft, disk: Disk, short: Arc<AtomicBool>, defect: &Fai
                     Level::Full if before == now => {}
                     Level::Full => {
                         tracing::error!(
-                            "{}: the disk of the log is full, so this manager accepts no more entries",
+                            "{}: the disk of the log is full, so this manager accepts only removals",
                             Code::LogDiskFull
                         )
                     }

@@ -150,6 +150,22 @@ impl Command {
         }
     }
 
+    /// Whether the command may use the reserve of a full log. These end workloads, or are needed to carry that out, and
+    /// none of them starts one.
+    pub fn helps_to_free_space(&self) -> bool {
+        matches!(
+            self,
+            Command::RemoveService { .. }
+                | Command::RemoveStack { .. }
+                | Command::StopContainer { .. }
+                | Command::RemoveContainer { .. }
+                | Command::DescribeNode { .. }
+                | Command::SetLiveness { .. }
+                | Command::ReportStatus { .. }
+                | Command::ReportContainers { .. }
+        )
+    }
+
     /// The command's name, for messages. It leaves out the arguments, which may be secret.
     pub fn name(&self) -> &'static str {
         match self {

@@ -117,7 +117,8 @@ impl<'h, 'a> Hosts<'h, 'a> {
     /// Whether the node needs no preparation: a task needs only images, and another task runs there with them.
     pub(super) fn is_ready(&mut self, version: LogIndex, node: NodeId) -> bool {
         let (spec, histories) = (&self.at(version).spec, self.histories);
-        if self.board.state.level >= Level::PREPARES_TASKS && spec.needs_more_than_images() {
+        let may_fail = self.board.state.nodes.get(&node).is_some_and(|node| node.description.is_avoided());
+        if self.board.state.level >= Level::PREPARES_TASKS && (may_fail || spec.needs_more_than_images()) {
             return false;
         }
         let has_them = |view: &TaskView<'_>| {
