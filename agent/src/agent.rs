@@ -142,7 +142,7 @@ impl Agent {
         let (checked, paths) = watch::channel(HostPaths::new());
         forever(owner, "agent: paths", paths::run(assignment_rx.clone(), host.runtime().changes(), checked));
         forever(owner, "agent: preparations", tasks.prepare());
-        forever(owner, "agent: leases", tasks.leases().clone().run(manager_rx.clone()));
+        forever(owner, "agent: leases", tasks.leases().clone().run(manager_rx.clone(), reports.clone()));
         let orders =
             snapshots::Orders { host: host.clone(), pulls: tasks.pulls().clone(), manager: manager_rx.clone() };
         forever(owner, "agent: snapshots", orders.run(assignment_rx.clone()));

@@ -3,7 +3,7 @@
 //! A deadline counts from before the request was sent. The managers count from a later moment, so a task is frozen before
 //! they let another one have its data. A task's sidecars have its deadline.
 
-use shoal_common::{WorkloadId, assignment::Assignment, chain};
+use shoal_common::{WorkloadId, assignment::Assignment, chain, condition::Condition, finding::Code, task::HOST_NOTE};
 use shoal_proto::pb;
 use shoal_runtime::{BootTime, Runtime};
 use std::{
@@ -16,7 +16,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{containers, files::ManagerClient};
+use crate::{Host, containers, files::ManagerClient, session::report::Reports};
 
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// The pause after a request that has not renewed all leases.
@@ -73,8 +73,8 @@ impl Leases {
     }
 
     /// Never returns.
-    pub(crate) async fn run(self, manager: watch::Receiver<ManagerClient>) {
-        tokio::join!(self.renew(manager), self.pass_on());
+    pub(crate) async fn run(self, manager: watch::Receiver<ManagerClient>, reports: Reports) {
+        tokio::join!(self.renew(manager), self.pass_on(&reports));
     }
 
     async fn renew(&self, mut manager: watch::Receiver<ManagerClient>) {
@@ -103,7 +103,7 @@ impl Leases {
 
     /// Gives each container the deadline of its task, and kills a frozen one whose task was given up. The task loop
     /// kills those that are no longer assigned.
-    async fn pass_on(&self) {
+    async fn pass_on(&self, reports: &Reports) {
         let (mut verdicts, mut containers) = (self.verdicts.subscribe(), self.runtime.changes());
         let mut frozen = BTreeSet::new();
         loop {
@@ -120,7 +120,14 @@ impl Leases {
                     None => Some(Verdict::RunsUntil(BootTime::NEVER)),
                 });
                 match self.follow(id, *deadline, verdict).await {
-                    Ok(true) if frozen.remove(container) => tracing::info!(container, "a frozen container runs again"),
+                    Ok(true) if frozen.remove(container) => {
+                        tracing::info!(container, "a frozen container runs again");
+                        let seconds = deadline.elapsed().as_secs().max(1);
+                        reports.warn(
+                            id,
+                            &format!("{HOST_NOTE}frozen it for {seconds}s, because no manager renewed its lease"),
+                        );
+                    }
                     Ok(_) => {}
                     Err(error) => tracing::warn!(container, error = chain(&error), "cannot update a lease"),
                 }
@@ -150,6 +157,16 @@ impl Leases {
             Some(Verdict::RunsUntil(_) | Verdict::GivenUp) | None => Ok(false),
         }
     }
+}
+
+/// The host's condition while a task is frozen.
+pub(crate) fn condition(host: &Host) -> Option<Condition> {
+    let assignment = host.assignment();
+    let is_frozen = |id: &WorkloadId| host.runtime().is_fenced(&containers::id(*id));
+    let names =
+        Vec::from_iter(leased(&assignment).into_iter().filter(is_frozen).map(|id| &*assignment.tasks[&id].name));
+    let message = || format!("no manager renews the leases of these tasks, so they are frozen: {}", names.join(", "));
+    (!names.is_empty()).then(|| Condition::warning(Code::Frozen, &message()))
 }
 
 /// The assigned task to which a container belongs: it is the task's own, or one of its sidecars.

@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Host, network::progress::Converged};
+use crate::{Host, leases, network::progress::Converged};
 
 /// How often conditions are checked, which costs one system call.
 const CONDITIONS_EVERY: Duration = Duration::from_secs(2);
@@ -68,6 +68,7 @@ pub(crate) async fn follow(
             let message = "this host applies no changes, because the disk of its data directory does not answer";
             Condition::of(Code::Stalled, message, Effect::Avoid)
         }));
+        now.conditions.extend(leases::condition(&host));
         now.conditions.extend(converged.borrow().conditions.iter().cloned());
         now.conditions.extend(host.health_report().borrow().host_conditions());
         now.unreached = host.health_report().borrow().paths.unreached();

@@ -99,6 +99,9 @@ codes! {
     Stalled: Error,
         "A host sends heartbeats, but gets no assignment that it can use.",
         "see 'shoal info' and the daemon's log on HOST";
+    Frozen: Error,
+        "A host has frozen the single writer of shared storage, because no manager has renewed its lease.",
+        "let HOST reach a quorum of managers; a service with a longer --replace-after outlasts longer outages";
     ShuttingDown: Warning,
         "A host is stopping its containers because it is being switched off.",
         "wait until it is back";

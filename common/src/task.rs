@@ -141,6 +141,9 @@ impl fmt::Display for DesiredState {
 /// The message of a running task whose sidecars have recovered. An empty message would not replace the previous one.
 pub const SIDECARS_RUN_AGAIN: &str = "its sidecars run again";
 
+/// Begins the message with which a host tells what it has done to a task that runs again now.
+pub const HOST_NOTE: &str = "its host has ";
+
 /// The last known status of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -150,6 +153,13 @@ pub struct TaskStatus {
     /// A complete, human-readable reason for the state. Empty when there is nothing to say.
     pub message: String,
     pub exit_code: Option<i32>,
+}
+
+impl TaskStatus {
+    /// See [`HOST_NOTE`].
+    pub fn host_note(&self) -> Option<&str> {
+        Some(&*self.message).filter(|message| self.state == TaskState::Running && message.starts_with(HOST_NOTE))
+    }
 }
 
 /// Which instance of its service a task is.

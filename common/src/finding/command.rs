@@ -19,6 +19,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::HostOutdated, "shoal cluster upgrade --check"),
     (Code::HostSilent, FIREWALL),
     (Code::Stalled, DAEMON_LOG),
+    (Code::Frozen, "shoal node ls"),
     (Code::DiskFilling, DISK),
     (Code::DiskLow, DISK),
     (Code::ClockSkew, "ssh HOST sudo timedatectl set-ntp true"),

@@ -369,7 +369,9 @@ impl Findings<'_> {
         }
         self.all.extend(slots::findings(state, service, *now, self.are_most_silent));
         let has_failing_sidecar = |task: &&Task| {
-            task.is_serving() && !task.sidecars.is_empty() && !["", SIDECARS_RUN_AGAIN].contains(&&*task.status.message)
+            let is_fine =
+                ["", SIDECARS_RUN_AGAIN].contains(&&*task.status.message) || task.status.host_note().is_some();
+            task.is_serving() && !task.sidecars.is_empty() && !is_fine
         };
         if service.specs().any(|spec| !spec.sidecars.is_empty())
             && let Some(task) = state.tasks_of_service(service.id).find(has_failing_sidecar)

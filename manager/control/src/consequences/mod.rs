@@ -6,9 +6,12 @@ mod schedules;
 mod split;
 mod writers;
 
-use shoal_common::{Invalid, service::Mode};
+use shoal_common::{
+    Invalid,
+    service::{Mode, UpdateOrder},
+};
 use shoal_state::{
-    Service, State,
+    Node, Service, State, Task,
     table::{key_of, sides},
 };
 
@@ -29,6 +32,7 @@ impl Consequences {
             split::check(old, new, after, &mut found);
             found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
             found.warnings.extend(fits_nowhere(old, new, after));
+            found.warnings.extend(freezes_with_a_manager(old, new, after));
             let earlier = old.or_else(|| renamed(new, before));
             found.warnings.extend(schedules::weakened(earlier, new, before));
         }
@@ -52,6 +56,29 @@ fn fits_nowhere(old: Option<&Service>, new: &Service, state: &State) -> Option<S
     let fits = || state.nodes.values().any(|node| !node.left && unmet(node, placement).is_none());
     (new.spec.mode == Mode::Global && is_new && !fits())
         .then(|| format!("no host meets the constraints of the global service {name}, so it runs nowhere"))
+}
+
+/// With fewer than three managers, the reboot of one outlasts the default lease.
+fn freezes_with_a_manager(old: Option<&Service>, new: &Service, state: &State) -> Option<String> {
+    let freezes = |service: &Service| {
+        let spec = &service.spec;
+        let has_default_lease = spec.placement.replace_after.is_none() && spec.update.order == UpdateOrder::StopFirst;
+        let shares = |node: &&Node| {
+            let is_checked = || state.local_directories(node.id, spec.mounts()).is_some();
+            spec.mounts().any(|mount| state.writes_shared(node.id, mount)) && is_checked()
+        };
+        let mut hosts =
+            state.nodes.values().filter(|node| !node.left && unmet(node, &spec.placement).is_none()).filter(shares);
+        has_default_lease && spec.has_single_writers() && state.managers().count() < 3 && hosts.nth(1).is_some()
+    };
+    (freezes(new) && !old.is_some_and(freezes)).then(|| {
+        format!(
+            "{} is the single writer of shared storage, so it freezes whenever a manager is away for {:?}; have three \
+             managers, or set --replace-after to a time that outlasts a reboot",
+            new.spec.name,
+            Task::MIN_LEASE
+        )
+    })
 }
 
 /// A new service under its earlier name.

@@ -170,7 +170,7 @@ pub(super) fn file((kind, name): &(FileKind, FileName), row: Row<&File>) -> Opti
 
 /// Whether a change of a task has events.
 pub(super) fn tells_of_task(row: Row<&Task>) -> bool {
-    let [old, new] = row.map(|task| task.map(|task| (task.status.state, task.desired)));
+    let [old, new] = row.map(|task| task.map(|task| (task.status.state, task.desired, task.status.host_note())));
     old != new
 }
 
@@ -182,6 +182,7 @@ pub(super) fn task(row: &Row<Arc<Task>>, events: &mut Vec<Event>) {
         changes.note(["state.old", "state.new"], [state(old), state(new)]);
         changes.note(["desired.old", "desired.new"], [old, new].map(|t| t.desired.to_string().to_lowercase()));
     }
+    changes.0.extend(task.status.host_note().map(|note| ("message", note.to_owned())));
     changes.0.push(("service", task.service_name.to_string()));
     changes.0.push(("image", task.spec.container.image.clone()));
     if task.status.state.is_terminal() {
