@@ -3,7 +3,14 @@
 //! A deadline counts from before the request was sent. The managers count from a later moment, so a task is frozen before
 //! they let another one have its data. A task's sidecars have its deadline.
 
-use shoal_common::{WorkloadId, assignment::Assignment, chain, condition::Condition, finding::Code, task::HOST_NOTE};
+use shoal_common::{
+    WorkloadId,
+    assignment::{Assignment, LeaseTerm, TaskAssignment},
+    chain,
+    condition::Condition,
+    finding::Code,
+    task::HOST_NOTE,
+};
 use shoal_proto::pb;
 use shoal_runtime::{BootTime, Runtime};
 use std::{
@@ -41,6 +48,8 @@ pub(crate) struct Leases {
     runtime: Runtime,
     assignment: watch::Receiver<Arc<Assignment>>,
     verdicts: watch::Sender<BTreeMap<WorkloadId, Verdict>>,
+    /// The number of each offered lease that the supervisors enforce, by task.
+    accepted: watch::Sender<BTreeMap<u64, u64>>,
 }
 
 /// The container needs a lease, and has none that is long enough for a start.
@@ -49,7 +58,7 @@ pub(crate) struct Unconfirmed;
 
 impl Leases {
     pub(crate) fn new(runtime: Runtime, assignment: watch::Receiver<Arc<Assignment>>) -> Self {
-        Self { runtime, assignment, verdicts: watch::Sender::default() }
+        Self { runtime, assignment, verdicts: watch::Sender::default(), accepted: watch::Sender::default() }
     }
 
     /// The deadline with which a container may start now. `None` if it needs no lease.
@@ -81,9 +90,11 @@ impl Leases {
         let mut assignment = self.assignment.clone();
         loop {
             let (tasks, sent) = (leased(&assignment.borrow_and_update()), BootTime::now());
+            let accepted = self.accepted.borrow().clone();
+            let request = pb::RenewLeasesRequest { tasks: tasks.iter().map(|task| task.0).collect(), accepted };
             let reply = match tasks.is_empty() {
                 true => None,
-                false => timeout(ANSWER_TIMEOUT, ask(&mut manager, &tasks)).await.ok().flatten(),
+                false => timeout(ANSWER_TIMEOUT, ask(&mut manager, request)).await.ok().flatten(),
             };
             let pb::RenewLeasesReply { renewed_ms, ended } = reply.unwrap_or_default();
             let pause = if renewed_ms.len() + ended.len() < tasks.len() { RETRY } else { RENEW_EVERY };
@@ -115,9 +126,8 @@ impl Leases {
                     let since = Duration::from_secs(deadline.elapsed().as_secs());
                     tracing::warn!(container, ?since, "no manager has renewed a container's lease, so it is frozen");
                 }
-                let verdict = task_of(&assignment, id).and_then(|task| match assignment.tasks[&task].lease {
-                    Some(_) => verdicts.borrow().get(&task).copied(),
-                    None => Some(Verdict::RunsUntil(BootTime::NEVER)),
+                let verdict = task_of(&assignment, id).and_then(|task| {
+                    in_effect(&assignment.tasks[&task], verdicts.borrow().get(&task).copied(), *deadline)
                 });
                 match self.follow(id, *deadline, verdict).await {
                     Ok(true) if frozen.remove(container) => {
@@ -132,6 +142,7 @@ impl Leases {
                     Err(error) => tracing::warn!(container, error = chain(&error), "cannot update a lease"),
                 }
             }
+            self.accepted.send_replace(self.enforced_offers(&assignment));
             tokio::select! {
                 _ = verdicts.changed() => {}
                 _ = containers.changed() => {}
@@ -140,7 +151,25 @@ impl Leases {
         }
     }
 
-    /// Returns whether the container has got more time.
+    /// The offers for whose tasks each running container has a deadline. Only [`Self::pass_on`] waives one, so this stays
+    /// true until the managers waive the lease again.
+    fn enforced_offers(&self, assignment: &Assignment) -> BTreeMap<u64, u64> {
+        let is_enforced = |task: WorkloadId| {
+            let bound = BTreeMap::from_iter(self.runtime.leases());
+            containers::of(&self.runtime).into_iter().all(|(id, state)| {
+                containers::task_of(assignment, id) != task
+                    || !containers::is_alive(&state)
+                    || bound.get(&containers::id(id)).is_some_and(|deadline| *deadline != BootTime::WAIVED)
+            })
+        };
+        let offers = assignment.tasks.iter().filter_map(|(id, task)| match task.lease_term {
+            LeaseTerm::Offered(offer) => is_enforced(*id).then_some((id.0, offer.0)),
+            LeaseTerm::Enforced | LeaseTerm::Waived => None,
+        });
+        offers.collect()
+    }
+
+    /// Returns whether the container has got a new deadline.
     async fn follow(
         &self,
         id: WorkloadId,
@@ -148,7 +177,9 @@ impl Leases {
         verdict: Option<Verdict>,
     ) -> Result<bool, shoal_runtime::Error> {
         match verdict {
-            Some(Verdict::RunsUntil(deadline)) if held < deadline && !deadline.has_passed() => {
+            Some(Verdict::RunsUntil(deadline))
+                if (held < deadline || held == BootTime::WAIVED) && held != deadline && !deadline.has_passed() =>
+            {
                 self.runtime.renew_lease(&containers::id(id), deadline).map(|()| true)
             }
             Some(Verdict::GivenUp) if held.has_passed() => {
@@ -157,6 +188,18 @@ impl Leases {
             Some(Verdict::RunsUntil(_) | Verdict::GivenUp) | None => Ok(false),
         }
     }
+}
+
+/// What holds for a container of the task, whose present deadline is `held`.
+fn in_effect(task: &TaskAssignment, verdict: Option<Verdict>, held: BootTime) -> Option<Verdict> {
+    let deadline = match (task.lease, task.lease_term) {
+        (None, _) => BootTime::NEVER,
+        (Some(_), LeaseTerm::Waived) if verdict != Some(Verdict::GivenUp) => BootTime::WAIVED,
+        // The managers rely on the lease only from a later moment, when they have heard of this.
+        (Some(lease), LeaseTerm::Offered(_)) if held == BootTime::WAIVED => BootTime::now().after(lease),
+        (Some(_), _) => return verdict,
+    };
+    Some(Verdict::RunsUntil(deadline))
 }
 
 /// The host's condition while a task is frozen.
@@ -181,10 +224,9 @@ fn leased(assignment: &Assignment) -> BTreeSet<WorkloadId> {
 /// Returns `None` if the call fails, or if the session ends first.
 async fn ask(
     manager: &mut watch::Receiver<ManagerClient>,
-    tasks: &BTreeSet<WorkloadId>,
+    request: pb::RenewLeasesRequest,
 ) -> Option<pb::RenewLeasesReply> {
     let mut client = manager.wait_for(Option::is_some).await.ok()?.clone()?;
-    let request = pb::RenewLeasesRequest { tasks: tasks.iter().map(|task| task.0).collect() };
     let reply = tokio::select! {
         reply = client.renew_leases(request) => reply,
         _ = manager.changed() => return None,

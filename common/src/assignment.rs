@@ -306,9 +306,29 @@ pub struct TaskAssignment {
     pub data: SlotData,
     #[serde(default, skip_serializing_if = "StartChecks::is_empty")]
     pub start_checks: StartChecks,
+    /// Means nothing without a lease.
+    #[serde(default, skip_serializing_if = "LeaseTerm::is_enforced")]
+    pub lease_term: LeaseTerm,
     /// The task is known to be unhealthy, and runs on until the managers end it or a check succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_recover: bool,
+}
+
+/// Whether a task's lease binds. The managers rely on it only while it is `Enforced`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseTerm {
+    #[default]
+    Enforced,
+    /// No other host could take the task, so it does not freeze.
+    Waived,
+    /// The lease binds again since this entry, but the host has not confirmed that yet.
+    Offered(LogIndex),
+}
+
+impl LeaseTerm {
+    pub fn is_enforced(&self) -> bool {
+        *self == Self::Enforced
+    }
 }
 
 impl TaskAssignment {

@@ -25,6 +25,9 @@ impl BootTime {
     /// The deadline of a container that needs no lease any more.
     pub const NEVER: Self = Self(u64::MAX);
 
+    /// The deadline of a container that needs no lease for now. Its supervisor keeps watching for an earlier one.
+    pub const WAIVED: Self = Self(u64::MAX - 1);
+
     pub fn now() -> Self {
         let now = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has CLOCK_BOOTTIME");
         Self(0).after(now.into())

@@ -153,6 +153,9 @@ fn text_bytes(change: &TaskChange) -> usize {
         | TaskChange::Assign { .. }
         | TaskChange::Orphan { .. }
         | TaskChange::GiveUp { .. }
+        | TaskChange::AcceptLease { .. }
+        | TaskChange::OfferLease { .. }
+        | TaskChange::WaiveLease { .. }
         | TaskChange::EndUnhealthy { .. }
         | TaskChange::Forget { .. } => 0,
     }

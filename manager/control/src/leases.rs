@@ -3,8 +3,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use shoal_common::{NodeId, Timestamp, node::Liveness};
-use shoal_state::{Command, State};
+use shoal_common::{NodeId, Timestamp, assignment::LeaseTerm, node::Liveness};
+use shoal_state::{Command, Node, State, Task, TaskChange};
+
+use crate::{draft::entries, scheduler::filter::unmet};
 
 /// The shortest time between two scans of all nodes.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -18,6 +20,22 @@ pub struct Leases {
 }
 
 impl Leases {
+    /// Waives the leases of the tasks that no other host could take, and offers them again once one could. A host that is
+    /// down, paused or drained counts, because it may be back when it is needed.
+    pub fn adapt(state: &State) -> Vec<Command> {
+        let change = |task: &Task| {
+            let (own, placement) = (state.nodes.get(&task.node?)?, &state.services.get(&task.service)?.spec.placement);
+            let could_take = |node: &Node| node.id != own.id && !node.left && unmet(node, placement).is_none();
+            match (state.nodes.values().any(could_take), task.lease_term == LeaseTerm::Waived) {
+                (true, true) => Some(TaskChange::OfferLease { task: task.id }),
+                (false, false) if own.liveness == Liveness::Ready => Some(TaskChange::WaiveLease { task: task.id }),
+                _ => None,
+            }
+        };
+        let leased = state.tasks.values().filter(|task| task.may_waive_lease && task.lease.is_some() && task.is_live());
+        entries(leased.filter_map(|task| change(task)))
+    }
+
     /// A `ConfirmSilence` for each node on which a lease or the time of `--recover-after` has run out, unless the state
     /// knows that. `now` must be read after `state`.
     pub fn expired(&mut self, state: &State, now: Timestamp) -> Vec<Command> {

@@ -1,8 +1,8 @@
 //! Renews the leases of a host's single writers.
 
-use shoal_common::{NodeId, TaskId, node::Liveness};
+use shoal_common::{LogIndex, NodeId, TaskId, assignment::LeaseTerm, node::Liveness};
 use shoal_proto::pb;
-use shoal_state::State;
+use shoal_state::{State, TaskChange};
 
 /// `state` must come from a linearizable read that began after the request arrived. The leader counts the time of a
 /// lease from the entry that calls the node down, so nothing may be renewed after that entry.
@@ -20,4 +20,14 @@ pub(super) fn renew(state: &State, node: NodeId, asked: &pb::RenewLeasesRequest)
         }
     }
     reply
+}
+
+/// The open offers of leases that the host has accepted for its own tasks.
+pub(super) fn accepted(state: &State, node: NodeId, asked: &pb::RenewLeasesRequest) -> Vec<TaskChange> {
+    let is_open = |(task, offer): &(TaskId, LogIndex)| {
+        let task = state.tasks.get(task).filter(|task| task.node == Some(node) && task.is_live());
+        task.is_some_and(|task| task.lease_term == LeaseTerm::Offered(*offer))
+    };
+    let all = asked.accepted.iter().map(|(task, offer)| (TaskId(*task), LogIndex(*offer)));
+    all.filter(is_open).map(|(task, offer)| TaskChange::AcceptLease { task, offer }).collect()
 }

@@ -339,7 +339,13 @@ impl Dispatcher for Dispatch {
         request: Request<pb::RenewLeasesRequest>,
     ) -> Result<Response<pb::RenewLeasesReply>, Status> {
         let node = peer::node(&request)?.node;
-        let state = self.handle.manager()?.consensus.read().await.map_err(refused)?;
+        let manager = self.handle.manager()?;
+        let state = manager.consensus.read().await.map_err(refused)?;
+        let changes = leases::accepted(&state, node, request.get_ref());
+        if !changes.is_empty() {
+            // After a failure, the host's next request says the same. The renewals must not fail with it.
+            drop(propose(&manager, Command::Orchestrate { changes }).await);
+        }
         Ok(Response::new(leases::renew(&state, node, request.get_ref())))
     }
 

@@ -41,7 +41,7 @@ pub(super) async fn confirm_silence(manager: Manager) {
     }
 }
 
-/// Gives up the tasks that their hosts do not start or end.
+/// Gives up the tasks that their hosts do not start or end, and adapts the leases to the hosts that there are.
 pub(super) async fn enforce_deadlines(manager: Manager, heard: Heard) {
     let (origin, mut deadlines) = (Instant::now(), Deadlines::default());
     loop {
@@ -51,7 +51,7 @@ pub(super) async fn enforce_deadlines(manager: Manager, heard: Heard) {
             deadlines = Deadlines::default();
         }
         let state = manager.consensus.state().borrow().clone();
-        for command in deadlines.overdue(&state, steady_time(origin)) {
+        for command in deadlines.overdue(&state, steady_time(origin)).into_iter().chain(Leases::adapt(&state)) {
             propose(&manager, command).await;
         }
     }

@@ -89,6 +89,8 @@ impl From<FirstState> for State {
                 data: Default::default(),
                 mounts: Vec::new(),
                 route_ports: Default::default(),
+                may_waive_lease: false,
+                lease_term: Default::default(),
                 may_recover: false,
                 start_checks: Default::default(),
                 id: old.id,

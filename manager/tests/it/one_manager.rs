@@ -243,7 +243,11 @@ async fn a_restart_is_announced_until_the_next_session_and_only_mounted_paths_ar
     dispatcher.report_status(report).await.unwrap();
     assert!(stage.manager.consensus.read().await.unwrap().paths.get(&node).is_none());
 
-    let reply = dispatcher.renew_leases(pb::RenewLeasesRequest { tasks: vec![7] }).await.unwrap().into_inner();
+    let reply = dispatcher
+        .renew_leases(pb::RenewLeasesRequest { tasks: vec![7], ..Default::default() })
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!((reply.renewed_ms.len(), reply.ended), (0, vec![7]));
 }
 

@@ -1,7 +1,10 @@
 //! The tasks of an assignment. A message contains the container's spec once for all tasks that have it.
 
 use shoal_common::{
-    Invalid, LogIndex, ServiceId, WorkloadId, assignment::TaskAssignment, health::StartChecks, service::ContainerSpec,
+    Invalid, LogIndex, ServiceId, WorkloadId,
+    assignment::{LeaseTerm, TaskAssignment},
+    health::StartChecks,
+    service::ContainerSpec,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -53,6 +56,11 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         route_ports: super::route::route_ports(&t.route_ports)?,
         directories: t.directories.into_iter().collect(),
         may_recover: t.may_recover,
+        lease_term: match (t.lease_waived, t.lease_offer) {
+            (true, _) => LeaseTerm::Waived,
+            (false, 0) => LeaseTerm::Enforced,
+            (false, offer) => LeaseTerm::Offered(LogIndex(offer)),
+        },
         data: t.data.unwrap_or_default().try_into().inside("data")?,
         lease: (t.lease_ms != 0).then(|| Duration::from_millis(t.lease_ms)),
         start_checks: StartChecks {
@@ -95,6 +103,8 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         directories: t.directories.iter().cloned().collect(),
         data: (!t.data.is_empty()).then(|| (&t.data).into()),
         may_recover: t.may_recover,
+        lease_waived: t.lease_term == LeaseTerm::Waived,
+        lease_offer: if let LeaseTerm::Offered(offer) = t.lease_term { offer.0 } else { 0 },
         lease_ms: t.lease.map_or(0, millis),
         route_checks: t.start_checks.routes.iter().cloned().map(Into::into).collect(),
         health_grace_ms: millis(t.start_checks.grace),

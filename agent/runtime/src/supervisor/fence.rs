@@ -21,6 +21,8 @@ use crate::{
 
 /// How often the supervisor of a frozen container checks for a renewal.
 const POLL: Duration = Duration::from_millis(100);
+/// How often the supervisor checks whether a lease that was waived binds again. It is far below the shortest lease.
+const WAIVED_POLL: Duration = Duration::from_secs(1);
 
 /// Enforces a lease until it is dropped.
 #[derive(Debug)]
@@ -74,7 +76,8 @@ impl Shared {
                 if deadline == BootTime::NEVER {
                     return;
                 }
-                if deadline.wait().is_ok() {
+                let next = if deadline == BootTime::WAIVED { BootTime::now().after(WAIVED_POLL) } else { deadline };
+                if next.wait().is_ok() {
                     continue;
                 }
             } else if !cgroup::is_frozen(cgroup) {

@@ -123,7 +123,7 @@ pub(super) fn awaits_end(
 /// Why no task may take the place of this one, if its host is silent and it may still write to shared storage.
 pub(super) fn still_writes(task: &Task, state: &State) -> Option<String> {
     let node = state.silent_node(task).filter(|_| state.may_still_write(task))?;
-    Some(match task.lease {
+    Some(match task.lease.filter(|_| task.lease_term.is_enforced()) {
         Some(lease) => format!("the task may write to its shared storage until its lease of {lease:?} has run out"),
         None => format!("the task has no lease, and may still write to its shared storage; {}", if_off(node, state)),
     })

@@ -255,6 +255,9 @@ fn check_decision(lab: &Lab) {
                 | TaskChange::Prove { .. }
                 | TaskChange::Refute { .. }
                 | TaskChange::GiveUp { .. }
+                | TaskChange::AcceptLease { .. }
+                | TaskChange::OfferLease { .. }
+                | TaskChange::WaiveLease { .. }
                 | TaskChange::EndUnhealthy { .. }
                 | TaskChange::Reject { .. }
                 | TaskChange::NoteAnswered { .. }

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use shoal_common::{
-    Level, NodeId, ServiceId, Timestamp,
+    Level, LogIndex, NodeId, ServiceId, Timestamp,
+    assignment::LeaseTerm,
     directory::DataKind,
     node::Liveness,
     service::{ReplaceAfter, RestartCondition, ServiceSpec},
     task::TaskState,
 };
 use shoal_control::Leases;
-use shoal_state::{Command, Task};
+use shoal_state::{Command, Task, TaskChange};
 
 use crate::{data::bind, lab::Lab};
 
@@ -202,4 +203,30 @@ fn a_restart_of_a_daemon_lasts_until_its_host_is_ready_again() {
     lab.liveness(node(&first), Liveness::Down);
     lab.lead_on();
     assert_eq!(lab.tasks(web).len(), 2, "the announcement counts only once");
+}
+
+#[test]
+fn a_lease_binds_only_while_another_host_could_take_the_task_and_its_host_has_accepted_that() {
+    let mut lab = Lab::new(1);
+    let db = lab.create("db", 1, |spec| spec.container.mounts.push(bind("/nfs", None)));
+    lab.has_path(1, "/nfs", Some(DataKind::Shared));
+    lab.settle_in_time();
+    let adapt = |lab: &mut Lab| {
+        Leases::adapt(&lab.state).into_iter().for_each(|command| drop(lab.propose(command)));
+        lab.in_slot(db, 1).clone()
+    };
+    assert_eq!(adapt(&mut lab).lease_term, LeaseTerm::Waived);
+
+    lab.add_node(2);
+    let task = adapt(&mut lab);
+    let LeaseTerm::Offered(offer) = task.lease_term else { panic!("{task:?}") };
+    for (liveness, offer, binds) in [
+        (Liveness::Down, offer, false),
+        (Liveness::Ready, LogIndex(offer.0 - 1), false),
+        (Liveness::Ready, offer, true),
+    ] {
+        lab.liveness(1, liveness);
+        lab.propose(Command::Orchestrate { changes: vec![TaskChange::AcceptLease { task: task.id, offer }] }).unwrap();
+        assert_eq!(adapt(&mut lab).frozen_after().is_some(), binds);
+    }
 }

@@ -1,6 +1,9 @@
 //! Records what is known about silent hosts, and about tasks that may still run.
 
-use shoal_common::{Level, NodeId, ServiceId, TaskId, Timestamp, data::SlotName, node::Liveness, task::Slot};
+use shoal_common::{
+    Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp, assignment::LeaseTerm, data::SlotName, node::Liveness,
+    task::Slot,
+};
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Entry, not_found};
@@ -38,6 +41,27 @@ impl State {
         for (id, lease) in leased.filter_map(|task| Some((task.id, task.lease?))).collect::<Vec<_>>() {
             self.change_task(id, |task| task.lease = wanted.map(|wanted| wanted.max(lease)));
         }
+    }
+
+    pub(super) fn waive_lease(&mut self, id: TaskId) -> bool {
+        self.on_ready_node(id).is_some_and(|task| task.may_waive_lease && task.lease_term != LeaseTerm::Waived)
+            && self.change_task(id, |task| task.lease_term = LeaseTerm::Waived)
+    }
+
+    pub(super) fn offer_lease(&mut self, entry: Entry, id: TaskId) -> bool {
+        self.tasks.get(&id).is_some_and(|task| task.lease_term == LeaseTerm::Waived)
+            && self.change_task(id, |task| task.lease_term = LeaseTerm::Offered(entry.index))
+    }
+
+    /// The host must be ready, because the time of the lease counts from the entry that calls it down.
+    pub(super) fn accept_lease(&mut self, id: TaskId, offer: LogIndex) -> bool {
+        self.on_ready_node(id).is_some_and(|task| task.lease_term == LeaseTerm::Offered(offer))
+            && self.change_task(id, |task| task.lease_term = LeaseTerm::Enforced)
+    }
+
+    fn on_ready_node(&self, id: TaskId) -> Option<&Task> {
+        let task = self.tasks.get(&id).filter(|task| task.is_live())?;
+        (self.nodes.get(&task.node?)?.liveness == Liveness::Ready).then_some(task)
     }
 
     /// Keeps the index of stopping tasks up to date. A removed service is forgotten with its last such task.

@@ -76,6 +76,9 @@ impl State {
             TaskChange::Orphan { task } => self.orphan_task(entry, *task),
             TaskChange::GiveUp { task, state } => self.give_up_overdue(entry, *task, *state),
             TaskChange::EndUnhealthy { task } => self.end_unhealthy(entry, *task),
+            TaskChange::WaiveLease { task } => self.waive_lease(*task),
+            TaskChange::OfferLease { task } => self.offer_lease(entry, *task),
+            TaskChange::AcceptLease { task, offer } => self.accept_lease(*task, *offer),
             TaskChange::Forget { task } => self.forget_task(*task),
         }
     }
@@ -196,6 +199,8 @@ impl State {
             endpoints: Vec::new(),
             ports: Vec::new(),
             route_ports: Default::default(),
+            may_waive_lease: false,
+            lease_term: Default::default(),
             may_recover: false,
             given: Default::default(),
             hostname: None,
@@ -270,6 +275,7 @@ impl State {
                 (task.ports, task.given, task.instances) = (ports, given, instances);
                 task.data = self.slot_data(task, node);
                 (task.lease, task.directories) = (self.lease_for(task, node), self.claimed_directories(task));
+                task.may_waive_lease = task.lease.is_some() && self.level >= Level::JUDGES_HOSTS;
                 task.node = Some(node);
                 task.status.state = TaskState::Assigned;
                 task.status.since = entry.at;

@@ -96,6 +96,12 @@ pub enum TaskChange {
     GiveUp { task: TaskId, state: TaskState },
     /// The task may no longer recover, so its host stops it and reports a failure. Skipped if it has recovered.
     EndUnhealthy { task: TaskId },
+    /// No other host could take the task, so it need not freeze. Skipped unless its host is ready.
+    WaiveLease { task: TaskId },
+    /// Asks the host to enforce a lease that was waived.
+    OfferLease { task: TaskId },
+    /// The host enforces the lease again. Skipped unless `offer` is the last one, and the host is ready.
+    AcceptLease { task: TaskId, offer: LogIndex },
     /// Forgets an ended task.
     Forget { task: TaskId },
 }
@@ -110,7 +116,11 @@ impl TaskChange {
             Self::CancelPreparation { .. } => Level::PREPARES_TASKS,
             Self::Prove { .. } | Self::Retire { .. } => Level::KEEPS_VERSIONS,
             Self::Refute { .. } | Self::Reject { .. } | Self::NoteAnswered { .. } => Level::PROVES_RELEASES,
-            Self::GiveUp { .. } | Self::EndUnhealthy { .. } => Level::JUDGES_HOSTS,
+            Self::GiveUp { .. }
+            | Self::EndUnhealthy { .. }
+            | Self::WaiveLease { .. }
+            | Self::OfferLease { .. }
+            | Self::AcceptLease { .. } => Level::JUDGES_HOSTS,
             Self::SetContact { .. } => Level::KNOWS_SILENCE,
             Self::Prepare { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
             Self::Claim { .. } | Self::EndMoveLease { .. } => Level::KEEPS_DATA,

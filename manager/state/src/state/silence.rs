@@ -22,9 +22,9 @@ impl Task {
     /// How much longer than a lease the managers wait: a freeze takes a moment, and clocks run at different rates.
     const LEASE_MARGIN: Duration = Duration::from_secs(2);
 
-    /// How long the task's host must have been down before the task is certainly frozen. `None`: it has no lease.
+    /// How long the task's host must have been down before the task is certainly frozen. `None`: no lease binds it.
     pub fn frozen_after(&self) -> Option<Duration> {
-        self.lease.map(|lease| lease + lease / 1000 + Self::LEASE_MARGIN)
+        self.lease.filter(|_| self.lease_term.is_enforced()).map(|lease| lease + lease / 1000 + Self::LEASE_MARGIN)
     }
 }
 

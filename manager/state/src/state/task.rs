@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
+    assignment::LeaseTerm,
     container::PublishedPort,
     data::{SlotName, VolumeInstances},
     health::StartChecks,
@@ -92,6 +93,12 @@ pub struct Task {
     /// successful check, unless the managers end it first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_recover: bool,
+    /// Means nothing without a lease.
+    #[serde(default, skip_serializing_if = "LeaseTerm::is_enforced")]
+    pub lease_term: LeaseTerm,
+    /// Whether its supervisor can enforce a lease again after a waiver. Those from before level 7 cannot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_waive_lease: bool,
 }
 
 impl Task {
