@@ -17,12 +17,14 @@ pub struct FloatingSpec {
     pub constraints: Vec<Constraint>,
 }
 
-/// A host's role for a floating address. In either role, it takes the address only while no other machine answers for it.
+/// A host's role for a floating address. Unless it takes over, it takes the address only while no other machine answers for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Duty {
     Hold,
     /// The standby waits longer before it takes the address, and yields it at once.
     StandBy,
+    /// Like `Hold`, but the host takes the address once although another answers: that one has lost the managers.
+    TakeOver,
 }
 
 /// Parses an address that a single machine on a LAN can have.

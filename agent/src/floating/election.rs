@@ -25,6 +25,8 @@ const TIE_BREAK: u32 = 4;
 /// The round of a conflict in which any holder gives way. A Shoal host would have yielded by then, so the other machine is
 /// outside the cluster.
 const GIVE_UP: u32 = 12;
+/// For this many rounds, a host that takes over does not give way. The former holder has given up by then.
+const INSISTS: u32 = 2 * GIVE_UP;
 
 /// What this host knows about one address at the beginning of a round.
 #[derive(Debug, Clone, Copy)]
@@ -56,17 +58,26 @@ pub(super) struct Election {
     held: u32,
     /// Rounds since a conflict began; 0 if there is none.
     contested: u32,
+    /// Rounds for which this host still insists on the address.
+    insists: u32,
 }
 
 impl Election {
     pub(super) fn round(&mut self, facts: Facts) -> Vec<Op> {
         // Start over if this host has changed its role or lost the address: no probe has confirmed yet that it is free.
         if self.duty != Some(facts.duty) || (self.held > 0 && !facts.has_it) {
-            *self = Self { duty: Some(facts.duty), ..Self::default() };
+            // The managers turn a takeover into holding as soon as this host reports the address.
+            let insists = match facts.duty {
+                Duty::TakeOver if self.duty != Some(Duty::TakeOver) => INSISTS,
+                Duty::TakeOver | Duty::Hold => self.insists,
+                Duty::StandBy => 0,
+            };
+            *self = Self { duty: Some(facts.duty), insists, ..Self::default() };
         }
+        self.insists = self.insists.saturating_sub(1);
         self.silent = if facts.rival.is_some() { 0 } else { self.silent.saturating_add(1) };
         let (takes, probes) = match facts.duty {
-            Duty::Hold => (self.silent >= HOLDER_TAKES, true),
+            Duty::Hold | Duty::TakeOver => (self.silent >= HOLDER_TAKES || self.insists > 0, true),
             Duty::StandBy => (self.silent >= STANDBY_TAKES, self.silent >= ANNOUNCE_EVERY),
         };
         if facts.has_it || takes { self.hold(facts) } else { Vec::from_iter(probes.then_some(Op::Probe)) }
@@ -76,7 +87,7 @@ impl Election {
         let is_contested = rival.is_some() || (self.contested > 0 && self.silent < CALM);
         self.contested = if is_contested { self.contested + 1 } else { 0 };
         let loses = |rival| duty == Duty::StandBy || self.contested >= if rival < own { TIE_BREAK } else { GIVE_UP };
-        if rival.is_some_and(loses) {
+        if self.insists == 0 && rival.is_some_and(loses) {
             *self = Self { duty: Some(duty), ..Self::default() };
             return vec![Op::Release];
         }

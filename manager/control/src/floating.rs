@@ -1,25 +1,47 @@
 //! Chooses the holder and the standby of each floating address.
 //!
 //! The log names two hosts, and they elect the holder between them: a host takes an address only while no machine
-//! answers for it. So a failover needs no manager, and a host whose daemon is down keeps the address.
+//! answers for it. So a failover needs no manager. But a holder that has lost the managers leads its clients to tasks that
+//! are gone, so its standby is told to take over.
 
 use shoal_common::{
-    NodeId,
+    Level, NodeId, Timestamp,
     finding::Code,
     node::{Availability, Liveness},
     service::Placement,
 };
 use shoal_state::{Command, Floating, Node, State};
-use std::{collections::BTreeMap, fmt, net::IpAddr};
+use std::{collections::BTreeMap, fmt, net::IpAddr, time::Duration};
 
-use crate::meets_constraints;
+use crate::{draft::due, meets_constraints, orchestrator::silence::RESTART_TIMEOUT};
+
+/// How long a holder that is down keeps the address, because a move breaks all connections to it.
+const YIELD_AFTER: Duration = Duration::from_secs(10);
 
 /// The next change, if an address needs other hosts.
-pub fn decide(state: &State) -> Option<Command> {
+pub fn decide(state: &State, now: Timestamp) -> Option<Command> {
     state.floating.iter().find_map(|(address, floating)| {
-        let hosts = hosts(state, *address, floating);
+        let mut hosts = hosts(state, *address, floating);
+        if let [holder, standby] = &mut hosts[..]
+            && state.level >= Level::JUDGES_HOSTS
+            && yields(&state.nodes[&*holder], now)
+            && obstacle(state, &state.nodes[&*standby], *address).is_none()
+        {
+            std::mem::swap(holder, standby);
+        }
         (hosts != floating.hosts).then_some(Command::PlaceAddress { address: *address, hosts })
     })
+}
+
+/// Whether the mere passing of time may change the decision.
+pub fn has_silent_holder(state: &State) -> bool {
+    state.floating.keys().any(|address| state.holders(*address).any(|node| node.liveness == Liveness::Down))
+}
+
+fn yields(holder: &Node, now: Timestamp) -> bool {
+    holder.liveness == Liveness::Down
+        && due(holder.liveness_since, YIELD_AFTER, now).is_none()
+        && holder.restarts.is_none_or(|at| due(at, RESTART_TIMEOUT, now).is_none())
 }
 
 /// The hosts that are in the subnet of the address and meet its constraints. Each may have an [`obstacle`].
@@ -139,7 +161,9 @@ mod tests {
         for id in Vec::from_iter(lab.state.nodes.keys().copied()) {
             change(&mut lab.state, id.0, |node| node.description.underlay = vec!["198.51.100.0/24".parse().unwrap()]);
         }
-        lab.state.floating.insert(ADDRESS, Floating { spec, created: Timestamp(0), hosts: Vec::new() }.into());
+        lab.state
+            .floating
+            .insert(ADDRESS, Floating { spec, created: Timestamp(0), hosts: Vec::new(), takes_over: false }.into());
     }
 
     fn change(state: &mut State, id: u64, change: impl FnOnce(&mut Node)) {
@@ -153,10 +177,10 @@ mod tests {
     }
 
     fn settled(state: &mut State) -> Vec<u64> {
-        if let Some(Command::PlaceAddress { hosts, .. }) = decide(state) {
+        if let Some(Command::PlaceAddress { hosts, .. }) = decide(state, Timestamp(0)) {
             std::sync::Arc::make_mut(state.floating.get_mut(&ADDRESS).unwrap()).hosts = hosts;
         }
-        assert_eq!(decide(state), None);
+        assert_eq!(decide(state, Timestamp(0)), None);
         state.floating[&ADDRESS].hosts.iter().map(|id| id.0).collect()
     }
 
@@ -167,7 +191,7 @@ mod tests {
         let state = &mut lab.state;
         assert_eq!(settled(state), [1, 2]);
         has_it(state, 1, true);
-        change(state, 1, |node| node.liveness = Liveness::Down);
+        change(state, 1, |node| (node.liveness, node.liveness_since) = (Liveness::Down, Timestamp(0)));
         assert_eq!(settled(state), [1, 2]);
         has_it(state, 2, true);
         assert_eq!(settled(state), [2, 3]);
@@ -178,6 +202,22 @@ mod tests {
         assert_eq!(settled(state), [2, 3]);
         change(state, 2, |node| node.availability = Availability::Drain);
         assert_eq!(settled(state), [3, 1]);
+    }
+
+    #[test]
+    fn a_holder_without_a_manager_yields_unless_its_daemon_is_restarting() {
+        for (restarts, seconds) in [(None, 10), (Some(Timestamp(0)), 60)] {
+            let mut lab = Lab::new(3);
+            floating(&mut lab, FloatingSpec::default());
+            let state = &mut lab.state;
+            assert_eq!(settled(state), [1, 2]);
+            has_it(state, 1, true);
+            change(state, 1, |it| {
+                (it.liveness, it.liveness_since, it.restarts) = (Liveness::Down, Timestamp(0), restarts)
+            });
+            let swap = Command::PlaceAddress { address: ADDRESS, hosts: vec![NodeId(2), NodeId(1)] };
+            assert_eq!([seconds - 1, seconds].map(|n| decide(state, Timestamp(n * 1000))), [None, Some(swap)]);
+        }
     }
 
     fn plug(state: &mut State, id: u64, has_carrier: bool) {

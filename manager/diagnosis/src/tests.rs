@@ -219,7 +219,12 @@ fn an_address_without_a_host_and_a_rule_without_a_service_are_findings() {
     let mut web = spec(Mode::Replicated { replicas: 0 });
     web.allowed.from.insert("wbe:80".parse().unwrap());
     create(&mut state, web);
-    let floating = shoal_state::Floating { spec: Default::default(), created: Timestamp(0), hosts: vec![NodeId(2)] };
+    let floating = shoal_state::Floating {
+        takes_over: false,
+        spec: Default::default(),
+        created: Timestamp(0),
+        hosts: vec![NodeId(2)],
+    };
     state.floating.insert("192.168.7.200".parse().unwrap(), floating.into());
     assert_eq!(codes(&snapshot(state, healthy())), ["AddressUnheld w2", "RuleUnmatched "]);
 }
@@ -236,7 +241,8 @@ fn an_address_that_no_other_host_could_take_is_a_finding() {
         change(&mut w2);
         state.nodes.insert(m1.id, m1);
         state.nodes.insert(w2.id, w2);
-        let floating = shoal_state::Floating { spec: Default::default(), created: Timestamp(0), hosts };
+        let floating =
+            shoal_state::Floating { takes_over: false, spec: Default::default(), created: Timestamp(0), hosts };
         state.floating.insert(address, floating.into());
         let it = snapshot(state, healthy());
         let rights = it.state.rights(Principal::Root);

@@ -99,6 +99,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             seat: n.mesh.map_or(0, |own| own.index.into()),
             relay_underlay: n.mesh.map_or(0, |own| own.underlay.get()),
             holds: with_duty(&n.floating, Duty::Hold),
+            takes_over: with_duty(&n.floating, Duty::TakeOver),
             stands_by: with_duty(&n.floating, Duty::StandBy),
             proxy: n.proxy.map(Into::into),
             snapshots: (!n.snapshots.is_empty()).then(|| n.snapshots.into()),

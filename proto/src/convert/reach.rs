@@ -57,7 +57,7 @@ impl From<ObservedFlow> for pb::Talk {
 }
 
 pub(super) fn duties(n: &pb::NodeAssignment) -> Result<BTreeMap<IpAddr, Duty>, Invalid> {
-    let all = [(&n.holds, Duty::Hold), (&n.stands_by, Duty::StandBy)].into_iter();
+    let all = [(&n.holds, Duty::Hold), (&n.stands_by, Duty::StandBy), (&n.takes_over, Duty::TakeOver)].into_iter();
     all.flat_map(|(all, duty)| all.iter().map(move |ip| Ok((address("holds", ip)?, duty)))).collect()
 }
 

@@ -22,7 +22,7 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long stateless tasks wait while most hosts are silent.
 const MOST_SILENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a daemon that has announced its restart may take for it.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Takes the traffic from the tasks of silent hosts, and gives it back. A task keeps its traffic if no other serves,
 /// because it may well run. A task that was told to end is given up, unless its end is [awaited](awaits_end). `service`

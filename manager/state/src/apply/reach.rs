@@ -1,9 +1,10 @@
 //! Floating addresses, and the policies of networks.
 
 use shoal_common::{
-    Invalid, NetworkId, NodeId,
+    Invalid, Level, NetworkId, NodeId,
     floating::{self, FloatingSpec},
     network::Driver,
+    node::Liveness,
     policy::{ObservedFlow, PolicyMode},
 };
 use std::{net::IpAddr, sync::Arc};
@@ -74,13 +75,19 @@ impl State {
         {
             return refuse(format!("network {} could assign it to a container", network.name()));
         }
-        self.floating.insert(address, Floating { spec: spec.clone(), created: entry.at, hosts: Vec::new() }.into());
+        self.floating.insert(
+            address,
+            Floating { spec: spec.clone(), created: entry.at, hosts: Vec::new(), takes_over: false }.into(),
+        );
         Ok(Reply::Done)
     }
 
     pub(super) fn place_address(&mut self, address: IpAddr, hosts: &[NodeId]) -> Outcome {
-        if let Some(floating) = self.floating.get_mut(&address) {
-            Arc::make_mut(floating).hosts = hosts.to_vec();
+        let second = hosts.get(1).and_then(|id| self.nodes.get(id)).filter(|_| self.level >= Level::JUDGES_HOSTS);
+        let takes_over =
+            second.is_some_and(|it| it.liveness == Liveness::Down && it.description.floating.contains(&address));
+        if let Some(floating) = self.floating.get_mut(&address).map(Arc::make_mut) {
+            (floating.hosts, floating.takes_over) = (hosts.to_vec(), takes_over);
         }
         Ok(Reply::Done)
     }

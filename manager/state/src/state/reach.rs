@@ -21,6 +21,9 @@ pub struct Floating {
     /// The host that should hold the address, followed by the standby. Their descriptions say which of them really has
     /// it.
     pub hosts: Vec<NodeId>,
+    /// Whether the first host has to take the address from the second, which is down and may still answer for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_over: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +67,8 @@ impl State {
 
     pub(crate) fn duties_of(&self, node: NodeId) -> BTreeMap<IpAddr, Duty> {
         let duty = |floating: &Floating| {
-            floating.hosts.iter().zip([Duty::Hold, Duty::StandBy]).find(|(id, _)| **id == node).map(|(_, duty)| duty)
+            let first = if floating.takes_over { Duty::TakeOver } else { Duty::Hold };
+            floating.hosts.iter().zip([first, Duty::StandBy]).find(|(id, _)| **id == node).map(|(_, duty)| duty)
         };
         self.floating.iter().filter_map(|(address, floating)| Some((*address, duty(floating)?))).collect()
     }
