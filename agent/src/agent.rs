@@ -15,7 +15,7 @@ use std::{
     net::SocketAddr,
     sync::{Arc, OnceLock},
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tonic::{Code, Status};
 
 use crate::{
@@ -81,7 +81,7 @@ pub struct AgentStatus {
     pub failed_operations: u32,
     /// Whether the managers say that this host was removed from the cluster.
     pub removed: bool,
-    /// Tasks that a reboot has ended and that only a manager can bring back, each with the reason.
+    /// Tasks that have ended and that only a manager can bring back, each with the reason.
     pub waiting_tasks: Vec<String>,
     /// What is wrong with the stored assignment, for users.
     pub memory: Option<String>,
@@ -197,6 +197,7 @@ impl Agent {
             mounts,
             paths,
             first_reports_due: OnceLock::new(),
+            heard: Notify::new(),
         };
         owner.forever("agent: reconcile", reconciler.run(owner.shutdown()));
         owner.forever("agent: resolver", tasks.supervise_resolver(owner.shutdown()));

@@ -7,10 +7,11 @@ use shoal_common::{
     guest::Wiring,
     label,
     name::Labels,
+    service::RestartCondition,
     task::{DesiredState, TaskState},
 };
 use shoal_plan::Ns;
-use shoal_runtime::{ContainerState, Runtime};
+use shoal_runtime::{ContainerState, Exit, Runtime};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -61,13 +62,15 @@ pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
     }
 }
 
-/// Whether a shutdown or a crash of the host has ended the task, while the managers still record it as running.
+/// Whether the task has ended and should run again, while the managers still record it as running. Either a shutdown or a
+/// crash of the host has ended it, or its restart policy follows its exit.
 pub(crate) fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
-    matches!(container, ContainerState::Exited(exit) if exit.is_by_host())
+    let restarts = |exit: &Exit| task.restart.is_some_and(|it| exit.code != 0 || it.condition == RestartCondition::Any);
+    matches!(container, ContainerState::Exited(exit) if exit.is_by_host() || restarts(exit))
         && (task.desired, task.stage()) == (DesiredState::Running, TaskState::Running)
 }
 
-/// Whether an ended task keeps its network, to resume after a reboot. It does only if nobody else can have its addresses.
+/// Whether an ended task keeps its network, to resume without a manager. It does only if nobody else can have its addresses.
 fn keeps_network(assignment: &Assignment, task: &TaskAssignment, container: &ContainerState) -> bool {
     task.resumes && is_down(task, container) && shared_address(assignment, task).is_none()
 }
@@ -145,7 +148,6 @@ impl Namespaces {
 mod tests {
     use super::*;
     use crate::fixture;
-    use shoal_runtime::Exit;
 
     #[test]
     fn a_shared_namespace_lives_until_all_its_containers_have_ended() {

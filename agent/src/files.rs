@@ -114,6 +114,11 @@ impl Files {
         Ok(())
     }
 
+    /// Whether the files of an earlier run are still here.
+    pub(crate) fn are_held(&self, id: WorkloadId) -> bool {
+        self.held().contains_key(&id)
+    }
+
     /// Whether a running container has an outdated version of a file that is updated in place.
     pub(crate) fn is_stale(&self, id: WorkloadId, files: &[FileMount]) -> bool {
         let lacks =

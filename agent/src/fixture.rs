@@ -28,6 +28,7 @@ fn endpoint(task: u64) -> Endpoint {
 pub(crate) fn task(id: u64) -> TaskAssignment {
     TaskAssignment {
         route_ports: Default::default(),
+        restart: None,
         lease_term: Default::default(),
         may_recover: false,
         start_checks: Default::default(),

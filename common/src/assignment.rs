@@ -36,7 +36,7 @@ use crate::{
     owner::Owner,
     policy::{Allowed, PolicyMode},
     port::{ExposedPort, NamedPort, PublishedPort},
-    service::{ContainerSpec, EndpointMode, Resources},
+    service::{ContainerSpec, EndpointMode, Resources, RestartPolicy},
     snapshot::SnapshotAssignment,
     task::{DesiredState, Endpoint, Slot, TaskState},
     trust::Trust,
@@ -306,6 +306,9 @@ pub struct TaskAssignment {
     pub data: SlotData,
     #[serde(default, skip_serializing_if = "StartChecks::is_empty")]
     pub start_checks: StartChecks,
+    /// If set, the host restarts the task by this policy when it ends by itself and no manager answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<RestartPolicy>,
     /// Means nothing without a lease.
     #[serde(default, skip_serializing_if = "LeaseTerm::is_enforced")]
     pub lease_term: LeaseTerm,

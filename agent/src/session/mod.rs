@@ -32,7 +32,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
@@ -59,12 +59,18 @@ const REMOVED_RETRY: Duration = Duration::from_secs(10);
 /// that are older than this.
 const SESSION_AGE: Duration = Duration::from_secs(50 * 60);
 
+/// A host is alone when no manager has accepted a heartbeat for this long. That outlasts an election. And after a power cut,
+/// the managers need time to start too.
+const ALONE_AFTER: Duration = Duration::from_secs(10);
+
 /// The state of the connection to the managers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SessionState {
     pub(crate) connected: bool,
     /// Whether the managers say that this host was removed from the cluster.
     pub(crate) removed: bool,
+    /// See [`ALONE_AFTER`]. A manager without a quorum may accept a session, but no heartbeat.
+    pub(crate) is_alone: bool,
 }
 
 pub(crate) struct Session {
@@ -95,6 +101,8 @@ pub(crate) struct Session {
     pub(crate) paths: watch::Receiver<HostPaths>,
     /// Until when heartbeats wait for the first reports. The first connection sets it.
     pub(crate) first_reports_due: OnceLock<Instant>,
+    /// Signals each heartbeat that a manager has accepted.
+    pub(crate) heard: Notify,
 }
 
 /// Why a session ended.
@@ -131,7 +139,15 @@ impl Session {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         tokio::select! {
             () = self.rounds(shutdown) => {}
+            () = self.notice_when_alone() => {}
             () = flows::run(&self.host, self.assignment.subscribe(), self.manager.subscribe()) => {}
+        }
+    }
+
+    async fn notice_when_alone(&self) {
+        loop {
+            let is_alone = timeout(ALONE_AFTER, self.heard.notified()).await.is_err();
+            self.session_state.send_if_modified(|state| std::mem::replace(&mut state.is_alone, is_alone) != is_alone);
         }
     }
 
@@ -343,7 +359,7 @@ impl Session {
                 owed.send_replace(self.assignment.borrow().generation);
             }
             self.session_state.send_if_modified(|session_state| {
-                let now = SessionState { connected: true, removed: false };
+                let now = SessionState { connected: true, removed: false, ..*session_state };
                 std::mem::replace(session_state, now) != now
             });
         }
@@ -438,7 +454,10 @@ impl Session {
             // A busy manager may take a while, but the agent must leave a dead one well within the node timeout (5
             // periods).
             match deadline(tempo.period() * 2, client.send(request)).await {
-                Ok(reply) => tempo.follow(Duration::from_millis(reply.period_ms)),
+                Ok(reply) => {
+                    self.heard.notify_one();
+                    tempo.follow(Duration::from_millis(reply.period_ms));
+                }
                 Err(status) => return End::of(self.own(), "it did not accept a heartbeat", &status),
             }
             let applied = async {

@@ -5,6 +5,7 @@ use shoal_common::{
     assignment::Assignment,
     container::{Phase, RestartMode, Wanted},
     health::Health,
+    task::TaskState,
 };
 use shoal_plan::Ns;
 use shoal_proto::convert::{Report, RunReport, TaskReport};
@@ -120,6 +121,9 @@ impl Tasks {
                 {
                     let (state, message, exit_code) = (status.state, status.message, status.exit_code);
                     self.reports.record(Report::Task(TaskReport { task: id, state, message, exit_code }));
+                    if let Some(note) = life.note.take_if(|_| state == TaskState::Running) {
+                        self.reports.warn(id, &note);
+                    }
                 }
             }
             // A sidecar is reported as part of its task.

@@ -4,7 +4,7 @@ use shoal_common::{Generation, container::RestartMode, service::ContainerSpec};
 use shoal_dns::Scope;
 use shoal_rt::Backoff;
 use shoal_runtime::{ContainerState, SetAside};
-use std::{any::Any, sync::Arc, time::Duration};
+use std::{any::Any, collections::VecDeque, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
@@ -54,8 +54,14 @@ pub(super) struct Life {
     pub(super) health: Option<Checks>,
     /// When the daemon noticed that the container had ended by itself.
     pub(super) ended_at: Option<Instant>,
-    /// Whether this host restarts the task after a reboot, without a manager ([`super::resume`]).
+    /// Whether this host restarts the task without a manager ([`super::resume`]).
     pub(super) resumes: bool,
+    /// When to decide on that again.
+    pub(super) resumes_at: Option<Instant>,
+    /// When the last of the exits happened that such restarts have followed, oldest first.
+    pub(super) restarted: VecDeque<Instant>,
+    /// What to tell the managers once the task runs again.
+    pub(super) note: Option<String>,
     /// The time between the stop signal and SIGKILL. It is kept here, because the assignment may drop the task first.
     pub(super) grace: Duration,
     /// The sidecar that must run before this task starts.
@@ -163,6 +169,9 @@ impl Default for Life {
             health: None,
             ended_at: None,
             resumes: false,
+            resumes_at: None,
+            restarted: VecDeque::new(),
+            note: None,
             grace: ContainerSpec::DEFAULT_STOP_GRACE,
             waits_for: None,
             sidecar_problem: None,

@@ -219,9 +219,9 @@ impl Tasks {
         let now = Instant::now();
         let explains = self.lives.values().filter_map(|l| l.explains_at(now));
         let due = self.lives.values().filter(|life| !life.busy).filter_map(Life::due);
-        // An ended task needs two more passes: one that may restart it after a reboot, and one that deletes its files.
-        let ended = self.lives.values().filter_map(|life| life.ended_at);
-        let after_end = ended.flat_map(|at| [at + resume::TIMEOUT, at + KEPT_FOR]).filter(|at| *at > self.last_pass_at);
+        // An ended task needs more passes: those that may restart it without a manager, and one that deletes its files.
+        let after_end = self.lives.values().flat_map(|life| [life.resumes_at, life.ended_at.map(|at| at + KEPT_FOR)]);
+        let after_end = after_end.flatten().filter(|at| *at > self.last_pass_at);
         due.chain(explains).chain(after_end).min()
     }
 

@@ -1,6 +1,6 @@
-//! Restarts tasks after a reboot, if no manager answers. If a manager answers, it replaces the tasks instead.
+//! Restarts tasks after a reboot or an exit, if no manager answers. If a manager answers, it replaces the tasks instead.
 //!
-//! The managers may have replaced a task while its host was off. They give up the tasks of a host one by one, so other
+//! The managers may have replaced a task while its host was off, or cut off. They give up the tasks of a host one by one, so other
 //! hosts may still accept its packets. A task resumes only if that does no harm:
 //!
 //! - Its data must have no second writer. Local volumes and claimed directories are this host's own. A task with a lease
@@ -12,47 +12,71 @@
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, TaskAssignment},
-    service::{Backing, ContainerSpec, Mount, MountSource},
+    service::{Backing, ContainerSpec, Mount, MountSource, RestartPolicy},
+    task::HOST_NOTE,
 };
-use shoal_runtime::Volumes;
-use std::{collections::BTreeMap, time::Duration};
+use shoal_runtime::{ContainerState, Volumes};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 use tokio::time::Instant;
 
-use super::{Tasks, shared::Sharing, template, volumes::is_among};
+use super::{Tasks, assigned::Assigned, shared::Sharing, status, template, volumes::is_among};
 use crate::containers::{Containers, is_down, shared_address};
 
-/// How long to wait for a manager before a task resumes. After a power cut, the managers need time to start too.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The time between two attempts to take back the report of a task's end.
+const RECHECK: Duration = Duration::from_secs(1);
+const EXHAUSTED: &str = "its restart policy allows no further attempt";
 
-/// The tasks that cannot restart after a reboot without a manager, each with the reason.
+/// The tasks that cannot restart without a manager, each with the reason.
 pub(crate) type BlockedTasks = BTreeMap<WorkloadId, String>;
 
 impl Tasks {
-    /// Marks the tasks that this host restarts after a reboot without a manager. The next pass starts them.
+    /// Marks the tasks that this host restarts without a manager. The next pass starts them.
     pub(super) fn resume(&mut self, assignment: &Assignment, containers: &Containers, sharing: &Sharing, now: Instant) {
         let (is_alone, volumes) =
-            (!self.session_state.borrow().connected, self.host.runtime().known_volumes().borrow().clone());
+            (self.session_state.borrow().is_alone, self.host.runtime().known_volumes().borrow().clone());
         let mut waiting = BlockedTasks::new();
         for (id, task) in &assignment.tasks {
             let Some(life) = self.lives.get_mut(id) else { continue };
-            let is_down =
-                containers.get(id).is_some_and(|container| is_down(task, container)) && life.failure.is_none();
-            if !is_down && std::mem::take(&mut life.resumes) {
+            let exit = match containers.get(id).filter(|container| is_down(task, container) && life.failure.is_none()) {
+                Some(ContainerState::Exited(exit)) => Some(exit),
+                Some(_) | None => None,
+            };
+            life.resumes_at = None;
+            if exit.is_none() && std::mem::take(&mut life.resumes) {
                 life.ended_at = None;
             }
-            if !is_down || !is_alone || life.resumes || life.ended_at.is_none_or(|at| now < at + TIMEOUT) {
+            let Some(exit) = exit.filter(|_| is_alone && !life.resumes) else { continue };
+            let (ended_at, policy) = (*life.ended_at.get_or_insert(now), task.restart.filter(|_| !exit.is_by_host()));
+            let sidecars = sharing.get(id).into_iter().flatten().filter_map(|id| assignment.containers.get(id));
+            let sidecars = sidecars.map(|sidecar| &sidecar.spec.container);
+            let has_files = containers_of(*id, sharing, assignment)
+                .all(|(id, spec)| spec.files.is_empty() || self.files.are_held(id));
+            let why = obstacle(assignment, *id, task, sidecars, &volumes)
+                .or_else(|| (!has_files).then(|| "only managers have its secrets and configs".to_owned()))
+                .or_else(|| {
+                    policy.filter(|it| is_exhausted(it, &life.restarted, ended_at)).map(|_| EXHAUSTED.to_owned())
+                });
+            if let Some(why) = why {
+                waiting.insert(*id, format!("{}: {why}", task.name));
                 continue;
             }
-            let sidecars = sharing.get(id).into_iter().flatten().filter_map(|id| assignment.containers.get(id));
-            match obstacle(assignment, *id, task, sidecars.map(|sidecar| &sidecar.spec.container), &volumes) {
-                Some(why) => drop(waiting.insert(*id, format!("{}: {why}", task.name))),
-                // If a manager already has the report of the task's end, the task must stay ended.
-                None => {
-                    life.resumes = self.reports.withdraw(*id);
-                    if life.resumes {
-                        tracing::info!(task = task.name, "no manager answers, so this host starts the task again");
-                    }
-                }
+            let due = ended_at + policy.map_or(Duration::ZERO, |policy| policy.delay);
+            // If a manager already has the report of the task's end, the task must stay ended.
+            life.resumes = now >= due && self.reports.withdraw(*id);
+            if !life.resumes {
+                life.resumes_at = Some(due.max(now + RECHECK));
+                continue;
+            }
+            tracing::info!(task = task.name, "no manager answers, so this host starts the task again");
+            if let Some(policy) = policy {
+                life.restarted.push_back(ended_at);
+                life.restarted.drain(..life.restarted.len().saturating_sub(policy.max_attempts as usize));
+                let cause =
+                    Some(status::cause(exit)).filter(|it| !it.is_empty()).unwrap_or_else(|| "exit code 0".to_owned());
+                life.note = Some(format!("{HOST_NOTE}started it again ({cause}), because no manager answered"));
             }
         }
         self.waiting.send_if_modified(|known| {
@@ -62,6 +86,22 @@ impl Tasks {
             std::mem::replace(known, waiting) != *known
         });
     }
+}
+
+/// The task's own container and its sidecars.
+fn containers_of<'a>(
+    task: WorkloadId,
+    sharing: &'a Sharing,
+    assignment: &'a Assignment,
+) -> impl Iterator<Item = (WorkloadId, &'a ContainerSpec)> {
+    let ids = sharing.get(&task).into_iter().flatten().copied().chain([task]);
+    ids.filter_map(|id| Some((id, Assigned::find(assignment, id)?.spec())))
+}
+
+/// Whether the policy allows no restart after an exit at this time. The host counts only its own restarts.
+fn is_exhausted(policy: &RestartPolicy, restarted: &VecDeque<Instant>, ended_at: Instant) -> bool {
+    let counted = restarted.iter().filter(|at| policy.window.is_zero() || ended_at < **at + policy.window);
+    policy.max_attempts > 0 && counted.count() >= policy.max_attempts as usize
 }
 
 /// Why the task cannot start without a manager.
@@ -82,12 +122,9 @@ fn obstacle<'a>(
         Ok(filled) => filled,
         Err(why) => return Some(why),
     };
-    let of_container = |spec: &ContainerSpec, filled: &ContainerSpec| match spec.files.is_empty() {
-        true => {
-            let mut mounts = spec.mounts.iter().zip(&filled.mounts).filter(|(it, _)| !is_among(it, &task.directories));
-            mounts.find_map(|(_, mount)| shared_data(mount, volumes))
-        }
-        false => Some("only managers have its secrets and configs".to_owned()),
+    let of_container = |spec: &ContainerSpec, filled: &ContainerSpec| {
+        let mut mounts = spec.mounts.iter().zip(&filled.mounts).filter(|(it, _)| !is_among(it, &task.directories));
+        mounts.find_map(|(_, mount)| shared_data(mount, volumes))
     };
     of_container(&task.container, &filled.container)
         .or_else(|| sidecars.find_map(|spec| of_container(spec, spec)))
@@ -142,6 +179,18 @@ mod tests {
     }
 
     #[test]
+    fn a_host_uses_no_more_attempts_than_the_policy_allows() {
+        let (start, minute) = (Instant::now(), Duration::from_secs(60));
+        let restarted = [start, start + minute].into();
+        for (max_attempts, window, expected) in
+            [(0, 0, false), (3, 0, false), (2, 0, true), (2, 3, true), (2, 2, false)]
+        {
+            let policy = RestartPolicy { max_attempts, window: minute * window, ..RestartPolicy::default() };
+            assert_eq!(is_exhausted(&policy, &restarted, start + minute * 2), expected, "{policy:?}");
+        }
+    }
+
+    #[test]
     fn a_task_resumes_unless_its_data_or_its_address_may_have_another_user() {
         let volume = |name: &str| MountSource::Volume(name.parse().unwrap());
         assert_eq!(why(|_, _| {}), "");
@@ -150,7 +199,7 @@ mod tests {
         assert!(with_mount(volume("remote"), false).contains("volume remote"));
         assert!(with_mount(MountSource::Bind("/mnt".to_owned()), false).contains("/mnt"));
         assert_eq!(with_mount(MountSource::Bind("/srv/db".to_owned()), false), "");
-        assert!(why(|_, task| task.lease = Some(TIMEOUT)).contains("its lease"));
+        assert!(why(|_, task| task.lease = Some(RECHECK)).contains("its lease"));
         assert!(why(|_, task| task.resumes = false).contains("only a manager"));
 
         let macvlan = NetworkKind::Macvlan { parent: "eth0".parse().unwrap(), mode: MacvlanMode::Bridge };

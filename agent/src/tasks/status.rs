@@ -51,7 +51,7 @@ impl Status<TaskState> {
 }
 
 /// Why a container ended, for users.
-fn cause(exit: &Exit) -> String {
+pub(super) fn cause(exit: &Exit) -> String {
     let how = match (exit.code, exit.signal) {
         (0, _) => return exit.reason.clone().unwrap_or_default(),
         (_, Some(signal)) => format!("ended by signal {signal}"),

@@ -418,6 +418,7 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         data: task.data.clone(),
         lease: task.lease,
         route_ports: task.route_ports.clone(),
+        restart: task.restart,
         lease_term: task.lease_term,
         may_recover: task.may_recover,
         start_checks: task.start_checks.clone(),

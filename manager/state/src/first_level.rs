@@ -89,6 +89,7 @@ impl From<FirstState> for State {
                 data: Default::default(),
                 mounts: Vec::new(),
                 route_ports: Default::default(),
+                restart: None,
                 may_waive_lease: false,
                 lease_term: Default::default(),
                 may_recover: false,

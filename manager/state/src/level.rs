@@ -348,7 +348,7 @@ impl State {
         if from < Level::KNOWS_FAILURES && to >= Level::KNOWS_FAILURES {
             self.note_past_failures();
         }
-        if from < Level::RESUMES_TASKS {
+        if from < Level::RESUMES_TASKS || (from < Level::JUDGES_HOSTS && to >= Level::JUDGES_HOSTS) {
             let services: Vec<ServiceId> = self.services.keys().copied().collect();
             services.into_iter().for_each(|service| self.settle_resumes(service));
         }

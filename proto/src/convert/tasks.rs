@@ -61,6 +61,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
             (false, 0) => LeaseTerm::Enforced,
             (false, offer) => LeaseTerm::Offered(LogIndex(offer)),
         },
+        restart: t.restart.map(TryInto::try_into).transpose().inside("restart")?,
         data: t.data.unwrap_or_default().try_into().inside("data")?,
         lease: (t.lease_ms != 0).then(|| Duration::from_millis(t.lease_ms)),
         start_checks: StartChecks {
@@ -105,6 +106,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         may_recover: t.may_recover,
         lease_waived: t.lease_term == LeaseTerm::Waived,
         lease_offer: if let LeaseTerm::Offered(offer) = t.lease_term { offer.0 } else { 0 },
+        restart: t.restart.map(Into::into),
         lease_ms: t.lease.map_or(0, millis),
         route_checks: t.start_checks.routes.iter().cloned().map(Into::into).collect(),
         health_grace_ms: millis(t.start_checks.grace),

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Level, ServiceId, TaskId,
-    service::{RestartCondition, ServiceSpec},
+    service::{RestartCondition, RestartPolicy, ServiceSpec},
     task::{DesiredState, Slot, TaskState},
 };
 use std::time::Duration;
@@ -72,12 +72,18 @@ impl State {
         self.level >= Level::RESUMES_TASKS && stays && spec.restart.condition != RestartCondition::None
     }
 
+    pub(super) fn restart_in_place(&self, spec: &ServiceSpec) -> Option<RestartPolicy> {
+        (self.level >= Level::JUDGES_HOSTS && self.resumes(spec)).then_some(spec.restart)
+    }
+
     /// Updates the tasks after a policy of their service has changed, which creates no new tasks.
     pub(crate) fn settle_resumes(&mut self, service: ServiceId) {
-        let Some(resumes) = self.services.get(&service).map(|service| self.resumes(&service.spec)) else { return };
-        let others = self.tasks_of_service(service).filter(|task| task.is_live() && task.resumes != resumes);
+        let Some(spec) = self.services.get(&service).map(|service| &service.spec) else { return };
+        let wanted = (self.resumes(spec), self.restart_in_place(spec));
+        let others =
+            self.tasks_of_service(service).filter(|task| task.is_live() && (task.resumes, task.restart) != wanted);
         for id in others.map(|task| task.id).collect::<Vec<_>>() {
-            self.change_task(id, |task| task.resumes = resumes);
+            self.change_task(id, |task| (task.resumes, task.restart) = wanted);
         }
     }
 }

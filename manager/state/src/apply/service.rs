@@ -138,7 +138,9 @@ impl State {
         if lease_of(&before.spec) != lease_of(spec) {
             self.settle_leases(id);
         }
-        if self.resumes(&before.spec) != self.resumes(spec) {
+        if self.resumes(&before.spec) != self.resumes(spec)
+            || self.restart_in_place(&before.spec) != self.restart_in_place(spec)
+        {
             self.settle_resumes(id);
         }
         self.renew_live_files(id);

@@ -199,6 +199,7 @@ impl State {
             endpoints: Vec::new(),
             ports: Vec::new(),
             route_ports: Default::default(),
+            restart: self.restart_in_place(&service.spec),
             may_waive_lease: false,
             lease_term: Default::default(),
             may_recover: false,

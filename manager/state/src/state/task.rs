@@ -9,7 +9,7 @@ use shoal_common::{
     health::StartChecks,
     name::Labels,
     service::{
-        ContainerSpec, Mount, NetworkAttachment, Publish, PublishMode, Resources, ServiceSpec, Sidecar,
+        ContainerSpec, Mount, NetworkAttachment, Publish, PublishMode, Resources, RestartPolicy, ServiceSpec, Sidecar,
         generic::{Given, Need},
     },
     task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
@@ -99,6 +99,9 @@ pub struct Task {
     /// Whether its supervisor can enforce a lease again after a waiver. Those from before level 7 cannot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_waive_lease: bool,
+    /// See [`shoal_common::assignment::TaskAssignment::restart`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<RestartPolicy>,
 }
 
 impl Task {
