@@ -32,7 +32,7 @@ use crate::{
     paths,
     probes::health_report,
     proxy, registries, routes,
-    session::{Session, SessionState, departures::Departures, report::Reports},
+    session::{Session, SessionState, departures::Departures, managers::Managers, report::Reports},
     snapshots,
     surroundings::{self, Surroundings},
     tasks::{BlockedTasks, Tasks},
@@ -57,7 +57,7 @@ pub struct Agent {
     lost: watch::Receiver<String>,
     converged: watch::Receiver<Converged>,
     surroundings: watch::Receiver<Surroundings>,
-    first_managers: BTreeMap<NodeId, SocketAddr>,
+    managers: Managers,
     reports: Reports,
     manager: watch::Receiver<files::ManagerClient>,
     /// Guests whose DNS queries are answered.
@@ -160,6 +160,8 @@ impl Agent {
         forever(owner, "agent: floating", failover::run(host.clone(), known.clone()));
         let follow = surroundings::follow(host.clone(), vtep, converged_rx.clone(), known, owner.shutdown());
         owner.forever("agent: surroundings", follow);
+        let own = (own, membership.description.control_addr);
+        let managers = Managers { host: host.clone(), first: membership.managers, own };
         let agent = Agent {
             surroundings: surroundings.clone(),
             assignment: assignment_rx,
@@ -167,7 +169,7 @@ impl Agent {
             session_state: session_state_rx,
             lost: lost_rx,
             converged: converged_rx.clone(),
-            first_managers: membership.managers.clone(),
+            managers: managers.clone(),
             reports: reports.clone(),
             manager: manager_rx,
             served: served_rx,
@@ -181,7 +183,7 @@ impl Agent {
             description: membership.description,
             found: found_rx,
             surroundings,
-            first_managers: membership.managers,
+            managers,
             store,
             assignment,
             node,
@@ -270,11 +272,9 @@ impl Agent {
         }
     }
 
-    /// The managers' addresses from the last assignment, or else those that were known at the start.
+    /// The managers' addresses, as far as this host knows them.
     pub fn managers(&self) -> BTreeMap<NodeId, SocketAddr> {
-        let assigned =
-            self.node.borrow().as_ref().map(|node| node.managers.clone()).filter(|assigned| !assigned.is_empty());
-        assigned.unwrap_or_else(|| self.first_managers.clone())
+        self.managers.addresses()
     }
 
     /// The role and the managers, as last assigned. The daemon starts or stops its own manager accordingly.

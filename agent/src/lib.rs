@@ -66,6 +66,7 @@ mod volumes;
 pub use agent::{Agent, AgentStatus, Membership};
 pub use api::containers::{Sessions, containers_service, local_containers_service};
 pub use api::logs::{Logs, logs_service};
+pub use api::peers::{Peers, peers_service};
 pub use api::probes::{Probes, probes_service};
 pub use disk::{Disk, Marks, created_ms};
 pub use guests::Guests;

@@ -135,6 +135,8 @@ impl Call {
             Call::NodeContainersRemoveVolume => (Manager, Named(Deploy)),
             Call::NodeLogsTaskLogs => (Manager, Host),
 
+            Call::NodePeersAnnounceManager => (Manager, Host),
+
             Call::NodeProbesResolve => (Manager, Host),
             Call::NodeProbesWitness => (Manager, Host),
             Call::NodeProbesProbe => (Manager, Host),

@@ -3,4 +3,5 @@
 pub(crate) mod containers;
 pub(crate) mod listing;
 pub(crate) mod logs;
+pub(crate) mod peers;
 pub(crate) mod probes;

@@ -3,7 +3,7 @@
 mod leave;
 
 use shoal_common::{
-    Invalid, Level, Mtu, NetworkId, WorkloadId,
+    Invalid, Level, Mtu, NetworkId, NodeId, WorkloadId,
     assignment::{Assignment, GuestAssignment},
     guest::{GuestKey, Wiring},
     lan::LanAddresses,
@@ -15,7 +15,7 @@ use shoal_plan::{Namespace, Ns, names};
 use shoal_restic::Restic;
 use shoal_runtime::{Runtime, RuntimeConfig, boot_id};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     net::{IpAddr, SocketAddr},
     os::unix::fs::PermissionsExt as _,
@@ -133,6 +133,8 @@ struct Inner {
     released: watch::Sender<BTreeSet<GuestKey>>,
     /// The addresses for which another machine has answered, as the managers have last acknowledged them.
     answered: watch::Sender<LanAddresses>,
+    /// The addresses that managers have announced since this host last got a whole assignment or a change.
+    announced: watch::Sender<BTreeMap<NodeId, SocketAddr>>,
     /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
     networks: Mutex<Option<Box<dyn Networks>>>,
@@ -194,6 +196,7 @@ impl Host {
             shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
             answered: watch::Sender::default(),
+            announced: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
             networks: Mutex::default(),
         })))
@@ -240,6 +243,10 @@ impl Host {
 
     pub(crate) fn answered(&self) -> &watch::Sender<LanAddresses> {
         &self.0.answered
+    }
+
+    pub(crate) fn announced(&self) -> &watch::Sender<BTreeMap<NodeId, SocketAddr>> {
+        &self.0.announced
     }
 
     /// Compares the kernel with what a network needs. Returns the commands that would remove the differences.

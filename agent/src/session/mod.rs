@@ -4,6 +4,7 @@ mod calls;
 pub(crate) mod departures;
 mod flows;
 mod health_report;
+pub(crate) mod managers;
 mod merge;
 mod removal;
 pub(crate) mod report;
@@ -42,8 +43,8 @@ use crate::{
     files::ManagerClient,
     network::progress::{Converged, LinkFacts},
     session::{
-        departures::Departures, health_report::LastHealthReport, merge::merged, removal::Removal, report::Reports,
-        stall::Stall,
+        departures::Departures, health_report::LastHealthReport, managers::Managers, merge::merged, removal::Removal,
+        report::Reports, stall::Stall,
     },
     store::AssignmentStore,
     surroundings::Surroundings,
@@ -80,8 +81,7 @@ pub(crate) struct Session {
     /// The facts about this host's links. Like `surroundings`, they are a part of its description that may change.
     pub(crate) found: watch::Receiver<LinkFacts>,
     pub(crate) surroundings: watch::Receiver<Surroundings>,
-    /// The managers' addresses when the agent was started.
-    pub(crate) first_managers: BTreeMap<NodeId, SocketAddr>,
+    pub(crate) managers: Managers,
     pub(crate) store: AssignmentStore,
     pub(crate) assignment: watch::Sender<Arc<Assignment>>,
     pub(crate) node: watch::Sender<Option<NodeAssignment>>,
@@ -229,11 +229,7 @@ impl Session {
 
     /// All known managers in random order, so that a thousand agents spread over them. The last one used comes last.
     fn managers(&self, last: Option<NodeId>) -> Vec<(NodeId, SocketAddr)> {
-        let assigned = self.assignment.borrow().node.as_ref().map(|n| n.managers.clone()).filter(|m| !m.is_empty());
-        let mut managers = assigned.unwrap_or_else(|| self.first_managers.clone());
-        // Only a session can correct the assignment after this host's address has changed.
-        managers.entry(self.own()).and_modify(|addr| *addr = self.description.control_addr);
-        let mut managers = Vec::from_iter(managers);
+        let mut managers = Vec::from_iter(self.managers.addresses());
         managers.shuffle(&mut rand::rng());
         managers.sort_by_key(|(node, _)| Some(*node) == last);
         managers
@@ -395,6 +391,7 @@ impl Session {
             news
         });
         self.assignment.send_replace(next);
+        self.host.announced().send_modify(BTreeMap::clear);
         Ok(message.acknowledge)
     }
 

@@ -77,6 +77,7 @@ impl Cluster {
             .add_service(shoal_manager::blobs::service(self.handle.clone(), self.blobs()))
             .add_service(shoal_agent::logs_service(self.host.clone()))
             .add_service(shoal_agent::containers_service(self.host.clone()))
+            .add_service(shoal_agent::peers_service(self.host.clone()))
             .add_service(shoal_agent::probes_service(self.host.clone()))
             .add_service(disk::service(self.disk.clone()))
             .serve_with_incoming_shutdown(calls, tasks.shutdown().cancelled_owned());

@@ -3,6 +3,7 @@
 //! Each loop compares the state with what is wanted and proposes changes. All loops end with the leadership, and start
 //! from zero on the next leader.
 
+mod announce;
 mod certificates;
 mod floating;
 mod forward;
@@ -49,6 +50,7 @@ pub async fn run(manager: Manager, heard: Heard, storage: Storage, raft_threads:
             begin(&duties, "leader: liveness", liveness::run(manager.clone(), heard.clone()));
             begin(&duties, "leader: leases", liveness::confirm_silence(manager.clone()));
             begin(&duties, "leader: deadlines", liveness::enforce_deadlines(manager.clone(), heard.clone()));
+            begin(&duties, "leader: its address", announce::run(manager.clone()));
             begin(&duties, "leader: orchestration", orchestrate::run(manager.clone()));
             begin(&duties, "leader: releases", releases::run(manager.clone()));
             begin(&duties, "leader: jobs", jobs::run(manager.clone()));
