@@ -2,11 +2,12 @@
 
 use shoal_common::{
     NetworkId, NodeId, Vtep, WorkloadId,
-    assignment::{Assignment, EndpointAssignment, Endpoints, NetworkAssignment, NetworkKind},
+    assignment::{Assignment, EndpointAssignment, NetworkKind},
     condition::Condition,
     finding::Code,
     node::NodeDescription,
     policy::PolicyMode,
+    port::Protocol,
 };
 use shoal_proto::pb::{self, probe_result::Outcome};
 use std::{
@@ -37,6 +38,7 @@ pub(crate) struct Path {
     pub(crate) from: WorkloadId,
     endpoint: WorkloadId,
     pub(crate) to: IpAddr,
+    pub(crate) opening: Opening,
     vtep: Vtep,
 }
 
@@ -64,41 +66,75 @@ pub(crate) struct Paths {
     idle_rounds: u32,
 }
 
-fn answers(row: &EndpointAssignment) -> bool {
+pub(crate) fn answers(row: &EndpointAssignment) -> bool {
     row.serving && !row.may_filter
 }
 
-/// Whether probes can run on a network: it must be an overlay that enforces no policy, because a policy would drop them.
-fn carries_probes(network: &NetworkAssignment) -> bool {
-    matches!(network.kind, NetworkKind::Overlay { .. }) && network.policy != PolicyMode::Enforce
+/// What the policy of a network lets through from one endpoint to another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Opening {
+    All,
+    Tcp(u16),
+}
+
+/// The first of `sources` from which a probe can reach `to`, and how. `None` if the policy lets none through.
+pub(crate) fn way(
+    assignment: &Assignment,
+    sources: &[WorkloadId],
+    to: &EndpointAssignment,
+) -> Option<(WorkloadId, Opening)> {
+    let network = to.endpoint.network;
+    if assignment.networks.get(&network)?.policy != PolicyMode::Enforce {
+        return sources.first().map(|from| (*from, Opening::All));
+    }
+    let server = assignment.services.get(&(network, to.service?))?;
+    sources.iter().find_map(|from| {
+        let client = &assignment.tasks.get(from)?.service_name;
+        let openings =
+            server.allowed.from.iter().filter(|rule| rule.service == *client).filter_map(|rule| match rule.port {
+                None => Some(Opening::All),
+                Some(port) => (port.protocol == Protocol::Tcp).then_some(Opening::Tcp(port.number)),
+            });
+        Some((*from, openings.min()?))
+    })
+}
+
+/// For each overlay, the workloads of this host from which probes can leave: the oldest of each service. `is_wired` says
+/// whether a workload's network is set up.
+pub(crate) fn sources(
+    assignment: &Assignment,
+    is_wired: impl Fn(WorkloadId) -> bool,
+) -> BTreeMap<NetworkId, Vec<WorkloadId>> {
+    let (mut sources, mut services) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+    let local = BTreeSet::from_iter(assignment.tasks.keys().chain(assignment.containers.keys()).copied());
+    for id in local.into_iter().filter(|id| is_wired(*id)) {
+        for network in assignment.local_endpoints(id).iter().map(|endpoint| endpoint.network) {
+            let is_overlay =
+                assignment.networks.get(&network).is_some_and(|it| matches!(it.kind, NetworkKind::Overlay { .. }));
+            let row = assignment.endpoints.get(&network).and_then(|rows| rows.get(&id));
+            if row.is_some_and(|row| is_overlay && answers(row) && services.insert((network, row.service))) {
+                sources.entry(network).or_default().push(id);
+            }
+        }
+    }
+    sources
 }
 
 impl Paths {
     /// Chooses the paths of the next round. On each overlay, they lead from this host's oldest endpoint to the hosts of
-    /// the next younger endpoints, so the paths of all hosts form a ring. `is_wired` says whether a workload's network
-    /// is set up.
+    /// the next younger endpoints, so the paths of all hosts form a ring.
     pub(crate) fn choose(&self, assignment: &Assignment, is_wired: impl Fn(WorkloadId) -> bool) -> Vec<Path> {
-        let mut sources = BTreeMap::new();
-        let mut local: Vec<WorkloadId> = assignment.tasks.keys().chain(assignment.containers.keys()).copied().collect();
-        local.sort();
-        for id in local.into_iter().filter(|id| is_wired(*id)) {
-            for network in assignment.local_endpoints(id).iter().map(|endpoint| endpoint.network) {
-                let is_probed = assignment.networks.get(&network).is_some_and(carries_probes);
-                let rows = assignment.endpoints.get(&network).filter(|_| is_probed);
-                if let Some(rows) = rows.filter(|rows| rows.get(&id).is_some_and(|row| answers(row))) {
-                    sources.entry(network).or_insert((id, rows));
-                }
-            }
-        }
+        let sources = sources(assignment, is_wired);
         let peers = (PATHS / sources.len().max(1)).clamp(1, PEERS);
         sources
             .into_iter()
-            .flat_map(|(network, (from, rows))| self.on(network, from, rows, peers))
+            .flat_map(|(network, sources)| self.on(assignment, network, &sources, peers))
             .take(PATHS)
             .collect()
     }
 
-    fn on(&self, network: NetworkId, from: WorkloadId, rows: &Endpoints, peers: usize) -> Vec<Path> {
+    fn on(&self, assignment: &Assignment, network: NetworkId, sources: &[WorkloadId], peers: usize) -> Vec<Path> {
+        let Some((rows, &from)) = assignment.endpoints.get(&network).zip(sources.first()) else { return Vec::new() };
         let own = rows.get(&from).map(|row| row.node);
         let failing =
             self.watched.range((network, NodeId(0))..=(network, NodeId(u64::MAX))).filter(|(_, it)| it.failures > 0);
@@ -109,7 +145,8 @@ impl Paths {
         let mut chosen: Vec<Path> = Vec::new();
         for (id, row) in candidates.filter(|(_, row)| answers(row) && Some(row.node) != own) {
             let Some(to) = row.endpoint.addresses().next() else { continue };
-            let path = Path { key: (network, row.node), from, endpoint: *id, to, vtep: row.vtep };
+            let Some((from, opening)) = way(assignment, sources, row) else { continue };
+            let path = Path { key: (network, row.node), from, endpoint: *id, to, opening, vtep: row.vtep };
             match chosen.iter().position(|earlier| earlier.key == path.key) {
                 Some(at) if failing.contains(&chosen[at].endpoint) => chosen[at] = path,
                 None if chosen.len() < peers => chosen.push(path),
@@ -212,6 +249,7 @@ impl Paths {
 mod tests {
     use super::*;
     use crate::fixture;
+    use shoal_common::{assignment::ServiceAssignment, policy::Allowed, service::EndpointMode};
     use std::sync::Arc;
 
     /// Task 1 runs on this host, and each further endpoint is on a host of its own.
@@ -242,12 +280,31 @@ mod tests {
     }
 
     #[test]
-    fn a_network_that_enforces_its_policy_has_no_broken_path() {
-        let (mut assignment, paths) = (with_peers(1), &mut Paths::default());
-        let faults = [(); 3].map(|()| round(paths, &assignment, Outcome::Silent, 0));
-        assert_eq!(faults[2], [Code::PathBroken]);
-        assignment.networks.get_mut(&fixture::NETWORK).unwrap().policy = PolicyMode::Enforce;
-        assert_eq!(round(paths, &assignment, Outcome::Silent, 0), []);
+    fn a_network_that_enforces_its_policy_is_probed_where_its_rules_allow() {
+        for (rule, opening) in
+            [("web", Some(Opening::All)), ("web:80", Some(Opening::Tcp(80))), ("web:53/udp", None), ("db", None)]
+        {
+            let mut assignment = with_peers(1);
+            assignment.networks.get_mut(&fixture::NETWORK).unwrap().policy = PolicyMode::Enforce;
+            let allowed = Allowed { from: [rule.parse().unwrap()].into(), ..Allowed::default() };
+            let service = ServiceAssignment {
+                name: "web".parse().unwrap(),
+                aliases: vec![],
+                mode: EndpointMode::Vip,
+                vip4: None,
+                vip6: None,
+                ports: vec![],
+                allowed,
+                is_removed: false,
+                owner: None,
+            };
+            assignment.services.insert((fixture::NETWORK, fixture::SERVICE), service);
+            assert_eq!(
+                Paths::default().choose(&assignment, |_| true).first().map(|path| path.opening),
+                opening,
+                "{rule}"
+            );
+        }
     }
 
     #[test]

@@ -12,10 +12,11 @@ use shoal_common::{
     port::{Protocol, PublishedPort},
 };
 use shoal_dns::{Counts, OwnWay, lookup, upstream_servers};
+use shoal_kernel::NetNs;
 use shoal_plan::Publisher;
+use shoal_proto::pb::{self, probe_result::Outcome};
 use shoal_runtime::ContainerState;
-use socket2::SockRef;
-use std::{collections::BTreeSet, io, net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 use tokio::{
     net::TcpSocket,
     sync::watch,
@@ -24,11 +25,11 @@ use tokio::{
 
 use super::{
     listening, namespace, packet,
-    send::{Probe, burst},
+    send::{Probe, burst, knock, knock_from},
 };
 use crate::{
     Host, containers,
-    health::{Drops, HealthReport, Paths, Ports, Requests, WorkloadCondition},
+    health::{BURST, Drops, HealthReport, Opening, Paths, Ports, Requests, WorkloadCondition},
     network::progress::Converged,
 };
 
@@ -39,8 +40,6 @@ const CONTAINERS_EVERY: u32 = 3;
 const START: Duration = Duration::from_secs(10);
 /// A port at which nothing listens, so that the kernel answers and no program notices.
 pub(crate) const CLOSED_PORT: u16 = 1;
-/// Long enough for one lost packet to be sent again.
-const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this many rounds in a row without an answer, the upstream name servers count as down.
 const UPSTREAM_FAILURES: u32 = 3;
@@ -68,6 +67,11 @@ pub(crate) async fn run(
         let probes = chosen.into_iter().map(|path| async move {
             let probe = Probe { to: (path.to, CLOSED_PORT).into(), is_udp: false, source_port: 0, tries_sizes: true };
             let from = namespace(host, Some(path.from)).ok()?;
+            if let Opening::Tcp(port) = path.opening {
+                return probe_port(&from, (path.to, port).into())
+                    .await
+                    .map(|(result, answered)| (path, result, answered));
+            }
             // The burst comes second, so that it neither delays the probe nor waits for a neighbour's address.
             let result = probe.send(&from).await;
             Some((path, result, burst(&from, path.to).await.unwrap_or(0)))
@@ -128,20 +132,19 @@ async fn count_drops(host: &Host, assignment: &Assignment, drops: &mut Drops) {
     }
 }
 
-/// Whether a connection from this host gets no answer. A refusal is one. The handshake is broken off before its last step,
-/// so the server's program sees no connection.
+/// Whether a connection from this host gets no answer. This host may also lack the address family, or its link to the mesh.
 async fn is_dark(to: SocketAddr) -> bool {
-    let open = || {
-        let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        SockRef::from(&socket).set_tcp_quickack(false)?;
-        SockRef::from(&socket).set_linger(Some(Duration::ZERO)).map(|()| socket)
-    };
-    let Ok(socket) = open() else { return false };
-    match timeout(PORT_TIMEOUT, socket.connect(to)).await {
-        // Other errors are this host's own: it lacks the address family, or its link to the mesh.
-        Ok(answer) => answer.is_err_and(|error| error.kind() == io::ErrorKind::HostUnreachable),
-        Err(_) => true,
-    }
+    let Ok(socket) = (if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }) else { return false };
+    knock(socket, to).await.is_ok_and(|is_answered| !is_answered)
+}
+
+/// Probes a path at the one port that a policy leaves open. That shows neither losses nor the size of packets.
+async fn probe_port(from: &NetNs, to: SocketAddr) -> Option<(pb::ProbeResult, u16)> {
+    let begun = Instant::now();
+    let (outcome, answered) =
+        if knock_from(from, to).await.ok()? { (Outcome::Answered, BURST) } else { (Outcome::Silent, 0) };
+    let micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+    Some((pb::ProbeResult { outcome: outcome.into(), micros, ..Default::default() }, answered))
 }
 
 pub(crate) async fn upstream(host: &Host) -> Vec<SocketAddr> {

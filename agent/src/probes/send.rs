@@ -3,7 +3,7 @@
 use nix::errno::Errno;
 use shoal_kernel::NetNs;
 use shoal_proto::pb::{self, probe_result::Outcome};
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::{
     collections::BTreeSet,
     io::{self, Read as _},
@@ -25,6 +25,8 @@ const UDP_TIMEOUT: Duration = Duration::from_millis(400);
 /// How long to wait for the first pings, and for the second attempt, which tries more sizes.
 const PING_TIMEOUT: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1000)];
 const BURST_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Long enough for one lost packet to be sent again.
+const KNOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const SMALL_BYTES: u16 = 84;
 /// The largest ping that is sent. The MTU of loopback is larger than an IP packet can be.
 const MAX_BYTES: u16 = 65_000;
@@ -81,6 +83,25 @@ impl Probe {
         socket.send(&[]).await?;
         timeout(UDP_TIMEOUT, socket.recv(&mut [0])).await?.map(drop)
     }
+}
+
+/// Whether the other end answers a TCP handshake from this socket. A refusal is an answer. The handshake is broken off before
+/// its last step, so the server's program sees no connection. An error is this host's own.
+pub(crate) async fn knock(socket: TcpSocket, to: SocketAddr) -> io::Result<bool> {
+    SockRef::from(&socket).set_tcp_quickack(false)?;
+    SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
+    match timeout(KNOCK_TIMEOUT, socket.connect(to)).await {
+        Ok(Ok(_)) => Ok(true),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(true),
+        Ok(Err(error)) if error.kind() != io::ErrorKind::HostUnreachable => Err(error),
+        Ok(Err(_)) | Err(_) => Ok(false),
+    }
+}
+
+/// Like [`knock`], from a namespace.
+pub(crate) async fn knock_from(from: &NetNs, to: SocketAddr) -> io::Result<bool> {
+    let socket = from.socket(Domain::for_address(to), Type::STREAM, None).await?;
+    knock(TcpSocket::from_std_stream(socket.into()), to).await
 }
 
 /// Sends [`BURST`] small pings at once, and returns how many came back. Their sizes differ, to tell them apart.
