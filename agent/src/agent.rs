@@ -20,6 +20,7 @@ use tonic::{Code, Status};
 
 use crate::{
     Guests, Host,
+    alone::Corrections,
     api::listing,
     containers, failover,
     files::{self, Files},
@@ -121,13 +122,23 @@ impl Agent {
         let own = membership.credentials.current().node;
         let keys = assignment_rx.borrow().tunnels.get(&own).map(|own| own.keys.clone()).unwrap_or_default();
         let (found, found_rx) = watch::channel(LinkFacts { underlay_mtu: facts.underlay_mtu, keys });
-        let reconciler = Reconciler::new(&host, facts, found, assignment_rx.clone(), converged);
+        let (corrected, corrected_rx) = watch::channel(assignment_rx.borrow().clone());
+        let corrections = Corrections {
+            host: host.clone(),
+            assigned: assignment_rx.clone(),
+            corrected,
+            session_state: session_state_rx.clone(),
+            converged: converged_rx.clone(),
+            reports: reports.clone(),
+        };
+        forever(owner, "agent: corrections", corrections.run());
+        let reconciler = Reconciler::new(&host, facts, found, corrected_rx.clone(), converged);
         let (manager, manager_rx) = watch::channel(None);
         host.runtime().images().use_registries(registries::of(manager_rx.clone()));
         host.runtime().images().use_uploads(uploads::of(manager_rx.clone(), membership.credentials.clone()));
         let tasks = Tasks::new(
             host.clone(),
-            assignment_rx.clone(),
+            corrected_rx,
             converged_rx.clone(),
             reports.clone(),
             departures.clone(),

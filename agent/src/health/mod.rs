@@ -12,7 +12,7 @@ use shoal_proto::pb;
 use std::net::SocketAddr;
 
 pub(crate) use drops::Drops;
-pub(crate) use paths::{Opening, Paths};
+pub(crate) use paths::{Opening, Paths, answers, sources, way};
 pub(crate) use ports::Ports;
 pub(crate) use quality::BURST;
 pub(crate) use requests::Requests;

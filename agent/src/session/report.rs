@@ -113,6 +113,10 @@ impl Reports {
         }
     }
 
+    pub(crate) fn is_unhealthy(&self, task: WorkloadId) -> bool {
+        matches!(self.merged().latest.get(&task), Some(Report::Task(report)) if report.state == TaskState::Unhealthy)
+    }
+
     /// The latest report of each standalone container.
     pub(crate) fn runs(&self) -> BTreeMap<WorkloadId, RunReport> {
         let run = |report: &Report| match report {
