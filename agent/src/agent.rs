@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 
 use crate::{
     Guests, Host,
-    alone::Corrections,
+    alone::{Corrections, KeyExchange},
     api::listing,
     containers, failover,
     files::{self, Files},
@@ -127,6 +127,11 @@ impl Agent {
             host: host.clone(),
             assigned: assignment_rx.clone(),
             corrected,
+            keys: KeyExchange {
+                found: found_rx.clone(),
+                credentials: membership.credentials.clone(),
+                control_port: membership.description.control_addr.port(),
+            },
             session_state: session_state_rx.clone(),
             converged: converged_rx.clone(),
             reports: reports.clone(),

@@ -42,6 +42,7 @@ mod health;
 mod helper;
 mod history;
 mod host;
+mod learned_keys;
 mod leases;
 mod network;
 mod network_check;

@@ -136,6 +136,7 @@ impl Call {
             Call::NodeLogsTaskLogs => (Manager, Host),
 
             Call::NodePeersAnnounceManager => (Manager, Host),
+            Call::NodePeersExchangeKeys => (Node, Host),
 
             Call::NodeProbesResolve => (Manager, Host),
             Call::NodeProbesWitness => (Manager, Host),

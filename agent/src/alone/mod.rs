@@ -3,6 +3,7 @@
 //! Corrections are only in memory, and the stored assignment stays the managers' own.
 
 mod backends;
+mod keys;
 
 use shoal_common::assignment::Assignment;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use crate::{
     network::progress::Converged,
     session::{SessionState, report::Reports},
 };
+pub(crate) use keys::KeyExchange;
 
 pub(crate) struct Corrections {
     pub(crate) host: Host,
@@ -21,6 +23,7 @@ pub(crate) struct Corrections {
     pub(crate) session_state: watch::Receiver<SessionState>,
     pub(crate) converged: watch::Receiver<Converged>,
     pub(crate) reports: Reports,
+    pub(crate) keys: KeyExchange,
 }
 
 impl Corrections {
@@ -29,18 +32,20 @@ impl Corrections {
         let dead = watch::Sender::default();
         let find_dead =
             backends::find_dead(&self.host, self.session_state.clone(), &self.converged, &self.reports, &dead);
-        tokio::join!(self.publish(dead.subscribe()), find_dead);
+        tokio::join!(self.publish(dead.subscribe()), find_dead, self.keys.run(&self.host, self.session_state.clone()));
     }
 
     async fn publish(&self, mut dead: watch::Receiver<backends::Dead>) {
-        let mut assigned = self.assigned.clone();
+        let (mut assigned, mut keys) = (self.assigned.clone(), self.host.learned_keys().subscribe());
         loop {
             let mut next = assigned.borrow_and_update().clone();
             backends::leave_out(&mut next, &dead.borrow_and_update());
+            keys.borrow_and_update().apply(&mut next);
             self.corrected.send_if_modified(|last| !Arc::ptr_eq(&std::mem::replace(last, next), last));
             tokio::select! {
                 Ok(()) = assigned.changed() => {}
                 _ = dead.changed() => {}
+                _ = keys.changed() => {}
             }
         }
     }

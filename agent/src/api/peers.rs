@@ -1,7 +1,11 @@
 //! The `NodePeers` service, by which other hosts tell this one what its assignment cannot.
 
-use shoal_proto::pb::{self, node_peers_server};
-use shoal_rt::{Boxed, peer};
+use shoal_common::NodeId;
+use shoal_proto::{
+    convert::{tunnel_keys, tunnel_keys_bytes},
+    pb::{self, node_peers_server},
+};
+use shoal_rt::{Boxed, Peer};
 use tonic::{Request, Response, Status};
 
 use crate::Host;
@@ -15,16 +19,32 @@ pub struct Peers {
     host: Host,
 }
 
+fn caller<T>(request: &Request<T>) -> Result<NodeId, Status> {
+    let identity = request.extensions().get::<Peer>().and_then(|peer| peer.identity);
+    identity.map(|it| it.node).ok_or_else(|| Status::unauthenticated("this call needs a node's certificate"))
+}
+
 #[tonic::async_trait]
 impl node_peers_server::NodePeers for Peers {
     async fn announce_manager(
         &self,
         request: Request<pb::AnnounceManagerRequest>,
     ) -> Result<Response<pb::AnnounceManagerReply>, Status> {
-        let manager = peer::node(&request)?.node;
+        let manager = caller(&request)?;
         let address =
             request.get_ref().address.parse().map_err(|_| Status::invalid_argument("address: expected IP:PORT"))?;
         self.host.announced().send_modify(|announced| _ = announced.insert(manager, address));
         Ok(Response::new(pb::AnnounceManagerReply {}))
+    }
+
+    async fn exchange_keys(&self, request: Request<pb::TunnelKeys>) -> Result<Response<pb::TunnelKeys>, Status> {
+        let caller = caller(&request)?;
+        if !self.host.assignment().tunnels.contains_key(&caller) {
+            return Err(Status::permission_denied(format!("this host has no tunnel to {caller}")));
+        }
+        let keys =
+            tunnel_keys(request.into_inner().keys).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        self.host.learn_keys(caller, keys);
+        Ok(Response::new(pb::TunnelKeys { keys: tunnel_keys_bytes(&self.host.own_keys().borrow()) }))
     }
 }

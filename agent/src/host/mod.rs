@@ -33,6 +33,7 @@ use crate::{
     boot::Boot,
     floating,
     health::HealthReport,
+    learned_keys::{Keys, LearnedKeys},
     network_check::Checks,
     resolver::Client,
     shutdown,
@@ -135,6 +136,9 @@ struct Inner {
     answered: watch::Sender<LanAddresses>,
     /// The addresses that managers have announced since this host last got a whole assignment or a change.
     announced: watch::Sender<BTreeMap<NodeId, SocketAddr>>,
+    learned_keys: watch::Sender<LearnedKeys>,
+    /// The public keys that this host's tunnels have now.
+    own_keys: watch::Sender<Keys>,
     /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
     networks: Mutex<Option<Box<dyn Networks>>>,
@@ -196,6 +200,8 @@ impl Host {
             shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
             answered: watch::Sender::default(),
+            learned_keys: watch::Sender::default(),
+            own_keys: watch::Sender::default(),
             announced: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
             networks: Mutex::default(),
@@ -243,6 +249,18 @@ impl Host {
 
     pub(crate) fn answered(&self) -> &watch::Sender<LanAddresses> {
         &self.0.answered
+    }
+
+    pub(crate) fn own_keys(&self) -> &watch::Sender<Keys> {
+        &self.0.own_keys
+    }
+
+    pub(crate) fn learned_keys(&self) -> &watch::Sender<LearnedKeys> {
+        &self.0.learned_keys
+    }
+
+    pub(crate) fn learn_keys(&self, node: NodeId, keys: Keys) {
+        self.0.learned_keys.send_if_modified(|learned| learned.note(&self.assignment(), node, keys));
     }
 
     pub(crate) fn announced(&self) -> &watch::Sender<BTreeMap<NodeId, SocketAddr>> {

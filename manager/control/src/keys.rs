@@ -35,12 +35,13 @@ impl Keys {
     }
 }
 
-/// Whether every host that has keys has those of this rotation. Hosts that are down do not count: they get new keys
-/// when they return.
+/// Whether every host that has keys has those of this rotation. A host that is down gets new keys when it returns, so it
+/// counts only while clients are still led to one of its tasks.
 fn have_keys(state: &State, turn: Turn) -> bool {
     let is_late = |node: &shoal_state::Node| {
         let keys = &node.description.keys;
-        node.liveness == Liveness::Ready && !keys.is_empty() && !keys.contains_key(&turn)
+        let is_needed = || state.tasks_of_node(node.id).any(|task| task.gets_traffic() || task.keeps_name());
+        !keys.is_empty() && !keys.contains_key(&turn) && (node.liveness == Liveness::Ready || is_needed())
     };
     state.level >= Level::ENCRYPTS && !state.nodes.values().any(is_late)
 }
@@ -78,5 +79,16 @@ mod tests {
         has(&mut state, 2, &[7]);
         state.nodes.get_mut(&NodeId(2)).unwrap().liveness = Liveness::Down;
         assert_eq!(keys.decide(&state, at(240)), Err(Some(at(260))));
+    }
+
+    #[test]
+    fn keys_do_not_turn_past_a_silent_host_that_still_gets_clients() {
+        let mut lab = Lab::new(2);
+        lab.create("web", 1, |spec| spec.placement.constraints = vec!["node.id==node-2".parse().unwrap()]);
+        lab.settle();
+        lab.liveness(2, Liveness::Down);
+        lab.settle();
+        lab.state.nodes.get_mut(&NodeId(2)).unwrap().description.keys = [(Turn(1), PublicKey([0; 32]))].into();
+        assert!(have_keys(&lab.state, Turn(1)) && !have_keys(&lab.state, Turn(2)));
     }
 }

@@ -51,4 +51,5 @@ pub use report::{Report, RunReport, TaskReport};
 pub use run::{attachment, run_spec};
 pub use service::{checked_service, service_spec};
 pub use trust::{trust, trust_message};
+pub use tunnel::{keys as tunnel_keys, keys_bytes as tunnel_keys_bytes};
 pub use volume::instances;

@@ -16,7 +16,7 @@ use super::{
 /// The most keys that a host has at a time: those of two consecutive key rotations (turns).
 const TURNS: usize = 2;
 
-pub(super) fn keys(on_wire: BTreeMap<u64, Vec<u8>>) -> Result<BTreeMap<Turn, PublicKey>, Invalid> {
+pub fn keys(on_wire: BTreeMap<u64, Vec<u8>>) -> Result<BTreeMap<Turn, PublicKey>, Invalid> {
     if on_wire.len() > TURNS {
         return Err(Invalid::new("keys", format!("{} of them", on_wire.len()), format!("at most {TURNS}")));
     }
@@ -29,7 +29,7 @@ pub(super) fn keys(on_wire: BTreeMap<u64, Vec<u8>>) -> Result<BTreeMap<Turn, Pub
     on_wire.into_iter().map(key).collect()
 }
 
-pub(super) fn keys_bytes(keys: &BTreeMap<Turn, PublicKey>) -> BTreeMap<u64, Vec<u8>> {
+pub fn keys_bytes(keys: &BTreeMap<Turn, PublicKey>) -> BTreeMap<u64, Vec<u8>> {
     keys.iter().map(|(turn, key)| (turn.0, key.0.to_vec())).collect()
 }
 

@@ -142,7 +142,7 @@ impl Task {
     }
 
     /// Whether the task's host is silent, and the name of its slot has no other task to lead to.
-    pub(crate) fn keeps_name(&self) -> bool {
+    pub fn keeps_name(&self) -> bool {
         (self.has_claimed || self.lease.is_some() || !self.data.unnamed.is_empty())
             && self.is_live()
             && (self.status.state, self.contact) == (TaskState::Running, Contact::Unknown)
