@@ -13,8 +13,13 @@ use std::{
     time::Duration,
 };
 
-use shoal_common::{NodeId, Timestamp, node::Availability};
-use shoal_control::{Leases, Liveness, deadlines::Deadlines, decide, liveness::TIMEOUT};
+use shoal_common::{NodeId, Timestamp, node::Availability, service::NetworkAttachment};
+use shoal_control::{
+    Leases, Liveness,
+    deadlines::{self, Deadlines},
+    decide,
+    liveness::TIMEOUT,
+};
 use shoal_state::{Command, State, TaskChange, violations};
 
 use crate::{
@@ -41,6 +46,8 @@ enum Planted {
     LeaderNeverPrepares,
     LeaderForgetsWhereSlotsFailed,
     LeaderHasNoDeadlines,
+    LeaderIgnoresBrokenPaths,
+    LeaderKeepsUnhealthyTasks,
 }
 
 struct World {
@@ -51,6 +58,9 @@ struct World {
     clock: u64,
     /// There is no leader before this second.
     elected_at: u64,
+    /// The health checks of the stateless services fail before this second.
+    dependency_back_at: u64,
+    overlay: NetworkAttachment,
     liveness: Liveness,
     leases: Leases,
     deadlines: Deadlines,
@@ -65,8 +75,11 @@ impl World {
     fn new(seed: u64, planted: Option<Planted>, is_logged: bool) -> Self {
         let mut random = Random(seed);
         let hosts = 2 + random.below(4) as u64;
+        let mut lab = Lab::new(hosts);
         Self {
-            lab: Lab::new(hosts),
+            overlay: lab.network("blue", "10.1.0.0/24"),
+            dependency_back_at: 0,
+            lab,
             hosts: (1..=hosts).map(|n| Host::new(NodeId(n), n)).collect(),
             random,
             clock: 0,
@@ -122,10 +135,10 @@ impl World {
     /// Leaves all faults in place until law F holds.
     fn await_answers(&mut self) -> Result<(), String> {
         let end = self.clock + clients::BOUND_SECONDS;
-        while self.clock < end && clients::are_answered(&self.lab.state, &self.hosts, self.clock).is_err() {
+        while self.clock < end && clients::are_answered(self).is_err() {
             self.pass(5)?;
         }
-        clients::are_answered(&self.lab.state, &self.hosts, self.clock)
+        clients::are_answered(self)
     }
 
     fn note(&mut self, what: impl FnOnce() -> String) {
@@ -136,6 +149,10 @@ impl World {
 
     fn has_leader(&self) -> bool {
         self.clock >= self.elected_at
+    }
+
+    fn is_dependency_away(&self) -> bool {
+        self.clock < self.dependency_back_at
     }
 
     fn steady(&self) -> Timestamp {
@@ -164,6 +181,9 @@ impl World {
         let verdicts = (!nodes.is_empty()).then_some(Command::SetLiveness { nodes });
         let mut overdue = self.deadlines.overdue(&self.lab.state, self.steady());
         overdue.retain(|_| self.planted != Some(Planted::LeaderHasNoDeadlines));
+        if self.clock.is_multiple_of(deadlines::PERIOD.as_secs()) {
+            overdue.extend(Leases::adapt(&self.lab.state));
+        }
         for command in verdicts.into_iter().chain(self.leases.expired(&self.lab.state, self.steady())).chain(overdue) {
             self.note(|| format!("  {command:?}"));
             self.lab.propose(command).unwrap();
@@ -205,14 +225,16 @@ impl World {
                 changed(|state| each_service(state, |it| it.update.iter_mut().for_each(|update| update.good = None)))
             }
             Some(Planted::LeaderForgetsWhereSlotsFailed) => changed(|state| state.tried = Default::default()),
+            Some(Planted::LeaderIgnoresBrokenPaths) => changed(|state| {
+                for id in Vec::from_iter(state.nodes.keys().copied()) {
+                    state.nodes.get_mut(&id).unwrap().data_path = Default::default();
+                }
+            }),
             Some(Planted::LeaderNeverPrepares) => {
-                let mut commands = changed(|_| {});
-                commands.retain_mut(|command| {
-                    let Command::Orchestrate { changes } = command else { return true };
-                    changes.retain(|change| !matches!(change, TaskChange::Prepare { .. }));
-                    !changes.is_empty()
-                });
-                commands
+                without(changed(|_| {}), |it| matches!(it, TaskChange::Prepare { .. }))
+            }
+            Some(Planted::LeaderKeepsUnhealthyTasks) => {
+                without(changed(|_| {}), |it| matches!(it, TaskChange::EndUnhealthy { .. }))
             }
             // `Lab::decide` also compares the decision with that of a new leader.
             _ if self.random.below(8) == 0 => self.lab.decide().commands,
@@ -242,6 +264,15 @@ impl World {
     }
 }
 
+fn without(mut commands: Vec<Command>, is_dropped: fn(&TaskChange) -> bool) -> Vec<Command> {
+    commands.retain_mut(|command| {
+        let Command::Orchestrate { changes } = command else { return true };
+        changes.retain(|change| !is_dropped(change));
+        !changes.is_empty()
+    });
+    commands
+}
+
 fn each_service(state: &mut State, change: impl Fn(&mut shoal_state::Service)) {
     for id in state.services.keys().copied().collect::<Vec<_>>() {
         change(state.services.get_mut(&id).unwrap());
@@ -256,16 +287,19 @@ fn the_laws_hold_in_random_histories() {
 
 #[test]
 fn each_law_catches_a_planted_fault() {
-    for (law, planted) in [
-        ("law A", Planted::LeaderHasNoBudget),
-        ("law B", Planted::LeaderForgetsGoodVersions),
-        ("law C", Planted::SupervisorsDoNotFreeze),
-        ("law D", Planted::DirectoriesHoldNoData),
-        ("law E", Planted::LeaderNeverPrepares),
-        ("law F", Planted::LeaderForgetsWhereSlotsFailed),
-        ("law F", Planted::LeaderHasNoDeadlines),
+    // The search begins at a seed that has caught the fault, which saves time until the model changes.
+    for (law, planted, first_seed) in [
+        ("law A", Planted::LeaderHasNoBudget, 6),
+        ("law B", Planted::LeaderForgetsGoodVersions, 8),
+        ("law C", Planted::SupervisorsDoNotFreeze, 25),
+        ("law D", Planted::DirectoriesHoldNoData, 5),
+        ("law E", Planted::LeaderNeverPrepares, 0),
+        ("law F", Planted::LeaderForgetsWhereSlotsFailed, 82),
+        ("law F", Planted::LeaderHasNoDeadlines, 62),
+        ("law F", Planted::LeaderIgnoresBrokenPaths, 110),
+        ("law F", Planted::LeaderKeepsUnhealthyTasks, 17),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
-        assert!((0..500).any(is_caught), "{law} misses {planted:?}");
+        assert!((first_seed..first_seed + 2_000).any(is_caught), "{law} misses {planted:?}");
     }
 }

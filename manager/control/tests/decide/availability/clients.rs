@@ -12,15 +12,27 @@ use shoal_common::{
 use shoal_control::meets_constraints;
 use shoal_state::{Service, State, Task};
 
-use super::host::{Host, Phase};
+use super::{
+    World,
+    host::{Host, Phase},
+};
 
 /// Time for a slot to try each of five hosts, with the longest restart delay.
 pub(super) const BOUND_SECONDS: u64 = 600;
 
-pub(super) fn are_answered(state: &State, hosts: &[Host], clock: u64) -> Result<(), String> {
+pub(super) fn are_answered(world: &World) -> Result<(), String> {
+    let (state, hosts, clock) = (&world.lab.state, &world.hosts[..], world.clock);
+    if world.is_dependency_away() {
+        return Err("no host could serve yet".to_owned());
+    }
+    // A broken path has two ends, so it takes two hosts with whole paths to tell which is at fault.
+    let witnesses = hosts.iter().filter(|it| it.has_data_path && it.is_connected() && world.is_on_overlay(it)).count();
+    let is_cut_off = |host: &Host| !host.has_data_path && witnesses >= 2;
     for service in state.services.values().filter(|service| service.spec.job.is_none()) {
-        let works = hosts.iter().flat_map(|host| host.processes.values());
-        let works = works.filter(|it| it.phase == Phase::Running && it.runs(clock) && !it.is_doomed);
+        let is_reached = |host: &&Host| service.spec.networks.is_empty() || !is_cut_off(host);
+        let works = hosts.iter().filter(is_reached).flat_map(|host| host.processes.values());
+        let works =
+            works.filter(|it| it.phase == Phase::Running && it.runs(clock) && !it.is_doomed && it.is_healthy(false));
         let tasks = works.filter_map(|process| state.tasks.get(&process.task.id));
         let answered =
             BTreeSet::from_iter(tasks.filter(|it| it.service == service.id && it.gets_traffic()).map(|it| it.slot));
@@ -60,7 +72,7 @@ fn is_excepted(spec: &ServiceSpec, tasks: &[&Task], state: &State, hosts: &[Host
             (waits == Some(ReplaceAfter::Never) && is_silent(task))
                 || (waits.is_some() && is_hung(task))
                 // The task may still write, or its data may be given up in error.
-                || (has_data && (is_hung(task) || (is_silent(task) && (task.lease.is_none() || state.are_most_silent()))))
+                || (has_data && (is_hung(task) || (is_silent(task) && (task.frozen_after().is_none() || state.are_most_silent()))))
         })
 }
 
@@ -89,6 +101,7 @@ fn could_serve(
     host.is_connected()
         && !host.is_bad
         && !host.is_hung
+        && (host.has_data_path || spec.networks.is_empty())
         && (host.has_registry || host.images.contains(&spec.container.image))
         && (node.availability == Availability::Active || (node.availability == Availability::Pause && restarts))
         && meets_constraints(node, &spec.placement)

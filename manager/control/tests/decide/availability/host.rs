@@ -7,6 +7,7 @@ use std::{
 
 use shoal_common::{
     LogIndex, NodeId, TaskId,
+    assignment::LeaseTerm,
     data::VolumeInstanceId,
     directory::{DataKind, HostPath, HostPaths},
     inventory::Inventory,
@@ -14,7 +15,7 @@ use shoal_common::{
     preparation::PreparationStatus,
     task::{DesiredState, TaskState},
 };
-use shoal_state::{Command, PathsReport, PreparationReport, Task, TaskReport};
+use shoal_state::{Command, PathsReport, PreparationReport, Task, TaskChange, TaskReport};
 
 use super::{Planted, World};
 
@@ -36,6 +37,8 @@ pub(super) struct Host {
     pub(super) is_bad: bool,
     /// Whether the daemon still sends heartbeats and reports, but acts on no assignment.
     pub(super) is_hung: bool,
+    /// Whether the packets of overlays pass between this host and others.
+    pub(super) has_data_path: bool,
     /// Whether the daemon has described the host to a manager since its start.
     pub(super) has_session: bool,
     pub(super) boots: u64,
@@ -65,6 +68,8 @@ pub(super) struct Process {
     pub(super) data: Option<u64>,
     /// Whether it has started on a bad host.
     pub(super) is_doomed: bool,
+    /// Whether it fails its health checks until it is restarted.
+    pub(super) is_deadlocked: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,6 +88,15 @@ impl Process {
 
     pub(super) fn runs(&self, clock: u64) -> bool {
         !matches!(self.phase, Phase::Ended(_)) && !self.is_frozen(clock)
+    }
+
+    /// Whether its health check asks the dependency that all replicas share.
+    fn is_checked(&self) -> bool {
+        matches!(self.task.service_name.as_str(), "web" | "global")
+    }
+
+    pub(super) fn is_healthy(&self, is_dependency_away: bool) -> bool {
+        !(self.is_deadlocked || (is_dependency_away && self.is_checked()))
     }
 
     /// What the program does by itself. The name of its image says how it behaves.
@@ -115,6 +129,7 @@ impl Host {
             has_registry: true,
             is_bad: false,
             is_hung: false,
+            has_data_path: true,
             has_session: false,
             boots: 0,
             images: BTreeSet::new(),
@@ -173,10 +188,13 @@ impl Host {
 impl World {
     /// One second of a host.
     pub(super) fn work(&mut self, index: usize) -> Result<(), String> {
-        let (clock, has_leader) = (self.clock, self.has_leader());
+        let (clock, has_leader, is_dependency_away) = (self.clock, self.has_leader(), self.is_dependency_away());
         let host = &mut self.hosts[index];
         for process in host.processes.values_mut().filter(|process| process.runs(clock)) {
-            let next = process.next_phase(clock);
+            let next = match process.phase {
+                Phase::Starting if is_dependency_away && process.is_checked() => Phase::Ended(TaskState::Failed),
+                _ => process.next_phase(clock),
+            };
             if next != process.phase {
                 (process.phase, process.since, host.has_news) = (next, clock, true);
             }
@@ -191,6 +209,9 @@ impl World {
             self.follow_assignment(index, node)?;
         }
         self.report(index, node);
+        if self.clock.is_multiple_of(4) {
+            self.probe(index, node);
+        }
         if !is_hung {
             self.prepare(index, node);
         }
@@ -207,10 +228,18 @@ impl World {
         let is_ready = state.nodes[&node].liveness == Liveness::Ready;
         let freezes = self.planted != Some(Planted::SupervisorsDoNotFreeze);
         let deadline = |task: &Task| task.lease.filter(|_| freezes).map(|lease| clock + lease.as_secs());
+        let mut accepted = Vec::new();
         host.processes.retain(|id, process| {
             let task = host.assigned.1.get(id);
             if let Some(task) = task.filter(|task| is_ready || task.lease.is_none()) {
-                process.deadline = deadline(task);
+                process.deadline = deadline(task).filter(|_| task.lease_term != LeaseTerm::Waived);
+                if let LeaseTerm::Offered(offer) = task.lease_term {
+                    accepted.push(TaskChange::AcceptLease { task: *id, offer });
+                }
+            }
+            let is_ended = |task: &Arc<Task>| task.status.state == TaskState::Unhealthy && !task.may_recover;
+            if process.phase == Phase::Running && task.is_some_and(is_ended) {
+                (process.phase, host.has_news) = (Phase::Ended(TaskState::Failed), true);
             }
             let is_up = matches!(process.phase, Phase::Starting | Phase::Running);
             if is_up && task.is_none_or(|task| task.desired == DesiredState::Shutdown) {
@@ -235,16 +264,44 @@ impl World {
             data.map_or(Ok(()), |data| self.ledger.check_start(&task, data))?;
             let (slowness, deadline) = ([0, 1, 1, 3, 8][self.random.below(5)], deadline(&task));
             let is_doomed = host.is_bad;
-            host.processes.insert(task.id, Process { task, phase, since: clock, slowness, deadline, data, is_doomed });
+            let process =
+                Process { task, phase, since: clock, slowness, deadline, data, is_doomed, is_deadlocked: false };
+            host.processes.insert(process.task.id, process);
             host.has_news = true;
+        }
+        if !accepted.is_empty() {
+            self.lab.propose(Command::Orchestrate { changes: accepted }).unwrap();
         }
         Ok(())
     }
 
+    /// Whether a workload of the host is on the overlay.
+    pub(super) fn is_on_overlay(&self, host: &Host) -> bool {
+        let serves =
+            |id| self.lab.state.tasks.get(id).is_some_and(|it| it.gets_traffic() && it.service_name.as_str() == "web");
+        host.processes.iter().any(|(id, process)| process.runs(self.clock) && serves(id))
+    }
+
+    /// Probes the other hosts of the overlay. A host that has reached nobody remembers that for a while.
+    fn probe(&mut self, index: usize, node: NodeId) {
+        let own = &self.hosts[index];
+        let peers =
+            self.hosts.iter().filter(|it| it.node != own.node && self.is_on_overlay(own) && self.is_on_overlay(it));
+        let unreached =
+            BTreeSet::from_iter(peers.filter(|it| !(it.has_data_path && own.has_data_path)).filter_map(|it| it.node));
+        let known = &self.lab.state.nodes[&node].description.unreached;
+        let remembers = !own.has_data_path && unreached.is_empty() && known.len() >= 2;
+        if *known != unreached && !remembers {
+            self.lab.describe(node.0, |description| description.unreached = unreached);
+        }
+    }
+
     /// Reports the volumes and the paths, and then the tasks.
     fn report(&mut self, index: usize, node: NodeId) {
+        let (is_dependency_away, has_changed) = (self.is_dependency_away(), self.clock <= self.dependency_back_at);
         let host = &mut self.hosts[index];
-        if !std::mem::take(&mut host.has_news) {
+        let has_unhealthy = || self.lab.state.tasks_of_node(node).any(|task| task.may_recover);
+        if !std::mem::take(&mut host.has_news) && !has_changed && !has_unhealthy() {
             return;
         }
         let instances = host.volume.iter().map(|(_, instance)| (VOLUME.parse().unwrap(), *instance));
@@ -264,12 +321,15 @@ impl World {
         for (id, process) in &host.processes {
             let state = match process.phase {
                 Phase::Starting => TaskState::Starting,
-                Phase::Running => TaskState::Running,
+                Phase::Running if process.is_healthy(is_dependency_away) => TaskState::Running,
+                Phase::Running => TaskState::Unhealthy,
                 Phase::Stopping => continue,
                 Phase::Ended(state) => state,
             };
             let known = self.lab.state.tasks.get(id).filter(|task| !task.status.state.is_terminal());
-            if let Some(task) = known.filter(|task| task.status.state < state) {
+            if let Some(task) =
+                known.filter(|task| task.status.state < state || (task.may_recover && state == TaskState::Running))
+            {
                 let exit_code = (state == TaskState::Failed && process.data.is_some()).then_some(1);
                 self.ledger.note_data(task, process.data.filter(|_| state == TaskState::Running));
                 reports.push(TaskReport { node, task: *id, state, message: String::new(), exit_code });

@@ -77,6 +77,7 @@ impl World {
         self.note(|| {
             format!("create {name} ×{replicas} {order} {action} {parallelism} {memory} MiB {replace_after:?}")
         });
+        let overlay = self.overlay.clone();
         self.lab.create(name, replicas, |spec| {
             spec.container.image = "good-0".to_owned();
             (spec.update.parallelism, spec.update.failure_action) = (parallelism, action);
@@ -84,7 +85,10 @@ impl World {
             (spec.resources.reservations, spec.placement.replace_after) = (mib(memory), replace_after);
             let bind = |path: &str| Mount::new(MountSource::Bind(path.to_owned()), "/data");
             match name {
-                "web" => (spec.update.order, spec.placement.max_replicas_per_node) = (order, most),
+                "web" => {
+                    (spec.update.order, spec.placement.max_replicas_per_node, spec.networks) =
+                        (order, most, vec![overlay])
+                }
                 "volume" => spec.container.mounts = vec![mount(VOLUME)],
                 "directory" => {
                     spec.container.mounts = vec![bind(DIRECTORY)];
@@ -183,8 +187,22 @@ impl World {
 
     fn fail(&mut self, index: usize) {
         let what = self.pick(&[
-            "power", "link", "link", "daemon", "restart", "registry", "crash", "leader", "outage", "cut", "bad", "bad",
+            "power",
+            "link",
+            "link",
+            "daemon",
+            "restart",
+            "registry",
+            "crash",
+            "leader",
+            "outage",
+            "cut",
+            "bad",
+            "bad",
             "hung",
+            "deadlock",
+            "dependency",
+            "path",
         ]);
         let node = self.hosts[index].node;
         self.note(|| format!("{node:?} fails: {what}"));
@@ -201,6 +219,13 @@ impl World {
             "registry" => host.has_registry = false,
             "bad" => host.is_bad = true,
             "hung" => host.is_hung = true,
+            "path" => host.has_data_path = false,
+            "dependency" => self.dependency_back_at = self.clock + self.pick(&[3, 50]),
+            "deadlock" => {
+                let running = host.processes.values_mut().filter(|process| process.phase == Phase::Running);
+                running.take(1).for_each(|process| process.is_deadlocked = true);
+                host.has_news = true;
+            }
             "crash" => {
                 let running = host.processes.values_mut().filter(|process| process.phase == Phase::Running);
                 running.take(1).for_each(|process| process.phase = Phase::Ended(TaskState::Failed));
@@ -228,7 +253,7 @@ impl World {
         let host = &mut self.hosts[index];
         (host.has_power, host.has_daemon, host.has_link, host.has_registry, host.has_news) =
             (true, true, true, true, true);
-        (host.is_bad, host.is_hung) = (false, false);
+        (host.is_bad, host.is_hung, host.has_data_path) = (false, false, true);
     }
 
     /// Deploys a version that works for each service, as an operator would at the end of a bad day.
