@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
-use std::{fs, path::Path, thread, time::Duration};
+use std::{collections::BTreeSet, fs, path::Path, thread, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A child of the first process writes the task's id, and the first process writes it on its stop signal.
@@ -32,6 +32,40 @@ fn a_writer_is_frozen_while_its_host_is_away_and_never_writes_beside_its_success
     })
 }
 
+#[test]
+fn a_writer_freezes_only_once_another_host_could_take_it() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        let shared = tempfile::tempdir()?;
+        let stage = Stage { lab, shared: shared.path() };
+        lab.import("page")?;
+        stage.create_writer("db", "--update-monitor 0s")?;
+        let lease = format!("od -An -tx1 $(find /run/shoal -name {}.lease)", stage.running("db", "w1")?);
+        let is_waived = |expected| {
+            let bytes = lab.exec("w1", ["sh", "-c", &lease])?.success()?;
+            ensure!(bytes.contains("ff ff ff") == expected, "{bytes}");
+            Ok(())
+        };
+        eventually("the supervisor has no deadline", SETTLE_TIMEOUT, || is_waived(true))?;
+
+        stage.shoal("service update --detach --no-resolve-image --constraint-rm node.role==worker db")?;
+        eventually("it has one again", SETTLE_TIMEOUT, || is_waived(false))?;
+        let old = stage.running("db", "w1")?;
+        // The next renewal tells the managers of that.
+        let before = lab.exec("w1", ["sh", "-c", &lease])?.success()?;
+        let mut seen = BTreeSet::from([before]);
+        eventually("the lease is renewed", SETTLE_TIMEOUT, || {
+            seen.insert(lab.exec("w1", ["sh", "-c", &lease])?.success()?);
+            ensure!(seen.len() > 2);
+            Ok(())
+        })?;
+        lab.lab(["kill", "w1"])?.success()?;
+        let new = eventually("db runs on m1", SETTLE_TIMEOUT, || stage.running("db", "m1"))?;
+        stage.writes("db", true)?;
+        ensure!(stage.writers("db")? == [old, new]);
+        Ok(())
+    })
+}
+
 impl Stage<'_> {
     fn a_stopped_daemon_replaces_nothing(&self) -> anyhow::Result<()> {
         let tasks = self.shoal("service ps -q db kept web")?;
@@ -42,9 +76,11 @@ impl Stage<'_> {
         eventually("db is thawed", SETTLE_TIMEOUT, || self.writes("db", true))?;
         eventually("db serves", SETTLE_TIMEOUT, || self.running("db", "w1"))?;
         ensure!(self.shoal("service ps -q db kept web")? == tasks, "{}", self.shoal("service ps db kept web")?);
-        let log = fs::read_to_string(self.lab.dir("w1")?.join("daemon.log"))?;
-        ensure!(log.contains("so it is frozen") && log.contains("a frozen container runs again"));
-        Ok(())
+        eventually("the freeze is an event", SETTLE_TIMEOUT, || {
+            let events = self.shoal("events --since 10m --until 0s --filter type=task")?;
+            ensure!(events.contains("its host has frozen it for"), "{events}");
+            Ok(())
+        })
     }
 
     fn the_writer_of_a_lost_host_is_replaced_and_then_killed(&self) -> anyhow::Result<()> {

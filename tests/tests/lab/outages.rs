@@ -1,14 +1,17 @@
 //! Faults that stay, and a client that has to be answered all the same.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, path::Path, process::Command, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Serves the variable `RELEASE`, and exits on a host that has the file `/run/host/bad`.
 const WEB: &str = "--no-resolve-image --publish 8080:80 --env RELEASE=one --update-monitor 1s --restart-delay 1s \
     --stop-signal KILL --mount type=bind,source=/run/host,target=/host,readonly \
     page sh -c '[ ! -e /host/bad ] && echo $RELEASE >/www/index.html && exec httpd -f -h /www'";
+
+const CREATE: &str = "shoal service create --no-resolve-image --update-monitor 1s --network blue";
 
 fn sh(lab: &Lab, host: &str, line: &str) -> anyhow::Result<String> {
     lab.exec(host, ["sh", "-c", &format!("{{ {line}; }} 2>&1")])?.success()
@@ -23,6 +26,23 @@ fn serves(lab: &Lab, address: &str, release: &str) -> anyhow::Result<()> {
     eventually(release, SETTLE_TIMEOUT, || {
         let said = lab.at_switch(["curl", "-fsS", "-m", "2", &format!("http://{address}:8080/?[1-10]")])?.success()?;
         ensure!(BTreeSet::from_iter(said.lines()) == [release].into(), "{said}");
+        Ok(())
+    })
+}
+
+/// The id of a service's running task on a host.
+fn task_on(lab: &Lab, service: &str, host: &str) -> anyhow::Result<String> {
+    let tasks = lab.shoal("m1", ["service", "ps", "--format", "json", service])?.json::<Value>()?;
+    let task = tasks.iter().find(|task| task["State"] == "running" && task["Node"] == host);
+    Ok(task.and_then(|task| task["ID"].as_str()).with_context(|| format!("{tasks:?}"))?.to_owned())
+}
+
+/// Waits until the task `client` gets an answer to each of 30 requests for the name `web`, from this many replicas.
+fn is_answered(lab: &Lab, (host, client): (&str, &str), replicas: usize) -> anyhow::Result<()> {
+    eventually(&format!("{replicas} replicas answer"), SETTLE_TIMEOUT, || {
+        let requests = "for n in $(seq 30); do timeout 2 wget -qO- web || exit; done";
+        let said = lab.shoal(host, ["exec", client, "sh", "-c", requests])?.success()?;
+        ensure!(BTreeSet::from_iter(said.lines()).len() == replicas, "{said}");
         Ok(())
     })
 }
@@ -52,10 +72,10 @@ fn a_program_leaves_a_bad_host_and_a_release_goes_on_without_a_dead_one() -> any
 }
 
 #[test]
-fn a_single_server_works_again_at_a_new_address() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+fn a_cluster_works_again_after_its_only_manager_has_got_a_new_address() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
-        sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;
+        sh(lab, "m1", &format!("shoal service create --name web --constraint node.role==worker {WEB}"))?;
         lab.lab(["stop", "m1"])?.success()?;
         sh(lab, "m1", "ip address flush dev eth0 && ip address add 172.31.0.23/24 dev eth0")?;
         std::fs::write(lab.dir("m1")?.join("daemon.toml"), "advertise-addr = '172.31.0.23'")?;
@@ -63,5 +83,130 @@ fn a_single_server_works_again_at_a_new_address() -> anyhow::Result<()> {
         let update = "shoal service update --detach --no-resolve-image --env-add RELEASE=two web";
         eventually("the manager takes a change", SETTLE_TIMEOUT, || sh(lab, "m1", update))?;
         serves(lab, "172.31.0.23", "two")
+    })
+}
+
+/// Law G: a host keeps its last assignment true by itself.
+#[test]
+fn without_a_manager_hosts_restart_tasks_skip_dead_ones_and_keep_encrypting() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", "shoal network create -d overlay --opt encrypted blue && echo x | shoal secret create key -")?;
+        sh(lab, "m1", &format!("{CREATE} --name web --mode global --constraint node.role==worker page serve"))?;
+        sh(lab, "m1", &format!("{CREATE} --name client --secret key --constraint node.hostname==w1 page idle"))?;
+        let client = task_on(lab, "client", "w1")?;
+        is_answered(lab, ("w1", &client), 2)?;
+        let crashing = [task_on(lab, "web", "w1")?, client.clone()];
+
+        lab.lab(["power-off", "m1"])?.success()?;
+        let mut before = Vec::new();
+        for task in &crashing {
+            before.push(lab.first_process("w1", task)?);
+            ensure!(Command::new("kill").args(["-9", &lab.first_process("w1", task)?.to_string()]).status()?.success());
+        }
+        lab.lab(["power-off", "w2"])?.success()?;
+        eventually("both run again", SETTLE_TIMEOUT, || {
+            ensure!(crashing.iter().all(|task| lab.first_process("w1", task).is_ok_and(|pid| !before.contains(&pid))));
+            Ok(())
+        })?;
+        is_answered(lab, ("w1", &client), 1)?;
+        lab.lab(["start", "w2"])?.success()?;
+        is_answered(lab, ("w1", &client), 2)?;
+
+        lab.lab(["start", "m1"])?.success()?;
+        eventually("a user can read why", SETTLE_TIMEOUT, || {
+            sh(lab, "m1", "shoal service ps client | grep 'its host has started it again'")
+        })?;
+        is_answered(lab, ("w1", &client), 2)
+    })
+}
+
+#[test]
+fn replicas_outlast_a_common_failure_of_their_checks_and_leave_a_host_that_nobody_reaches() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", "shoal network create -d overlay blue")?;
+        let check = "--mount type=bind,source=/run/host,target=/host,readonly --health-cmd 'test ! -e /host/away' \
+            --health-interval 500ms --health-retries 1 --restart-delay 1s";
+        sh(lab, "m1", &format!("{CREATE} --name web --replicas 3 {check} page serve"))?;
+        sh(lab, "m1", &format!("{CREATE} --name client --constraint node.hostname==m1 page idle"))?;
+        let client = task_on(lab, "client", "m1")?;
+        let process = |host| task_on(lab, "web", host).and_then(|task| lab.first_process(host, &task));
+        let before = lab.hosts().map(process).collect::<anyhow::Result<BTreeSet<_>>>()?;
+
+        lab.hosts().try_for_each(|host| sh(lab, host, "touch /run/host/away").map(drop))?;
+        eventually("a restart has failed too", SETTLE_TIMEOUT, || {
+            sh(lab, "m1", "[ $(shoal service ps web | grep -c Failed) -ge 2 ] && shoal service ls | grep 'web .* 0/3'")
+        })?;
+        lab.hosts().try_for_each(|host| sh(lab, host, "rm /run/host/away").map(drop))?;
+        is_answered(lab, ("m1", &client), 3)?;
+        ensure!(before.iter().filter(|pid| Path::new(&format!("/proc/{pid}")).exists()).count() == 2);
+
+        // Each host needs a replica, whichever has got the restarted one.
+        sh(lab, "m1", "shoal service rebalance web")?;
+        eventually("w2 has a replica", SETTLE_TIMEOUT, || lab.hosts().try_for_each(|host| process(host).map(drop)))?;
+        drop_input(lab, "w2", "udp dport 4789")?;
+        is_answered(lab, ("m1", &client), 3)?;
+        sh(lab, "m1", "shoal service update --no-resolve-image --force web")?;
+        ensure!(task_on(lab, "web", "w2").is_err());
+        is_answered(lab, ("m1", &client), 3)
+    })
+}
+
+fn drop_input(lab: &Lab, host: &str, matched: &str) -> anyhow::Result<()> {
+    let chain = format!("chain it {{ type filter hook prerouting priority -300; {matched} drop; }}");
+    sh(lab, host, &format!("echo 'table inet fault {{ {chain}\n}}' | nft -f -")).map(drop)
+}
+
+#[test]
+fn a_floating_address_leaves_a_host_that_has_lost_the_managers() -> anyhow::Result<()> {
+    const ADDRESS: &str = "172.31.0.250";
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", &format!("shoal service create --name web --constraint node.role==worker {WEB}"))?;
+        sh(lab, "m1", &format!("shoal address create {ADDRESS} --service web --constraint node.role==worker"))?;
+        serves(lab, ADDRESS, "one")?;
+        let has_it = |host: &&str| sh(lab, host, &format!("ip address | grep {ADDRESS}")).is_ok();
+        let holder = lab.hosts().find(has_it).context("nobody has the address")?;
+        drop_input(lab, holder, "tcp sport 2377")?;
+        sh(lab, "m1", "shoal service update --detach --no-resolve-image --env-add RELEASE=two web")?;
+        serves(lab, ADDRESS, "two")?;
+        eventually("the former holder has released it", SETTLE_TIMEOUT, || {
+            ensure!(!has_it(&holder));
+            Ok(())
+        })?;
+        serves(lab, ADDRESS, "two")
+    })
+}
+
+#[test]
+fn a_full_disk_stops_no_service_and_does_not_refuse_the_cure() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        let data = lab.data("m1")?.display();
+        lab.lab(["stop", "m1"])?.success()?;
+        sh(
+            lab,
+            "m1",
+            &format!("cp -a {data} /run/copy && mount -t tmpfs -o size=64m tmpfs {data} && cp -a /run/copy/. {data}"),
+        )?;
+        lab.lab(["start", "m1"])?.success()?;
+        prepare(lab)?;
+        eventually("the manager leads", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal node ls | grep Ready"))?;
+        sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;
+        sh(lab, "m1", "shoal service create --name hog --no-resolve-image --update-monitor 0s page idle")?;
+        ensure!(sh(lab, "m1", "shoal exec hog.1 dd if=/dev/zero of=/fill bs=4k").is_err());
+
+        let said = lab.shoal("m1", "service update --no-resolve-image --env-add RELEASE=two web".split(' '))?;
+        ensure!(said.stderr.contains("cannot write in its data directory"), "{said}");
+        serves(lab, "172.31.0.11", "one")?;
+
+        let fill_log =
+            "for n in $(seq 200); do head -c 200000 /dev/urandom | shoal config create c$n - || exit 0; done";
+        let said = sh(lab, "m1", fill_log)?;
+        ensure!(said.contains("disk is full"), "{said}");
+        sh(lab, "m1", "shoal service rm hog")?;
+        let update = "shoal service update --no-resolve-image --env-add RELEASE=three web";
+        eventually("there is space again", SETTLE_TIMEOUT, || sh(lab, "m1", update))?;
+        serves(lab, "172.31.0.11", "three")
     })
 }
