@@ -7,8 +7,6 @@ use shoal_common::{
     WorkloadId,
     assignment::{Assignment, LeaseTerm, TaskAssignment},
     chain,
-    condition::Condition,
-    finding::Code,
     task::HOST_NOTE,
 };
 use shoal_proto::pb;
@@ -23,7 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{Host, containers, files::ManagerClient, session::report::Reports};
+use crate::{containers, files::ManagerClient, session::report::Reports};
 
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// The pause after a request that has not renewed all leases.
@@ -200,16 +198,6 @@ fn in_effect(task: &TaskAssignment, verdict: Option<Verdict>, held: BootTime) ->
         (Some(_), _) => return verdict,
     };
     Some(Verdict::RunsUntil(deadline))
-}
-
-/// The host's condition while a task is frozen.
-pub(crate) fn condition(host: &Host) -> Option<Condition> {
-    let assignment = host.assignment();
-    let is_frozen = |id: &WorkloadId| host.runtime().is_fenced(&containers::id(*id));
-    let names =
-        Vec::from_iter(leased(&assignment).into_iter().filter(is_frozen).map(|id| &*assignment.tasks[&id].name));
-    let message = || format!("no manager renews the leases of these tasks, so they are frozen: {}", names.join(", "));
-    (!names.is_empty()).then(|| Condition::warning(Code::Frozen, &message()))
 }
 
 /// The assigned task to which a container belongs: it is the task's own, or one of its sidecars.

@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Host, leases, network::progress::Converged};
+use crate::{Host, containers, network::progress::Converged};
 
 /// How often conditions are checked, which costs one system call.
 const CONDITIONS_EVERY: Duration = Duration::from_secs(2);
@@ -68,7 +68,7 @@ pub(crate) async fn follow(
             let message = "this host applies no changes, because the disk of its data directory does not answer";
             Condition::of(Code::Stalled, message, Effect::Avoid)
         }));
-        now.conditions.extend(leases::condition(&host));
+        now.conditions.extend(frozen(&host));
         now.conditions.extend(converged.borrow().conditions.iter().cloned());
         now.conditions.extend(host.health_report().borrow().host_conditions());
         now.unreached = host.health_report().borrow().paths.unreached();
@@ -77,6 +77,17 @@ pub(crate) async fn follow(
             std::mem::replace(known, now) != *known
         });
     }
+}
+
+fn frozen(host: &Host) -> Option<Condition> {
+    let assignment = host.assignment();
+    let frozen = assignment
+        .tasks
+        .iter()
+        .filter(|(id, task)| task.lease.is_some() && host.runtime().is_fenced(&containers::id(**id)));
+    let names = Vec::from_iter(frozen.map(|(_, task)| &*task.name));
+    let message = || format!("no manager renews the leases of these tasks, so they are frozen: {}", names.join(", "));
+    (!names.is_empty()).then(|| Condition::warning(Code::Frozen, &message()))
 }
 
 /// The host's conditions. `space` describes the disk with the images.
