@@ -70,6 +70,7 @@ pub struct Liveness {
     /// The last message of each other manager.
     relays: BTreeMap<NodeId, Timestamp>,
     follows_outage: bool,
+    predecessor: Option<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -100,6 +101,7 @@ impl Liveness {
             behind_for: Duration::ZERO,
             relays: BTreeMap::new(),
             follows_outage: false,
+            predecessor: None,
         }
     }
 
@@ -107,6 +109,12 @@ impl Liveness {
     /// at each manager that a quorum can do without. Call this before [`Liveness::verdicts`].
     pub fn follow_outage(&mut self) {
         self.follows_outage = true;
+    }
+
+    /// The last leader may only be cut off, and keeps its hosts until it has noticed that. So the first timeout of all hosts
+    /// but its own begins later. Call this before [`Liveness::verdicts`].
+    pub fn follow_leader(&mut self, predecessor: NodeId) {
+        self.predecessor = Some(predecessor);
     }
 
     /// The node's agent sent a heartbeat, to this leader or `through` another manager.
@@ -206,13 +214,18 @@ impl Liveness {
         let managers = || nodes.values().filter(|node| node.role == node::Role::Manager).count();
         let spare = if std::mem::take(&mut self.follows_outage) { managers().saturating_sub(1) / 2 } else { 0 };
         let search = ATTEMPT * slowness(nodes.len()) * u32::try_from(spare).unwrap_or_default();
+        let (predecessor, handover) = (self.predecessor.take(), self.timeout * 4 / 5);
         for row in before.diff(nodes) {
             match row {
                 DiffItem::Remove(id, _) => self.forget(*id),
                 DiffItem::Add(id, node) | DiffItem::Update { new: (id, node), .. } => {
                     if !self.contacts.contains_key(id) {
                         let is_new = node.liveness == node::Liveness::Unknown;
-                        let extra = if is_new { FIRST_CONTACT.saturating_sub(self.timeout) } else { search };
+                        let extra = match predecessor {
+                            _ if is_new => FIRST_CONTACT.saturating_sub(self.timeout),
+                            Some(leader) if leader != *id => search.max(handover),
+                            Some(_) | None => search,
+                        };
                         self.set(*id, self.unheard(now + extra));
                     }
                     self.open.insert(*id);

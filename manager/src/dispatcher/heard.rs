@@ -38,6 +38,8 @@ struct Waiting {
     /// Since when something has not reached the leader.
     since: Option<Instant>,
     has_reached_a_leader: bool,
+    /// The last other manager that has led.
+    leader: Option<NodeId>,
     /// The other managers that have reported since the leader last asked.
     relays: BTreeSet<NodeId>,
     /// When the last probe that has arrived began.
@@ -110,9 +112,14 @@ impl Heard {
     }
 
     /// Records that this manager has heard of a new leader, which gives each host a whole timeout.
-    pub(crate) fn follow_new_leader(&self) {
+    pub(crate) fn follow_new_leader(&self, other: Option<NodeId>) {
         let mut waiting = self.waiting();
+        waiting.leader = other.or(waiting.leader);
         waiting.since = waiting.since.map(|_| Instant::now());
+    }
+
+    pub(crate) fn take_last_leader(&self) -> Option<NodeId> {
+        self.waiting().leader.take()
     }
 
     /// Waits for the next heartbeats.
@@ -206,7 +213,7 @@ mod tests {
             tokio::time::advance(STUCK).await;
             assert_eq!(heard.is_stuck(2), is_stuck);
         }
-        heard.follow_new_leader();
+        heard.follow_new_leader(None);
         assert!(!heard.is_stuck(2));
     }
 

@@ -17,8 +17,8 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
     let mut term = 0;
     loop {
         let led = Some(manager.consensus.leadership().borrow().clone()).filter(|now| now.leader.is_some());
-        if led.is_some_and(|now| std::mem::replace(&mut term, now.term) != now.term) {
-            heard.follow_new_leader();
+        if let Some(now) = led.filter(|now| std::mem::replace(&mut term, now.term) != now.term) {
+            heard.follow_new_leader(now.leader.filter(|leader| *leader != manager.node));
         }
         // Without any message, the leader would take this manager for lost.
         let nodes = timeout(PERIOD - WINDOW, heard.next()).await.unwrap_or_default();

@@ -77,6 +77,9 @@ async fn watch<P: Future<Output = bool>>(
     if heard.lead(nodes) {
         liveness.follow_outage();
     }
+    if let Some(predecessor) = heard.take_last_leader() {
+        liveness.follow_leader(predecessor);
+    }
     let mut backoff = retry();
     let mut wake_at = origin;
     let mut rest_until = origin;

@@ -79,6 +79,17 @@ fn a_new_leader_gives_every_node_a_whole_timeout() {
 }
 
 #[test]
+fn hosts_have_time_to_leave_a_leader_that_is_cut_off() {
+    let (mut lab, second) = (Lab::new(5), |n: u64| Timestamp(n * 1000));
+    let mut liveness = Liveness::new(second(0), TIMEOUT);
+    liveness.follow_leader(NodeId(4));
+    for (from, until, verdicts) in [(0, 6, [Down, Ready]), (6, 9, [Down, Ready]), (9, 10, [Down, Down])] {
+        run(&mut liveness, &mut lab, second(from), second(until), &[1, 2, 3]);
+        assert_eq!([of(&lab, 4), of(&lab, 5)], verdicts);
+    }
+}
+
+#[test]
 fn after_an_outage_hosts_have_time_to_try_the_managers_that_may_be_dead() {
     let (mut lab, second) = (Lab::new(7), |n: u64| Timestamp(n * 1000));
     for node in (2..=5).map(NodeId) {
