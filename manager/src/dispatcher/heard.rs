@@ -8,7 +8,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
 
 /// If no heartbeat has reached a leader for this long, this manager refuses new heartbeats. An agent sends one each
 /// second and reconnects within 0.1 s, so it finds another manager before the node timeout of 5 s. An election takes
@@ -18,6 +21,9 @@ const STUCK: Duration = Duration::from_secs(3);
 /// How often a manager tries the way of a host's heartbeats, and how long that, or a real heartbeat, may take.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 const BEHIND: Duration = Duration::from_secs(1);
+/// A follower asks for heartbeats more often than this, unless it was paused. It then takes a moment to read its sockets.
+const PAUSED: Duration = Duration::from_secs(4);
+const READ_SOCKETS: Duration = Duration::from_millis(500);
 
 /// Each node with the other manager that has relayed its heartbeat.
 pub(crate) type Nodes = BTreeMap<NodeId, Option<NodeId>>;
@@ -134,6 +140,20 @@ impl Heard {
         }
     }
 
+    /// Like [`Self::next`], for a follower, and returns nothing after `limit`. `asked` is the time of its last call. After a
+    /// pause of this process, heartbeats in memory and in sockets are old, and the leader would take a host that has died
+    /// since for alive. They are dropped, and this manager says that it is behind.
+    pub(crate) async fn next_recent(&self, limit: Duration, asked: &mut Instant, nodes: usize) -> Nodes {
+        let mut next = timeout(limit, self.next()).await.unwrap_or_default();
+        if asked.elapsed() > PAUSED * slowness(nodes) {
+            sleep(READ_SOCKETS).await;
+            let mut waiting = self.waiting();
+            (next, waiting.nodes, waiting.behind_at) = (Nodes::new(), Nodes::new(), Some(Instant::now()));
+        }
+        *asked = Instant::now();
+        next
+    }
+
     /// Records that the leader has received the heartbeats of these nodes.
     pub(crate) fn delivered(&self, nodes: &Nodes) {
         let mut waiting = self.waiting();
@@ -215,6 +235,18 @@ mod tests {
         }
         heard.follow_new_leader(None);
         assert!(!heard.is_stuck(2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_was_paused_relays_no_old_heartbeat() {
+        let (heard, mut asked) = (Heard::default(), Instant::now());
+        for (pause, relayed) in [(BEHIND, 1), (PAUSED * 2, 0), (Duration::ZERO, 1)] {
+            tokio::time::advance(pause).await;
+            heard.tell(NodeId(1));
+            let nodes = heard.next_recent(BEHIND, &mut asked, 2).await;
+            assert_eq!(nodes.len(), relayed);
+            heard.delivered(&nodes);
+        }
     }
 
     #[tokio::test(start_paused = true)]

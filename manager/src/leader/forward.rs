@@ -2,7 +2,7 @@
 
 use shoal_control::liveness::{PERIOD, slowness};
 use shoal_proto::pb::{RelayHeartbeatsRequest, dispatcher_client::DispatcherClient};
-use tokio::time::{Duration, Instant, sleep, timeout};
+use tokio::time::{Duration, Instant, sleep};
 use tonic::{Code, Response};
 
 use crate::{Heard, Manager, others::Others};
@@ -14,14 +14,15 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {
     let (urgent, usual) = (Others::urgent(), Others::default());
-    let mut term = 0;
+    let (mut term, mut asked) = (0, Instant::now());
     loop {
         let led = Some(manager.consensus.leadership().borrow().clone()).filter(|now| now.leader.is_some());
         if let Some(now) = led.filter(|now| std::mem::replace(&mut term, now.term) != now.term) {
             heard.follow_new_leader(now.leader.filter(|leader| *leader != manager.node));
         }
         // Without any message, the leader would take this manager for lost.
-        let nodes = timeout(PERIOD - WINDOW, heard.next()).await.unwrap_or_default();
+        let size = manager.consensus.state().borrow().nodes.len();
+        let nodes = heard.next_recent(PERIOD - WINDOW, &mut asked, size).await;
         let request =
             RelayHeartbeatsRequest { nodes: nodes.keys().map(|n| n.0).collect(), is_behind: heard.is_behind() };
         let began = Instant::now();
@@ -33,8 +34,7 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
             Ok(_) => heard.delivered(&nodes),
             Err(why) => {
                 tracing::debug!(why, "heartbeats do not reach the leader");
-                let nodes = manager.consensus.state().borrow().nodes.len();
-                heard.undelivered(began, nodes);
+                heard.undelivered(began, size);
             }
         }
         sleep(WINDOW).await;
