@@ -1,5 +1,6 @@
 //! The agent's session with the managers: with one of them at a time, and with the next one when that fails.
 
+mod arrivals;
 mod calls;
 pub(crate) mod departures;
 mod flows;
@@ -43,8 +44,8 @@ use crate::{
     files::ManagerClient,
     network::progress::{Converged, LinkFacts},
     session::{
-        departures::Departures, health_report::LastHealthReport, managers::Managers, merge::merged, removal::Removal,
-        report::Reports, stall::Stall,
+        arrivals::Arrivals, departures::Departures, health_report::LastHealthReport, managers::Managers, merge::merged,
+        removal::Removal, report::Reports, stall::Stall,
     },
     store::AssignmentStore,
     surroundings::Surroundings,
@@ -250,6 +251,7 @@ impl Session {
         found.mark_unchanged();
         surroundings.mark_unchanged();
         let ((owed, owes), (has_calls, mut calls_begun)) = (watch::channel(Generation(0)), watch::channel(false));
+        let arrivals = watch::Sender::<Arrivals>::default();
         let calls = async {
             let channel = match connect_session(Purpose::Calls, addr, node, &self.credentials).await {
                 Ok(channel) => channel,
@@ -260,7 +262,7 @@ impl Session {
             has_calls.send_replace(true);
             let assignments = async {
                 self.first_reports().await;
-                self.assignments(client.clone(), owed, stall).await
+                self.assignments(client.clone(), owed, &arrivals, stall).await
             };
             tokio::select! {
                 end = assignments => end,
@@ -272,7 +274,7 @@ impl Session {
         let heartbeats = async {
             drop(calls_begun.wait_for(|has_calls| *has_calls || self.first_reports_due.get().is_some()).await);
             self.first_reports().await;
-            self.heartbeats(Heartbeats::new(for_heartbeats), owes, tempo).await
+            self.heartbeats(Heartbeats::new(for_heartbeats), owes, &arrivals, tempo).await
         };
         let _manager = ManagerGuard(&self.manager);
         let age = SESSION_AGE.mul_f64(rand::random_range(0.75..1.0));
@@ -301,6 +303,7 @@ impl Session {
         &self,
         mut client: DispatcherClient<Channel>,
         owed: watch::Sender<Generation>,
+        arrivals: &watch::Sender<Arrivals>,
         stall: &mut Stall,
     ) -> End {
         let LinkFacts { underlay_mtu, keys } = self.found.borrow().clone();
@@ -332,7 +335,10 @@ impl Session {
         };
         let mut joined = Joined::default();
         loop {
-            let taken = match stream.message().await {
+            arrivals.send_modify(|it| it.set_waiting(true));
+            let message = stream.message().await;
+            arrivals.send_modify(|it| it.set_waiting(false));
+            let taken = match message {
                 Ok(Some(message)) => match joined.add(message) {
                     Ok(None) => continue,
                     Ok(Some(message)) => self.take(message).await.map_err(End::Lost),
@@ -433,6 +439,7 @@ impl Session {
         &self,
         mut client: Heartbeats,
         mut owes: watch::Receiver<Generation>,
+        arrivals: &watch::Sender<Arrivals>,
         tempo: &mut Tempo,
     ) -> End {
         let mut sent = LastHealthReport::default();
@@ -454,6 +461,10 @@ impl Session {
                 Ok(reply) => {
                     self.heard.notify_one();
                     tempo.follow(Duration::from_millis(reply.period_ms));
+                    let is_missing = Generation(reply.sent_generation) > self.assignment.borrow().generation;
+                    if arrivals.send_if_modified(|it| it.is_overdue(is_missing, tempo.period(), Instant::now())) {
+                        return End::Lost("the assignments that it sends do not arrive".to_owned());
+                    }
                 }
                 Err(status) => return End::of(self.own(), "it did not accept a heartbeat", &status),
             }

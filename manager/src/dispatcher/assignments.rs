@@ -138,7 +138,7 @@ pub(super) async fn send(
                 let message = pb::AssignmentsReply { kind: Some(kind), acknowledge, ..Default::default() };
                 let bytes = message.encoded_len();
                 let send = || {
-                    stream.dealt_with(state.applied, acknowledge);
+                    stream.sent(state.applied, acknowledge);
                     permit.send(Ok(message));
                 };
                 feed.pace.send(bytes, send).await;

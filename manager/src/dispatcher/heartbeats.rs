@@ -42,13 +42,13 @@ impl Heartbeats {
         if !known_here && !known(&*manager.consensus.read().await.map_err(refused)?) {
             return Err(removed(node));
         }
-        self.streams.applied(node, LogIndex(request.applied_generation));
+        let sent_generation = self.streams.applied(node, LogIndex(request.applied_generation)).0;
         if let Some(report) = request.checkup {
             self.handle.health_reports().record(node, report);
         }
         self.alive(&manager, node)?;
         let period = liveness::PERIOD * liveness::slowness(nodes);
-        Ok(pb::HeartbeatReply { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX) })
+        Ok(pb::HeartbeatReply { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX), sent_generation })
     }
 
     /// The stream ends with its first error, or when this host ceases to be a manager.

@@ -39,12 +39,19 @@ struct Progress {
     /// The newest message that the host has to acknowledge.
     sent: LogIndex,
     acknowledged: LogIndex,
+    /// The newest message of any kind.
+    last_message: LogIndex,
 }
 
 impl Progress {
     /// A new stream sends at least one message.
-    const BEGINNING: Progress =
-        Progress { due: LogIndex(1), dealt_with: LogIndex(0), sent: LogIndex(0), acknowledged: LogIndex(0) };
+    const BEGINNING: Progress = Progress {
+        due: LogIndex(1),
+        dealt_with: LogIndex(0),
+        sent: LogIndex(0),
+        acknowledged: LogIndex(0),
+        last_message: LogIndex(0),
+    };
 }
 
 /// The streams that were lagging at one moment, each with the step that it still has to take.
@@ -150,11 +157,12 @@ impl Streams {
         }
     }
 
-    /// Records that the host has applied its assignment of this generation.
-    pub(super) fn applied(&self, node: NodeId, generation: LogIndex) {
-        if let Some(stream) = lock(&self.newest).get_mut(&node) {
-            stream.progress.acknowledged = generation;
-        }
+    /// Records that the host has applied its assignment of this generation. Returns that of the last message to it.
+    pub(super) fn applied(&self, node: NodeId, generation: LogIndex) -> LogIndex {
+        let mut streams = lock(&self.newest);
+        let Some(stream) = streams.get_mut(&node) else { return LogIndex(0) };
+        stream.progress.acknowledged = generation;
+        stream.progress.last_message
     }
 
     /// Returns the hosts that have not caught up with the current state.
@@ -191,6 +199,14 @@ impl Stream {
             if acknowledge {
                 stream.progress.sent = state;
             }
+        }
+    }
+
+    /// Like [`Self::dealt_with`], for a state that has caused a message.
+    pub(super) fn sent(&self, state: LogIndex, acknowledge: bool) {
+        self.dealt_with(state, acknowledge);
+        if let Some(stream) = lock(&self.newest).get_mut(&self.node).filter(|stream| stream.number == self.number) {
+            stream.progress.last_message = state;
         }
     }
 
