@@ -43,15 +43,16 @@ pub(super) async fn confirm_silence(manager: Manager) {
 
 /// Gives up the tasks that their hosts do not start or end, and adapts the leases to the hosts that there are.
 pub(super) async fn enforce_deadlines(manager: Manager, heard: Heard) {
-    let (origin, mut deadlines) = (Instant::now(), Deadlines::default());
+    let (mut now, mut deadlines) = (Timestamp(0), Deadlines::default());
     loop {
         shoal_rt::clock::tick(deadlines::PERIOD).await;
-        // The reports of hosts may be waiting at a manager.
+        // The reports of hosts may be waiting at a manager, so this time does not count.
         if heard.is_behind() {
-            deadlines = Deadlines::default();
+            continue;
         }
+        now = now + deadlines::PERIOD;
         let state = manager.consensus.state().borrow().clone();
-        for command in deadlines.overdue(&state, steady_time(origin)).into_iter().chain(Leases::adapt(&state)) {
+        for command in deadlines.overdue(&state, now).into_iter().chain(Leases::adapt(&state)) {
             propose(&manager, command).await;
         }
     }
