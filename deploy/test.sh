@@ -186,6 +186,7 @@ step left left
 slowest
 echo "== the time of each step; lint runs beside the tests, so only its rest counts"
 printf '%s\n' "${step_times[@]}"
+! is ci || echo "== only --full runs the slow tests, and the steps next, newer and simulation"
 passed=$(count passed)
 broken=$(( $(count failed) + $(count 'timed out') ))
 ignored=$(( $(count ignored) + $(count skipped) ))

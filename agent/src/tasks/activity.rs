@@ -8,13 +8,13 @@ pub(super) struct Activity(Arc<Mutex<String>>);
 
 impl Activity {
     pub(super) fn new(what: impl Into<String>) -> Self {
-        let activity = Self::default();
-        activity.set(what);
-        activity
+        Self(Arc::new(Mutex::new(what.into())))
     }
 
     pub(super) fn set(&self, what: impl Into<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = what.into();
+        let what = what.into();
+        tracing::debug!("{what}");
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = what;
     }
 
     pub(super) fn get(&self) -> String {

@@ -54,7 +54,7 @@ impl Tasks {
         }
         let step = async move {
             let outcome = caught(step).await.unwrap_or_else(Outcome::Panicked);
-            tracing::debug!("ended");
+            tracing::debug!(?outcome, "ended");
             (task, outcome)
         };
         self.work.spawn(tracing::Instrument::instrument(step, span));
