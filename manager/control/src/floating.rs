@@ -10,7 +10,7 @@ use shoal_common::{
     node::{Availability, Liveness},
     service::Placement,
 };
-use shoal_state::{Command, Floating, Node, State};
+use shoal_state::{Command, DataPath, Floating, Node, State};
 use std::{collections::BTreeMap, fmt, net::IpAddr, time::Duration};
 
 use crate::{draft::due, meets_constraints, orchestrator::silence::RESTART_TIMEOUT};
@@ -66,6 +66,8 @@ pub enum Obstacle {
     /// It gets no assignments, so it would not learn of its duty.
     Stalled,
     ShuttingDown,
+    /// Its clients would not reach the tasks on other hosts.
+    Unreached,
     Unplugged,
 }
 
@@ -77,6 +79,7 @@ impl fmt::Display for Obstacle {
             Self::Paused => "is paused",
             Self::Stalled => "gets no assignments",
             Self::ShuttingDown => "is shutting down",
+            Self::Unreached => "has no overlay path to other hosts",
             Self::Unplugged => "has no carrier in that subnet",
         })
     }
@@ -93,6 +96,7 @@ pub fn obstacle(state: &State, node: &Node, address: IpAddr) -> Option<Obstacle>
         (node.availability == Availability::Pause, Obstacle::Paused),
         (has(Code::Stalled) || state.admits(description).is_err(), Obstacle::Stalled),
         (has(Code::ShuttingDown), Obstacle::ShuttingDown),
+        (node.data_path == DataPath::Broken, Obstacle::Unreached),
         (subnets.all(|net| description.unplugged.contains(net)), Obstacle::Unplugged),
     ];
     all.into_iter().find_map(|(holds, obstacle)| holds.then_some(obstacle))
@@ -131,6 +135,9 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     let has_better = all.iter().any(is_better);
     // Drop a holder that has no task if a better host exists. It releases the address once the log no longer names it.
     all.retain(|node| !(has_it(node) && is_up(node) && has_better && !has_task(node)));
+    if all.iter().any(|node| is_free(node)) {
+        all.retain(|node| node.data_path != DataPath::Broken);
+    }
     // If a host that is up reports the address, drop the hosts that are down.
     if all.iter().any(|node| has_it(node) && is_up(node)) {
         all.retain(|node| is_up(node));
@@ -218,6 +225,16 @@ mod tests {
             let swap = Command::PlaceAddress { address: ADDRESS, hosts: vec![NodeId(2), NodeId(1)] };
             assert_eq!([seconds - 1, seconds].map(|n| decide(state, Timestamp(n * 1000))), [None, Some(swap)]);
         }
+    }
+
+    #[test]
+    fn a_holder_that_other_hosts_do_not_reach_is_dropped() {
+        let mut lab = Lab::new(3);
+        floating(&mut lab, FloatingSpec::default());
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        change(&mut lab.state, 1, |node| node.data_path = DataPath::Broken);
+        assert_eq!(settled(&mut lab.state), [2, 3]);
     }
 
     fn plug(state: &mut State, id: u64, has_carrier: bool) {
