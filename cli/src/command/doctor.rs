@@ -50,7 +50,7 @@ fn report(findings: &[pb::Finding], a: &Doctor) -> Result<ExitCode, Failure> {
 }
 
 async fn find(client: &Client, a: &Doctor) -> Result<Vec<pb::Finding>, Failure> {
-    let pb::ListFindingsReply { mut findings, mut unexamined } = examine(client).await?;
+    let pb::ListFindingsReply { mut findings, mut unexamined, unprobed } = examine(client).await?;
     if let Some(node) = &a.node {
         // A misspelt host must not look healthy.
         let hosts = client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await?.into_inner().hosts;
@@ -64,6 +64,12 @@ async fn find(client: &Client, a: &Doctor) -> Result<Vec<pb::Finding>, Failure> 
         out::note(format!(
             "note: {} hosts have sent no health report, so their findings may be incomplete: {named}",
             unexamined.len()
+        ));
+    }
+    if !unprobed.is_empty() {
+        let named = unprobed.iter().take(MAX_NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
+        out::note(format!(
+            "note: no path of these networks is checked, because their policies let no probe pass: {named}"
         ));
     }
     add_output(client, &mut findings).await;
@@ -94,7 +100,7 @@ pub(super) async fn examine(client: &Client) -> Result<pb::ListFindingsReply, Fa
     if !own.message.is_empty() {
         findings.push(finding(Code::Stalled.as_str(), own.message.clone()));
     }
-    Ok(pb::ListFindingsReply { findings, unexamined: Vec::new() })
+    Ok(pb::ListFindingsReply { findings, ..Default::default() })
 }
 
 fn print(findings: &[pb::Finding]) -> Result<(), Failure> {

@@ -15,7 +15,6 @@ use shoal_proto::pb;
 use shoal_state::{Node, Object, Rights, Service, State, Task};
 use std::{collections::BTreeSet, time::Duration};
 
-pub use crate::slots::failing_slots;
 use crate::{
     ClusterSnapshot, causes, floating, names, paths,
     policy::{drops, warnings::unmatched},
@@ -24,6 +23,7 @@ use crate::{
     silence,
     slots::{self, CRASH_LOOP_FAILURES, STEADY},
 };
+pub use crate::{paths::unprobed_networks, slots::failing_slots};
 
 const DISK_PERCENT: u64 = 85;
 /// A disk with this much free space is not reported, whatever the percentage.

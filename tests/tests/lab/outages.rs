@@ -210,3 +210,16 @@ fn a_full_disk_stops_no_service_and_does_not_refuse_the_cure() -> anyhow::Result
         serves(lab, "172.31.0.11", "three")
     })
 }
+
+#[test]
+fn doctor_finds_a_broken_path_under_a_policy_or_says_that_it_cannot_check() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", "shoal network create -d overlay blue && shoal network update --policy enforce blue")?;
+        sh(lab, "m1", &format!("{CREATE} --name web --mode global page serve"))?;
+        sh(lab, "m1", "shoal doctor 2>&1 | grep 'let no probe pass: blue'")?;
+        sh(lab, "m1", "shoal service update --no-resolve-image --allow-from-add web:80 web")?;
+        drop_input(lab, "w1", "udp dport 4789")?;
+        eventually("doctor names it", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal doctor | grep PathBroken")).map(drop)
+    })
+}

@@ -98,7 +98,9 @@ impl diagnosis_server::Diagnosis for Diagnosis {
         let state = caller.knowing(Arc::clone(&it.state));
         let mut findings = findings::findings(&it, state.rights());
         state.redact(findings.iter_mut().map(|finding| &mut finding.message));
-        Ok(Response::new(pb::ListFindingsReply { findings, unexamined: findings::hosts_without_report(&it) }))
+        let (unexamined, unprobed) =
+            (findings::hosts_without_report(&it), findings::unprobed_networks(&it, state.rights()));
+        Ok(Response::new(pb::ListFindingsReply { findings, unexamined, unprobed }))
     }
 
     async fn get_usage(&self, request: Request<pb::GetUsageRequest>) -> Answer<pb::Usage> {
