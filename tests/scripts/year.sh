@@ -3,6 +3,8 @@
 # An operator does random things to a lab of three managers and three workers, which runs nginx and two PostgreSQL servers.
 # Fails if an acknowledged commit is lost, if a database has two servers, or if a request to nginx fails. A request may fail
 # through a host that is away, and for 8 s after the loss of another: tests/examples/year/outages.rs has the exact rules.
+# Then come faults that stay until the clients of a route, a floating address and an encrypted overlay are answered again, on one
+# host, on one manager with two workers, and on six hosts. With 0 steps, only these run.
 # SHOAL=PROGRAM uses an existing build, with examples/year beside it. SHOAL_TEST_KEEP=1 keeps the lab of a failed run.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
@@ -14,7 +16,8 @@ seed=${1:-$RANDOM}
 . "$repo/deploy/deps.sh"
 . "$repo/tests/scripts/vm/registry.sh"
 deps lab test
-build_images
+steps=${2:-200}
+[ "$steps" = 0 ] || build_images
 if [ -z "${SHOAL:-}" ]; then
     deps build
     cd "$repo"
@@ -30,16 +33,23 @@ finish() {
     if [ -n "$operator" ]; then
         kill "$operator" 2>/dev/null || true
         [ -z "${SHOAL_TEST_KEEP:-}" ] || return 0
-        "$work/shoal" lab --name "test-$operator-1" down &>/dev/null || true
+        for lab in {1..8}; do "$work/shoal" lab --name "test-$operator-$lab" down &>/dev/null || true; done
     fi
     rm -rf "$work"
 }
 trap finish EXIT
 trap 'exit 130' INT TERM
-for name in nginx postgres; do skopeo copy --quiet "oci:$images:$name" "docker-archive:$work/$name.tar:$name:1"; done
+
+run() {
+    TMPDIR=$work "$(dirname "$SHOAL")/examples/year" "$work/shoal" "$@" &
+    operator=$!
+    wait "$operator"
+    operator=
+}
 
 echo "year: seed $seed"
-TMPDIR=$work "$(dirname "$SHOAL")/examples/year" "$work/shoal" "$work" "$seed" "${2:-200}" &
-operator=$!
-wait "$operator"
-operator=
+if [ "$steps" != 0 ]; then
+    for name in nginx postgres; do skopeo copy --quiet "oci:$images:$name" "docker-archive:$work/$name.tar:$name:1"; done
+    run "$work" "$seed" "$steps"
+fi
+for shape in 1+0 1+2 3+3; do run --lasting "$seed" $shape; done

@@ -3,9 +3,12 @@
 //! An operator does random things to a lab with nginx and two PostgreSQL servers, while clients use them through every
 //! host. No acknowledged commit may be lost, no database may have two servers, and a request may fail only for a reason
 //! in [`outages`]. The seed fixes the operator's choices, but not the cluster's timing, so two runs may differ.
+//!
+//! `year PROGRAM --lasting SEED MANAGERS+WORKERS` leaves each fault in place until the clients are answered: see [`lasting`].
 #![allow(clippy::print_stdout, reason = "it prints its steps")]
 
 mod clients;
+mod lasting;
 mod operator;
 mod outages;
 mod postgres;
@@ -26,7 +29,7 @@ use clients::Clients;
 use operator::Operator;
 use services::{DATABASES, Service};
 
-const USAGE: &str = "usage: year PROGRAM IMAGES SEED STEPS";
+const USAGE: &str = "usage: year PROGRAM IMAGES SEED STEPS, or year PROGRAM --lasting SEED MANAGERS+WORKERS";
 /// Steps between two checks of the databases that answer.
 const CHECK_EVERY: u32 = 10;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -35,6 +38,13 @@ fn main() -> anyhow::Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
     let [program, images, seed, steps] = &args[..] else { bail!(USAGE) };
     let seed: u64 = seed.parse().with_context(|| format!("SEED is a whole number, not {seed:?}"))?;
+    if images == "--lasting" {
+        let (managers, workers) = steps.split_once('+').context(USAGE)?;
+        let failed =
+            lasting::run(Path::new(program), Shape { managers: managers.parse()?, workers: workers.parse()? }, seed)?;
+        ensure!(failed.is_empty(), "with seed {seed}, clients were not answered: {}", failed.join("; "));
+        return Ok(());
+    }
     let steps: u32 = steps.parse().with_context(|| format!("STEPS is a whole number, not {steps:?}"))?;
 
     // Every host of a lab sees the machine's files, so this stands in for a network file system.
