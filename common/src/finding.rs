@@ -77,7 +77,8 @@ codes! {
         "start the host and its daemon; only if it is switched off for good, remove it: shoal node rm HOST";
     DaemonStopped: Error,
         "A host is on, and its daemon is stopped or hangs. Its containers still run, and nobody looks after them.",
-        "restart the daemon on HOST; 'journalctl -u shoal' there says why it has ended";
+        "restart the daemon on HOST; 'journalctl -u shoal' there says why it has ended. If it runs, let TCP port 2377 pass \
+         HOST's firewall";
     ControlPortBlocked: Error,
         "A host is on, and no TCP connection passes between its daemon and the managers. Its containers still run.",
         "let TCP port 2377 pass between HOST and the managers, in both directions, in every firewall and security group";

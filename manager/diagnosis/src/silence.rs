@@ -22,9 +22,10 @@ pub(crate) fn findings(it: &ClusterSnapshot, node: &Node) -> Vec<pb::Finding> {
     let finding = |code: Code, message| pb::Finding::new(code.as_str(), &node.description.hostname, "", message);
     let cause = match answer {
         None | Some(Answer::Nothing) => None,
-        Some(Answer::Refusal) => {
-            Some((Code::DaemonStopped, format!("it is on, but its daemon is not: {at} refuses connections")))
-        }
+        Some(Answer::Refusal) => Some((
+            Code::DaemonStopped,
+            format!("{at} refuses connections: its daemon does not run, or a firewall rejects them"),
+        )),
         Some(Answer::NoHandshake) => {
             Some((Code::DaemonStopped, format!("it is on, but its daemon hangs: what listens at {at} does not answer")))
         }
