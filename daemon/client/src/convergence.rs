@@ -296,10 +296,18 @@ impl Watch {
         if !(self.is_kept || is_release) || !tasks.iter().any(|t| is_live(t) && t.state == TaskState::Running) {
             return Vec::new();
         }
-        let silent = Vec::from_iter(tasks.extract_if(.., |t| t.task.is_unknown && t.task.is_blocked));
+        // The task of a silent host may have been given up already, and no other host fits.
+        let lost = BTreeSet::from_iter(tasks.iter().filter(|t| t.state == TaskState::Orphaned).map(|t| t.slot));
+        let has_no_host =
+            |t: &ParsedTask<'_>| t.state == TaskState::Pending && !t.message().is_empty() && lost.contains(&t.slot);
+        let silent =
+            Vec::from_iter(tasks.extract_if(.., |t| (t.task.is_unknown && t.task.is_blocked) || has_no_host(t)));
         let filled = BTreeSet::from_iter(tasks.iter().filter(|t| is_live(t)).map(|t| t.slot));
         let alone = silent.iter().filter(|t| !filled.contains(&t.slot));
-        let described = alone.map(|t| (t.slot, format!("{} does not serve: {}", t.task.name, t.task.reason)));
+        let described = alone.map(|t| {
+            let why = if t.task.is_unknown { &t.task.reason } else { t.message() };
+            (t.slot, format!("{} does not serve: {why}", t.task.name))
+        });
         BTreeMap::from_iter(described).into_values().collect()
     }
 

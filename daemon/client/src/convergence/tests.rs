@@ -284,6 +284,19 @@ fn only_a_release_does_without_a_replica_that_nothing_can_replace() {
 }
 
 #[test]
+fn a_release_does_without_a_pending_replica_only_if_that_has_lost_its_host() {
+    for (last, converges) in [(S::Orphaned, true), (S::Shutdown, false)] {
+        let tasks = vec![
+            task(1, 1, 5, D::Running, last, ""),
+            task(2, 2, 7, D::Running, S::Running, ""),
+            task(3, 1, 7, D::Running, S::Pending, "no host fits"),
+        ];
+        let said = updating(reply(7, 7, 2, "any", tasks), "completed");
+        assert_eq!(verdict_after(7, &[(0, said)], 10_000) == Verdict::Converged, converges);
+    }
+}
+
+#[test]
 fn a_rebalance_converges_during_a_paused_update() {
     let tasks = vec![task(1, 1, 7, D::Shutdown, S::Failed, "exit 1"), task(2, 1, 5, D::Running, S::Running, "")];
     let paused = updating(reply(7, 7, 1, "none", tasks), "paused");
