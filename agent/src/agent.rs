@@ -167,7 +167,9 @@ impl Agent {
         let certificates = proxy::Certificates::load(host.run_dir());
         let supervisor = routes::Supervisor::new(host.clone(), converged_rx.clone(), &certificates);
         let proxy = supervisor.progress();
-        forever(owner, "agent: certificates", certificates.run(assignment_rx.clone(), manager_rx.clone()));
+        let asking = host.clone();
+        let fetching = certificates.run(assignment_rx.clone(), manager_rx.clone(), move || asking.ask_for_secrets());
+        forever(owner, "agent: certificates", fetching);
         forever(owner, "agent: proxy", supervisor.run());
         forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone(), proxy.clone()));
         forever(owner, "agent: history", crate::sampler::run(host.clone()));

@@ -114,6 +114,10 @@ impl Files {
         Ok(())
     }
 
+    pub(crate) fn has_manager(&self) -> bool {
+        self.manager.borrow().is_some()
+    }
+
     /// Whether the files of an earlier run are still here.
     pub(crate) fn are_held(&self, id: WorkloadId) -> bool {
         self.held().contains_key(&id)

@@ -130,6 +130,8 @@ struct Inner {
     history: watch::Sender<crate::history::History>,
     repairs: AtomicU64,
     shuts_down: AtomicBool,
+    /// Whether secrets or certificates are lacking, which even a manager without a quorum can send.
+    lacks_secrets: AtomicBool,
     /// Guests that their runtimes have released, and that are still assigned.
     released: watch::Sender<BTreeSet<GuestKey>>,
     /// The addresses for which another machine has answered, as the managers have last acknowledged them.
@@ -198,6 +200,7 @@ impl Host {
             history: watch::Sender::default(),
             repairs: AtomicU64::new(0),
             shuts_down: AtomicBool::new(false),
+            lacks_secrets: AtomicBool::new(false),
             released: watch::Sender::default(),
             answered: watch::Sender::default(),
             learned_keys: watch::Sender::default(),
@@ -249,6 +252,16 @@ impl Host {
 
     pub(crate) fn answered(&self) -> &watch::Sender<LanAddresses> {
         &self.0.answered
+    }
+
+    /// Call this repeatedly, for as long as secrets or certificates are lacking.
+    pub(crate) fn ask_for_secrets(&self) {
+        self.0.lacks_secrets.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::ask_for_secrets`] was called since the last time.
+    pub(crate) fn take_wish_for_secrets(&self) -> bool {
+        self.0.lacks_secrets.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn own_keys(&self) -> &watch::Sender<Keys> {

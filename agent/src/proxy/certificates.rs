@@ -55,6 +55,7 @@ impl Certificates {
         mut self,
         mut assignments: watch::Receiver<Arc<Assignment>>,
         manager: watch::Receiver<ManagerClient>,
+        note_lack: impl Fn(),
     ) {
         loop {
             let wanted =
@@ -63,6 +64,7 @@ impl Certificates {
                 Some(Some(newest)) if newest > self.held.up_to => {
                     let client = manager.borrow().clone();
                     if self.fetch(client).await.is_none() {
+                        note_lack();
                         sleep(RETRY).await;
                     }
                     continue;

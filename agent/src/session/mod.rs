@@ -65,6 +65,9 @@ const SESSION_AGE: Duration = Duration::from_secs(50 * 60);
 /// the managers need time to start too.
 const ALONE_AFTER: Duration = Duration::from_secs(10);
 
+/// How long a host that is alone stays with a manager that refuses it, if it lacks secrets.
+const SECRETS_TIME: Duration = Duration::from_secs(2);
+
 /// The state of the connection to the managers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SessionState {
@@ -173,7 +176,11 @@ impl Session {
                     None => return,
                     Some(Err(why)) => (asked, addr, End::Lost(why)),
                     Some(Ok((node, (addr, channel)))) => {
-                        (node, addr, self.with((node, addr), channel, &mut tempo, &mut stall, &shutdown).await)
+                        let end = self.with((node, addr), channel, &mut tempo, &mut stall, &shutdown).await;
+                        if matches!(end, End::Lost(_)) {
+                            shutdown.run_until_cancelled(self.fetch_secrets(node, addr)).await;
+                        }
+                        (node, addr, end)
                     }
                 };
                 let mut is_settled = false;
@@ -212,6 +219,21 @@ impl Session {
                 _ = renewed.changed() => {}
             }
         }
+    }
+
+    /// Lets the agent call a manager that has refused a session, probably for lack of a quorum.
+    async fn fetch_secrets(&self, node: NodeId, addr: SocketAddr) {
+        if !self.session_state.borrow().is_alone || !self.host.take_wish_for_secrets() {
+            return;
+        }
+        let _manager = ManagerGuard(&self.manager);
+        let offer = async {
+            let channel = connect_session(Purpose::Calls, addr, node, &self.credentials).await.ok()?;
+            self.manager
+                .send_replace(Some(DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES)));
+            std::future::pending::<Option<()>>().await
+        };
+        let _ = timeout(SECRETS_TIME, offer).await;
     }
 
     /// Logs why there is no session. A repeated reason is logged only at debug level.

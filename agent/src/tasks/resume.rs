@@ -25,9 +25,8 @@ use tokio::time::Instant;
 use super::{Tasks, assigned::Assigned, shared::Sharing, status, template, volumes::is_among};
 use crate::containers::{Containers, is_down, shared_address};
 
-/// The time between two attempts to take back the report of a task's end.
+/// The time between two attempts to take back the report of a task's end, or to get its secrets.
 const RECHECK: Duration = Duration::from_secs(1);
-const EXHAUSTED: &str = "its restart policy allows no further attempt";
 
 /// The tasks that cannot restart without a manager, each with the reason.
 pub(crate) type BlockedTasks = BTreeMap<WorkloadId, String>;
@@ -48,17 +47,22 @@ impl Tasks {
             if exit.is_none() && std::mem::take(&mut life.resumes) {
                 life.ended_at = None;
             }
-            let Some(exit) = exit.filter(|_| is_alone && !life.resumes) else { continue };
+            let Some(exit) = exit.filter(|_| is_alone) else { continue };
             let (ended_at, policy) = (*life.ended_at.get_or_insert(now), task.restart.filter(|_| !exit.is_by_host()));
             let sidecars = sharing.get(id).into_iter().flatten().filter_map(|id| assignment.containers.get(id));
-            let sidecars = sidecars.map(|sidecar| &sidecar.spec.container);
-            let has_files = containers_of(*id, sharing, assignment)
-                .all(|(id, spec)| spec.files.is_empty() || self.files.are_held(id));
-            let why = obstacle(assignment, *id, task, sidecars, &volumes)
-                .or_else(|| (!has_files).then(|| "only managers have its secrets and configs".to_owned()))
-                .or_else(|| {
-                    policy.filter(|it| is_exhausted(it, &life.restarted, ended_at)).map(|_| EXHAUSTED.to_owned())
-                });
+            let mut why = obstacle(assignment, *id, task, sidecars.map(|sidecar| &sidecar.spec.container), &volumes);
+            let lacks_files =
+                |(id, spec): (WorkloadId, &ContainerSpec)| !spec.files.is_empty() && !self.files.are_held(id);
+            if why.is_none() && containers_of(*id, sharing, assignment).any(lacks_files) {
+                self.host.ask_for_secrets();
+                life.resumes_at = Some(now + RECHECK);
+                why = (!self.files.has_manager()).then(|| "only managers have its secrets and configs".to_owned());
+            }
+            if life.resumes {
+                continue;
+            }
+            let is_exhausted = policy.is_some_and(|it| is_exhausted(&it, &life.restarted, ended_at));
+            let why = why.or_else(|| is_exhausted.then(|| "its restart policy allows no further attempt".to_owned()));
             if let Some(why) = why {
                 waiting.insert(*id, format!("{}: {why}", task.name));
                 continue;

@@ -223,3 +223,22 @@ fn doctor_finds_a_broken_path_under_a_policy_or_says_that_it_cannot_check() -> a
         eventually("doctor names it", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal doctor | grep PathBroken")).map(drop)
     })
 }
+
+#[test]
+fn one_manager_of_three_is_enough_for_the_secrets_of_a_host_that_reboots() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
+        prepare(lab)?;
+        let web = "--publish mode=host,published=8080,target=80 --secret source=page,target=/www/index.html page httpd -f -h /www";
+        sh(lab, "m1", "echo hidden | shoal secret create page -")?;
+        sh(
+            lab,
+            "m1",
+            &format!(
+                "shoal service create --no-resolve-image --update-monitor 0s --name web --constraint node.role==worker {web}"
+            ),
+        )?;
+        lab.lab(["power-off", "m2", "m3", "w1"])?.success()?;
+        lab.lab(["start", "w1"])?.success()?;
+        serves(lab, "172.31.0.101", "hidden")
+    })
+}
