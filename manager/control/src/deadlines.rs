@@ -43,7 +43,7 @@ impl Deadlines {
 fn time_for(task: &Task, state: &State) -> Option<Duration> {
     let node = || state.nodes.get(&task.node?).filter(|node| node.liveness == Liveness::Ready);
     match task.status.state {
-        _ if task.is_stopping() => {
+        _ if task.awaits_stop() => {
             node().map(|_| task.spec.containers().map(|it| it.stop_grace).fold(TIMEOUT, Duration::saturating_add))
         }
         TaskState::Assigned => node().map(|_| TIMEOUT),

@@ -87,8 +87,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let cause = goal.missed_by(self.service, &task);
         match cause {
             None if !task.silent => Standing::Settled,
-            // Its host is stopping it, and reports a failure.
-            _ if task.task.status.state == TaskState::Unhealthy && !task.task.may_recover && !task.silent => {
+            _ if task.task.awaits_stop() && !task.silent => {
+                self.draft.explain(task.task.id, false, || "it is unhealthy, and its host has to stop it".to_owned());
                 Standing::Moving
             }
             _ if newest.task.id > task.task.id && restart::is_complete(self.service, &newest) => {

@@ -327,7 +327,7 @@ impl State {
         let Some((task, node)) = task.filter(|_| !state.is_terminal()).and_then(|task| Some((task, task.node?))) else {
             return false;
         };
-        let step = if task.is_stopping() { "end" } else { "start" };
+        let step = if task.awaits_stop() { "end" } else { "start" };
         let why = format!("the task was given up because {} did not {step} it in time", self.hostname(node));
         self.note_host(id, false);
         self.leave_behind(entry, id, why)

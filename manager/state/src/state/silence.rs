@@ -64,15 +64,16 @@ impl State {
         let keeps_data = |mount: &Mount| {
             mount.claimed_source().is_some() || task.node.is_some_and(|it| self.writes_shared(it, mount))
         };
-        let may_run_twice = |service: &Service| {
-            service.spec.job.is_none()
-                && service.spec.placement.replace_after.is_none()
-                && !self.may_have_data(&service.spec)
+        let may_run_twice = |service: &Service| service.spec.job.is_none() && !self.may_have_data(&service.spec);
+        let is_allowed = match self.services.get(&task.service) {
+            Some(service) => may_run_twice(service) && service.spec.placement.replace_after.is_none(),
+            // A new service of the same name waits for this task.
+            None => self.removed.get(&task.service).is_some_and(|service| may_run_twice(service)),
         };
         matches!(task.slot, Slot::Replica(_))
             && !task.spec.mounts().any(keeps_data)
             && task.mounts.iter().all(|mount| !task.fate(mount).ties())
-            && self.services.get(&task.service).is_some_and(may_run_twice)
+            && is_allowed
     }
 
     /// Whether tasks with these networks need the paths between hosts.

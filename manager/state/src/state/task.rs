@@ -148,6 +148,11 @@ impl Task {
             && (self.status.state, self.contact) == (TaskState::Running, Contact::Unknown)
     }
 
+    /// Whether the task's host has to stop it: it was told to end, or is unhealthy for good.
+    pub fn awaits_stop(&self) -> bool {
+        self.is_stopping() || (self.status.state == TaskState::Unhealthy && !self.may_recover)
+    }
+
     /// Whether the task was told to end, and may still run.
     pub fn is_stopping(&self) -> bool {
         self.desired == DesiredState::Shutdown && !self.status.state.is_terminal()

@@ -7,7 +7,7 @@ use shoal_common::{
     data::SlotName,
     node::Availability,
     service::{Mode, ReplaceAfter, ServiceSpec},
-    task::{DesiredState, Slot},
+    task::{DesiredState, Slot, TaskState},
 };
 use shoal_control::meets_constraints;
 use shoal_state::{Service, State, Task};
@@ -86,7 +86,9 @@ fn could_serve(
 ) -> bool {
     let Some(node) = host.node.and_then(|node| state.nodes.get(&node)) else { return false };
     let last = tasks.iter().rfind(|task| task.node.is_some());
-    let restarts = last.is_some_and(|task| task.node == host.node && task.desired == DesiredState::Running);
+    // A paused host restarts a task, but replaces none that is still starting.
+    let has_failed = |task: &Task| task.desired == DesiredState::Running && task.status.state > TaskState::Running;
+    let restarts = last.is_some_and(|task| task.node == host.node && has_failed(task));
     let present = state.tasks_of_node(node.id).filter(|task| !task.status.state.is_terminal());
     let reserved: u64 = present.map(|task| task.spec.resources.reservations.memory_bytes).sum();
     let mut data = state.data_of(SlotName { service: spec.name.clone(), slot }, spec).peekable();
