@@ -10,7 +10,7 @@ const PERIODS: u32 = 10;
 pub(super) struct Arrivals {
     /// Whether the session waits for a message, and is not busy with one.
     is_waiting: bool,
-    /// Since when the manager has said that it sent more than has arrived.
+    /// Since when the manager has said that something is missing.
     missing_since: Option<Instant>,
 }
 
@@ -20,7 +20,8 @@ impl Arrivals {
         *self = Self { is_waiting, missing_since: None };
     }
 
-    /// Records whether the answer to a heartbeat names an assignment that the host lacks. Returns whether that is overdue.
+    /// Records whether the answer to a heartbeat names an assignment that the host lacks, or a stream that the manager has
+    /// closed. Returns whether that is overdue.
     pub(super) fn is_overdue(&mut self, is_missing: bool, period: Duration, now: Instant) -> bool {
         self.missing_since = (is_missing && self.is_waiting).then(|| self.missing_since.unwrap_or(now));
         self.missing_since.is_some_and(|since| now >= since + period * PERIODS)

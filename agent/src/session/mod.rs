@@ -483,7 +483,8 @@ impl Session {
                 Ok(reply) => {
                     self.heard.notify_one();
                     tempo.follow(Duration::from_millis(reply.period_ms));
-                    let is_missing = Generation(reply.sent_generation) > self.assignment.borrow().generation;
+                    let is_missing =
+                        reply.has_no_stream || Generation(reply.sent_generation) > self.assignment.borrow().generation;
                     if arrivals.send_if_modified(|it| it.is_overdue(is_missing, tempo.period(), Instant::now())) {
                         return End::Lost("the assignments that it sends do not arrive".to_owned());
                     }

@@ -42,13 +42,17 @@ impl Heartbeats {
         if !known_here && !known(&*manager.consensus.read().await.map_err(refused)?) {
             return Err(removed(node));
         }
-        let sent_generation = self.streams.applied(node, LogIndex(request.applied_generation)).0;
+        let sent = self.streams.applied(node, LogIndex(request.applied_generation));
         if let Some(report) = request.checkup {
             self.handle.health_reports().record(node, report);
         }
         self.alive(&manager, node)?;
         let period = liveness::PERIOD * liveness::slowness(nodes);
-        Ok(pb::HeartbeatReply { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX), sent_generation })
+        Ok(pb::HeartbeatReply {
+            period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
+            sent_generation: sent.map_or(0, |index| index.0),
+            has_no_stream: sent.is_none(),
+        })
     }
 
     /// The stream ends with its first error, or when this host ceases to be a manager.

@@ -157,12 +157,13 @@ impl Streams {
         }
     }
 
-    /// Records that the host has applied its assignment of this generation. Returns that of the last message to it.
-    pub(super) fn applied(&self, node: NodeId, generation: LogIndex) -> LogIndex {
+    /// Records that the host has applied its assignment of this generation. Returns that of the last message to it,
+    /// or `None` if it has no stream.
+    pub(super) fn applied(&self, node: NodeId, generation: LogIndex) -> Option<LogIndex> {
         let mut streams = lock(&self.newest);
-        let Some(stream) = streams.get_mut(&node) else { return LogIndex(0) };
+        let stream = streams.get_mut(&node)?;
         stream.progress.acknowledged = generation;
-        stream.progress.last_message
+        Some(stream.progress.last_message)
     }
 
     /// Returns the hosts that have not caught up with the current state.

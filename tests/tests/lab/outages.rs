@@ -242,3 +242,21 @@ fn one_manager_of_three_is_enough_for_the_secrets_of_a_host_that_reboots() -> an
         serves(lab, "172.31.0.101", "hidden")
     })
 }
+
+#[test]
+fn a_host_whose_connection_for_assignments_is_lost_opens_another() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", &format!("shoal service create --name web --constraint node.role==manager {WEB}"))?;
+        // The other connection has a heartbeat in each second.
+        let idle = "ss -Htni dport = :2377 | paste - - | sed -nE 's/.*\\.101:([0-9]+).*lastsnd:([2-9][0-9]{3}|[0-9]{5}).*/\\1/p' | grep .";
+        let port = eventually("a connection is idle", SETTLE_TIMEOUT, || sh(lab, "w1", idle))?;
+        drop_input(lab, "w1", &format!("tcp dport {{ {} }}", Vec::from_iter(port.lines()).join(", ")))?;
+        sh(lab, "m1", "shoal service update --detach --no-resolve-image --publish-add 8081:80 web")?;
+        // Without a word from the manager, the keepalive would notice the loss only after a minute.
+        eventually("the port is open", Duration::from_secs(45), || {
+            lab.at_switch(["curl", "-fsS", "-m", "2", "http://172.31.0.101:8081/"])?.success()
+        })
+        .map(drop)
+    })
+}
