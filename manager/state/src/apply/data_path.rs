@@ -30,12 +30,12 @@ fn verdicts(reports: &BTreeSet<(NodeId, NodeId)>) -> BTreeMap<NodeId, DataPath> 
         peers.entry(*to).or_default().insert(*from);
     }
     let verdict = |(node, own): (&NodeId, &BTreeSet<NodeId>)| {
-        let witnesses = own.iter().filter(|peer| reports.contains(&(**peer, *node))).count();
+        let witnesses = || own.iter().filter(|peer| reports.contains(&(**peer, *node))).map(|peer| peers[peer].len());
         let has_reported = own.iter().any(|peer| reports.contains(&(*node, *peer)));
         let mut others = own.iter().map(|peer| peers[peer].len());
-        let verdict = if witnesses >= 2 && others.clone().all(|count| count < own.len()) {
+        let verdict = if has_reported && witnesses().filter(|count| *count < own.len()).count() >= 2 {
             DataPath::Broken
-        } else if (witnesses >= 2 || has_reported) && others.any(|count| count <= own.len()) {
+        } else if (witnesses().count() >= 2 || has_reported) && others.any(|count| count <= own.len()) {
             DataPath::Suspect
         } else {
             DataPath::Whole
@@ -49,6 +49,13 @@ fn verdicts(reports: &BTreeSet<(NodeId, NodeId)>) -> BTreeMap<NodeId, DataPath> 
 mod tests {
     use super::*;
     use DataPath::{Broken, Suspect, Whole};
+
+    #[test]
+    fn two_hosts_behind_one_firewall_are_both_blamed() {
+        let broken = [(1, 3), (2, 3), (1, 4), (2, 4), (3, 4)].map(|(a, b)| (NodeId(a), NodeId(b)));
+        let found = verdicts(&broken.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).collect());
+        assert_eq!(Vec::from_iter(found.into_values()), [Whole, Whole, Broken, Broken]);
+    }
 
     #[test]
     fn the_host_that_broken_paths_have_in_common_is_blamed_and_never_on_one_other_hosts_word() {

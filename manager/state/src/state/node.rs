@@ -51,7 +51,7 @@ pub enum DataPath {
     Whole,
     /// A path is broken, and this end is at least as likely to be the cause as the other.
     Suspect,
-    /// Several hosts do not reach this one, and it is what their broken paths have in common.
+    /// The host reports broken paths, and two others that have fewer of them do not reach it.
     Broken,
 }
 
