@@ -66,8 +66,9 @@ impl<'h, 'a> Hosts<'h, 'a> {
         });
         spread.place(board, wish).or_else(|why| {
             let paused = self.paused.get_or_insert_with(|| histories.iter().filter_map(paused_host).collect());
-            let may_restart =
-                board.state.level >= Level::JUDGES_HOSTS && service.spec.job.is_none() && wish.old.is_none();
+            let may_restart = board.state.level >= Level::JUDGES_HOSTS
+                && service.spec.job.is_none()
+                && wish.old.is_none_or(|old| board.state.silent_node(old.task).is_some());
             let node =
                 paused.get(&wish.slot).filter(|node| may_restart && spread.restart_in_place(board, node, wish.slot));
             node.map(|node| node.id).ok_or(why)
