@@ -219,6 +219,9 @@ fn a_lease_binds_only_while_another_host_could_take_the_task_and_its_host_has_ac
 
     lab.add_node(2);
     let task = adapt(&mut lab);
+    lab.scale(db, 2);
+    assert!(lab.state.may_still_write(&task), "a second replica ends no writer");
+    lab.scale(db, 1);
     let LeaseTerm::Offered(offer) = task.lease_term else { panic!("{task:?}") };
     for (liveness, offer, binds) in [
         (Liveness::Down, offer, false),

@@ -55,7 +55,8 @@ impl State {
         match task.frozen_after() {
             _ if self.level < Level::KNOWS_SILENCE || task.status.state.is_terminal() => false,
             Some(time) => node.liveness != Liveness::Down || node.silent_for < time,
-            None => self.is_single_writer(task, node.id),
+            // A task whose lease does not bind stays a single writer, whatever its service says meanwhile.
+            None => task.lease.is_some() || self.is_single_writer(task, node.id),
         }
     }
 
