@@ -16,7 +16,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{
-    Command, Order, Service, State, Task, TaskChange,
+    Command, DataPath, Order, Service, State, Task, TaskChange,
     table::{key, sides},
 };
 
@@ -52,6 +52,8 @@ pub struct Survey {
     steady: BTreeSet<ServiceId>,
     /// Services that wait for others of their stack.
     awaiting: BTreeSet<ServiceId>,
+    /// Nodes whose overlays are broken. Whether a task leaves one depends on the other tasks there.
+    unreached: BTreeSet<NodeId>,
     delays: Delays,
 }
 
@@ -227,6 +229,7 @@ impl Survey {
             }
         }
         capacity_changed |= self.follow_nodes(&before, state);
+        self.dirty.extend(self.unreached.iter().flat_map(|node| state.tasks_of_node(*node)).map(|task| task.service));
         capacity_changed |= before.lans.given_up.diff(&state.lans.given_up).next().is_some();
         capacity_changed |= before.floating.diff(&state.floating).next().is_some();
         let networks: BTreeSet<NetworkId> = before.networks.diff(&state.networks).map(|row| key(&row)).collect();
@@ -246,6 +249,9 @@ impl Survey {
             return false;
         }
         self.known_by_all = state.known_by_all();
+        for id in &changed {
+            put(&mut self.unreached, *id, state.nodes.get(id).is_some_and(|node| node.data_path == DataPath::Broken));
+        }
         for task in changed.into_iter().flat_map(|node| state.tasks_of_node(node)) {
             self.dirty.insert(task.service);
             put(&mut self.lost, task.id, TaskView::of(state, task).lost);

@@ -12,7 +12,7 @@ use shoal_common::{
     service::{Constraint, Placement, ServiceSpec},
     task::Slot,
 };
-use shoal_state::{Data, DataPath, Node, Service, State};
+use shoal_state::{Data, DataPath, Node, Service, State, Task};
 
 use crate::{
     board::TaskView,
@@ -69,7 +69,10 @@ impl<'a> Goal<'a> {
         let placement = service.spec_at(view.task.spec_version).map(|spec| &spec.placement);
         let unmet = || placement.and_then(|it| it.constraints.get(filter::unmet(node, it)?));
         let may_leave = || {
-            matches!(view.task.slot, Slot::Replica(_)) && service.spec.job.is_none() && !is_tied(service, self.state)
+            matches!(view.task.slot, Slot::Replica(_))
+                && service.spec.job.is_none()
+                && !is_tied(service, self.state)
+                && !has_tied_neighbour(view.task, self.state)
         };
         let is_outdated = view.task.spec_version != self.version && (self.replaces_others || !view.is_running());
         match self.moved {
@@ -87,6 +90,18 @@ impl<'a> Goal<'a> {
     pub(super) fn is_unreached(&self, view: &TaskView<'_>) -> bool {
         view.node.is_some_and(|node| node.data_path == DataPath::Broken) && self.state.has_overlay(&view.task.networks)
     }
+}
+
+/// Whether a task that cannot leave the host shares a network with this one. It may be its database, which the task would not
+/// reach from elsewhere.
+fn has_tied_neighbour(task: &Task, state: &State) -> bool {
+    let shares =
+        |other: &Task| other.networks.iter().any(|it| task.networks.iter().any(|own| own.network == it.network));
+    let stays = |service: &Service| is_tied(service, state) || service.spec.placement.names_one_host();
+    let others = task.node.into_iter().flat_map(|node| state.tasks_of_node(node));
+    others
+        .filter(|other| other.is_live() && other.service != task.service && shares(other))
+        .any(|other| state.services.get(&other.service).is_some_and(stays))
 }
 
 impl Cause<'_> {

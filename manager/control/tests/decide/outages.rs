@@ -282,3 +282,26 @@ fn a_start_that_makes_no_progress_is_given_up() {
         assert_eq!((0..60).find(|n| !deadlines.overdue(&lab.state, Timestamp(n * 60_000)).is_empty()), minutes);
     }
 }
+
+#[test]
+fn a_task_stays_on_an_unreached_host_for_as_long_as_its_database_does() {
+    let mut lab = Lab::new(3);
+    let blue = lab.network("blue", "10.1.0.0/24");
+    let app = lab.create("app", 1, |spec| spec.networks = vec![blue.clone()]);
+    live(&mut lab, 10, |_| false);
+    let own = serving(&lab, app)[0].0;
+    let db = lab.create("db", 1, |spec| {
+        (spec.networks, spec.placement.constraints) =
+            (vec![blue], vec![format!("node.id==node-{own}").parse().unwrap()]);
+    });
+    live(&mut lab, 10, |_| false);
+    for node in 1..=3 {
+        let unreached = (1..=3).filter(|other| (*other == own) != (node == own));
+        lab.describe(node, |it| it.unreached = unreached.map(NodeId).collect());
+    }
+    live(&mut lab, 20, |_| false);
+    assert_eq!(serving(&lab, app)[0].0, own);
+    lab.scale(db, 0);
+    live(&mut lab, 20, |_| false);
+    assert_ne!(serving(&lab, app)[0].0, own);
+}
