@@ -25,6 +25,7 @@ pub fn decide(state: &State, now: Timestamp) -> Option<Command> {
         if let [holder, standby] = &mut hosts[..]
             && state.level >= Level::JUDGES_HOSTS
             && yields(&state.nodes[&*holder], now)
+            && !is_only_host(state, floating, *holder)
             && obstacle(state, &state.nodes[&*standby], *address).is_none()
         {
             std::mem::swap(holder, standby);
@@ -36,6 +37,15 @@ pub fn decide(state: &State, now: Timestamp) -> Option<Command> {
 /// Whether the mere passing of time may change the decision.
 pub fn has_silent_holder(state: &State) -> bool {
     state.floating.keys().any(|address| state.holders(*address).any(|node| node.liveness == Liveness::Down))
+}
+
+/// Whether the address's service runs on this host, and serves on no other. Clients are then best off here, whatever is wrong
+/// with the host.
+fn is_only_host(state: &State, floating: &Floating, node: NodeId) -> bool {
+    let service = floating.spec.service.as_ref().and_then(|name| state.find_service(name.as_str()));
+    let tasks = || service.into_iter().flat_map(|service| state.tasks_of_service(service.id));
+    tasks().any(|task| task.is_live() && task.node == Some(node))
+        && !tasks().any(|task| task.is_serving() && task.node != Some(node))
 }
 
 fn yields(holder: &Node, now: Timestamp) -> bool {
@@ -136,7 +146,9 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     // Drop a holder that has no task if a better host exists. It releases the address once the log no longer names it.
     all.retain(|node| !(has_it(node) && is_up(node) && has_better && !has_task(node)));
     if all.iter().any(|node| is_free(node)) {
-        all.retain(|node| node.data_path != DataPath::Broken);
+        all.retain(|node| {
+            node.data_path != DataPath::Broken || (has_it(node) && is_only_host(state, floating, node.id))
+        });
     }
     // If a host that is up reports the address, drop the hosts that are down.
     if all.iter().any(|node| has_it(node) && is_up(node)) {
@@ -235,6 +247,22 @@ mod tests {
         has_it(&mut lab.state, 1, true);
         change(&mut lab.state, 1, |node| node.data_path = DataPath::Broken);
         assert_eq!(settled(&mut lab.state), [2, 3]);
+    }
+
+    #[test]
+    fn the_only_host_of_the_service_keeps_the_address() {
+        type Fault = fn(&mut Node);
+        let faults: [Fault; 2] = [|node| node.data_path = DataPath::Broken, |node| node.liveness = Liveness::Down];
+        for fault in faults {
+            let mut lab = Lab::new(3);
+            lab.create("db", 1, |spec| spec.placement.constraints = vec!["node.id==node-1".parse().unwrap()]);
+            lab.settle();
+            floating(&mut lab, FloatingSpec { service: "db".parse().ok(), constraints: Vec::new() });
+            assert_eq!(settled(&mut lab.state), [1, 2]);
+            has_it(&mut lab.state, 1, true);
+            change(&mut lab.state, 1, fault);
+            assert_eq!(decide(&lab.state, lab.now + RESTART_TIMEOUT), None);
+        }
     }
 
     fn plug(state: &mut State, id: u64, has_carrier: bool) {
