@@ -34,8 +34,13 @@ pub(super) fn restart_next(service: &Service, slots: &[SlotHistory<'_, '_>], now
         !slot.live().any(is_apart) && !is_spare(slot) && !has_completed(service, slot)
     };
     let restarting = slots.iter().find(is_restarting).map(SlotHistory::slot);
-    // With a limit on attempts, a lasting common cause would use up those of every slot.
-    let would_give_all_up = service.spec.restart.is_limited() && !slots.iter().any(serves);
+    // With a limit on attempts, a lasting common cause would use up those of every slot. A slot that was given up before this
+    // task became unhealthy says nothing about the cause.
+    let has_failed_since =
+        |slot: &SlotHistory<'_, '_>| slot.current().is_some() || slot.newest().task.status.since >= first.status.since;
+    let would_give_all_up = service.spec.restart.is_limited()
+        && !slots.iter().any(serves)
+        && slots.iter().filter(is_restarting).any(has_failed_since);
     let waits = restarting.is_some()
         && (would_give_all_up || service.ended_unhealthy.is_some_and(|at| draft.waits(at, PATIENCE, now)));
     if !waits {

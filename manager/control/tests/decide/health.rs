@@ -75,3 +75,18 @@ fn a_release_replaces_unhealthy_replicas_without_waiting() {
     lab.settle_in_time();
     assert_eq!(lab.running(web).iter().filter(|task| task.spec.container.image == "mended").count(), 3);
 }
+
+#[test]
+fn a_slot_that_was_given_up_earlier_keeps_no_other_from_its_restart() {
+    let mut lab = Lab::new(3);
+    let web = lab.create("web", 2, |spec| spec.restart.max_attempts = 1);
+    for _ in 0..2 {
+        lab.settle_in_time();
+        lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+    }
+    live(&mut lab, web, 10, TaskState::Running);
+    let last = lab.in_slot(web, 2).id;
+    lab.report(last, TaskState::Unhealthy);
+    live(&mut lab, web, 10, TaskState::Running);
+    assert!(matches!(lab.running(web)[..], [task] if task.id != last));
+}
