@@ -137,19 +137,19 @@ impl Agent {
             reports: reports.clone(),
         };
         forever(owner, "agent: corrections", corrections.run());
-        let reconciler = Reconciler::new(&host, facts, found, corrected_rx.clone(), converged);
         let (manager, manager_rx) = watch::channel(None);
         host.runtime().images().use_registries(registries::of(manager_rx.clone()));
         host.runtime().images().use_uploads(uploads::of(manager_rx.clone(), membership.credentials.clone()));
         let tasks = Tasks::new(
             host.clone(),
-            corrected_rx,
+            corrected_rx.clone(),
             converged_rx.clone(),
             reports.clone(),
             departures.clone(),
             Files::new(host.run_dir(), manager_rx.clone()),
             session_state_rx.clone(),
         );
+        let reconciler = Reconciler::new(&host, facts, found, corrected_rx, tasks.waiting(), converged);
         let (served, served_rx) = watch::channel(BTreeSet::new());
         let names =
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);

@@ -73,6 +73,8 @@ pub(crate) struct Reconciler {
     /// [`HostFacts::routed_elsewhere`], as observed last.
     routed_elsewhere: BTreeSet<WorkloadId>,
     assignment: watch::Receiver<Arc<Assignment>>,
+    /// Ended tasks that this host will not restart. Without their namespaces, other hosts can tell that they are dead.
+    blocked: watch::Receiver<BTreeMap<WorkloadId, String>>,
     converged: watch::Sender<Converged>,
     worlds: Desired,
     /// The desired state of the kernel before its last change.
@@ -118,6 +120,7 @@ impl Reconciler {
         facts: HostFacts,
         found: watch::Sender<LinkFacts>,
         assignment: watch::Receiver<Arc<Assignment>>,
+        blocked: watch::Receiver<BTreeMap<WorkloadId, String>>,
         converged: watch::Sender<Converged>,
     ) -> Self {
         Self {
@@ -131,6 +134,7 @@ impl Reconciler {
             answering: BTreeSet::new(),
             routed_elsewhere: BTreeSet::new(),
             assignment,
+            blocked,
             converged,
             worlds: Desired::default(),
             before: World::default(),
@@ -193,6 +197,7 @@ impl Reconciler {
                     Ok(()) => Due::These(BTreeSet::new()),
                     Err(_) => return,
                 },
+                Ok(()) = self.blocked.changed() => Due::These(BTreeSet::new()),
                 () = &mut asking => return,
                 dirty = kernel.next() => {
                     self.dirty.extend(dirty);
@@ -234,7 +239,14 @@ impl Reconciler {
         let is_ours =
             |id: &&WorkloadId| !assignment.guests.get(*id).is_some_and(|guest| guest.spec.wiring == Wiring::Theirs);
         let connected = guests.iter().filter(is_ours).copied().collect();
-        let namespaces = Namespaces::of(&assignment, &containers::of(&self.runtime), &connected);
+        let containers = containers::of(&self.runtime);
+        let mut namespaces = Namespaces::of(&assignment, &containers, &connected);
+        for id in self.blocked.borrow_and_update().keys() {
+            let runs = |id: &WorkloadId| containers.get(id).is_some_and(containers::is_alive);
+            if !runs(id) && !assignment.sharing().any(|(owner, other)| owner == *id && runs(&other)) {
+                namespaces.wanted.remove(id);
+            }
+        }
         let mut changed = BTreeSet::new();
         let mut assumed = World::default();
         let mut other_underlay = due.concerns(Ns::Host) && self.observe_underlay().await;

@@ -92,17 +92,24 @@ fn without_a_manager_hosts_restart_tasks_skip_dead_ones_and_keep_encrypting() ->
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         prepare(lab)?;
         sh(lab, "m1", "shoal network create -d overlay --opt encrypted blue && echo x | shoal secret create key -")?;
-        sh(lab, "m1", &format!("{CREATE} --name web --mode global --constraint node.role==worker page serve"))?;
+        sh(
+            lab,
+            "m1",
+            &format!(
+                "{CREATE} --name web --mode global --constraint node.role==worker --restart-max-attempts 1 --restart-delay 1s page serve"
+            ),
+        )?;
         sh(lab, "m1", &format!("{CREATE} --name client --secret key --constraint node.hostname==w1 page idle"))?;
         let client = task_on(lab, "client", "w1")?;
         is_answered(lab, ("w1", &client), 2)?;
         let crashing = [task_on(lab, "web", "w1")?, client.clone()];
+        let remote = task_on(lab, "web", "w2")?;
 
         lab.lab(["power-off", "m1"])?.success()?;
         let mut before = Vec::new();
         for task in &crashing {
             before.push(lab.first_process("w1", task)?);
-            ensure!(Command::new("kill").args(["-9", &lab.first_process("w1", task)?.to_string()]).status()?.success());
+            kill(lab.first_process("w1", task)?)?;
         }
         lab.lab(["power-off", "w2"])?.success()?;
         eventually("both run again", SETTLE_TIMEOUT, || {
@@ -112,6 +119,17 @@ fn without_a_manager_hosts_restart_tasks_skip_dead_ones_and_keep_encrypting() ->
         is_answered(lab, ("w1", &client), 1)?;
         lab.lab(["start", "w2"])?.success()?;
         is_answered(lab, ("w1", &client), 2)?;
+        // The second exit uses up the attempts, so the task stays dead on a host that is up.
+        let mut killed = BTreeSet::new();
+        eventually("it has ended twice", SETTLE_TIMEOUT, || {
+            let pid = lab.first_process("w2", &remote)?;
+            if killed.insert(pid) {
+                kill(pid)?;
+            }
+            ensure!(killed.len() == 2);
+            Ok(())
+        })?;
+        is_answered(lab, ("w1", &client), 1)?;
 
         lab.lab(["start", "m1"])?.success()?;
         eventually("a user can read why", SETTLE_TIMEOUT, || {
@@ -151,6 +169,11 @@ fn replicas_outlast_a_common_failure_of_their_checks_and_leave_a_host_that_nobod
         ensure!(task_on(lab, "web", "w2").is_err());
         is_answered(lab, ("m1", &client), 3)
     })
+}
+
+fn kill(pid: u32) -> anyhow::Result<()> {
+    ensure!(Command::new("kill").args(["-9", &pid.to_string()]).status()?.success());
+    Ok(())
 }
 
 fn drop_input(lab: &Lab, host: &str, matched: &str) -> anyhow::Result<()> {
