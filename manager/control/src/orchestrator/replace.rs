@@ -107,7 +107,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     /// needed any more, because the drain is over or the silent host is back.
     fn prove(&mut self, old: TaskView<'a>, next: TaskView<'a>, goal: &Goal<'r>) -> Standing {
         let [cause, flaw] = [old, next].map(|view| goal.missed_by(self.service, &view));
-        let flaw = flaw.filter(|flaw| !matches!(flaw, Cause::Unreached(_)) || !goal.is_unreached(&old));
+        // A host that others do not reach is only worse than one on which the old task serves them.
+        let flaw =
+            flaw.filter(|flaw| !matches!(flaw, Cause::Unreached(_)) || (old.serves() && !goal.is_unreached(&old)));
         // Beside a task that does not serve, the last good version is better than none.
         let flaw =
             flaw.filter(|flaw| old.serves() || next.task.spec_version != goal.good || !matches!(flaw, Cause::Outdated));

@@ -33,7 +33,8 @@ use operator::Move;
 /// How many things happen in one history, before it comes to rest.
 const EVENTS: usize = 16;
 /// Seeds that have shown a fault. They always run.
-const FOUND_FAULTS: [u64; 12] = [183, 184, 494, 1669, 2032, 3429, 21042, 25758, 32833, 51867, 55262, 98247];
+const FOUND_FAULTS: [u64; 14] =
+    [183, 184, 494, 1669, 2032, 3429, 17414, 21042, 25758, 32833, 51867, 55262, 68176, 98247];
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A fault that a law has to notice.
