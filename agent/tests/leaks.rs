@@ -30,8 +30,8 @@ const BATCH_LIMIT: Duration = Duration::from_secs(90);
 /// Batches before the first measurement. By then, pools and caches are filled, and the threads of the runtime have
 /// started.
 const WARM_UP: u64 = 3;
-/// The number of samples. Together they take longer than a probe waits for its answer.
-const SAMPLES: usize = 10;
+/// The number of samples. Together they take longer than a round of probes, which holds a namespace for 3 of its 4 s.
+const SAMPLES: usize = 20;
 /// Ended containers whose logs are kept (`tasks::KEPT`), each with its descriptors closed.
 const KEPT: usize = 10;
 /// tokio's blocking pool gives work to the thread that has waited longest, so a pool that has grown ends its threads
