@@ -2,7 +2,7 @@
 //!
 //! The log names two hosts, and they elect the holder between them: a host takes an address only while no machine
 //! answers for it. So a failover needs no manager. But a holder that has lost the managers leads its clients to tasks that
-//! are gone, so its standby is told to take over.
+//! are gone, so the log lets its standby take over.
 
 use shoal_common::{
     Level, NodeId, Timestamp,
