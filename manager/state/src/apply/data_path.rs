@@ -24,25 +24,31 @@ impl State {
 
 /// Each report is a host, and another that it does not reach.
 fn verdicts(reports: &BTreeSet<(NodeId, NodeId)>) -> BTreeMap<NodeId, DataPath> {
+    // Only a host's own reports count here. Those of a host without tasks are old, and must not discredit a witness.
+    let misses = |node: NodeId| reports.range((node, NodeId(0))..=(node, NodeId(u64::MAX))).count();
+    let mut witnesses: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for (_, to) in reports.iter().filter(|(from, to)| misses(*to) > 0 && misses(*from) < misses(*to).max(2)) {
+        *witnesses.entry(*to).or_default() += 1;
+    }
+    let is_broken = |node: &NodeId| witnesses.get(node).is_some_and(|count| *count >= 2);
+    let unexplained = reports.iter().copied().filter(|(from, to)| !is_broken(from) && !is_broken(to)).collect();
+    let broken = witnesses.keys().copied().filter(is_broken).map(|node| (node, DataPath::Broken));
+    suspects(&unexplained).into_iter().map(|node| (node, DataPath::Suspect)).chain(broken).collect()
+}
+
+/// The hosts that have at least as many broken paths as one of their other ends.
+fn suspects(reports: &BTreeSet<(NodeId, NodeId)>) -> Vec<NodeId> {
     let mut peers: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
     for (from, to) in reports {
         peers.entry(*from).or_default().insert(*to);
         peers.entry(*to).or_default().insert(*from);
     }
-    let verdict = |(node, own): (&NodeId, &BTreeSet<NodeId>)| {
-        let witnesses = || own.iter().filter(|peer| reports.contains(&(**peer, *node))).map(|peer| peers[peer].len());
-        let has_reported = own.iter().any(|peer| reports.contains(&(*node, *peer)));
-        let mut others = own.iter().map(|peer| peers[peer].len());
-        let verdict = if has_reported && witnesses().filter(|count| *count < own.len()).count() >= 2 {
-            DataPath::Broken
-        } else if (witnesses().count() >= 2 || has_reported) && others.any(|count| count <= own.len()) {
-            DataPath::Suspect
-        } else {
-            DataPath::Whole
-        };
-        (*node, verdict)
+    let is_suspect = |(node, own): &(&NodeId, &BTreeSet<NodeId>)| {
+        let witnesses = own.iter().filter(|peer| reports.contains(&(**peer, **node))).count();
+        let has_reported = own.iter().any(|peer| reports.contains(&(**node, *peer)));
+        (witnesses >= 2 || has_reported) && own.iter().any(|peer| peers[peer].len() <= own.len())
     };
-    peers.iter().map(verdict).collect()
+    peers.iter().filter(is_suspect).map(|(node, _)| *node).collect()
 }
 
 #[cfg(test)]
@@ -54,7 +60,13 @@ mod tests {
     fn two_hosts_behind_one_firewall_are_both_blamed() {
         let broken = [(1, 3), (2, 3), (1, 4), (2, 4), (3, 4)].map(|(a, b)| (NodeId(a), NodeId(b)));
         let found = verdicts(&broken.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).collect());
-        assert_eq!(Vec::from_iter(found.into_values()), [Whole, Whole, Broken, Broken]);
+        assert_eq!(found, [(NodeId(3), Broken), (NodeId(4), Broken)].into());
+    }
+
+    #[test]
+    fn what_a_host_without_tasks_remembers_hides_no_other_broken_host() {
+        let reports = [(1, 3), (2, 3), (3, 1), (3, 2), (4, 1), (4, 2)].map(|(a, b)| (NodeId(a), NodeId(b)));
+        assert_eq!(verdicts(&reports.into()), [(NodeId(3), Broken), (NodeId(4), Suspect)].into());
     }
 
     #[test]
