@@ -67,7 +67,6 @@ impl<'a> Goal<'a> {
     pub(super) fn missed_by(&self, service: &'a Service, view: &TaskView<'a>) -> Option<Cause<'a>> {
         let node = view.node?;
         let placement = service.spec_at(view.task.spec_version).map(|spec| &spec.placement);
-        let unmet = || placement.and_then(|it| it.constraints.get(filter::unmet(node, it)?));
         let may_leave = || {
             matches!(view.task.slot, Slot::Replica(_))
                 && service.spec.job.is_none()
@@ -80,8 +79,8 @@ impl<'a> Goal<'a> {
             _ if node.availability == Availability::Drain => Some(Cause::Drained(node)),
             _ if is_outdated => Some(Cause::Outdated),
             _ if self.node.is_some_and(|wanted| wanted != node.id) => Some(Cause::Uneven),
-            _ => unmet()
-                .map(|it| Cause::Unmet(node, it))
+            _ => placement
+                .and_then(|it| Cause::unmet(node, it))
                 .or_else(|| self.state.data_lacked_by(view.task).map(Cause::LacksData))
                 .or_else(|| (self.is_unreached(view) && may_leave()).then_some(Cause::Unreached(node))),
         }
@@ -104,7 +103,11 @@ fn has_tied_neighbour(task: &Task, state: &State) -> bool {
         .any(|other| state.services.get(&other.service).is_some_and(stays))
 }
 
-impl Cause<'_> {
+impl<'a> Cause<'a> {
+    pub(super) fn unmet(node: &'a Node, placement: &'a Placement) -> Option<Self> {
+        Some(Self::Unmet(node, placement.constraints.get(filter::unmet(node, placement)?)?))
+    }
+
     /// The message of the task once it has been ended for this cause.
     pub(super) fn ending(&self, is_newer: bool) -> String {
         match self {

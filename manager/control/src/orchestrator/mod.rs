@@ -32,7 +32,7 @@ use crate::{
     reaper, release,
 };
 use budget::Budget;
-use goal::{Goal, at_version};
+use goal::{Cause, Goal, at_version};
 use hosts::Hosts;
 use order::Turn;
 use rebalance::Next;
@@ -270,6 +270,10 @@ fn advance<'r, 'a: 'r>(
             replacer.assign(view, &goal(view.task.slot, &Trial::default()));
         } else if let Some(node) = view.node.filter(|_| view.silent) {
             replacer.draft.explain(view.task.id, true, || format!("{} is silent", node.description.hostname));
+        } else if let Some(cause) = view.node.and_then(|node| Cause::unmet(node, &service.spec.placement)) {
+            replacer
+                .draft
+                .explain(view.task.id, false, || format!("stays although {cause}: the update is not complete"));
         }
     }
     if is_rebalanced {

@@ -165,6 +165,7 @@ fn a_global_service_leaves_its_host_only_for_a_version_that_works_on_the_new_one
     lab.update(edge, |spec| at("host-2", "new", spec));
     live(&mut lab, 2, is_broken);
     assert_eq!(serving(&lab, edge), [(1, "old"), (2, "new")]);
+    assert!(lab.reasons(edge).concat().contains("the update is not complete"));
     live(&mut lab, 10, is_broken);
     assert_eq!(serving(&lab, edge), [(2, "new")]);
 
