@@ -61,6 +61,8 @@ struct Slots<'s, 'a> {
     surplus: Vec<(SlotHistory<'s, 'a>, String)>,
     /// The slots that should have a task, and have none on record.
     fresh: Vec<Slot>,
+    /// The slots in `filled` whose hosts failed before the present update began. They neither hold it up nor count against it.
+    broken: BTreeSet<Slot>,
     /// Whether more slots are wanted, but the cluster has reached its limit of tasks.
     are_too_few: bool,
 }
@@ -149,7 +151,11 @@ fn adapt<'a>(
         history.live().for_each(|view| end(&view, why, board, draft));
     }
     let update = Update::of(service, now);
-    let trial = |history| update.map(|update| update.trial(history, state, draft)).unwrap_or_default();
+    let trial = |history: &SlotHistory<'_, '_>| {
+        let mut trial = update.map(|update| update.trial(history, state, draft)).unwrap_or_default();
+        trial.was_broken = slots.broken.contains(&history.slot());
+        trial
+    };
     let trials: Vec<Trial> = slots.filled.iter().map(trial).collect();
     let former: BTreeMap<LogIndex, Service> =
         service.former.iter().map(|(version, it)| (*version, at_version(service, *version, &it.spec))).collect();
@@ -215,7 +221,9 @@ fn advance<'r, 'a: 'r>(
     let (service, state, now) = (replacer.service, replacer.state, replacer.now);
     let goal = |slot, trial: &Trial| Goal::of(service, slot, trial.progress == Progress::Left, state);
     let mut goals: Vec<_> = slots.filled.iter().zip(trials).map(|(it, trial)| (it, goal(it.slot(), trial))).collect();
-    goals.iter().for_each(|(history, goal)| replacer.budget.count(service, history, goal, now));
+    for (history, goal) in goals.iter().filter(|(history, _)| !slots.broken.contains(&history.slot())) {
+        replacer.budget.count(service, history, goal, now);
+    }
     let next = rebalance::next(service, &goals, &replacer.budget, replacer.hosts.board, &mut replacer.draft);
     let mut is_rebalanced = next == Some(Next::Done);
 
@@ -249,7 +257,7 @@ fn advance<'r, 'a: 'r>(
         if is_blocked && !history.live().any(|view| view.serves()) {
             replacer.budget.note_failing(slot);
         }
-        if matches!(standing, Standing::Stranded(_)) {
+        if matches!(standing, Standing::Stranded(_)) && !slots.broken.contains(&slot) {
             replacer.budget.note_stranded(history);
         }
         if !is_settled && !is_blocked {

@@ -44,6 +44,8 @@ pub(super) struct Trial {
     pub(super) failures: Vec<(TaskId, String)>,
     /// Whether they may have failed only because a service that they need was not ready yet.
     is_excused: bool,
+    /// Whether the slot's host failed with the former version too.
+    pub(super) was_broken: bool,
     /// When the slot got its first task in this update.
     began: Option<Timestamp>,
 }
@@ -128,7 +130,7 @@ impl<'u> Update<'u> {
         let is_early = |view: &TaskView<'_>| lifetime(view).is_none_or(|ran| ran < self.policy.monitor);
         let is_excused = self.status.follows_restart && !gives_up && failed.iter().all(|(view, _)| is_early(view));
         let failures = failed.into_iter().map(|(view, why)| (view.task.id, why)).collect();
-        Trial { progress, failures, is_excused, began: own().next().map(|view| view.task.created) }
+        Trial { progress, failures, is_excused, was_broken: false, began: own().next().map(|view| view.task.created) }
     }
 
     /// Why a task of the new version counts against it: it has failed, however late, or has not run in time.
@@ -173,7 +175,7 @@ impl<'u> Update<'u> {
 
     /// Pauses the update or rolls it back, if more slots have failed than the policy tolerates.
     pub(super) fn stop_for_failures(&self, slots: &[(&Trial, Standing)]) -> Option<TaskChange> {
-        let failures = failures(slots.iter());
+        let failures = failures(slots.iter().filter(|(trial, _)| !trial.was_broken));
         let too_many = self.policy.max_failure_ratio.is_exceeded(failures.len(), slots.len());
         (too_many && self.policy.failure_action != FailureAction::Continue).then(|| self.stop(reasons(&failures)))
     }
@@ -199,7 +201,7 @@ impl<'u> Update<'u> {
         let open = || slots.iter().filter(|slot| !is_over(slot));
         if open().next().is_none() {
             // Even if the policy tolerates the failures, an update that has left slots behind is not complete.
-            let left = failures(slots.iter().filter(is_left));
+            let left = failures(slots.iter().filter(is_left).filter(|(trial, _)| !trial.was_broken));
             return Some(match (left.is_empty(), self.status.state.is_rollback()) {
                 (true, false) => self.step(UpdateState::Completed, reasons(&failures(slots.iter()))),
                 (true, true) => self.step(UpdateState::RollbackCompleted, reasons(&failures(slots.iter()))),

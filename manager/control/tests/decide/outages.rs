@@ -306,3 +306,22 @@ fn a_task_stays_on_an_unreached_host_for_as_long_as_its_database_does() {
     live(&mut lab, 20, |_| false);
     assert_ne!(serving(&lab, app)[0].0, own);
 }
+
+#[test]
+fn a_host_on_which_a_global_service_already_fails_does_not_pause_its_update() {
+    for (bad_hosts, image, outcome, updated) in [
+        (1, "new", UpdateState::Completed, 2),
+        (1, "broken", UpdateState::Paused, 0),
+        (2, "new", UpdateState::Paused, 0),
+    ] {
+        let mut lab = Lab::new(3);
+        let fails = |task: &Task| task.node <= Some(NodeId(bad_hosts)) || task.spec.container.image == "broken";
+        let edge = lab.create("edge", 0, |spec| spec.mode = Mode::Global);
+        live(&mut lab, 30, fails);
+        lab.update(edge, |spec| spec.container.image = image.to_owned());
+        live(&mut lab, 90, fails);
+        let (state, message) = lab.update_status(edge);
+        assert_eq!((state, serving(&lab, edge).iter().filter(|it| it.1 == image).count()), (outcome, updated));
+        assert!(message.contains("did not start") || message.contains("failed"), "{message}");
+    }
+}

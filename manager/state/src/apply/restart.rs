@@ -44,11 +44,17 @@ impl State {
             .get(&id)
             .filter(|task| self.level >= Level::JUDGES_HOSTS && self.services.contains_key(&task.service));
         let Some((task, node)) = task.and_then(|task| Some((task, task.node?))) else { return };
-        let (slot @ (_, Slot::Replica(_)), version) = ((task.service, task.slot), task.spec_version) else { return };
-        let mut tried = TriedHosts { served: Some(node), failed: Vec::new(), version, task: id };
+        let (slot, version) = ((task.service, task.slot), task.spec_version);
+        // A global service has thousands of slots, and each has only one host.
+        if has_served && matches!(task.slot, Slot::Node(_)) {
+            self.tried.remove(&slot);
+            return;
+        }
+        let mut tried = TriedHosts { served: Some(node), failed: Vec::new(), version, task: id, failing_since: None };
         if !has_served {
             let before = self.tried.get(&slot);
             let earlier = before.filter(|it| it.version == version).into_iter().flat_map(|it| &it.failed);
+            tried.failing_since = before.and_then(|it| it.failing_since).or(Some(id));
             tried.served = before.and_then(|it| it.served);
             tried.failed = earlier.copied().filter(|other| *other != node).chain([node]).collect();
             tried.failed.drain(..tried.failed.len().saturating_sub(TriedHosts::FAILED_MAX));

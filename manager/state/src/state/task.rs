@@ -177,6 +177,9 @@ pub struct TriedHosts {
     pub version: LogIndex,
     /// The task whose end was recorded last.
     pub task: TaskId,
+    /// The first task that has failed since one has worked, whatever its version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<TaskId>,
 }
 
 impl TriedHosts {
