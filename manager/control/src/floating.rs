@@ -1,7 +1,7 @@
 //! Chooses the holder and the standby of each floating address.
 //!
 //! The log names two hosts, and they elect the holder between them: a host takes an address only while no machine
-//! answers for it. So a failover needs no manager. But a holder that has lost the managers leads its clients to tasks that
+//! answers for it. So a failover needs no manager. But a holder that gets no assignments leads its clients to tasks that
 //! are gone, so the log lets its standby take over.
 
 use shoal_common::{
@@ -24,7 +24,7 @@ pub fn decide(state: &State, now: Timestamp) -> Option<Command> {
         let mut hosts = hosts(state, *address, floating);
         if let [holder, standby] = &mut hosts[..]
             && state.level >= Level::JUDGES_HOSTS
-            && yields(&state.nodes[&*holder], now)
+            && (yields(&state.nodes[&*holder], now) || is_stalled(state, &state.nodes[&*holder]))
             && !is_only_host(state, floating, *holder)
             && obstacle(state, &state.nodes[&*standby], *address).is_none()
         {
@@ -52,6 +52,10 @@ fn yields(holder: &Node, now: Timestamp) -> bool {
     holder.liveness == Liveness::Down
         && due(holder.liveness_since, YIELD_AFTER, now).is_none()
         && holder.restarts.is_none_or(|at| due(at, RESTART_TIMEOUT, now).is_none())
+}
+
+fn is_stalled(state: &State, node: &Node) -> bool {
+    node.liveness == Liveness::Ready && (node.description.stall().is_some() || state.admits(&node.description).is_err())
 }
 
 /// The hosts that are in the subnet of the address and meet its constraints. Each may have an [`obstacle`].
@@ -104,7 +108,7 @@ pub fn obstacle(state: &State, node: &Node, address: IpAddr) -> Option<Obstacle>
         (node.liveness != Liveness::Ready, Obstacle::Down),
         (node.availability == Availability::Drain, Obstacle::Drained),
         (node.availability == Availability::Pause, Obstacle::Paused),
-        (has(Code::Stalled) || state.admits(description).is_err(), Obstacle::Stalled),
+        (is_stalled(state, node), Obstacle::Stalled),
         (has(Code::ShuttingDown), Obstacle::ShuttingDown),
         (node.data_path == DataPath::Broken, Obstacle::Unreached),
         (subnets.all(|net| description.unplugged.contains(net)), Obstacle::Unplugged),
@@ -237,6 +241,16 @@ mod tests {
             let swap = Command::PlaceAddress { address: ADDRESS, hosts: vec![NodeId(2), NodeId(1)] };
             assert_eq!([seconds - 1, seconds].map(|n| decide(state, Timestamp(n * 1000))), [None, Some(swap)]);
         }
+    }
+
+    #[test]
+    fn a_holder_that_applies_no_assignments_yields() {
+        let mut lab = Lab::new(3);
+        floating(&mut lab, FloatingSpec::default());
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        change(&mut lab.state, 1, |node| node.description.conditions.push(Condition::warning(Code::Stalled, "")));
+        assert_eq!(settled(&mut lab.state), [2, 1]);
     }
 
     #[test]
