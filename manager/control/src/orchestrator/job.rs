@@ -3,7 +3,7 @@
 use shoal_common::{Level, Timestamp, service::Mode, task::Slot};
 use shoal_state::{Service, State, TaskChange};
 
-use super::restart::{Replace, when_to_replace};
+use super::restart::{CRASHES_FREE, Replace, when_to_replace};
 use crate::{board::TaskView, draft::Draft, history::SlotHistory, scheduler::filter};
 
 /// How many more tasks the service may have now. Only a job has a limit.
@@ -13,9 +13,10 @@ pub(super) fn free_concurrency(service: &Service, tasks: &[TaskView<'_>]) -> usi
     (job.max_concurrent as usize).saturating_sub(present)
 }
 
-/// Whether this is the task of a global job on a silent host. No other host can do its work, so none waits for it.
+/// Whether this is the task of a global job on a silent or stalled host. No other host can do its work, so none waits for it.
 fn is_cut_off(view: &TaskView<'_>) -> bool {
-    view.silent && matches!(view.task.slot, Slot::Node(_))
+    (view.silent || view.node.is_some_and(|node| node.description.stall().is_some()))
+        && matches!(view.task.slot, Slot::Node(_))
 }
 
 /// Records that a scheduled job has finished its run.
@@ -28,17 +29,27 @@ pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &
     }
 }
 
-/// Whether the next run may begin when it is due: the last one is over, or none of its tasks can start.
+/// Whether the next run may begin when it is due: the last one is over, none of its tasks can start, or only hosts are left
+/// on which a global job fails again and again.
 pub fn may_run_again(service: &Service, state: &State, now: Timestamp) -> bool {
     let live =
         || state.tasks_of_service(service.id).filter(|task| task.is_live() && !is_cut_off(&TaskView::of(state, task)));
     let is_stuck = live().next().is_some() && live().all(|task| task.node.is_none() && !task.status.message.is_empty());
-    is_stuck || run_is_over(service, state, now)
+    is_stuck || are_slots_over(service, state, now, keeps_failing)
+}
+
+fn keeps_failing(history: &SlotHistory<'_, '_>) -> bool {
+    history.last().task.failures.is_some_and(|count| count >= CRASHES_FREE)
 }
 
 /// Whether each slot of the last run is complete or given up. Having no live task is not enough, because a slot may be
 /// between two tasks.
 pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {
+    are_slots_over(service, state, now, |_| false)
+}
+
+/// A global job does not wait for the slots that are `excused`.
+fn are_slots_over(service: &Service, state: &State, now: Timestamp, excused: fn(&SlotHistory<'_, '_>) -> bool) -> bool {
     let mut tasks: Vec<TaskView<'_>> =
         state.tasks_of_service(service.id).map(|task| TaskView::of(state, task)).collect();
     if tasks.iter().any(|view| view.is_live() && !is_cut_off(view)) {
@@ -56,7 +67,10 @@ pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {
         Mode::Global => histories.all(|history| {
             let Slot::Node(node) = history.slot() else { return true };
             let takes_it = |node| filter::standing(state, node, &service.spec.placement).is_ok();
-            is_over(&history) || !state.nodes.get(&node).is_some_and(takes_it)
+            is_over(&history)
+                || excused(&history)
+                || is_cut_off(&history.newest())
+                || !state.nodes.get(&node).is_some_and(takes_it)
         }),
     }
 }

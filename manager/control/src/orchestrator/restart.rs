@@ -25,7 +25,7 @@ pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// at any time.
 const MAX_BACKOFF_AFTER_CRASH: Duration = Duration::from_secs(60);
 /// How many tasks in a row may fail before the backoff grows. Services often start before those that they use.
-const CRASHES_FREE: u32 = 3;
+pub(super) const CRASHES_FREE: u32 = 3;
 /// The first backoff of a service without a restart delay. It doubles from there.
 const SHORTEST: Duration = Duration::from_secs(1);
 

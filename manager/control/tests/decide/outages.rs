@@ -325,3 +325,21 @@ fn a_host_on_which_a_global_service_already_fails_does_not_pause_its_update() {
         assert!(message.contains("did not start") || message.contains("failed"), "{message}");
     }
 }
+
+#[test]
+fn a_host_that_hangs_or_always_fails_holds_up_no_next_run_of_a_global_job() {
+    for hangs in [true, false] {
+        let mut lab = Lab::new(2);
+        let job = lab.create("job", 0, |spec| {
+            (spec.mode, spec.job) = (Mode::Global, Some(Job { max_concurrent: 0, schedule: None }));
+            spec.restart.condition = RestartCondition::OnFailure;
+        });
+        let fails = |task: &Task| !hangs && task.node == Some(NodeId(2));
+        live(&mut lab, 1, fails);
+        lab.report(lab.running(job)[0].id, TaskState::Complete);
+        assert!(!may_run_again(lab.service(job), &lab.state, lab.now));
+        lab.describe(2, |it| it.conditions.extend(hangs.then(|| Condition::warning(Code::Stalled, ""))));
+        live(&mut lab, 20, fails);
+        assert!(may_run_again(lab.service(job), &lab.state, lab.now), "{hangs}");
+    }
+}
