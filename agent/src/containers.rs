@@ -2,7 +2,7 @@
 
 use shoal_common::{
     WorkloadId,
-    assignment::{Assignment, ContainerAssignment, NetworkKind, TaskAssignment},
+    assignment::{Assignment, ContainerAssignment, TaskAssignment, alone::shared_address},
     container::{Kind, Networking, Wanted},
     guest::Wiring,
     label,
@@ -73,20 +73,6 @@ pub(crate) fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool
 /// Whether an ended task keeps its network, to resume without a manager. It does only if nobody else can have its addresses.
 fn keeps_network(assignment: &Assignment, task: &TaskAssignment, container: &ContainerState) -> bool {
     task.resumes && is_down(task, container) && shared_address(assignment, task).is_none()
-}
-
-pub(crate) fn shared_address(assignment: &Assignment, task: &TaskAssignment) -> Option<String> {
-    task.endpoints.iter().find_map(|endpoint| {
-        let network = assignment.networks.get(&endpoint.network)?;
-        let containers = assignment.containers.values().flat_map(|container| &container.endpoints);
-        let mut others = containers.chain(assignment.guests.values().map(|guest| &guest.endpoint));
-        let is_fenced = match network.kind {
-            NetworkKind::Bridge(_) => true,
-            NetworkKind::Overlay { .. } => !others.any(|other| other.network == endpoint.network),
-            NetworkKind::Macvlan { .. } => false,
-        };
-        (!is_fenced).then(|| format!("another task may have its address on network {} by now", network.name))
-    })
 }
 
 /// Which tasks and containers have a network namespace.

@@ -3,6 +3,7 @@
 //! An assignment consists of ordered maps. So a change is a difference of maps: if one task moves, one task and one
 //! endpoint cross the wire, not a network of thousands.
 
+pub mod alone;
 mod ingress;
 mod patch;
 mod routes;

@@ -3,15 +3,11 @@
 use futures::future::join_all;
 use shoal_common::{
     NetworkId, WorkloadId,
-    assignment::{Assignment, EndpointAssignment},
+    assignment::{Assignment, alone::Dead},
 };
 use shoal_rt::clock::tick;
 use shoal_runtime::ContainerState;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::watch;
 
 use crate::{
@@ -29,7 +25,6 @@ const PROBES: usize = 64;
 const FAILURES: u32 = 2;
 
 type Key = (NetworkId, WorkloadId);
-pub(super) type Dead = BTreeSet<Key>;
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Probed {
@@ -108,23 +103,12 @@ async fn probe(
     }
 }
 
-/// Takes the traffic from dead endpoints, unless their service has no other: this host may be the one that is cut off.
-pub(super) fn leave_out(assignment: &mut Arc<Assignment>, dead: &Dead) {
-    for network in BTreeSet::from_iter(dead.iter().map(|(network, _)| *network)) {
-        let Some(rows) = Arc::make_mut(assignment).endpoints.get_mut(&network) else { continue };
-        let serving = rows.iter().filter(|(_, row)| row.serving).map(|(id, row)| (*id, Arc::clone(row)));
-        let (gone, alive): (Vec<_>, Vec<_>) = serving.partition(|(id, _)| dead.contains(&(network, *id)));
-        let served = BTreeSet::from_iter(alive.iter().filter_map(|(_, row)| row.service));
-        for (id, row) in gone.into_iter().filter(|(_, row)| row.service.is_some_and(|it| served.contains(&it))) {
-            rows.insert(id, Arc::new(EndpointAssignment { serving: false, keeps_name: true, ..(*row).clone() }));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fixture::{self, NETWORK};
+    use shoal_common::assignment::alone::leave_out;
+    use std::sync::Arc;
 
     #[test]
     fn dead_backends_are_left_out_unless_all_are_dead() {

@@ -5,7 +5,10 @@
 mod backends;
 mod keys;
 
-use shoal_common::assignment::Assignment;
+use shoal_common::assignment::{
+    Assignment,
+    alone::{Dead, leave_out},
+};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -35,11 +38,11 @@ impl Corrections {
         tokio::join!(self.publish(dead.subscribe()), find_dead, self.keys.run(&self.host, self.session_state.clone()));
     }
 
-    async fn publish(&self, mut dead: watch::Receiver<backends::Dead>) {
+    async fn publish(&self, mut dead: watch::Receiver<Dead>) {
         let (mut assigned, mut keys) = (self.assigned.clone(), self.host.learned_keys().subscribe());
         loop {
             let mut next = assigned.borrow_and_update().clone();
-            backends::leave_out(&mut next, &dead.borrow_and_update());
+            leave_out(&mut next, &dead.borrow_and_update());
             keys.borrow_and_update().apply(&mut next);
             self.corrected.send_if_modified(|last| !Arc::ptr_eq(&std::mem::replace(last, next), last));
             tokio::select! {

@@ -1,18 +1,9 @@
 //! Restarts tasks after a reboot or an exit, if no manager answers. If a manager answers, it replaces the tasks instead.
-//!
-//! The managers may have replaced a task while its host was off, or cut off. They give up the tasks of a host one by one, so other
-//! hosts may still accept its packets. A task resumes only if that does no harm:
-//!
-//! - Its data must have no second writer. Local volumes and claimed directories are this host's own. A task with a lease
-//!   never resumes.
-//! - The addresses of a bridge are this host's own. An address of an overlay is reused only after all others, and other
-//!   hosts then send its packets to the new owner. So the task is in the position of one that runs on behind a partition.
-//! - An address of a macvlan network would be on the LAN twice.
 
 use shoal_common::{
     WorkloadId,
-    assignment::{Assignment, TaskAssignment},
-    service::{Backing, ContainerSpec, Mount, MountSource, RestartPolicy},
+    assignment::{Assignment, TaskAssignment, alone},
+    service::{ContainerSpec, RestartPolicy},
     task::HOST_NOTE,
 };
 use shoal_runtime::{ContainerState, Volumes};
@@ -22,8 +13,8 @@ use std::{
 };
 use tokio::time::Instant;
 
-use super::{Tasks, assigned::Assigned, shared::Sharing, status, template, volumes::is_among};
-use crate::containers::{Containers, is_down, shared_address};
+use super::{Tasks, assigned::Assigned, shared::Sharing, status, template};
+use crate::containers::{Containers, is_down};
 
 /// The time between two attempts to take back the report of a task's end, or to get its secrets.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -113,42 +104,18 @@ fn obstacle<'a>(
     assignment: &Assignment,
     id: WorkloadId,
     task: &TaskAssignment,
-    mut sidecars: impl Iterator<Item = &'a ContainerSpec>,
+    sidecars: impl Iterator<Item = &'a ContainerSpec>,
     volumes: &Volumes,
 ) -> Option<String> {
-    if !task.resumes {
-        return Some("only a manager decides whether it runs again".to_owned());
-    }
-    if task.lease.is_some() {
-        return Some("it writes to shared storage, and only a manager can renew its lease".to_owned());
-    }
     let filled = match template::filled(id, task, assignment.node.as_ref()?) {
         Ok(filled) => filled,
         Err(why) => return Some(why),
     };
-    let of_container = |spec: &ContainerSpec, filled: &ContainerSpec| {
-        let mut mounts = spec.mounts.iter().zip(&filled.mounts).filter(|(it, _)| !is_among(it, &task.directories));
-        mounts.find_map(|(_, mount)| shared_data(mount, volumes))
-    };
-    of_container(&task.container, &filled.container)
-        .or_else(|| sidecars.find_map(|spec| of_container(spec, spec)))
-        .or_else(|| shared_address(assignment, task))
-}
-
-fn shared_data(mount: &Mount, volumes: &Volumes) -> Option<String> {
-    let is_shared = |backing: &Backing| !backing.is_of_one_host() && backing.kind != "tmpfs";
-    let what = match &mount.source {
-        _ if mount.read_only => return None,
-        MountSource::Bind(path) => path.clone(),
-        MountSource::Volume(name) => {
-            let found = volumes.get(name.as_str()).and_then(|about| about.backing.as_ref());
-            found.or(mount.volume.backing.as_ref()).filter(|backing| is_shared(backing))?;
-            format!("volume {name}")
-        }
-        MountSource::Template(name) => format!("volume {name}"),
-        MountSource::Anonymous(_) | MountSource::Tmpfs | MountSource::Sent(_) => return None,
-    };
-    Some(format!("it writes to {what}, which a task on another host may use by now"))
+    let mut mounts = Vec::from_iter(task.container.mounts.iter().zip(&filled.container.mounts));
+    for sidecar in sidecars {
+        mounts.extend(sidecar.mounts.iter().zip(&sidecar.mounts));
+    }
+    alone::obstacle(assignment, task, mounts.into_iter(), &|name| volumes.get(name)?.backing.clone())
 }
 
 #[cfg(test)]
@@ -158,6 +125,7 @@ mod tests {
     use shoal_common::{
         assignment::{ContainerAssignment, NetworkKind},
         network::MacvlanMode,
+        service::{Backing, Mount, MountSource},
     };
     use shoal_runtime::AboutVolume;
     use std::sync::Arc;

@@ -69,7 +69,7 @@ pub(super) async fn check_directories(
     Ok(())
 }
 
-pub(super) fn is_among(mount: &Mount, directories: &BTreeSet<String>) -> bool {
+fn is_among(mount: &Mount, directories: &BTreeSet<String>) -> bool {
     mount.host_source().is_some_and(|source| directories.contains(source))
 }
 

@@ -1,0 +1,83 @@
+//! What a host may do with its last assignment while no manager answers: restart tasks, and leave dead backends out.
+//!
+//! The managers may have replaced a task while its host was off, or cut off. They give up the tasks of a host one by one, so other
+//! hosts may still accept its packets. A task resumes only if that does no harm:
+//!
+//! - Its data must have no second writer. Local volumes and claimed directories are this host's own. A task with a lease
+//!   never resumes.
+//! - The addresses of a bridge are this host's own. An address of an overlay is reused only after all others, and other
+//!   hosts then send its packets to the new owner. So the task is in the position of one that runs on behind a partition.
+//! - An address of a macvlan network would be on the LAN twice.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Assignment, EndpointAssignment, NetworkKind, TaskAssignment};
+use crate::{
+    NetworkId, WorkloadId,
+    service::{Backing, Mount, MountSource},
+};
+
+/// The endpoints that do not answer.
+pub type Dead = BTreeSet<(NetworkId, WorkloadId)>;
+
+/// Takes the traffic from dead endpoints, unless their service has no other: this host may be the one that is cut off.
+pub fn leave_out(assignment: &mut Arc<Assignment>, dead: &Dead) {
+    for network in BTreeSet::from_iter(dead.iter().map(|(network, _)| *network)) {
+        let Some(rows) = Arc::make_mut(assignment).endpoints.get_mut(&network) else { continue };
+        let serving = rows.iter().filter(|(_, row)| row.serving).map(|(id, row)| (*id, Arc::clone(row)));
+        let (gone, alive): (Vec<_>, Vec<_>) = serving.partition(|(id, _)| dead.contains(&(network, *id)));
+        let served = BTreeSet::from_iter(alive.iter().filter_map(|(_, row)| row.service));
+        for (id, row) in gone.into_iter().filter(|(_, row)| row.service.is_some_and(|it| served.contains(&it))) {
+            rows.insert(id, Arc::new(EndpointAssignment { serving: false, keeps_name: true, ..(*row).clone() }));
+        }
+    }
+}
+
+/// Why the task cannot start without a manager. Each of its `mounts` comes as in the spec, and with its templates filled.
+/// `backing` says what is behind a volume that exists.
+pub fn obstacle<'a>(
+    assignment: &Assignment,
+    task: &TaskAssignment,
+    mounts: impl Iterator<Item = (&'a Mount, &'a Mount)>,
+    backing: &dyn Fn(&str) -> Option<Backing>,
+) -> Option<String> {
+    if !task.resumes {
+        return Some("only a manager decides whether it runs again".to_owned());
+    }
+    if task.lease.is_some() {
+        return Some("it writes to shared storage, and only a manager can renew its lease".to_owned());
+    }
+    let is_claimed = |mount: &Mount| mount.host_source().is_some_and(|source| task.directories.contains(source));
+    let mut unclaimed = mounts.filter(|(mount, _)| !is_claimed(mount));
+    unclaimed.find_map(|(_, filled)| shared_data(filled, backing)).or_else(|| shared_address(assignment, task))
+}
+
+fn shared_data(mount: &Mount, backing: &dyn Fn(&str) -> Option<Backing>) -> Option<String> {
+    let is_shared = |backing: &Backing| !backing.is_of_one_host() && backing.kind != "tmpfs";
+    let what = match &mount.source {
+        _ if mount.read_only => return None,
+        MountSource::Bind(path) => path.clone(),
+        MountSource::Volume(name) => {
+            backing(name.as_str()).or_else(|| mount.volume.backing.clone()).filter(is_shared)?;
+            format!("volume {name}")
+        }
+        MountSource::Template(name) => format!("volume {name}"),
+        MountSource::Anonymous(_) | MountSource::Tmpfs | MountSource::Sent(_) => return None,
+    };
+    Some(format!("it writes to {what}, which a task on another host may use by now"))
+}
+
+/// Why another task may have one of this task's addresses.
+pub fn shared_address(assignment: &Assignment, task: &TaskAssignment) -> Option<String> {
+    task.endpoints.iter().find_map(|endpoint| {
+        let network = assignment.networks.get(&endpoint.network)?;
+        let containers = assignment.containers.values().flat_map(|container| &container.endpoints);
+        let mut others = containers.chain(assignment.guests.values().map(|guest| &guest.endpoint));
+        let is_fenced = match network.kind {
+            NetworkKind::Bridge(_) => true,
+            NetworkKind::Overlay { .. } => !others.any(|other| other.network == endpoint.network),
+            NetworkKind::Macvlan { .. } => false,
+        };
+        (!is_fenced).then(|| format!("another task may have its address on network {} by now", network.name))
+    })
+}
