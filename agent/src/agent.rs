@@ -102,6 +102,7 @@ impl Agent {
         let (converged, converged_rx) = watch::channel(Converged::default());
         host.follow_networks(converged_rx.clone());
         let (reports, departures) = (Reports::default(), Departures::default());
+        host.follow_tasks(reports.clone());
 
         let facts = HostFacts {
             vtep: membership.description.vtep,
@@ -134,7 +135,6 @@ impl Agent {
             },
             session_state: session_state_rx.clone(),
             converged: converged_rx.clone(),
-            reports: reports.clone(),
         };
         forever(owner, "agent: corrections", corrections.run());
         let (manager, manager_rx) = watch::channel(None);

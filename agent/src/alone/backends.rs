@@ -4,6 +4,7 @@ use futures::future::join_all;
 use shoal_common::{
     NetworkId, WorkloadId,
     assignment::{Assignment, alone::Dead},
+    task::TaskState,
 };
 use shoal_rt::clock::tick;
 use shoal_runtime::ContainerState;
@@ -15,7 +16,7 @@ use crate::{
     health::{Opening, answers, sources, way},
     network::progress::Converged,
     probes::{health_report::CLOSED_PORT, namespace, send::knock_from},
-    session::{SessionState, report::Reports},
+    session::SessionState,
 };
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -37,7 +38,6 @@ pub(super) async fn find_dead(
     host: &Host,
     mut session_state: watch::Receiver<SessionState>,
     converged: &watch::Receiver<Converged>,
-    reports: &Reports,
     dead: &watch::Sender<Dead>,
 ) {
     let publish = |found: Dead| dead.send_if_modified(|known| std::mem::replace(known, found) != *known);
@@ -49,7 +49,7 @@ pub(super) async fn find_dead(
                 let sources = sources(&assignment, |id| converged.borrow().wired.contains_key(&id));
                 probe(host, &assignment, &sources, round, &mut probed).await;
                 let silent = probed.iter().filter(|(_, it)| it.failures >= FAILURES).map(|(key, _)| *key);
-                publish(silent.chain(own_dead(host, &assignment, reports)).collect());
+                publish(silent.chain(own_dead(host, &assignment)).collect());
                 tick(PAUSE).await;
             }
         };
@@ -63,9 +63,12 @@ pub(super) async fn find_dead(
 }
 
 /// The endpoints of this host's tasks that have ended, or are unhealthy.
-fn own_dead(host: &Host, assignment: &Assignment, reports: &Reports) -> Vec<Key> {
+fn own_dead(host: &Host, assignment: &Assignment) -> Vec<Key> {
     let containers = containers::of(host.runtime());
-    let runs = |id| matches!(containers.get(id), Some(ContainerState::Running { .. })) && !reports.is_unhealthy(*id);
+    let runs = |id| {
+        matches!(containers.get(id), Some(ContainerState::Running { .. }))
+            && host.task_state(*id) != Some(TaskState::Unhealthy)
+    };
     let dead = assignment.tasks.iter().filter(|(id, _)| !runs(*id));
     dead.flat_map(|(id, task)| task.endpoints.iter().map(|endpoint| (endpoint.network, *id))).collect()
 }

@@ -12,11 +12,7 @@ use shoal_common::assignment::{
 use std::sync::Arc;
 use tokio::sync::watch;
 
-use crate::{
-    Host,
-    network::progress::Converged,
-    session::{SessionState, report::Reports},
-};
+use crate::{Host, network::progress::Converged, session::SessionState};
 pub(crate) use keys::KeyExchange;
 
 pub(crate) struct Corrections {
@@ -25,7 +21,6 @@ pub(crate) struct Corrections {
     pub(crate) corrected: watch::Sender<Arc<Assignment>>,
     pub(crate) session_state: watch::Receiver<SessionState>,
     pub(crate) converged: watch::Receiver<Converged>,
-    pub(crate) reports: Reports,
     pub(crate) keys: KeyExchange,
 }
 
@@ -33,8 +28,7 @@ impl Corrections {
     /// Never returns.
     pub(crate) async fn run(self) {
         let dead = watch::Sender::default();
-        let find_dead =
-            backends::find_dead(&self.host, self.session_state.clone(), &self.converged, &self.reports, &dead);
+        let find_dead = backends::find_dead(&self.host, self.session_state.clone(), &self.converged, &dead);
         tokio::join!(self.publish(dead.subscribe()), find_dead, self.keys.run(&self.host, self.session_state.clone()));
     }
 

@@ -9,6 +9,7 @@ use shoal_common::{
     lan::LanAddresses,
     node::{DefaultBridge, NodeDescription},
     service::Amount,
+    task::TaskState,
 };
 use shoal_kernel::{Kernel, KernelConfig, load_br_netfilter};
 use shoal_plan::{Namespace, Ns, names};
@@ -144,6 +145,12 @@ struct Inner {
     /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
     networks: Mutex<Option<Box<dyn Networks>>>,
+    task_states: Mutex<Option<Box<dyn TaskStates>>>,
+}
+
+/// What the running agent knows of its tasks. The managers may not have heard it yet.
+pub(crate) trait TaskStates: std::fmt::Debug + Send {
+    fn state_of(&self, task: WorkloadId) -> Option<TaskState>;
 }
 
 /// How far the running agent has brought the networks of its containers.
@@ -208,6 +215,7 @@ impl Host {
             announced: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
             networks: Mutex::default(),
+            task_states: Mutex::default(),
         })))
     }
 
@@ -238,6 +246,14 @@ impl Host {
 
     pub(crate) fn follow_networks(&self, networks: impl Networks + 'static) {
         *lock(&self.0.networks) = Some(Box::new(networks));
+    }
+
+    pub(crate) fn task_state(&self, task: WorkloadId) -> Option<TaskState> {
+        lock(&self.0.task_states).as_ref()?.state_of(task)
+    }
+
+    pub(crate) fn follow_tasks(&self, states: impl TaskStates + 'static) {
+        *lock(&self.0.task_states) = Some(Box::new(states));
     }
 
     /// Uses this assignment from now on. Each agent must call this when it starts.

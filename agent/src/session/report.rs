@@ -12,6 +12,8 @@ use std::{
 };
 use tokio::sync::Notify;
 
+use crate::host::TaskStates;
+
 /// The most reports in one message. More follow at once in the next.
 const BATCH: usize = 256;
 
@@ -113,10 +115,6 @@ impl Reports {
         }
     }
 
-    pub(crate) fn is_unhealthy(&self, task: WorkloadId) -> bool {
-        matches!(self.merged().latest.get(&task), Some(Report::Task(report)) if report.state == TaskState::Unhealthy)
-    }
-
     /// The latest report of each standalone container.
     pub(crate) fn runs(&self) -> BTreeMap<WorkloadId, RunReport> {
         let run = |report: &Report| match report {
@@ -128,6 +126,15 @@ impl Reports {
 
     fn merged(&self) -> MutexGuard<'_, Merged> {
         self.0.merged.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl TaskStates for Reports {
+    fn state_of(&self, task: WorkloadId) -> Option<TaskState> {
+        match self.merged().latest.get(&task)? {
+            Report::Task(report) => Some(report.state),
+            Report::Container(_) | Report::Preparation(_) => None,
+        }
     }
 }
 

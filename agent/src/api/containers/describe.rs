@@ -3,11 +3,12 @@
 use shoal_common::{WorkloadId, assignment::Assignment, health::Health, task::TaskState};
 use shoal_image::Images;
 use shoal_proto::pb;
-use shoal_runtime::{ContainerState, Error, Image, Runtime};
+use shoal_runtime::{ContainerState, Error, Image};
 
-use crate::containers;
+use crate::{Host, containers};
 
-pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::Asked) -> pb::Description {
+pub(super) fn container(host: &Host, assignment: &Assignment, asked: pb::Asked) -> pb::Description {
+    let runtime = host.runtime();
     let pb::Asked { container, image: reference, with_settings } = asked;
     let id = containers::id(WorkloadId(container));
     let made_from = match runtime.image_of(&id) {
@@ -18,6 +19,7 @@ pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::A
     let Ok(status) = runtime.status(&id) else { return pb::Description { container, image, ..Default::default() } };
     let running = matches!(status.state, ContainerState::Running { .. });
     let task = assignment.tasks.get(&WorkloadId(container)).filter(|_| running && status.probe.is_some());
+    let state = task.map(|task| host.task_state(WorkloadId(container)).unwrap_or(task.known));
     let settings = runtime.command(&id).ok().filter(|_| with_settings).map(|(args, env)| pb::StartedWith {
         labels: status.labels,
         hostname: status.hostname,
@@ -31,7 +33,7 @@ pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::A
         running,
         paused: running && runtime.is_paused(&id),
         started_at_ms: status.started_at_ms.unwrap_or(0),
-        task_health: task.map(|task| health(task.known).to_string()).unwrap_or_default(),
+        task_health: state.map(|state| health(state).to_string()).unwrap_or_default(),
         settings,
         wiring: None,
     }

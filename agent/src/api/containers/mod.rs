@@ -263,13 +263,13 @@ impl node_containers_server::NodeContainers for Sessions {
         request: Request<pb::DescribeContainersRequest>,
     ) -> Result<Response<pb::DescribeContainersReply>, Status> {
         self.check(&request)?;
-        let (runtime, asked) = (self.host.runtime().clone(), request.into_inner().containers);
+        let asked = request.into_inner().containers;
         let (assignment, host) = (self.host.assignment(), self.host.clone());
         // Describing a container reads and parses a file, which blocks.
         let described = tokio::task::spawn_blocking(move || {
             let described = |asked: pb::Asked| {
                 let wiring = host.wiring(WorkloadId(asked.container));
-                pb::Description { wiring, ..describe::container(&runtime, &assignment, asked) }
+                pb::Description { wiring, ..describe::container(&host, &assignment, asked) }
             };
             asked.into_iter().map(described).collect()
         });
