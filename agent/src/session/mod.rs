@@ -1,10 +1,12 @@
 //! The agent's session with the managers: with one of them at a time, and with the next one when that fails.
 
 mod arrivals;
+mod assignments;
 mod calls;
 pub(crate) mod departures;
 mod flows;
 mod health_report;
+mod heartbeats;
 pub(crate) mod managers;
 mod merge;
 mod removal;
@@ -14,20 +16,16 @@ pub(crate) mod stall;
 use rand::seq::SliceRandom;
 use shoal_common::{
     Generation, NodeId,
-    assignment::{Assignment, AssignmentDelta, NodeAssignment},
+    assignment::{Assignment, NodeAssignment},
     chain,
     directory::HostPaths,
     node::NodeDescription,
 };
-use shoal_proto::{
-    Heartbeats, MAX_ASSIGNMENT_BYTES,
-    parts::Joined,
-    pb::{self, assignments_reply::Kind, dispatcher_client::DispatcherClient},
-};
+use shoal_proto::{Heartbeats, MAX_ASSIGNMENT_BYTES, pb::dispatcher_client::DispatcherClient};
 use shoal_rt::{Attempts, Credentials, Removed, Tempo, connect::connect_session, passed_on, tls::Purpose};
 use shoal_runtime::Volumes;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     future::Future,
     net::SocketAddr,
     sync::{Arc, OnceLock},
@@ -44,8 +42,7 @@ use crate::{
     files::ManagerClient,
     network::progress::{Converged, LinkFacts},
     session::{
-        arrivals::Arrivals, departures::Departures, health_report::LastHealthReport, managers::Managers, merge::merged,
-        removal::Removal, report::Reports, stall::Stall,
+        arrivals::Arrivals, departures::Departures, managers::Managers, removal::Removal, report::Reports, stall::Stall,
     },
     store::AssignmentStore,
     surroundings::Surroundings,
@@ -317,193 +314,6 @@ impl Session {
     async fn first_reports(&self) {
         let due = *self.first_reports_due.get_or_init(|| Instant::now() + FIRST_REPORTS_TIMEOUT);
         let _ = timeout_at(due, self.reports.ends_acknowledged()).await;
-    }
-
-    /// Receives assignments until the stream fails. Sets `owed` to the newest generation that the manager wants
-    /// acknowledged.
-    async fn assignments(
-        &self,
-        mut client: DispatcherClient<Channel>,
-        owed: watch::Sender<Generation>,
-        arrivals: &watch::Sender<Arrivals>,
-        stall: &mut Stall,
-    ) -> End {
-        let LinkFacts { underlay_mtu, keys } = self.found.borrow().clone();
-        let Surroundings { underlay, unplugged, routes, own, floating, mut conditions, unreached } =
-            self.surroundings.borrow().clone();
-        conditions.extend(stall.condition());
-        let description = NodeDescription {
-            underlay_mtu,
-            keys,
-            underlay,
-            unplugged,
-            routes,
-            own,
-            floating,
-            conditions,
-            unreached,
-            ..self.description.clone()
-        };
-        let held = pb::Assignment::from(Assignment::clone(&self.assignment.borrow().clone()));
-        let request = pb::AssignmentsRequest {
-            description: Some(description.into()),
-            have_generation: held.generation,
-            have_digest: shoal_proto::convert::digest(&held),
-            takes_patches: true,
-        };
-        let mut stream = match client.assignments(request).await {
-            Ok(reply) => reply.into_inner(),
-            Err(status) => return End::of(self.own(), "cannot request assignments", &status),
-        };
-        let mut joined = Joined::default();
-        loop {
-            arrivals.send_modify(|it| it.set_waiting(true));
-            let message = stream.message().await;
-            arrivals.send_modify(|it| it.set_waiting(false));
-            let taken = match message {
-                Ok(Some(message)) => match joined.add(message) {
-                    Ok(None) => continue,
-                    Ok(Some(message)) => self.take(message).await.map_err(End::Lost),
-                    Err(error) => Err(End::Lost(format!("its assignment is invalid: {error}"))),
-                },
-                Ok(None) => return End::Lost("it closed the stream of assignments".to_owned()),
-                Err(status) => Err(End::of(self.own(), "the stream of assignments failed", &status)),
-            };
-            let acknowledge = match taken {
-                Ok(_) if stall.end() => return End::Renewed,
-                Ok(acknowledge) => acknowledge,
-                Err(end) => {
-                    if let End::Lost(why) = &end {
-                        stall.failed(why);
-                    }
-                    return end;
-                }
-            };
-            if acknowledge {
-                owed.send_replace(self.assignment.borrow().generation);
-            }
-            self.session_state.send_if_modified(|session_state| {
-                let now = SessionState { connected: true, removed: false, ..*session_state };
-                std::mem::replace(session_state, now) != now
-            });
-        }
-    }
-
-    /// Applies a message to the assignment, stores the result, and publishes it. Returns whether the manager wants an
-    /// acknowledgement.
-    async fn take(&self, message: pb::AssignmentsReply) -> Result<bool, String> {
-        let kind = message.kind.ok_or("it sent an empty assignment")?;
-        let (before, whole) = (self.assignment.borrow().clone(), matches!(kind, Kind::Complete(_)));
-        let (held, is_removed) = (Arc::clone(&before), self.session_state.borrow().removed);
-        // Merging a large assignment takes long, and would delay the heartbeats that this task sends.
-        let merged = tokio::task::spawn_blocking(move || merged(&held, kind, is_removed)).await;
-        let (next, delta) = merged.map_err(|error| error.to_string())??;
-        if next.node.as_ref().is_none_or(|n| n.id != self.credentials.current().node) {
-            return Err("it sent the assignment of another node".to_owned());
-        }
-        for (task, row) in &delta.tasks.upsert {
-            tracing::debug!(index = next.generation.0, %task, name = row.name, desired = ?row.desired, "assigned");
-        }
-        self.reports.compare_health(&next, delta.tasks.upsert.keys().copied());
-        let next = Arc::new(next);
-        // Store a higher generation even if nothing else has changed: it shows how far the managers' log has come.
-        if next.generation > before.generation || !delta.changes_nothing(&before) {
-            self.remember(next.clone(), delta).await?;
-        }
-        if whole {
-            self.reports.compare(&next);
-        }
-        self.node.send_if_modified(|node| {
-            let news = *node != next.node;
-            node.clone_from(&next.node);
-            news
-        });
-        self.assignment.send_replace(next);
-        self.host.announced().send_modify(BTreeMap::clear);
-        Ok(message.acknowledge)
-    }
-
-    /// Empties the assignment of a host that was removed. The cluster runs its tasks elsewhere, so they would run
-    /// twice.
-    async fn drop_assignment(&self) {
-        let present = self.assignment.borrow().clone();
-        let node = present.node.clone().map(|node| NodeAssignment { floating: BTreeMap::new(), proxy: None, ..node });
-        let empty = Assignment { generation: present.generation, node, ..Assignment::default() };
-        if empty == *present {
-            return;
-        }
-        let delta = AssignmentDelta::between(&present, &empty);
-        let empty = Arc::new(empty);
-        if let Err(error) = self.remember(empty.clone(), delta).await {
-            tracing::error!(
-                error,
-                "cannot store that this host was removed; after a restart it would run its tasks again"
-            );
-        }
-        self.assignment.send_replace(empty);
-    }
-
-    /// Stores an assignment before the host acts on it. Otherwise a restarted host would accept an older one from a
-    /// manager that lags. A full disk is no error.
-    async fn remember(&self, assignment: Arc<Assignment>, delta: AssignmentDelta) -> Result<(), String> {
-        let store = self.store.clone();
-        match tokio::task::spawn_blocking(move || store.store(&assignment, &delta)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => {
-                Err(format!("cannot store its assignment, so this host does not act on it: {}", chain(&error)))
-            }
-            Err(error) => Err(format!("cannot store its assignment, so this host does not act on it: {error}")),
-        }
-    }
-
-    /// Sends a heartbeat in each period, and an extra one as soon as the host has applied a generation that it `owes`.
-    async fn heartbeats(
-        &self,
-        mut client: Heartbeats,
-        mut owes: watch::Receiver<Generation>,
-        arrivals: &watch::Sender<Arrivals>,
-        tempo: &mut Tempo,
-    ) -> End {
-        let mut sent = LastHealthReport::default();
-        loop {
-            let begun = Instant::now();
-            let health_report = sent.next(&self.host, self.credentials.current().expires);
-            let request = {
-                let converged = self.converged.borrow();
-                pb::HeartbeatRequest {
-                    applied_generation: self.proxy.borrow().limit(converged.seen).0,
-                    failed_operations: converged.failed_operations,
-                    checkup: health_report,
-                }
-            };
-            let acknowledged = Generation(request.applied_generation);
-            // A busy manager may take a while, but the agent must leave a dead one well within the node timeout (5
-            // periods).
-            match deadline(tempo.period() * 2, client.send(request)).await {
-                Ok(reply) => {
-                    self.heard.notify_one();
-                    tempo.follow(Duration::from_millis(reply.period_ms));
-                    let is_missing =
-                        reply.has_no_stream || Generation(reply.sent_generation) > self.assignment.borrow().generation;
-                    if arrivals.send_if_modified(|it| it.is_overdue(is_missing, tempo.period(), Instant::now())) {
-                        return End::Lost("the assignments that it sends do not arrive".to_owned());
-                    }
-                }
-                Err(status) => return End::of(self.own(), "it did not accept a heartbeat", &status),
-            }
-            let applied = async {
-                let owed = owes.wait_for(|owed| *owed > acknowledged).await.map(|owed| *owed);
-                match owed {
-                    Ok(owed) => {
-                        drop(self.converged.clone().wait_for(|converged| converged.seen >= owed).await);
-                        drop(self.proxy.clone().wait_for(|proxy| proxy.limit(owed) == owed).await);
-                    }
-                    // The stream of assignments has ended, and so does the session.
-                    Err(_) => std::future::pending().await,
-                }
-            };
-            let _ = timeout_at(begun + tempo.period(), applied).await;
-        }
     }
 }
 

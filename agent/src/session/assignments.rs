@@ -1,0 +1,157 @@
+//! The stream of assignments: what the host asks for, and how it takes and stores what arrives.
+
+use shoal_common::{
+    Generation,
+    assignment::{Assignment, AssignmentDelta, NodeAssignment},
+    chain,
+    node::NodeDescription,
+};
+use shoal_proto::{
+    parts::Joined,
+    pb::{self, assignments_reply::Kind, dispatcher_client::DispatcherClient},
+};
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+use super::{End, Session, SessionState, arrivals::Arrivals, merge::merged, stall::Stall};
+use crate::{network::progress::LinkFacts, surroundings::Surroundings};
+
+impl Session {
+    /// Receives assignments until the stream fails. Sets `owed` to the newest generation that the manager wants
+    /// acknowledged.
+    pub(super) async fn assignments(
+        &self,
+        mut client: DispatcherClient<Channel>,
+        owed: watch::Sender<Generation>,
+        arrivals: &watch::Sender<Arrivals>,
+        stall: &mut Stall,
+    ) -> End {
+        let LinkFacts { underlay_mtu, keys } = self.found.borrow().clone();
+        let Surroundings { underlay, unplugged, routes, own, floating, mut conditions, unreached } =
+            self.surroundings.borrow().clone();
+        conditions.extend(stall.condition());
+        let description = NodeDescription {
+            underlay_mtu,
+            keys,
+            underlay,
+            unplugged,
+            routes,
+            own,
+            floating,
+            conditions,
+            unreached,
+            ..self.description.clone()
+        };
+        let held = pb::Assignment::from(Assignment::clone(&self.assignment.borrow().clone()));
+        let request = pb::AssignmentsRequest {
+            description: Some(description.into()),
+            have_generation: held.generation,
+            have_digest: shoal_proto::convert::digest(&held),
+            takes_patches: true,
+        };
+        let mut stream = match client.assignments(request).await {
+            Ok(reply) => reply.into_inner(),
+            Err(status) => return End::of(self.own(), "cannot request assignments", &status),
+        };
+        let mut joined = Joined::default();
+        loop {
+            arrivals.send_modify(|it| it.set_waiting(true));
+            let message = stream.message().await;
+            arrivals.send_modify(|it| it.set_waiting(false));
+            let taken = match message {
+                Ok(Some(message)) => match joined.add(message) {
+                    Ok(None) => continue,
+                    Ok(Some(message)) => self.take(message).await.map_err(End::Lost),
+                    Err(error) => Err(End::Lost(format!("its assignment is invalid: {error}"))),
+                },
+                Ok(None) => return End::Lost("it closed the stream of assignments".to_owned()),
+                Err(status) => Err(End::of(self.own(), "the stream of assignments failed", &status)),
+            };
+            let acknowledge = match taken {
+                Ok(_) if stall.end() => return End::Renewed,
+                Ok(acknowledge) => acknowledge,
+                Err(end) => {
+                    if let End::Lost(why) = &end {
+                        stall.failed(why);
+                    }
+                    return end;
+                }
+            };
+            if acknowledge {
+                owed.send_replace(self.assignment.borrow().generation);
+            }
+            self.session_state.send_if_modified(|session_state| {
+                let now = SessionState { connected: true, removed: false, ..*session_state };
+                std::mem::replace(session_state, now) != now
+            });
+        }
+    }
+
+    /// Applies a message to the assignment, stores the result, and publishes it. Returns whether the manager wants an
+    /// acknowledgement.
+    async fn take(&self, message: pb::AssignmentsReply) -> Result<bool, String> {
+        let kind = message.kind.ok_or("it sent an empty assignment")?;
+        let (before, whole) = (self.assignment.borrow().clone(), matches!(kind, Kind::Complete(_)));
+        let (held, is_removed) = (Arc::clone(&before), self.session_state.borrow().removed);
+        // Merging a large assignment takes long, and would delay the heartbeats that this task sends.
+        let merged = tokio::task::spawn_blocking(move || merged(&held, kind, is_removed)).await;
+        let (next, delta) = merged.map_err(|error| error.to_string())??;
+        if next.node.as_ref().is_none_or(|n| n.id != self.credentials.current().node) {
+            return Err("it sent the assignment of another node".to_owned());
+        }
+        for (task, row) in &delta.tasks.upsert {
+            tracing::debug!(index = next.generation.0, %task, name = row.name, desired = ?row.desired, "assigned");
+        }
+        self.reports.compare_health(&next, delta.tasks.upsert.keys().copied());
+        let next = Arc::new(next);
+        // Store a higher generation even if nothing else has changed: it shows how far the managers' log has come.
+        if next.generation > before.generation || !delta.changes_nothing(&before) {
+            self.remember(next.clone(), delta).await?;
+        }
+        if whole {
+            self.reports.compare(&next);
+        }
+        self.node.send_if_modified(|node| {
+            let news = *node != next.node;
+            node.clone_from(&next.node);
+            news
+        });
+        self.assignment.send_replace(next);
+        self.host.announced().send_modify(BTreeMap::clear);
+        Ok(message.acknowledge)
+    }
+
+    /// Empties the assignment of a host that was removed. The cluster runs its tasks elsewhere, so they would run
+    /// twice.
+    pub(super) async fn drop_assignment(&self) {
+        let present = self.assignment.borrow().clone();
+        let node = present.node.clone().map(|node| NodeAssignment { floating: BTreeMap::new(), proxy: None, ..node });
+        let empty = Assignment { generation: present.generation, node, ..Assignment::default() };
+        if empty == *present {
+            return;
+        }
+        let delta = AssignmentDelta::between(&present, &empty);
+        let empty = Arc::new(empty);
+        if let Err(error) = self.remember(empty.clone(), delta).await {
+            tracing::error!(
+                error,
+                "cannot store that this host was removed; after a restart it would run its tasks again"
+            );
+        }
+        self.assignment.send_replace(empty);
+    }
+
+    /// Stores an assignment before the host acts on it. Otherwise a restarted host would accept an older one from a
+    /// manager that lags. A full disk is no error.
+    async fn remember(&self, assignment: Arc<Assignment>, delta: AssignmentDelta) -> Result<(), String> {
+        let store = self.store.clone();
+        match tokio::task::spawn_blocking(move || store.store(&assignment, &delta)).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(error)) => {
+                Err(format!("cannot store its assignment, so this host does not act on it: {}", chain(&error)))
+            }
+            Err(error) => Err(format!("cannot store its assignment, so this host does not act on it: {error}")),
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The heartbeats of a session.
+
+use shoal_common::Generation;
+use shoal_proto::{Heartbeats, pb};
+use shoal_rt::Tempo;
+use std::time::Duration;
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+
+use super::{End, Session, arrivals::Arrivals, deadline, health_report::LastHealthReport};
+
+impl Session {
+    /// Sends a heartbeat in each period, and an extra one as soon as the host has applied a generation that it `owes`.
+    pub(super) async fn heartbeats(
+        &self,
+        mut client: Heartbeats,
+        mut owes: watch::Receiver<Generation>,
+        arrivals: &watch::Sender<Arrivals>,
+        tempo: &mut Tempo,
+    ) -> End {
+        let mut sent = LastHealthReport::default();
+        loop {
+            let begun = Instant::now();
+            let health_report = sent.next(&self.host, self.credentials.current().expires);
+            let request = {
+                let converged = self.converged.borrow();
+                pb::HeartbeatRequest {
+                    applied_generation: self.proxy.borrow().limit(converged.seen).0,
+                    failed_operations: converged.failed_operations,
+                    checkup: health_report,
+                }
+            };
+            let acknowledged = Generation(request.applied_generation);
+            // A busy manager may take a while, but the agent must leave a dead one well within the node timeout (5
+            // periods).
+            match deadline(tempo.period() * 2, client.send(request)).await {
+                Ok(reply) => {
+                    self.heard.notify_one();
+                    tempo.follow(Duration::from_millis(reply.period_ms));
+                    let is_missing =
+                        reply.has_no_stream || Generation(reply.sent_generation) > self.assignment.borrow().generation;
+                    if arrivals.send_if_modified(|it| it.is_overdue(is_missing, tempo.period(), Instant::now())) {
+                        return End::Lost("the assignments that it sends do not arrive".to_owned());
+                    }
+                }
+                Err(status) => return End::of(self.own(), "it did not accept a heartbeat", &status),
+            }
+            let applied = async {
+                let owed = owes.wait_for(|owed| *owed > acknowledged).await.map(|owed| *owed);
+                match owed {
+                    Ok(owed) => {
+                        drop(self.converged.clone().wait_for(|converged| converged.seen >= owed).await);
+                        drop(self.proxy.clone().wait_for(|proxy| proxy.limit(owed) == owed).await);
+                    }
+                    // The stream of assignments has ended, and so does the session.
+                    Err(_) => std::future::pending().await,
+                }
+            };
+            let _ = timeout_at(begun + tempo.period(), applied).await;
+        }
+    }
+}
