@@ -278,10 +278,12 @@ fn advance<'r, 'a: 'r>(
             replacer.assign(view, &goal(view.task.slot, &Trial::default()));
         } else if let Some(node) = view.node.filter(|_| view.silent) {
             replacer.draft.explain(view.task.id, true, || format!("{} is silent", node.description.hostname));
-        } else if let Some(cause) = view.node.and_then(|node| Cause::unmet(node, &service.spec.placement)) {
-            replacer
-                .draft
-                .explain(view.task.id, false, || format!("stays although {cause}: the update is not complete"));
+        } else if let Some(node) = view.node {
+            let own = service.spec_at(view.task.spec_version).and_then(|spec| Cause::unmet(node, &spec.placement));
+            let newest = Cause::unmet(node, &service.spec.placement).map(|it| (it, "the update is not complete"));
+            if let Some((cause, why)) = newest.or(own.map(|it| (it, "that host takes no new task"))) {
+                replacer.draft.explain(view.task.id, false, || format!("stays although {cause}: {why}"));
+            }
         }
     }
     if is_rebalanced {
