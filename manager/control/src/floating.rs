@@ -24,13 +24,15 @@ pub fn decide(state: &State, now: Timestamp) -> Option<Command> {
         let mut hosts = hosts(state, *address, floating);
         if let [holder, standby] = &mut hosts[..]
             && state.level >= Level::JUDGES_HOSTS
-            && (yields(&state.nodes[&*holder], now) || is_stalled(state, &state.nodes[&*holder]))
+            && (yields(&state.nodes[&*holder], now) || state.is_stalled(&state.nodes[&*holder]))
             && !is_only_host(state, floating, *holder)
             && obstacle(state, &state.nodes[&*standby], *address).is_none()
         {
             std::mem::swap(holder, standby);
         }
-        (hosts != floating.hosts).then_some(Command::PlaceAddress { address: *address, hosts })
+        let has_it = |node: &NodeId| state.nodes[node].description.floating.contains(address);
+        let has_taken_over = floating.takes_over && hosts.first().is_some_and(has_it);
+        (hosts != floating.hosts || has_taken_over).then_some(Command::PlaceAddress { address: *address, hosts })
     })
 }
 
@@ -52,10 +54,6 @@ fn yields(holder: &Node, now: Timestamp) -> bool {
     holder.liveness == Liveness::Down
         && due(holder.liveness_since, YIELD_AFTER, now).is_none()
         && holder.restarts.is_none_or(|at| due(at, RESTART_TIMEOUT, now).is_none())
-}
-
-fn is_stalled(state: &State, node: &Node) -> bool {
-    node.liveness == Liveness::Ready && (node.description.stall().is_some() || state.admits(&node.description).is_err())
 }
 
 /// The hosts that are in the subnet of the address and meet its constraints. Each may have an [`obstacle`].
@@ -108,7 +106,7 @@ pub fn obstacle(state: &State, node: &Node, address: IpAddr) -> Option<Obstacle>
         (node.liveness != Liveness::Ready, Obstacle::Down),
         (node.availability == Availability::Drain, Obstacle::Drained),
         (node.availability == Availability::Pause, Obstacle::Paused),
-        (is_stalled(state, node), Obstacle::Stalled),
+        (state.is_stalled(node), Obstacle::Stalled),
         (has(Code::ShuttingDown), Obstacle::ShuttingDown),
         (node.data_path == DataPath::Broken, Obstacle::Unreached),
         (subnets.all(|net| description.unplugged.contains(net)), Obstacle::Unplugged),
@@ -241,6 +239,23 @@ mod tests {
             let swap = Command::PlaceAddress { address: ADDRESS, hosts: vec![NodeId(2), NodeId(1)] };
             assert_eq!([seconds - 1, seconds].map(|n| decide(state, Timestamp(n * 1000))), [None, Some(swap)]);
         }
+    }
+
+    #[test]
+    fn the_address_is_taken_once_from_a_silent_holder_that_is_drained() {
+        let mut lab = Lab::new(3);
+        floating(&mut lab, FloatingSpec::default());
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        lab.liveness(1, Liveness::Down);
+        lab.drain(1, false);
+        for takes_over in [true, false] {
+            lab.propose(decide(&lab.state, lab.now).unwrap()).unwrap();
+            assert_eq!(lab.state.floating[&ADDRESS].takes_over, takes_over);
+            has_it(&mut lab.state, 2, true);
+        }
+        has_it(&mut lab.state, 2, false);
+        assert_eq!(settled(&mut lab.state), [2, 3]);
     }
 
     #[test]

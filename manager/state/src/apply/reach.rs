@@ -83,9 +83,16 @@ impl State {
     }
 
     pub(super) fn place_address(&mut self, address: IpAddr, hosts: &[NodeId]) -> Outcome {
-        let second = hosts.get(1).and_then(|id| self.nodes.get(id)).filter(|_| self.level >= Level::JUDGES_HOSTS);
-        let takes_over =
-            second.is_some_and(|it| it.liveness == Liveness::Down && it.description.floating.contains(&address));
+        let has_it = |node: &&Node| node.description.floating.contains(&address);
+        let lacks_it = hosts.first().and_then(|id| self.nodes.get(id)).is_some_and(|first| !has_it(&first));
+        // A holder that has given the address up to a machine outside the cluster must not take it from that again.
+        let is_new = self.floating.get(&address).is_some_and(|it| it.takes_over || it.hosts.first() != hosts.first());
+        // Such a host cannot learn that it has to release the address, and takes it back whenever that is free.
+        let is_out_of_date = |node: &Node| node.liveness == Liveness::Down || self.is_stalled(node);
+        let takes_over = self.level >= Level::JUDGES_HOSTS
+            && lacks_it
+            && is_new
+            && self.nodes.values().filter(has_it).any(is_out_of_date);
         if let Some(floating) = self.floating.get_mut(&address).map(Arc::make_mut) {
             (floating.hosts, floating.takes_over) = (hosts.to_vec(), takes_over);
         }

@@ -40,6 +40,12 @@ pub(crate) fn lease_of(spec: &ServiceSpec) -> Option<Duration> {
 }
 
 impl State {
+    /// Whether the node answers, but applies no assignments.
+    pub fn is_stalled(&self, node: &Node) -> bool {
+        node.liveness == Liveness::Ready
+            && (node.description.stall().is_some() || self.admits(&node.description).is_err())
+    }
+
     /// The task's node, if the task has not ended and the node is silent.
     pub fn silent_node(&self, task: &Task) -> Option<&Node> {
         let node = task.node.filter(|_| self.level >= Level::KNOWS_SILENCE && !task.status.state.is_terminal())?;
