@@ -30,9 +30,8 @@ pub fn decide(state: &State, now: Timestamp) -> Option<Command> {
         {
             std::mem::swap(holder, standby);
         }
-        let has_it = |node: &NodeId| state.nodes[node].description.floating.contains(address);
-        let has_taken_over = floating.takes_over && hosts.first().is_some_and(has_it);
-        (hosts != floating.hosts || has_taken_over).then_some(Command::PlaceAddress { address: *address, hosts })
+        (state.placed(*address, floating, &hosts) != **floating)
+            .then_some(Command::PlaceAddress { address: *address, hosts })
     })
 }
 
@@ -167,6 +166,11 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
             node.id,
         )
     });
+    // Of two hosts that are down, the second must not keep the place from a host that could take the address.
+    if all.iter().take(2).all(|node| !is_up(node)) && all.iter().skip(2).any(|node| is_free(node)) {
+        let first = all[0].id;
+        all.retain(|node| node.id == first || is_up(node));
+    }
     all.into_iter().take(2).map(|node| node.id).collect()
 }
 
@@ -182,9 +186,10 @@ mod tests {
         for id in Vec::from_iter(lab.state.nodes.keys().copied()) {
             change(&mut lab.state, id.0, |node| node.description.underlay = vec!["198.51.100.0/24".parse().unwrap()]);
         }
-        lab.state
-            .floating
-            .insert(ADDRESS, Floating { spec, created: Timestamp(0), hosts: Vec::new(), takes_over: false }.into());
+        lab.state.floating.insert(
+            ADDRESS,
+            Floating { spec, created: Timestamp(0), hosts: Vec::new(), takeover: Default::default() }.into(),
+        );
     }
 
     fn change(state: &mut State, id: u64, change: impl FnOnce(&mut Node)) {
@@ -199,7 +204,8 @@ mod tests {
 
     fn settled(state: &mut State) -> Vec<u64> {
         if let Some(Command::PlaceAddress { hosts, .. }) = decide(state, Timestamp(0)) {
-            std::sync::Arc::make_mut(state.floating.get_mut(&ADDRESS).unwrap()).hosts = hosts;
+            let placed = state.placed(ADDRESS, &state.floating[&ADDRESS], &hosts);
+            state.floating.insert(ADDRESS, placed.into());
         }
         assert_eq!(decide(state, Timestamp(0)), None);
         state.floating[&ADDRESS].hosts.iter().map(|id| id.0).collect()
@@ -236,6 +242,7 @@ mod tests {
             change(state, 1, |it| {
                 (it.liveness, it.liveness_since, it.restarts) = (Liveness::Down, Timestamp(0), restarts)
             });
+            assert_eq!(settled(state), [1, 2]);
             let swap = Command::PlaceAddress { address: ADDRESS, hosts: vec![NodeId(2), NodeId(1)] };
             assert_eq!([seconds - 1, seconds].map(|n| decide(state, Timestamp(n * 1000))), [None, Some(swap)]);
         }
@@ -251,11 +258,11 @@ mod tests {
         lab.drain(1, false);
         for takes_over in [true, false] {
             lab.propose(decide(&lab.state, lab.now).unwrap()).unwrap();
-            assert_eq!(lab.state.floating[&ADDRESS].takes_over, takes_over);
+            assert_eq!(lab.state.floating[&ADDRESS].takeover.is_due, takes_over);
             has_it(&mut lab.state, 2, true);
         }
         has_it(&mut lab.state, 2, false);
-        assert_eq!(settled(&mut lab.state), [2, 3]);
+        assert_eq!(decide(&lab.state, lab.now), None, "a machine outside the cluster may have it now");
     }
 
     #[test]

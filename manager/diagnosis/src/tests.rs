@@ -220,7 +220,7 @@ fn an_address_without_a_host_and_a_rule_without_a_service_are_findings() {
     web.allowed.from.insert("wbe:80".parse().unwrap());
     create(&mut state, web);
     let floating = shoal_state::Floating {
-        takes_over: false,
+        takeover: Default::default(),
         spec: Default::default(),
         created: Timestamp(0),
         hosts: vec![NodeId(2)],
@@ -241,8 +241,12 @@ fn an_address_that_no_other_host_could_take_is_a_finding() {
         change(&mut w2);
         state.nodes.insert(m1.id, m1);
         state.nodes.insert(w2.id, w2);
-        let floating =
-            shoal_state::Floating { takes_over: false, spec: Default::default(), created: Timestamp(0), hosts };
+        let floating = shoal_state::Floating {
+            takeover: Default::default(),
+            spec: Default::default(),
+            created: Timestamp(0),
+            hosts,
+        };
         state.floating.insert(address, floating.into());
         let it = snapshot(state, healthy());
         let rights = it.state.rights(Principal::Root);

@@ -46,8 +46,8 @@ pub use state::takeover::{is_same_program, written_by_both};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Domain, Event, File, FileVersion, Floating, Former,
     Guest, Happened, Key, Network, Node, Order, Policy, Preparation, Record, Repository, RestoreRequest, Rotation,
-    Service, SlotSnapshots, Stack, State, Subject, Task, TaskSpec, TriedHosts, Undo, UpdateStatus, Upload, User,
-    VolumeHistory, Workload, called,
+    Service, SlotSnapshots, Stack, State, Subject, Takeover, Task, TaskSpec, TriedHosts, Undo, UpdateStatus, Upload,
+    User, VolumeHistory, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

@@ -78,7 +78,7 @@ pub use node::{DataPath, Node, NodeKey};
 pub use owner::Shared;
 pub(crate) use owner::{FormerService, UploadOwner, labelled_stack};
 pub use preparation::Preparation;
-pub use reach::{Floating, Policy};
+pub use reach::{Floating, Policy, Takeover};
 pub use record::Record;
 pub use route::{Attempts, Domain, Proxy};
 pub use service::{Earlier, Former, PendingRoutes, Run, Service, ServiceKey, UpdateStatus, Vip};

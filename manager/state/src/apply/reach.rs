@@ -1,10 +1,9 @@
 //! Floating addresses, and the policies of networks.
 
 use shoal_common::{
-    Invalid, Level, NetworkId, NodeId,
+    Invalid, NetworkId, NodeId,
     floating::{self, FloatingSpec},
     network::Driver,
-    node::Liveness,
     policy::{ObservedFlow, PolicyMode},
 };
 use std::{net::IpAddr, sync::Arc};
@@ -12,7 +11,7 @@ use std::{net::IpAddr, sync::Arc};
 use super::{Entry, not_found};
 use crate::{
     reply::{Outcome, Reply},
-    state::{Floating, Network, NetworkKey, Node, Policy, State},
+    state::{Floating, Network, NetworkKey, Node, Policy, State, Takeover},
 };
 
 impl State {
@@ -77,24 +76,14 @@ impl State {
         }
         self.floating.insert(
             address,
-            Floating { spec: spec.clone(), created: entry.at, hosts: Vec::new(), takes_over: false }.into(),
+            Floating { spec: spec.clone(), created: entry.at, hosts: Vec::new(), takeover: Takeover::default() }.into(),
         );
         Ok(Reply::Done)
     }
 
     pub(super) fn place_address(&mut self, address: IpAddr, hosts: &[NodeId]) -> Outcome {
-        let has_it = |node: &&Node| node.description.floating.contains(&address);
-        let lacks_it = hosts.first().and_then(|id| self.nodes.get(id)).is_some_and(|first| !has_it(&first));
-        // A holder that has given the address up to a machine outside the cluster must not take it from that again.
-        let is_new = self.floating.get(&address).is_some_and(|it| it.takes_over || it.hosts.first() != hosts.first());
-        // Such a host cannot learn that it has to release the address, and takes it back whenever that is free.
-        let is_out_of_date = |node: &Node| node.liveness == Liveness::Down || self.is_stalled(node);
-        let takes_over = self.level >= Level::JUDGES_HOSTS
-            && lacks_it
-            && is_new
-            && self.nodes.values().filter(has_it).any(is_out_of_date);
-        if let Some(floating) = self.floating.get_mut(&address).map(Arc::make_mut) {
-            (floating.hosts, floating.takes_over) = (hosts.to_vec(), takes_over);
+        if let Some(placed) = self.floating.get(&address).map(|floating| self.placed(address, floating, hosts)) {
+            self.floating.insert(address, placed.into());
         }
         Ok(Reply::Done)
     }
