@@ -92,6 +92,7 @@ pub(crate) fn decide<'a>(
             // Nothing would ever place the pending task of a run that a new version has overtaken.
             let pending = tasks.iter().filter(|view| view.is_live() && view.is_pending());
             pending.for_each(|view| end(view, "its job has changed before it could start", board, draft));
+            tasks.iter().for_each(|view| explain_silence(view, draft));
             false
         }
         Turn::Later(why) => adapt(service, Some(&why), tasks, board, now, draft),
@@ -128,6 +129,12 @@ fn retire(service: &Service, tasks: &[TaskView<'_>], state: &State, draft: &mut 
 fn end(view: &TaskView<'_>, why: &str, board: &mut Board<'_>, draft: &mut Draft) {
     draft.push(TaskChange::Shutdown { task: view.task.id, why: why.to_owned() });
     board.leave(view);
+}
+
+fn explain_silence(view: &TaskView<'_>, draft: &mut Draft) {
+    if let Some(node) = view.node.filter(|_| view.silent) {
+        draft.explain(view.task.id, true, || format!("{} is silent", node.description.hostname));
+    }
 }
 
 /// Adapts the tasks to the slots. `awaits` is the reason why no task of the newest version may start yet, if there is
@@ -276,8 +283,8 @@ fn advance<'r, 'a: 'r>(
         if view.is_pending() {
             others_wait = true;
             replacer.assign(view, &goal(view.task.slot, &Trial::default()));
-        } else if let Some(node) = view.node.filter(|_| view.silent) {
-            replacer.draft.explain(view.task.id, true, || format!("{} is silent", node.description.hostname));
+        } else if view.silent {
+            explain_silence(&view, &mut replacer.draft);
         } else if let Some(node) = view.node {
             let own = service.spec_at(view.task.spec_version).and_then(|spec| Cause::unmet(node, &spec.placement));
             let newest = Cause::unmet(node, &service.spec.placement).map(|it| (it, "the update is not complete"));
