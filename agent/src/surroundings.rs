@@ -71,7 +71,7 @@ pub(crate) async fn follow(
         now.conditions.extend(frozen(&host));
         now.conditions.extend(converged.borrow().conditions.iter().cloned());
         now.conditions.extend(host.health_report().borrow().host_conditions());
-        now.unreached = host.health_report().borrow().paths.unreached();
+        now.unreached.clone_from(&host.health_report().borrow().unreached);
         known.send_if_modified(|known| {
             now.floating.clone_from(&known.floating);
             std::mem::replace(known, now) != *known

@@ -6,10 +6,10 @@ mod ports;
 mod quality;
 mod requests;
 
-use shoal_common::{WorkloadId, condition::Condition, finding::Code};
+use shoal_common::{NodeId, WorkloadId, condition::Condition, finding::Code};
 use shoal_plan::Publisher;
 use shoal_proto::pb;
-use std::net::SocketAddr;
+use std::{collections::BTreeSet, net::SocketAddr};
 
 pub(crate) use drops::Drops;
 pub(crate) use paths::{Opening, Paths, answers, sources, way};
@@ -20,6 +20,8 @@ pub(crate) use requests::Requests;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct HealthReport {
     pub(crate) paths: Paths,
+    /// See [`shoal_common::node::NodeDescription::unreached`].
+    pub(crate) unreached: BTreeSet<NodeId>,
     /// The servers of resolv.conf, if none of them answers.
     pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
     pub(crate) conditions: Vec<WorkloadCondition>,

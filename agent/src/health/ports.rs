@@ -33,6 +33,8 @@ pub(crate) struct Ports {
     round: usize,
     /// The ways whose last probe has failed, each with the number of its failures in a row.
     failing: BTreeMap<Way, u32>,
+    /// The rounds since a probe was last answered.
+    unanswered: u32,
 }
 
 /// The ways to each other host with a serving task. A service's first TCP port stands for all of its ports.
@@ -73,10 +75,17 @@ impl Ports {
         chosen
     }
 
-    /// Records the ways that have failed in one round, and forgets all others.
-    pub(crate) fn note(&mut self, failed: impl IntoIterator<Item = Way>) {
+    /// Records the ways of one round, each with whether it has failed, and forgets all others.
+    pub(crate) fn note(&mut self, round: &[(Way, bool)]) {
         let count = |way| (way, self.failing.get(&way).map_or(1, |before| before.saturating_add(1)));
-        self.failing = failed.into_iter().map(count).collect();
+        self.failing = round.iter().filter(|(_, has_failed)| *has_failed).map(|(way, _)| count(*way)).collect();
+        self.unanswered = if self.failing.len() < round.len() { 0 } else { self.unanswered.saturating_add(1) };
+    }
+
+    /// The hosts with dark ports, if no other way has answered since they went dark. A host without tasks has no other probes.
+    pub(crate) fn unreached(&self) -> impl Iterator<Item = NodeId> {
+        let dark = self.failing.iter().filter(|(_, failures)| (FAILURES..=self.unanswered).contains(failures));
+        dark.map(|(way, _)| way.node)
     }
 
     /// The dark ports, except towards hosts for which `is_explained` holds.
@@ -105,9 +114,13 @@ mod tests {
         for (fails, is_dark) in
             [(true, false), (false, false), (true, false), (true, false), (true, true), (false, false)]
         {
-            ports.note(fails.then_some(way));
+            ports.note(&[(way, fails)]);
+            assert_eq!(ports.unreached().count(), usize::from(is_dark));
             assert_eq!(ports.conditions(|_| false).len(), usize::from(is_dark));
             assert_eq!(ports.conditions(|node| node == NodeId(2)), []);
         }
+        ports.note(&[(way, true), (Way { node: NodeId(3), ..way }, false)]);
+        (0..FAILURES).for_each(|_| ports.note(&[(way, true)]));
+        assert_eq!((ports.conditions(|_| false).len(), ports.unreached().count()), (1, 0));
     }
 }

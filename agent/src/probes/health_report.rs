@@ -8,6 +8,7 @@ use shoal_common::{
     assignment::Assignment,
     condition::Condition,
     finding::Code,
+    node::NodeDescription,
     policy::PolicyMode,
     port::{Protocol, PublishedPort},
 };
@@ -76,10 +77,10 @@ pub(crate) async fn run(
             let result = probe.send(&from).await;
             Some((path, result, burst(&from, path.to).await.unwrap_or(0)))
         });
-        let ways = ports.choose(&assignment).into_iter().map(|way| async move { is_dark(way.to).await.then_some(way) });
+        let ways = ports.choose(&assignment).into_iter().map(|way| async move { (way, is_dark(way.to).await) });
         let (results, dark, silent) =
             tokio::join!(join_all(probes), join_all(ways), silent_upstream(host, &assignment));
-        ports.note(dark.into_iter().flatten());
+        ports.note(&dark);
         paths.note(results.into_iter().flatten());
         upstream_failures = if silent.is_some() { upstream_failures + 1 } else { 0 };
         count_drops(host, &assignment, &mut drops).await;
@@ -98,6 +99,12 @@ pub(crate) async fn run(
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
         host.health_report().send_replace(HealthReport {
             paths: paths.clone(),
+            unreached: paths
+                .unreached()
+                .into_iter()
+                .chain(ports.unreached())
+                .take(NodeDescription::MAX_UNREACHED)
+                .collect(),
             silent_upstream,
             conditions,
             drops: drops.reported(),

@@ -107,10 +107,24 @@ pub fn obstacle(state: &State, node: &Node, address: IpAddr) -> Option<Obstacle>
         (node.availability == Availability::Pause, Obstacle::Paused),
         (state.is_stalled(node), Obstacle::Stalled),
         (has(Code::ShuttingDown), Obstacle::ShuttingDown),
-        (node.data_path == DataPath::Broken, Obstacle::Unreached),
+        (is_unreached(state, node), Obstacle::Unreached),
         (subnets.all(|net| description.unplugged.contains(net)), Obstacle::Unplugged),
     ];
     all.into_iter().find_map(|(holds, obstacle)| holds.then_some(obstacle))
+}
+
+/// A host's own word is enough if it has no task to which it could lead clients.
+fn is_unreached(state: &State, node: &Node) -> bool {
+    match node.data_path {
+        DataPath::Whole => false,
+        DataPath::Suspect => {
+            !node.description.unreached.is_empty()
+                && !state
+                    .tasks_of_node(node.id)
+                    .any(|task| task.is_serving() && state.publishing().any(|it| it.id == task.service))
+        }
+        DataPath::Broken => true,
+    }
 }
 
 fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
@@ -147,9 +161,7 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     // Drop a holder that has no task if a better host exists. It releases the address once the log no longer names it.
     all.retain(|node| !(has_it(node) && is_up(node) && has_better && !has_task(node)));
     if all.iter().any(|node| is_free(node)) {
-        all.retain(|node| {
-            node.data_path != DataPath::Broken || (has_it(node) && is_only_host(state, floating, node.id))
-        });
+        all.retain(|node| !is_unreached(state, node) || (has_it(node) && is_only_host(state, floating, node.id)));
     }
     // If a host that is up reports the address, drop the hosts that are down.
     if all.iter().any(|node| has_it(node) && is_up(node)) {
@@ -282,6 +294,16 @@ mod tests {
         assert_eq!(settled(&mut lab.state), [1, 2]);
         has_it(&mut lab.state, 1, true);
         change(&mut lab.state, 1, |node| node.data_path = DataPath::Broken);
+        assert_eq!(settled(&mut lab.state), [2, 3]);
+    }
+
+    #[test]
+    fn a_holder_without_tasks_that_reaches_none_is_dropped() {
+        let mut lab = Lab::new(4);
+        floating(&mut lab, FloatingSpec::default());
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        lab.describe(1, |it| it.unreached = [NodeId(4)].into());
         assert_eq!(settled(&mut lab.state), [2, 3]);
     }
 
