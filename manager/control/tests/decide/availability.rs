@@ -1,8 +1,10 @@
 //! The laws of availability, in a deterministic simulation of the real state and leader with modelled hosts.
 //!
-//! A history mixes the commands of an operator with faults, one second at a time. `laws` and `clients` have what must hold.
+//! A history mixes the commands of an operator with faults, one second at a time. `laws`, `clients` and `alone` have what must hold.
 //! `SHOAL_TEST_HISTORIES` sets the number of histories, and `SHOAL_TEST_FIRST_SEED` the first one.
 
+mod address;
+mod alone;
 mod clients;
 mod host;
 mod laws;
@@ -17,8 +19,9 @@ use shoal_common::{NodeId, Timestamp, node::Availability, service::NetworkAttach
 use shoal_control::{
     Leases, Liveness,
     deadlines::{self, Deadlines},
-    decide,
+    decide, floating,
     liveness::TIMEOUT,
+    may_run_again,
 };
 use shoal_state::{Command, State, TaskChange, violations};
 
@@ -49,6 +52,11 @@ enum Planted {
     LeaderHasNoDeadlines,
     LeaderIgnoresBrokenPaths,
     LeaderKeepsUnhealthyTasks,
+    LeaderNeverMovesAddresses,
+    LeaderWaitsForEveryRun,
+    LeaderKeepsTrafficOnSilentHosts,
+    AssignmentsAllowNoRestart,
+    HostsKeepDeadBackends,
 }
 
 struct World {
@@ -119,27 +127,30 @@ impl World {
         self.lead_on()?;
         laws::each_slot_is_at_its_goal_or_says_why(&self.lab.state, self.lab.now)?;
         self.await_answers()?;
+        if self.random.below(4) == 0 {
+            self.lose_the_quorum()?;
+        }
         self.repair();
         self.pass(12)?;
         self.deploy_good_versions();
         for _ in 0..40 {
             self.pass(10)?;
-            if laws::has_recovered(&self.lab.state, self.lab.now).is_ok() {
+            if self.ledger.has_recovered(&self.lab.state, self.lab.now).is_ok() {
                 break;
             }
         }
-        laws::has_recovered(&self.lab.state, self.lab.now)?;
+        self.ledger.has_recovered(&self.lab.state, self.lab.now)?;
         assert_eq!(violations(&self.lab.state), Vec::<String>::new());
         Ok(self.ledger.ended)
     }
 
     /// Leaves all faults in place until law F holds.
     fn await_answers(&mut self) -> Result<(), String> {
-        let end = self.clock + clients::BOUND_SECONDS;
-        while self.clock < end && clients::are_answered(self).is_err() {
+        let since = self.clock;
+        while self.clock < since + clients::BOUND_SECONDS && clients::are_answered(self, since).is_err() {
             self.pass(5)?;
         }
-        clients::are_answered(self)
+        clients::are_answered(self, since)
     }
 
     fn note(&mut self, what: impl FnOnce() -> String) {
@@ -167,6 +178,7 @@ impl World {
             for host in 0..self.hosts.len() {
                 self.work(host)?;
             }
+            self.elect_holder();
             laws::data_has_one_writer(&self.hosts, self.clock)?;
             if self.has_leader() {
                 self.watch_hosts();
@@ -185,10 +197,26 @@ impl World {
         if self.clock.is_multiple_of(deadlines::PERIOD.as_secs()) {
             overdue.extend(Leases::adapt(&self.lab.state));
         }
+        if self.planted != Some(Planted::LeaderNeverMovesAddresses) || self.clock < 5 {
+            overdue.extend(floating::decide(&self.lab.state, self.lab.now));
+        }
+        overdue.extend(self.due_run());
         for command in verdicts.into_iter().chain(self.leases.expired(&self.lab.state, self.steady())).chain(overdue) {
             self.note(|| format!("  {command:?}"));
             self.lab.propose(command).unwrap();
         }
+    }
+
+    /// The next run of the scheduled job, which is due every half minute.
+    fn due_run(&self) -> Option<Command> {
+        let (state, now) = (&self.lab.state, self.lab.now);
+        let job =
+            state.services.named("cron").filter(|it| it.last_run.is_none_or(|run| now >= run.due + 30 * SECOND))?;
+        let may_run = match self.planted {
+            Some(Planted::LeaderWaitsForEveryRun) => !state.tasks_of_service(job.id).any(|task| task.is_live()),
+            _ => may_run_again(job, state, now),
+        };
+        may_run.then_some(Command::RunJob { service: job.id, due: now })
     }
 
     /// Lets the leader decide until it has nothing to propose. Some of its entries are logged twice.
@@ -236,6 +264,9 @@ impl World {
             }
             Some(Planted::LeaderKeepsUnhealthyTasks) => {
                 without(changed(|_| {}), |it| matches!(it, TaskChange::EndUnhealthy { .. }))
+            }
+            Some(Planted::LeaderKeepsTrafficOnSilentHosts) => {
+                without(changed(|_| {}), |it| matches!(it, TaskChange::SetContact { .. }))
             }
             // `Lab::decide` also compares the decision with that of a new leader.
             _ if self.random.below(8) == 0 => self.lab.decide().commands,
@@ -299,8 +330,14 @@ fn each_law_catches_a_planted_fault() {
         ("law F", Planted::LeaderHasNoDeadlines, 62),
         ("law F", Planted::LeaderIgnoresBrokenPaths, 110),
         ("law F", Planted::LeaderKeepsUnhealthyTasks, 17),
+        ("law F", Planted::LeaderNeverMovesAddresses, 0),
+        ("law F", Planted::LeaderWaitsForEveryRun, 0),
+        ("law F", Planted::LeaderKeepsTrafficOnSilentHosts, 0),
+        ("law G", Planted::AssignmentsAllowNoRestart, 0),
+        ("law G", Planted::HostsKeepDeadBackends, 0),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
-        assert!((first_seed..first_seed + 2_000).any(is_caught), "{law} misses {planted:?}");
+        let seed = (first_seed..first_seed + 2_000).find(|seed| is_caught(*seed));
+        println!("{planted:?}: seed {}", seed.unwrap_or_else(|| panic!("{law} misses {planted:?}")));
     }
 }

@@ -1,7 +1,7 @@
 //! Runs seeded histories.
 
 /// How many broken histories a failure reports.
-const REPORTS_MAX: usize = 5;
+const REPORTS_MAX: usize = 10;
 
 /// SplitMix64.
 #[derive(Debug)]

@@ -1,9 +1,13 @@
 //! **Law F.** The operator has stopped, and the faults stay. If some host could serve a slot, then within
-//! [`BOUND_SECONDS`] a process of that slot runs and gets clients. [`is_excepted`] has the exceptions.
+//! [`BOUND_SECONDS`] a process of that slot runs, and the last assignment of each sound host leads clients to it: by name and
+//! VIP, by published port and by route. None leads to a process that has ended. A sound host has the floating address, and
+//! runs the scheduled job. [`is_excepted`] has the exceptions.
 
 use std::collections::BTreeSet;
 
 use shoal_common::{
+    NodeId, TaskId,
+    assignment::Assignment,
     data::SlotName,
     node::Availability,
     service::{Mode, ReplaceAfter, ServiceSpec},
@@ -14,13 +18,15 @@ use shoal_state::{Service, State, Task};
 
 use super::{
     World,
+    address::ADDRESS,
+    alone::backends,
     host::{Host, Phase},
 };
 
 /// Time for a slot to try each of five hosts, with the longest restart delay.
 pub(super) const BOUND_SECONDS: u64 = 600;
 
-pub(super) fn are_answered(world: &World) -> Result<(), String> {
+pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
     let (state, hosts, clock) = (&world.lab.state, &world.hosts[..], world.clock);
     if world.is_dependency_away() {
         return Err("no host could serve yet".to_owned());
@@ -28,14 +34,44 @@ pub(super) fn are_answered(world: &World) -> Result<(), String> {
     // A broken path has two ends, so it takes two hosts with whole paths to tell which is at fault.
     let witnesses = hosts.iter().filter(|it| it.has_data_path && it.is_connected() && world.is_on_overlay(it)).count();
     let is_cut_off = |host: &Host| !host.has_data_path && witnesses >= 2;
+    let is_sound = |host: &&Host| host.is_connected() && !host.is_hung && !is_cut_off(host) && host.node.is_some();
+    let entries = Vec::from_iter(hosts.iter().filter(is_sound).filter_map(|host| Some((host, host.assignment()?))));
+    let is_active = |host: &Host| host.node.is_some_and(|node| state.nodes[&node].availability == Availability::Active);
+    if entries.iter().any(|(host, _)| is_active(host) && host.has_data_path)
+        && !entries.iter().any(|it| it.0.has_address)
+    {
+        return Err(format!("law F: no sound host has the floating address: {:?}", state.floating.get(&ADDRESS)));
+    }
+    if let Some(job) = state.services.named("cron").filter(|job| job.spec.container.image.starts_with("good")) {
+        let could_run = |host: &&Host| {
+            host.node.is_some_and(|node| could_serve(host, (job, &job.spec), Slot::Node(node), &[], state))
+        };
+        // Runs do not overlap, and the last one never ends.
+        let hangs =
+            state.tasks_of_service(job.id).any(|it| it.is_live() && it.spec.container.image.starts_with("hanging"));
+        if let Some(host) = hosts.iter().filter(could_run).find(|host| !hangs && host.ran_job_at < Some(since)) {
+            return Err(format!("law F: host {} does not run the scheduled job", host.number));
+        }
+    }
     for service in state.services.values().filter(|service| service.spec.job.is_none()) {
+        let ways = Vec::from_iter(entries.iter().flat_map(|(host, assigned)| ways(world, service, host, assigned)));
+        let has_ended = |id: &TaskId| !hosts.iter().any(|it| it.processes.get(id).is_some_and(|it| it.runs(clock)));
+        // The managers cannot tell which of several silent hosts are alive.
+        let is_known = |id: &TaskId| hosts.iter().any(|it| it.is_connected() && it.processes.contains_key(id));
+        if let Some((way, _)) = ways.iter().find(|(_, to)| to.iter().any(has_ended) && to.iter().any(is_known)) {
+            return Err(format!("law F: {way} leads to a task that has ended"));
+        }
+        let gets_clients = |task: &Task| match service.spec.networks.is_empty() {
+            true => task.gets_traffic(),
+            false => ways.iter().all(|(_, to)| to.contains(&task.id)),
+        };
         let is_reached = |host: &&Host| service.spec.networks.is_empty() || !is_cut_off(host);
         let works = hosts.iter().filter(is_reached).flat_map(|host| host.processes.values());
         let works =
             works.filter(|it| it.phase == Phase::Running && it.runs(clock) && !it.is_doomed && it.is_healthy(false));
         let tasks = works.filter_map(|process| state.tasks.get(&process.task.id));
         let answered =
-            BTreeSet::from_iter(tasks.filter(|it| it.service == service.id && it.gets_traffic()).map(|it| it.slot));
+            BTreeSet::from_iter(tasks.filter(|it| it.service == service.id && gets_clients(it)).map(|it| it.slot));
         let slots: BTreeSet<Slot> = match service.spec.mode {
             Mode::Replicated { replicas } if answered.len() >= replicas as usize => continue,
             Mode::Replicated { .. } => state.tasks_of_service(service.id).map(|task| task.slot).collect(),
@@ -56,6 +92,33 @@ pub(super) fn are_answered(world: &World) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// The ways in which a host leads clients to a service, each with the tasks at its end.
+fn ways(world: &World, service: &Service, host: &Host, assigned: &Assignment) -> Vec<(String, Vec<TaskId>)> {
+    if service.spec.networks.is_empty() {
+        return Vec::new();
+    }
+    // Ports and routes lead to a host, which passes the client on by its own assignment.
+    let tasks_on = |node: NodeId, is_meant: &dyn Fn(&Task) -> bool| {
+        // Excepted: a task that began to serve just when its host stalled.
+        let seen =
+            world.hosts.iter().find(|it| it.node == Some(node) && !it.is_hung).map_or(&world.lab.state, |it| &it.seen);
+        let tasks = seen.tasks_of_node(node).filter(|task| task.service == service.id && is_meant(task));
+        Vec::from_iter(tasks.map(|task| task.id))
+    };
+    let ingress = assigned.ingress.get(&service.id);
+    let hosts = ingress.into_iter().flat_map(|it| &it.hosts).filter(|(_, it)| it.tasks > 0);
+    let by_port = hosts.flat_map(|(node, _)| tasks_on(*node, &Task::gets_traffic)).collect();
+    let routes = ingress.and_then(|it| it.routes.as_ref()).into_iter().flat_map(|it| &it.routes);
+    let by_route = routes
+        .flat_map(|(_, backends)| backends)
+        .filter(|it| it.serves)
+        .flat_map(|it| tasks_on(it.node, &|task| task.route_ports.values().any(|port| *port == it.port)))
+        .collect();
+    let by_name = assigned.networks.contains_key(&world.overlay.network).then(|| ("the name", backends(assigned)));
+    let all = [("the port", by_port), ("the route", by_route)].into_iter().chain(by_name);
+    all.map(|(way, tasks)| (format!("{way} of {} on host {}", service.spec.name, host.number), tasks)).collect()
 }
 
 fn is_excepted(spec: &ServiceSpec, tasks: &[&Task], state: &State, hosts: &[Host]) -> bool {
@@ -94,7 +157,7 @@ fn could_serve(
     let mut data = state.data_of(SlotName { service: spec.name.clone(), slot }, spec).peekable();
     let has_its_data = match data.peek() {
         Some(_) => data.all(|data| data.node == node.id && state.is_present(data) && data.lease.is_none()),
-        None => matches!(spec.name.as_str(), "web" | "global" | "shared"),
+        None => matches!(spec.name.as_str(), "web" | "global" | "shared" | "cron"),
     };
     let is_its_slot = match slot {
         Slot::Replica(_) => true,
@@ -103,6 +166,7 @@ fn could_serve(
     host.is_connected()
         && !host.is_bad
         && !host.is_hung
+        && !host.is_full
         && (host.has_data_path || spec.networks.is_empty())
         && (host.has_registry || host.images.contains(&spec.container.image))
         && (node.availability == Availability::Active || (node.availability == Availability::Pause && restarts))

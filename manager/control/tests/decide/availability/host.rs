@@ -6,22 +6,25 @@ use std::{
 };
 
 use shoal_common::{
-    LogIndex, NodeId, TaskId,
-    assignment::LeaseTerm,
+    NodeId, TaskId,
+    assignment::{Assignment, LeaseTerm},
+    condition::{Condition, Effect},
     data::VolumeInstanceId,
     directory::{DataKind, HostPath, HostPaths},
+    finding::Code,
     inventory::Inventory,
     node::Liveness,
     preparation::PreparationStatus,
     task::{DesiredState, TaskState},
 };
-use shoal_state::{Command, PathsReport, PreparationReport, Task, TaskChange, TaskReport};
+use shoal_state::{Command, PathsReport, PreparationReport, State, Task, TaskChange, TaskReport};
 
-use super::{Planted, World};
+use super::{Planted, World, address::ADDRESS};
 
 pub(super) const VOLUME: &str = "data";
 pub(super) const DIRECTORY: &str = "/srv/data";
 pub(super) const SHARED: &str = "/mnt/data";
+const STALLED_AFTER_SECONDS: u64 = 10;
 
 #[derive(Debug)]
 pub(super) struct Host {
@@ -37,6 +40,17 @@ pub(super) struct Host {
     pub(super) is_bad: bool,
     /// Whether the daemon still sends heartbeats and reports, but acts on no assignment.
     pub(super) is_hung: bool,
+    /// The second in which the host began to hang.
+    pub(super) hung_since: u64,
+    /// Whether its disk is full, so that no container can be created.
+    pub(super) is_full: bool,
+    pub(super) has_address: bool,
+    /// Whether it has carried out the takeover that its last assignment asks for.
+    pub(super) has_taken_over: bool,
+    /// The second in which it last reached a manager.
+    pub(super) heard_at: u64,
+    /// The second in which a task of the scheduled job last started here.
+    pub(super) ran_job_at: Option<u64>,
     /// Whether the packets of overlays pass between this host and others.
     pub(super) has_data_path: bool,
     /// Whether the daemon has described the host to a manager since its start.
@@ -47,8 +61,10 @@ pub(super) struct Host {
     pub(super) volume: Option<(u64, VolumeInstanceId)>,
     /// The identity of the data in its directory.
     pub(super) directory: Option<u64>,
-    /// The tasks of its last assignment, and the entry that it is from.
-    assigned: (LogIndex, BTreeMap<TaskId, Arc<Task>>),
+    /// The state from which its last assignment is.
+    pub(super) seen: State,
+    /// The tasks of that assignment.
+    assigned: BTreeMap<TaskId, Arc<Task>>,
     pub(super) processes: BTreeMap<TaskId, Process>,
     /// Whether the managers may lack something that the host would report.
     pub(super) has_news: bool,
@@ -70,6 +86,7 @@ pub(super) struct Process {
     pub(super) is_doomed: bool,
     /// Whether it fails its health checks until it is restarted.
     pub(super) is_deadlocked: bool,
+    pub(super) is_end_reported: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +105,10 @@ impl Process {
 
     pub(super) fn runs(&self, clock: u64) -> bool {
         !matches!(self.phase, Phase::Ended(_)) && !self.is_frozen(clock)
+    }
+
+    pub(super) fn start_again(&mut self, clock: u64, is_doomed: bool) {
+        (self.phase, self.since, self.is_doomed, self.is_deadlocked) = (Phase::Running, clock, is_doomed, false);
     }
 
     /// Whether its health check asks the dependency that all replicas share.
@@ -109,7 +130,7 @@ impl Process {
             (Phase::Running, _) if self.is_doomed => failed,
             (Phase::Running, "brief") if age >= 2 => failed,
             (Phase::Running, "late") if age >= 12 => failed,
-            (Phase::Running, _) if age >= 6 && self.task.service_name.as_str() == "job" => {
+            (Phase::Running, _) if age >= 6 && matches!(self.task.service_name.as_str(), "job" | "cron") => {
                 Phase::Ended(TaskState::Complete)
             }
             (Phase::Stopping, _) if age >= self.slowness => Phase::Ended(TaskState::Shutdown),
@@ -129,6 +150,13 @@ impl Host {
             has_registry: true,
             is_bad: false,
             is_hung: false,
+            hung_since: 0,
+            is_full: false,
+            has_address: false,
+            has_taken_over: false,
+            heard_at: 0,
+            ran_job_at: None,
+            seen: State::default(),
             has_data_path: true,
             has_session: false,
             boots: 0,
@@ -145,6 +173,16 @@ impl Host {
         self.has_power && self.has_daemon && self.has_link
     }
 
+    pub(super) fn assignment(&self) -> Option<Assignment> {
+        shoal_state::assignment(&self.seen, self.node?)
+    }
+
+    pub(super) fn crash(&mut self) {
+        let running = self.processes.values_mut().filter(|process| process.phase == Phase::Running);
+        running.take(1).for_each(|process| process.phase = Phase::Ended(TaskState::Failed));
+        self.has_news = true;
+    }
+
     pub(super) fn uses_volume(&self) -> bool {
         let mut processes = self.processes.values().filter(|process| !matches!(process.phase, Phase::Ended(_)));
         processes.any(|process| process.task.spec.mounts().any(|mount| mount.claimed_source() == Some(VOLUME)))
@@ -159,7 +197,7 @@ impl Host {
     }
 
     fn fetch(&mut self, image: &str) -> bool {
-        if self.has_registry && !image.starts_with("missing") && !self.images.contains(image) {
+        if self.has_registry && !self.is_full && !image.starts_with("missing") && !self.images.contains(image) {
             self.images.insert(image.to_owned());
         }
         self.images.contains(image)
@@ -199,7 +237,11 @@ impl World {
                 (process.phase, process.since, host.has_news) = (next, clock, true);
             }
         }
-        let Some(node) = host.node.filter(|_| host.is_connected() && has_leader) else { return Ok(()) };
+        let Some(node) = host.node.filter(|_| host.is_connected() && has_leader) else {
+            self.work_alone(index);
+            return Ok(());
+        };
+        host.heard_at = clock;
         if !std::mem::replace(&mut host.has_session, true) {
             let boot_id = Some(host.boots);
             self.lab.describe(node.0, |description| description.boot_id = boot_id);
@@ -209,6 +251,7 @@ impl World {
             self.follow_assignment(index, node)?;
         }
         self.report(index, node);
+        self.report_surroundings(index, node);
         if self.clock.is_multiple_of(4) {
             self.probe(index, node);
         }
@@ -221,16 +264,17 @@ impl World {
 
     fn follow_assignment(&mut self, index: usize, node: NodeId) -> Result<(), String> {
         let (clock, state, host) = (self.clock, &self.lab.state, &mut self.hosts[index]);
-        if host.assigned.0 != state.applied {
+        if host.seen.applied != state.applied {
             let tasks = state.tasks_of_node(node).filter(|task| !task.status.state.is_terminal());
-            host.assigned = (state.applied, tasks.map(|task| (task.id, Arc::clone(&state.tasks[&task.id]))).collect());
+            host.assigned = tasks.map(|task| (task.id, Arc::clone(&state.tasks[&task.id]))).collect();
+            host.seen = state.clone();
         }
         let is_ready = state.nodes[&node].liveness == Liveness::Ready;
         let freezes = self.planted != Some(Planted::SupervisorsDoNotFreeze);
         let deadline = |task: &Task| task.lease.filter(|_| freezes).map(|lease| clock + lease.as_secs());
         let mut accepted = Vec::new();
         host.processes.retain(|id, process| {
-            let task = host.assigned.1.get(id);
+            let task = host.assigned.get(id);
             if let Some(task) = task.filter(|task| is_ready || task.lease.is_none()) {
                 process.deadline = deadline(task).filter(|_| task.lease_term != LeaseTerm::Waived);
                 if let LeaseTerm::Offered(offer) = task.lease_term {
@@ -248,7 +292,7 @@ impl World {
             // A task with a lease that the managers have given up is killed.
             task.is_some() || (process.runs(clock) && process.deadline.is_none())
         });
-        let new = host.assigned.1.values().filter(|task| !host.processes.contains_key(&task.id));
+        let new = host.assigned.values().filter(|task| !host.processes.contains_key(&task.id));
         for task in new.filter(|task| is_ready || task.lease.is_none()).cloned().collect::<Vec<_>>() {
             let (phase, data) = match task.desired {
                 DesiredState::Shutdown => (Phase::Ended(TaskState::Shutdown), None),
@@ -256,6 +300,7 @@ impl World {
                 DesiredState::Running if !host.fetch(&task.spec.container.image) => {
                     (Phase::Ended(TaskState::Rejected), None)
                 }
+                DesiredState::Running if host.is_full => (Phase::Ended(TaskState::Failed), None),
                 DesiredState::Running => match host.mount(&task, self.random.next()) {
                     Ok(data) => (Phase::Starting, data),
                     Err(()) => (Phase::Ended(TaskState::Failed), None),
@@ -263,9 +308,21 @@ impl World {
             };
             data.map_or(Ok(()), |data| self.ledger.check_start(&task, data))?;
             let (slowness, deadline) = ([0, 1, 1, 3, 8][self.random.below(5)], deadline(&task));
-            let is_doomed = host.is_bad;
-            let process =
-                Process { task, phase, since: clock, slowness, deadline, data, is_doomed, is_deadlocked: false };
+            if task.service_name.as_str() == "cron" && phase == Phase::Starting {
+                host.ran_job_at = Some(clock);
+            }
+            let (is_doomed, is_deadlocked, is_end_reported) = (host.is_bad, false, false);
+            let process = Process {
+                task,
+                phase,
+                since: clock,
+                slowness,
+                deadline,
+                data,
+                is_doomed,
+                is_deadlocked,
+                is_end_reported,
+            };
             host.processes.insert(process.task.id, process);
             host.has_news = true;
         }
@@ -282,17 +339,31 @@ impl World {
         host.processes.iter().any(|(id, process)| process.runs(self.clock) && serves(id))
     }
 
-    /// Probes the other hosts of the overlay. A host that has reached nobody remembers that for a while.
+    /// Probes the other hosts of the overlay. A host that has reached nobody remembers that for a while. A host without a task
+    /// there probes the published port, and reports only if no way answers.
     fn probe(&mut self, index: usize, node: NodeId) {
         let own = &self.hosts[index];
-        let peers =
-            self.hosts.iter().filter(|it| it.node != own.node && self.is_on_overlay(own) && self.is_on_overlay(it));
-        let unreached =
-            BTreeSet::from_iter(peers.filter(|it| !(it.has_data_path && own.has_data_path)).filter_map(|it| it.node));
+        let peers = self.hosts.iter().filter(|it| it.node != own.node && self.is_on_overlay(it));
+        let is_reached = |peer: &&Host| peer.has_data_path && own.has_data_path;
+        let reports = self.is_on_overlay(own) || !peers.clone().any(|it| is_reached(&it));
+        let unreached = BTreeSet::from_iter(peers.filter(|it| reports && !is_reached(it)).filter_map(|it| it.node));
         let known = &self.lab.state.nodes[&node].description.unreached;
         let remembers = !own.has_data_path && unreached.is_empty() && known.len() >= 2;
         if *known != unreached && !remembers {
             self.lab.describe(node.0, |description| description.unreached = unreached);
+        }
+    }
+
+    /// Reports the host's conditions, and whether it has the floating address.
+    fn report_surroundings(&mut self, index: usize, node: NodeId) {
+        let (host, known) = (&self.hosts[index], &self.lab.state.nodes[&node].description);
+        let is_stalled = host.is_hung && self.clock >= host.hung_since + STALLED_AFTER_SECONDS;
+        let is_low = host.is_full && (self.clock.is_multiple_of(5) || known.is_avoided());
+        let codes = [is_stalled.then_some(Code::Stalled), is_low.then_some(Code::DiskLow)].into_iter().flatten();
+        let conditions = Vec::from_iter(codes.map(|code| Condition::of(code, "", Effect::Avoid)));
+        let floating = Vec::from_iter(host.has_address.then_some(ADDRESS));
+        if (&known.conditions, &known.floating) != (&conditions, &floating) {
+            self.lab.describe(node.0, |it| (it.conditions, it.floating) = (conditions, floating));
         }
     }
 
@@ -318,7 +389,8 @@ impl World {
             self.lab.propose(Command::ReportPaths { reports: vec![PathsReport { node, paths }] }).unwrap();
         }
         let mut reports = Vec::new();
-        for (id, process) in &host.processes {
+        for (id, process) in &mut host.processes {
+            process.is_end_reported = matches!(process.phase, Phase::Ended(_));
             let state = match process.phase {
                 Phase::Starting => TaskState::Starting,
                 Phase::Running if process.is_healthy(is_dependency_away) => TaskState::Running,
@@ -348,6 +420,7 @@ impl World {
         let mut reports = Vec::new();
         for preparation in asked.filter(|_| self.random.below(3) > 0) {
             let status = match preparation.assigned.images.iter().all(|image| self.hosts[index].fetch(image)) {
+                _ if self.hosts[index].is_full => PreparationStatus::Failed("no space".to_owned()),
                 true => PreparationStatus::Done,
                 false => PreparationStatus::Failed("no such image".to_owned()),
             };

@@ -34,6 +34,8 @@ pub(super) struct Ledger {
     failed: BTreeSet<(ServiceId, LogIndex)>,
     /// The data with which each slot has served.
     data: BTreeMap<SlotName, u64>,
+    /// The services that have asked the user to choose their data, after all was repaired.
+    awaits_choice: BTreeSet<ServiceId>,
     /// How many tasks decisions have ended.
     pub(super) ended: usize,
 }
@@ -166,7 +168,11 @@ fn is_right(task: &Task, service: &Service, state: &State) -> bool {
     node.liveness != Liveness::Down
         && node.availability != Availability::Drain
         && service.spec_at(task.spec_version).is_some_and(|spec| meets_constraints(node, &spec.placement))
-        && (task.spec_version == service.spec_version || is_paused || is_left || service.unfinished_update().is_some())
+        && (task.spec_version == service.spec_version
+            || is_paused
+            || is_left
+            || service.is_scheduled()
+            || service.unfinished_update().is_some())
 }
 
 pub(super) fn each_slot_is_at_its_goal_or_says_why(state: &State, now: Timestamp) -> Result<(), String> {
@@ -189,32 +195,39 @@ pub(super) fn each_slot_is_at_its_goal_or_says_why(state: &State, now: Timestamp
     Ok(())
 }
 
-/// Whether every service has all of its replicas at its newest version. A slot may wait for the user to choose its data.
-pub(super) fn has_recovered(state: &State, now: Timestamp) -> Result<(), String> {
-    const CHOICE: &str = "waits for a choice";
-    for service in state.services.values() {
-        let tasks = || state.tasks_of_service(service.id).filter(|task| !task.status.state.is_terminal());
-        let wanted = wanted_slots(state, service) as usize;
-        let is_done = match service.spec.job {
-            Some(_) => completed_slots(state, service) as usize == wanted,
-            None if tasks().any(|task| task.status.message.contains(CHOICE)) => true,
-            None if service.update.as_ref().is_some_and(|update| update.message.contains(CHOICE)) => true,
-            None if explain(service, state, now).values().any(|reason| reason.text.contains(CHOICE)) => true,
-            None => {
-                tasks().all(|task| task.is_serving() && task.spec_version == service.spec_version)
-                    && tasks().count() == wanted
-                    && update_state(service) == Some(UpdateState::Completed)
-                    && service.spec.container.image == "good-last"
-                    && (service.former.len(), service.rebalances_after) == (0, None)
+impl Ledger {
+    /// Whether every service has all of its replicas at its newest version. A slot may wait for the user to choose its data.
+    pub(super) fn has_recovered(&mut self, state: &State, now: Timestamp) -> Result<(), String> {
+        const CHOICE: &str = "waits for a choice";
+        for service in state.services.values() {
+            let tasks = || state.tasks_of_service(service.id).filter(|task| !task.status.state.is_terminal());
+            let wanted = wanted_slots(state, service) as usize;
+            if tasks().any(|task| task.status.message.contains(CHOICE))
+                || service.update.as_ref().is_some_and(|update| update.message.contains(CHOICE))
+                || explain(service, state, now).values().any(|reason| reason.text.contains(CHOICE))
+            {
+                self.awaits_choice.insert(service.id);
             }
-        };
-        if !is_done {
-            let tasks = Vec::from_iter(tasks().map(|task| (task.id, task.spec_version, task.node, &task.status)));
-            return Err(format!("law E: {} has not recovered: {:?}, {tasks:?}", service.spec.name, service.update));
+            let is_done = match service.spec.job {
+                Some(_) if service.is_scheduled() => true,
+                Some(_) => completed_slots(state, service) as usize == wanted,
+                None if self.awaits_choice.contains(&service.id) => true,
+                None => {
+                    tasks().all(|task| task.is_serving() && task.spec_version == service.spec_version)
+                        && tasks().count() == wanted
+                        && update_state(service) == Some(UpdateState::Completed)
+                        && service.spec.container.image == "good-last"
+                        && (service.former.len(), service.rebalances_after) == (0, None)
+                }
+            };
+            if !is_done {
+                let tasks = Vec::from_iter(tasks().map(|task| (task.id, task.spec_version, task.node, &task.status)));
+                return Err(format!("law E: {} has not recovered: {:?}, {tasks:?}", service.spec.name, service.update));
+            }
         }
-    }
-    match state.preparations.is_empty() {
-        true => Ok(()),
-        false => Err(format!("law E: preparations are left: {:?}", state.preparations)),
+        match state.preparations.is_empty() {
+            true => Ok(()),
+            false => Err(format!("law E: preparations are left: {:?}", state.preparations)),
+        }
     }
 }

@@ -6,8 +6,10 @@ use shoal_common::{
     NodeId, ServiceId,
     data::{SlotName, VolumeInstanceId},
     node::Availability,
+    port::{Protocol, Publish, PublishMode},
+    route::{Check, Route},
     service::{FailureAction, Job, Mode, Mount, MountSource, ReplaceAfter, RestartCondition, ServiceSpec, UpdateOrder},
-    task::{Slot, TaskState},
+    task::Slot,
 };
 use shoal_state::{Command, DataChange};
 
@@ -17,8 +19,8 @@ use super::{
 };
 use crate::{data::mount, lab::mib};
 
-/// A stateless service, databases on a volume, a directory and shared storage, a global service and a job.
-const SERVICES: [&str; 8] = ["web", "web", "web", "volume", "directory", "shared", "global", "job"];
+/// A stateless service, databases on a volume, a directory and shared storage, a global service, a job and a scheduled global job.
+const SERVICES: [&str; 9] = ["web", "web", "web", "volume", "directory", "shared", "global", "job", "cron"];
 /// How the versions behave. See `Process::next_phase`.
 const IMAGES: [&str; 8] = ["good", "good", "good", "broken", "brief", "late", "hanging", "missing"];
 
@@ -38,11 +40,16 @@ impl World {
     }
 
     pub(super) fn begin(&mut self) {
+        self.create_address();
         for host in 1..=self.hosts.len() as u64 {
             if self.random.below(2) == 0 {
                 self.lab.label(host, "disk", "ssd");
             }
         }
+        self.create_some();
+    }
+
+    fn create_some(&mut self) {
         for _ in 0..2 {
             let name = self.pick(&SERVICES);
             if self.lab.state.find_service(name).is_none() {
@@ -59,7 +66,7 @@ impl World {
             3 => self.mend(host),
             _ if !self.has_leader() => {}
             4..=5 => self.change_host(host),
-            _ if services.is_empty() => self.begin(),
+            _ if services.is_empty() => self.create_some(),
             _ => {
                 let service = self.pick(&services);
                 self.change_service(service, host);
@@ -87,7 +94,10 @@ impl World {
             match name {
                 "web" => {
                     (spec.update.order, spec.placement.max_replicas_per_node, spec.networks) =
-                        (order, most, vec![overlay])
+                        (order, most, vec![overlay]);
+                    let (protocol, mode) = (Protocol::Tcp, PublishMode::Ingress);
+                    spec.publish = vec![Publish { published: Some(8080), target: 80, protocol, mode, host_ip: None }];
+                    spec.routes = vec![Route { check: Check::Off, .."shop.test:80".parse().unwrap() }];
                 }
                 "volume" => spec.container.mounts = vec![mount(VOLUME)],
                 "directory" => {
@@ -96,6 +106,11 @@ impl World {
                 }
                 "shared" => spec.container.mounts = vec![bind(SHARED)],
                 "global" => spec.mode = Mode::Global,
+                "cron" => {
+                    let job = Job { max_concurrent: 0, schedule: Some("* * * * *".to_owned()) };
+                    (spec.mode, spec.job, spec.restart.condition) =
+                        (Mode::Global, Some(job), RestartCondition::OnFailure);
+                }
                 _ => {
                     spec.job = Some(Job { max_concurrent: parallelism, schedule: None });
                     spec.restart.condition = RestartCondition::OnFailure;
@@ -127,7 +142,7 @@ impl World {
                 self.ledger.note_update(&self.lab.state, id);
                 self.lab.roll_back(id);
             }
-            7..=8 if name != "global" => {
+            7..=8 if !matches!(name, "global" | "cron") => {
                 let replicas = self.random.below(if name == "web" { 5 } else { 2 }) as u32;
                 update(self, format!("×{replicas}"), &|spec| spec.mode = Mode::Replicated { replicas });
             }
@@ -203,6 +218,7 @@ impl World {
             "deadlock",
             "dependency",
             "path",
+            "full",
         ]);
         let node = self.hosts[index].node;
         self.note(|| format!("{node:?} fails: {what}"));
@@ -218,7 +234,9 @@ impl World {
             }
             "registry" => host.has_registry = false,
             "bad" => host.is_bad = true,
-            "hung" => host.is_hung = true,
+            "hung" if !host.is_hung => (host.is_hung, host.hung_since) = (true, self.clock),
+            "hung" => {}
+            "full" => host.is_full = true,
             "path" => host.has_data_path = false,
             "dependency" => self.dependency_back_at = self.clock + self.pick(&[3, 50]),
             "deadlock" => {
@@ -226,11 +244,7 @@ impl World {
                 running.take(1).for_each(|process| process.is_deadlocked = true);
                 host.has_news = true;
             }
-            "crash" => {
-                let running = host.processes.values_mut().filter(|process| process.phase == Phase::Running);
-                running.take(1).for_each(|process| process.phase = Phase::Ended(TaskState::Failed));
-                host.has_news = true;
-            }
+            "crash" => host.crash(),
             "leader" => {
                 let after = self.pick(&[1, 2, 20]);
                 self.elect(after);
@@ -248,12 +262,14 @@ impl World {
     pub(super) fn mend(&mut self, index: usize) {
         self.note(|| format!("host {} is mended", index + 1));
         if self.hosts[index].node.is_none() {
-            self.hosts[index].node = Some(self.lab.add_node(self.hosts[index].number));
+            let node = self.lab.add_node(self.hosts[index].number);
+            self.hosts[index].node = Some(node);
+            self.plug_in(node);
         }
         let host = &mut self.hosts[index];
         (host.has_power, host.has_daemon, host.has_link, host.has_registry, host.has_news) =
             (true, true, true, true, true);
-        (host.is_bad, host.is_hung, host.has_data_path) = (false, false, true);
+        (host.is_bad, host.is_hung, host.is_full, host.has_data_path) = (false, false, false, true);
     }
 
     /// Deploys a version that works for each service, as an operator would at the end of a bad day.
