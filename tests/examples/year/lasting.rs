@@ -48,7 +48,14 @@ enum Fault {
     CrashWithoutManagers,
     /// All managers are off, and a worker reboots.
     RebootWithoutManagers,
+    /// The disk of a worker does not answer during a release.
+    HungDisk,
+    /// The disk of a worker is full when all replicas crash, and during a release.
+    FullDisk,
 }
+
+/// A power cut would take the workers' own file systems away, so these have a cluster of their own.
+const DISK_FAULTS: [Fault; 2] = [Fault::HungDisk, Fault::FullDisk];
 
 const FAULTS: [Fault; 8] = [
     Fault::BadHost,
@@ -61,6 +68,12 @@ const FAULTS: [Fault; 8] = [
     Fault::RebootWithoutManagers,
 ];
 
+impl Fault {
+    fn needs_disks(&self) -> bool {
+        DISK_FAULTS.contains(self)
+    }
+}
+
 struct Site<'a> {
     lab: &'a Lab,
     hosts: Vec<Host>,
@@ -71,14 +84,16 @@ struct Site<'a> {
 
 /// Tries each fault that this shape can outlast, in an order that the seed chooses. Returns the faults that it has not.
 pub(crate) fn run(program: &Path, shape: Shape, seed: u64) -> anyhow::Result<Vec<String>> {
-    let (mut rng, mut faults, mut failed) = (StdRng::seed_from_u64(seed), FAULTS.to_vec(), Vec::new());
+    let (mut rng, mut faults, mut failed) =
+        (StdRng::seed_from_u64(seed), [&DISK_FAULTS[..], &FAULTS].concat(), Vec::new());
     faults.retain(|fault| shape.workers > 0 || matches!(fault, Fault::Deadlock | Fault::DependencyAway));
     faults.shuffle(&mut rng);
+    faults.sort_by_key(Fault::needs_disks);
     // After a failure the cluster may never recover, so the other faults get a new one.
-    while !faults.is_empty() {
+    while let Some(has_disks) = faults.last().map(Fault::needs_disks) {
         let lab = Lab::up_of(program, shape)?;
-        let mut site = Site::deploy(&lab).inspect_err(|_| lab.print_logs())?;
-        while let Some(fault) = faults.pop() {
+        let mut site = Site::deploy(&lab, has_disks).inspect_err(|_| lab.print_logs())?;
+        while let Some(fault) = faults.pop_if(|fault| fault.needs_disks() == has_disks) {
             let what = format!("{}+{} hosts, {fault:?}", shape.managers, shape.workers);
             match site.outlast(fault, &mut rng) {
                 Ok(failing) => println!("ok  {what}: clients failed for {failing:.0?}"),
@@ -95,9 +110,10 @@ pub(crate) fn run(program: &Path, shape: Shape, seed: u64) -> anyhow::Result<Vec
 }
 
 impl<'a> Site<'a> {
-    fn deploy(lab: &'a Lab) -> anyhow::Result<Self> {
+    fn deploy(lab: &'a Lab, has_disks: bool) -> anyhow::Result<Self> {
         let hosts = HOSTS.into_iter().filter(|host| lab.hosts().any(|it| it == *host)).collect();
         let site = Self { lab, hosts, away: BTreeSet::new(), release: 0 };
+        site.workers().into_iter().filter(|_| has_disks).try_for_each(|host| site.give_disk(host))?;
         lab.import("page")?;
         site.everywhere("mkdir /run/host")?;
         let on_workers = if site.workers().is_empty() { "" } else { "--constraint node.role==worker" };
@@ -110,11 +126,27 @@ impl<'a> Site<'a> {
         Ok(site)
     }
 
+    /// Moves the host's data directory to a file system of its own.
+    fn give_disk(&self, host: Host) -> anyhow::Result<()> {
+        let data = self.lab.data(host)?.display();
+        self.lab.lab(["stop", host])?.success()?;
+        self.sh(host, &format!("mkfs.ext4 -q -m 0 -d {data} {data}.img 4G && mount -o loop {data}.img {data}"))?;
+        self.lab.lab(["start", host])?.success().map(drop)
+    }
+
     /// Returns for how long clients have failed before the repair.
     fn outlast(&mut self, fault: Fault, rng: &mut StdRng) -> anyhow::Result<Duration> {
         let victim = self.workers().choose(rng).copied().unwrap_or("m1");
-        self.cause(fault, victim)?;
-        let failing = self.await_answers()?;
+        let (failing, data) =
+            (self.cause(fault, victim).and_then(|()| self.await_answers()), self.lab.data(victim)?.display());
+        // A frozen file system would outlast the lab.
+        if fault == Fault::HungDisk {
+            self.away.remove(victim);
+            self.sh(victim, &format!("fsfreeze --unfreeze {data}"))?;
+        } else if fault == Fault::FullDisk {
+            self.sh(victim, &format!("rm -f {data}/ballast"))?;
+        }
+        let failing = failing?;
         for host in std::mem::take(&mut self.away) {
             if self.sh(host, "nft delete table inet fault").is_err() {
                 self.lab.lab(["start", host])?.success()?;
@@ -146,6 +178,16 @@ impl<'a> Site<'a> {
                 self.drop_input(holder, "tcp sport 2377").and_then(|()| self.release())
             }
             Fault::DeadHost => self.power_off(victim).and_then(|()| self.release()),
+            Fault::HungDisk => {
+                self.away.insert(victim);
+                self.sh(victim, &format!("fsfreeze --freeze {}", self.lab.data(victim)?.display()))
+                    .and_then(|_| self.release())
+            }
+            Fault::FullDisk => {
+                let ballast = self.lab.data(victim)?.join("ballast");
+                self.sh(victim, &format!("fallocate -l 4G {0}; cat /dev/zero >>{0}; true", ballast.display()))?;
+                self.in_replicas("kill 1").and_then(|()| self.release())
+            }
             Fault::CrashWithoutManagers => self.power_off_managers().and_then(|()| self.in_replicas("kill 1")),
             Fault::RebootWithoutManagers => {
                 self.power_off_managers()?;
