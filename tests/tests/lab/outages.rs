@@ -227,6 +227,10 @@ fn a_full_disk_stops_no_service_and_does_not_refuse_the_cure() -> anyhow::Result
             "for n in $(seq 200); do head -c 200000 /dev/urandom | shoal config create c$n - || exit 0; done";
         let said = sh(lab, "m1", fill_log)?;
         ensure!(said.contains("disk is full"), "{said}");
+        lab.lab(["stop", "m1"])?.success()?;
+        lab.lab(["start", "m1"])?.success()?;
+        eventually("ps answers", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal ps | grep hog"))?;
+        eventually("prune works", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal system prune --force"))?;
         sh(lab, "m1", "shoal service rm hog")?;
         let update = "shoal service update --no-resolve-image --env-add RELEASE=three web";
         eventually("there is space again", SETTLE_TIMEOUT, || sh(lab, "m1", update))?;
