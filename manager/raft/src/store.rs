@@ -126,9 +126,12 @@ pub(crate) fn open(files: &Arc<dyn Files>, owner: &Owner) -> io::Result<Opened> 
     mark.mark.acked_seq = log.synced();
     mark.keep()?;
     disk.sync_names()?;
-    // Fail here if the disk is full. Otherwise the member would soon have to end again.
-    log.prepare()?;
-    Ok(Opened { disk, writer: Writer::new(mark, log), snapshots })
+    // On a full disk, the reserve serves the commands that free space. Without it, the member would soon have to end again.
+    let is_short = match log.prepare() {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull && log.has_reserve() => true,
+        prepared => prepared.map(|()| false)?,
+    };
+    Ok(Opened { disk, writer: Writer::new(mark, log, is_short), snapshots })
 }
 
 /// Whether these are the files of the first release.

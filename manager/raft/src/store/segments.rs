@@ -372,6 +372,11 @@ impl Segments {
         Ok(())
     }
 
+    /// Whether a good part of the current segment is left.
+    pub(super) fn has_reserve(&self) -> bool {
+        SEGMENT_BYTES.saturating_sub(self.offset) >= SEGMENT_BYTES / 16
+    }
+
     fn active(&mut self) -> io::Result<&mut Segment> {
         self.segments.last_mut().ok_or_else(|| io::Error::other("the managers' log has no open file to write to"))
     }

@@ -367,8 +367,8 @@ fn a_full_disk_keeps_acknowledged_entries_and_writes_resume_with_space() {
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     assert!(acknowledged > 8, "{acknowledged}");
     drop(writer);
-    // Opening the store fails too, not only using it.
-    assert_eq!(open(&files, &owner()).unwrap_err().kind(), io::ErrorKind::StorageFull);
+    let (_, _, entries, _) = content(&open(&files, &owner()).unwrap()).unwrap();
+    assert_eq!(entries.len() as u64, acknowledged);
     faults.full.store(false, Ordering::Relaxed);
     let mut writer = open(&files, &owner()).unwrap().writer;
     writer

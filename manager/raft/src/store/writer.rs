@@ -142,8 +142,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(mark: MarkFile, log: Segments) -> Self {
-        Self { mark, log, purge: false, short_of_space: Arc::default() }
+    pub(super) fn new(mark: MarkFile, log: Segments, is_short_of_space: bool) -> Self {
+        Self { mark, log, purge: false, short_of_space: Arc::new(is_short_of_space.into()) }
     }
 
     pub(crate) fn mark(&self) -> &Mark {

@@ -3,6 +3,7 @@
 use futures::future::BoxFuture;
 use shoal_common::WorkloadId;
 use shoal_proto::pb;
+use shoal_rt::not_a_manager;
 use std::{
     pin::pin,
     sync::{
@@ -47,7 +48,9 @@ pub(super) async fn unless_answered(
         },
     };
     match answered {
-        Err(status) if status.code() == Code::Unavailable => known().await.ok_or(status),
+        Err(status) if status.code() == Code::Unavailable || not_a_manager::is_in(&status) => {
+            known().await.ok_or(status)
+        }
         answered => answered,
     }
 }
