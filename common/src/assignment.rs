@@ -40,6 +40,7 @@ use crate::{
     service::{ContainerSpec, EndpointMode, Resources, RestartPolicy},
     snapshot::SnapshotAssignment,
     task::{DesiredState, Endpoint, Slot, TaskState},
+    timeline::{Position, Timeline},
     trust::Trust,
     tunnel::{PublicKey, Turn},
     views::Views,
@@ -151,6 +152,9 @@ pub struct NodeAssignment {
     /// The subnets of the overlays with host access on which this host has no address, and to which it has no other way.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub out_of_reach: BTreeSet<IpNet>,
+    /// The timeline of the assignment's generation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<Timeline>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -417,6 +421,10 @@ pub enum Refused {
 }
 
 impl Assignment {
+    pub fn position(&self) -> Position {
+        Position { index: LogIndex(self.generation.0), timeline: self.node.as_ref().and_then(|node| node.timeline) }
+    }
+
     /// The other DNS schemas in which the node's resolver also answers.
     pub fn views(&self) -> Views {
         self.node.as_ref().map(|node| node.views.clone()).unwrap_or_default()

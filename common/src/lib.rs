@@ -47,6 +47,7 @@ pub mod subnet;
 pub mod task;
 pub mod text;
 pub mod time;
+pub mod timeline;
 pub mod trust;
 pub mod tunnel;
 mod unlock;

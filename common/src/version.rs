@@ -77,8 +77,8 @@ impl Level {
     /// floating addresses, policies, and names for tasks that start. 6: slots keep their last good version, hosts prepare
     /// for any replacement, tasks of silent hosts are unknown, leases of writers, directories of hosts as data, rights that
     /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots. 7: hosts report the mounts of
-    /// tasks, data keeps its history and its owner, an address has one holder on its LAN, a port keeps its address family, and
-    /// hosts can be members of overlays.
+    /// tasks, data keeps its history and its owner, an address has one holder on its LAN, a port keeps its address family,
+    /// hosts can be members of overlays, slots judge hosts by results, the log has timelines, and a node is one machine.
     pub const KNOWN: Self = Self(7 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
@@ -124,6 +124,8 @@ impl Level {
     pub const PROVES_RELEASES: Self = Self(7);
     pub const LIMITS_ANSWERS: Self = Self(7);
     pub const JUDGES_HOSTS: Self = Self(7);
+    pub const HAS_TIMELINES: Self = Self(7);
+    pub const KNOWS_MACHINES: Self = Self(7);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -94,7 +94,8 @@ impl Call {
             Call::DispatcherOfferedUnlockKey => (Manager, Host),
             Call::DispatcherListCheckups => (Manager, Host),
 
-            Call::RaftAppendEntries => (Member, Host),
+            // A reverted manager may take its leader for a removed node. Raft refuses those that really are.
+            Call::RaftAppendEntries => (Former, Host),
             Call::RaftVote => (Member, Host),
             Call::RaftPreVote => (Member, Host),
             Call::RaftInstallSnapshot => (Member, Host),

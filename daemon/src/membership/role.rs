@@ -60,7 +60,7 @@ fn is_old(identity: &Identity, now: Timestamp) -> bool {
         || now.0 > identity.issued.0 + identity.expires.0.saturating_sub(identity.issued.0) / 2
 }
 
-/// Why this host must no longer use its Raft log: its state differs from the other managers', or the cluster has continued
+/// Why this host must no longer use its Raft log: its state or its history differs from the other managers', or the cluster has continued
 /// without it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -275,9 +275,13 @@ impl RoleController {
             ended.cancelled().await;
         });
         let (ended, replaced) = (leading.shutdown(), epoch::replaced(manager.clone()));
-        let (config, lost) = (self.config.clone(), lost.clone());
-        leading.forever("comparison of epochs", async move {
-            let Some(why) = ended.run_until_cancelled(replaced).await else { return };
+        let (config, lost, member) = (self.config.clone(), lost.clone(), manager.consensus.clone());
+        leading.forever("comparison of histories", async move {
+            let why = tokio::select! {
+                why = replaced => why,
+                why = member.contradicted() => why,
+                () = ended.cancelled() => return,
+            };
             config.retire(&why);
             let _ = lost.send(Fault { why, lasting: true }).await;
             ended.cancelled().await;

@@ -1,10 +1,63 @@
-//! The answer to AppendEntries as members send it. openraft leaves the encoding to its user, and a manager of any release
+//! AppendEntries and its answer as members send them. openraft leaves the encoding to its user, and a manager of any release
 //! must be able to read it.
 
-use openraft::raft::{AppendError, AppendResult};
+use openraft::{
+    raft::{AppendEntriesRequest, AppendError, AppendResult},
+    vote::RaftLeaderId as _,
+};
 use serde::{Deserialize, Serialize};
+use shoal_common::{LogIndex, timeline::Timelines};
+use shoal_state::State;
 
-use crate::types::{LogId, TypeConfig, Vote};
+use crate::types::{Entry, LogId, TypeConfig, Vote};
+
+/// openraft's request, and one more field that earlier releases ignore.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Append {
+    pub(crate) vote: Vote,
+    pub(crate) prev_log_id: Option<LogId>,
+    pub(crate) entries: Vec<Entry>,
+    leader_commit: Option<LogId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<Committed>,
+}
+
+/// Which history a member has applied, and how far.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Committed {
+    pub(crate) applied: LogIndex,
+    pub(crate) timelines: Timelines,
+}
+
+impl Committed {
+    pub(crate) fn of(state: &State) -> Self {
+        Self {
+            applied: state.applied,
+            timelines: state.cluster.as_ref().map(|it| it.timelines.clone()).unwrap_or_default(),
+        }
+    }
+}
+
+impl Append {
+    pub(crate) fn new(request: AppendEntriesRequest<TypeConfig>, history: Option<Committed>) -> Self {
+        let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
+        Self { vote, prev_log_id, entries, leader_commit, history }
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.vote.leader_id().term()
+    }
+
+    /// The last entry of the request, or the preceding one if it has none.
+    pub(crate) fn last(&self) -> Option<LogId> {
+        self.entries.last().map(|entry| entry.log_id).or(self.prev_log_id)
+    }
+
+    pub(crate) fn into_request(self) -> AppendEntriesRequest<TypeConfig> {
+        let Self { vote, prev_log_id, entries, leader_commit, history: _ } = self;
+        AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Appended {
@@ -43,6 +96,15 @@ impl Appended {
 mod tests {
     use super::*;
     use crate::codec;
+
+    #[test]
+    fn earlier_releases_read_a_request_with_a_history_and_send_one_without() {
+        let plain =
+            AppendEntriesRequest { vote: Vote::new(2, 1), prev_log_id: None, entries: vec![], leader_commit: None };
+        let sent = codec::encode(&Append::new(plain.clone(), Some(Committed::of(&State::default())))).unwrap();
+        assert_eq!(codec::decode::<AppendEntriesRequest<TypeConfig>>(&sent).unwrap().vote, plain.vote);
+        assert_eq!(codec::encode(&plain).unwrap(), codec::encode(&Append::new(plain, None)).unwrap());
+    }
 
     #[test]
     fn answers_keep_the_bytes_that_earlier_releases_read() {

@@ -1,6 +1,7 @@
 //! One member of the Raft group, as the rest of the manager uses it.
 
 mod config;
+mod history;
 mod tries;
 
 use futures::FutureExt as _;
@@ -81,6 +82,7 @@ struct Inner {
     ending: watch::Sender<bool>,
     /// The time of the leader's last message.
     led: Mutex<Option<(NodeId, rt::Instant)>>,
+    history: history::Guard,
 }
 
 impl fmt::Debug for Consensus {
@@ -113,11 +115,12 @@ impl Consensus {
         let log = started.map_err(|error| OpenError::of(&settings.dir, &error))?;
         let published = Published::default();
         let machine = Machine::new(opened.disk.clone(), opened.snapshots.clone(), published.clone());
-        let peers = Peers::new(transport, opened.disk.clone());
+        let peers = Peers::new(transport, opened.disk.clone(), published.state.subscribe());
         let config = config(&settings).validate().map_err(|e| OpenError::Raft(e.to_string()))?;
         let raft = Raft::new(settings.owner.node, Arc::new(config), peers.clone(), log.clone(), machine)
             .await
             .map_err(|e| OpenError::of_raft(&e))?;
+        peers.follow(raft.metrics());
         let defect = Failure::default();
         let leadership = follow(&raft, &settings, &defect);
         defect.own("candidature", stand(raft.clone(), settings.stands_from));
@@ -137,6 +140,7 @@ impl Consensus {
             defect,
             ending: watch::Sender::new(false),
             led: Mutex::default(),
+            history: history::Guard::new(),
         })))
     }
 
@@ -390,6 +394,10 @@ impl Consensus {
         self.0.raft.metrics().borrow_watched().membership_config.get_node(&node.0).is_some()
     }
 
+    pub(crate) fn is_alone(&self) -> bool {
+        self.0.leadership.borrow().voters.iter().eq([&self.0.settings.node()])
+    }
+
     pub(crate) fn term(&self) -> u64 {
         self.0.raft.metrics().borrow_watched().current_term
     }
@@ -435,7 +443,11 @@ impl Consensus {
             let why = "the leader's disk is full: free some space there; services, stacks and containers can still be removed";
             return Err(LeaderError::Unsure(why.to_owned()));
         }
-        let written = rt::timeout(self.0.settings.deadline, self.0.batches.write(logged)).await;
+        let write = async {
+            self.begin_timeline(&logged).await?;
+            self.0.batches.write(logged).await
+        };
+        let written = rt::timeout(self.0.settings.deadline, write).await;
         written.unwrap_or_else(|_| Err(LeaderError::Unsure("no majority of the managers has answered".to_owned())))
     }
 

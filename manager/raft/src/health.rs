@@ -44,7 +44,7 @@ impl Health {
     }
 
     /// Records that a member's log has become shorter: it refuses entries that follow one which it had acknowledged.
-    /// openraft retries them for ever. Accepting the shorter log instead would count entries as stored on a majority
+    /// The leader retries them for ever. Accepting the shorter log instead would count entries as stored on a majority
     /// when they are not.
     pub(crate) fn has_lost(&self, node: NodeId, acknowledged: LogId) {
         let why = format!(

@@ -136,6 +136,15 @@ impl LogStore {
         inner.vote.is_none() && inner.last.is_none()
     }
 
+    pub(crate) fn committed(&self) -> Option<LogId> {
+        self.inner().committed
+    }
+
+    /// `None` if the entry was purged, or cannot be read.
+    pub(crate) async fn id_at(&self, index: u64) -> Option<LogId> {
+        self.read(index..=index).await.ok()?.first().map(|(entry, _)| entry.log_id)
+    }
+
     /// Whether reserving space for more of the log has failed.
     pub(crate) fn short_of_space(&self) -> Arc<AtomicBool> {
         self.writes.short_of_space()

@@ -4,6 +4,7 @@ use futures::{Stream, StreamExt as _};
 use openraft::{
     OptionalSend,
     async_runtime::Select3,
+    async_runtime::watch::WatchReceiver as _,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     impls::BasicNode,
     network::{RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
@@ -11,30 +12,32 @@ use openraft::{
         AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
+    type_config::alias::WatchReceiverOf,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_common::NodeId;
 use shoal_proto::pb::ReadIndexReply;
+use shoal_state::State;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use crate::{
-    appended::Appended,
+    appended::{Append, Appended, Committed},
     codec,
     health::Health,
-    rt,
+    rt::{self, watch},
     store::{
         disk::Disk,
         snapshot::{Data, Snapshot},
     },
     transport::{Kind, Pieces, SendError, Transport},
-    types::{Announced, LogId, TypeConfig, Vote},
+    types::{Announced, LogId, Metrics, TypeConfig, Vote},
 };
 
 /// How long a snapshot transfer may make no progress. There is no limit for the whole transfer, because a large
@@ -53,6 +56,15 @@ pub(crate) struct Peers {
     transport: Arc<dyn Transport>,
     disk: Disk,
     health: Health,
+    own: Own,
+}
+
+/// What the member that sends knows.
+#[derive(Clone)]
+struct Own {
+    state: watch::Receiver<Arc<State>>,
+    /// Set as soon as Raft runs.
+    metrics: Arc<OnceLock<WatchReceiverOf<TypeConfig, Metrics>>>,
 }
 
 /// One other member, as this one sees it.
@@ -63,6 +75,9 @@ pub(crate) struct Peer {
     transport: Arc<dyn Transport>,
     disk: Disk,
     health: Health,
+    own: Own,
+    /// Whether the peer has answered the last request. If not, it may have restarted with another log.
+    has_answered: bool,
     /// The last entry that the peer has acknowledged. It is not shared between `Peer` values, because a member that
     /// leaves and returns starts again with an empty log.
     matched: Option<LogId>,
@@ -70,8 +85,13 @@ pub(crate) struct Peer {
 
 impl Peers {
     /// `disk` reads snapshots while they are sent.
-    pub(crate) fn new(transport: Arc<dyn Transport>, disk: Disk) -> Self {
-        Self { addresses: Arc::default(), transport, disk, health: Health::default() }
+    pub(crate) fn new(transport: Arc<dyn Transport>, disk: Disk, state: watch::Receiver<Arc<State>>) -> Self {
+        let own = Own { state, metrics: Arc::default() };
+        Self { addresses: Arc::default(), transport, disk, health: Health::default(), own }
+    }
+
+    pub(crate) fn follow(&self, metrics: WatchReceiverOf<TypeConfig, Metrics>) {
+        self.own.metrics.get_or_init(|| metrics);
     }
 
     pub(crate) fn health(&self) -> &Health {
@@ -91,6 +111,8 @@ impl Peers {
             transport: Arc::clone(&self.transport),
             disk: self.disk.clone(),
             health: self.health.clone(),
+            own: self.own.clone(),
+            has_answered: false,
             matched: None,
         }
     }
@@ -133,6 +155,15 @@ impl Peer {
         }
     }
 
+    /// The last entry that the peer has acknowledged to the leader of this term, on any connection.
+    fn held(&self, term: u64) -> Option<LogId> {
+        let known = self.own.metrics.get().and_then(|metrics| {
+            let metrics = metrics.borrow_watched();
+            *metrics.replication.as_ref().filter(|_| metrics.current_term == term)?.get(&self.node.0)?
+        });
+        known.max(self.matched)
+    }
+
     async fn exchange<Q: Serialize, A: DeserializeOwned>(
         &self,
         kind: Kind,
@@ -164,16 +195,21 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        let answer: Appended = self.exchange(Kind::AppendEntries, &rpc, &option).await?;
+        let has_answered = std::mem::take(&mut self.has_answered);
+        let history = (rpc.entries.is_empty() || !has_answered).then(|| Committed::of(&self.own.state.borrow()));
+        let rpc = Append::new(rpc, history);
+        let (last, answer) = (rpc.last(), self.exchange::<_, Appended>(Kind::AppendEntries, &rpc, &option).await?);
+        self.has_answered = true;
         let result = answer.into_result(rpc.prev_log_id, last);
         let result = result.ok_or_else(|| Unreachable::from_string("the answer does not fit the request"))?;
         self.health.answers(self.node);
         match &result {
             Ok(upto) => self.acknowledged(*upto),
             Err(AppendError::Conflict { log_id, hint: _ }) => {
-                if let Some(matched) = self.matched.filter(|matched| log_id <= matched) {
+                if let Some(matched) = self.held(rpc.term()).filter(|matched| log_id <= matched) {
                     self.health.has_lost(self.node, matched);
+                    // openraft must not see this answer. It has only a debug assertion for it, and would go on with a broken invariant.
+                    return Err(Unreachable::from_string("the member has lost entries that it had acknowledged").into());
                 }
             }
             Err(AppendError::HigherVote(_)) => {}
@@ -314,14 +350,15 @@ mod tests {
         let disk = Disk::new(Arc::new(Os::open(dir.path()).unwrap())).unwrap();
         // The answers are taken from the end.
         let answers = Mutex::new(vec![Success, Conflict, Success, Conflict]);
-        let peers = Peers::new(Arc::new(ScriptedTransport(answers)), disk);
+        let peers =
+            Peers::new(Arc::new(ScriptedTransport(answers)), disk, watch::Sender::new(Arc::default()).subscribe());
         let mut peer = peers.peer(NodeId(2), "");
         let option = || RPCOption::new(TIMEOUT);
         // The leader is still searching for the member's last entry, so this is no fault.
         peer.append_entries(request(9, 9), option()).await.unwrap().unwrap_err();
         peer.append_entries(request(4, 9), option()).await.unwrap().unwrap();
         assert!(peers.health().faults().is_empty());
-        peer.append_entries(request(9, 9), option()).await.unwrap().unwrap_err();
+        peer.append_entries(request(9, 9), option()).await.unwrap_err();
         let faults = peers.health().faults();
         assert!(faults[&NodeId(2)].contains("E-LOG-BEHIND") && faults[&NodeId(2)].contains("entry 9"), "{faults:?}");
         // An answered heartbeat changes nothing. An acknowledged entry ends the fault.

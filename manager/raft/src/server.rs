@@ -3,7 +3,7 @@
 //! the leader knows as a manager. For Raft's own messages see [`crate::sender`].
 
 use futures::{Stream, StreamExt as _, stream::BoxStream};
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_common::{NodeId, node::Role};
 use shoal_proto::pb::{
@@ -15,7 +15,7 @@ use std::{io, sync::Arc, time::Duration};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    appended::Appended,
+    appended::{Append, Appended},
     codec,
     consensus::Consensus,
     error::{LeaderError, fits},
@@ -82,6 +82,7 @@ fn hear(member: &Consensus, from: NodeId) -> Result<(), Status> {
 
 /// Checks the sender of one of Raft's own messages.
 fn hear_raft(member: &Consensus, from: NodeId) -> Result<Sender, Status> {
+    member.check_history()?;
     hear(member, from)?;
     let state = member.state();
     let is_worker = state.borrow().nodes.get(&from).is_some_and(|n| n.role == Role::Worker);
@@ -107,11 +108,16 @@ pub(crate) async fn answer(member: &Consensus, from: NodeId, kind: Kind, payload
     let failed = |e: &dyn std::fmt::Display| Status::unavailable(e.to_string());
     match kind {
         Kind::AppendEntries => {
-            let sender = hear_raft(member, from)?;
-            let entries: AppendEntriesRequest<TypeConfig> = decode(payload)?;
-            sender.may_claim(&entries.vote, member.term())?;
-            let last = entries.entries.last().map(|entry| entry.log_id).or(entries.prev_log_id);
-            let result = raft.append_entries(entries).await.map_err(|e| failed(&e))?;
+            let append: Append = decode(payload)?;
+            // A member that was reverted to the time when it was alone may have used the sender's id for something else since.
+            if let Some(history) = append.history.as_ref().filter(|_| member.is_alone() || hear(member, from).is_ok()) {
+                member.compare_timelines(history);
+            }
+            hear_raft(member, from)?.may_claim(&append.vote, member.term())?;
+            member.compare_entries(&append).await;
+            member.check_history()?;
+            let last = append.last();
+            let result = raft.append_entries(append.into_request()).await.map_err(|e| failed(&e))?;
             member.heard(from);
             encode(&Appended::of(result, last))
         }

@@ -187,6 +187,7 @@ impl State {
             | Command::ReportStatus { .. }
             | Command::ReportLan { .. }
             | Command::ReportPaths { .. }
+            | Command::BeginTimeline { .. }
             | Command::AnnounceRestart { .. }
             | Command::ConfirmSilence { .. }
             | Command::ReportPreparations { .. } => return None,

@@ -197,6 +197,8 @@ impl State {
         touched.all |= views(before) != views(self);
         let trust = |state: &State| state.cluster.as_ref().map(|cluster| cluster.trust.step);
         touched.all |= trust(before) != trust(self);
+        let timeline = |state: &State| state.cluster.as_ref().and_then(|cluster| cluster.timelines.last());
+        touched.all |= timeline(before) != timeline(self);
         let port = |state: &State| state.cluster.as_ref().map(|cluster| cluster.settings.data_path_port);
         touched.all |= port(before) != port(self);
         touched.all |=

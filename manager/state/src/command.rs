@@ -386,6 +386,10 @@ pub enum Command {
         node: NodeId,
         report: LanReport,
     },
+    /// The first entry that a process writes as a leader. See [`shoal_common::timeline`].
+    BeginTimeline {
+        id: u64,
+    },
     /// The node's daemon is about to restart, and its containers run on.
     AnnounceRestart {
         node: NodeId,

@@ -38,6 +38,7 @@ impl Command {
                 Level::PULLS_FIRST
             }
             Command::DeployStack { unnamed: Some(_), .. } => Level::KNOWS_MOUNTS,
+            Command::BeginTimeline { .. } => Level::HAS_TIMELINES,
             Command::ReportLan { .. } => Level::KNOWS_LANS,
             Command::PublishGuest { .. } => Level::KNOWS_WAYS,
             Command::SetHostAccess { .. } => Level::HAS_HOST_ACCESS,
@@ -224,6 +225,7 @@ impl Command {
             Command::ReportPreparations { .. } => "ReportPulls",
             Command::ReportLan { .. } => "ReportLan",
             Command::ReportPaths { .. } => "ReportPaths",
+            Command::BeginTimeline { .. } => "BeginTimeline",
             Command::AnnounceRestart { .. } => "AnnounceRestart",
             Command::ConfirmSilence { .. } => "ConfirmSilence",
             Command::DeployStack { .. } => "DeployStack",

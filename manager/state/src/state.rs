@@ -52,6 +52,7 @@ use shoal_common::{
         generic::{Given, Need, Offer},
     },
     task::{Endpoint, Slot},
+    timeline::Timelines,
     trust::Trust,
     tunnel::Turn,
     user::{KeyDigest, Stacks},
@@ -292,6 +293,9 @@ pub struct Cluster {
     pub trust: Trust,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
+    /// Those of the present epoch.
+    #[serde(default, skip_serializing_if = "Timelines::is_empty")]
+    pub timelines: Timelines,
 }
 
 /// A rotation of the CA that is under way.

@@ -174,6 +174,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             reports_mounts: state.level >= shoal_common::Level::KNOWS_MOUNTS,
             given_up: state.given_up_on(node),
             out_of_reach: state.out_of_reach(node),
+            timeline: cluster.timelines.last(),
             views: cluster.views.clone(),
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),

@@ -4,13 +4,14 @@
 use crate::pb;
 use prost::Message as _;
 use shoal_common::{
-    Generation, Invalid, Mtu, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
+    Generation, Invalid, LogIndex, Mtu, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
     assignment::{
         Assignment, AssignmentDelta, ContainerAssignment, LinkAssignment, MapDelta, NetworkAssignment, NetworkKind,
         NodeAssignment, ServiceAssignment,
     },
     floating::Duty,
     policy::PolicyMode,
+    timeline::Timeline,
     tunnel::Turn,
 };
 use std::{
@@ -58,6 +59,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             labels: n.labels,
             claimed: claimed(n.claimed)?,
             trust: super::trust(n.trust),
+            timeline: (n.timeline_from != 0).then_some(Timeline { id: n.timeline, from: LogIndex(n.timeline_from) }),
             reports_mounts: n.reports_mounts,
             given_up: super::lan::addresses("given_up", &n.given_up)?,
             out_of_reach: n.out_of_reach.iter().map(|it| subnet("out_of_reach", it)).collect::<Result<_, _>>()?,
@@ -96,6 +98,8 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             reports_mounts: n.reports_mounts,
             given_up: super::lan::messages(&n.given_up),
             out_of_reach: n.out_of_reach.iter().map(ToString::to_string).collect(),
+            timeline: n.timeline.map_or(0, |it| it.id),
+            timeline_from: n.timeline.map_or(0, |it| it.from.0),
             seat: n.mesh.map_or(0, |own| own.index.into()),
             relay_underlay: n.mesh.map_or(0, |own| own.underlay.get()),
             holds: with_duty(&n.floating, Duty::Hold),

@@ -27,10 +27,14 @@ pub enum Mutant {
     FailureUnheard,
     /// openraft's `allow_log_reversion`: a follower's log may be shorter than it was, and the leader sends it again.
     LogReversion,
+    /// A process leads without beginning a timeline.
+    NoTimelines,
+    /// A member follows a leader that contradicts its committed entries.
+    ContradictionIgnored,
 }
 
 impl Mutant {
-    pub const ALL: [Mutant; 11] = [
+    pub const ALL: [Mutant; 13] = [
         Mutant::NoSync,
         Mutant::CallbackBeforeSync,
         Mutant::VoteUnsynced,
@@ -42,6 +46,8 @@ impl Mutant {
         Mutant::LevelIgnored,
         Mutant::FailureUnheard,
         Mutant::LogReversion,
+        Mutant::NoTimelines,
+        Mutant::ContradictionIgnored,
     ];
 
     pub fn named(name: &str) -> Option<Mutant> {

@@ -35,6 +35,7 @@ impl State {
             unlock_key: None,
             trust: Default::default(),
             rotation: None,
+            timelines: Default::default(),
         });
         self.level = description.level;
         let id = NodeId(self.next_id());

@@ -5,6 +5,7 @@
 use shoal_common::{
     Level, NodeId, Timestamp,
     node::{Availability, Liveness, NodeDescription, Role},
+    timeline::Timeline,
     user::Actor,
 };
 use std::collections::BTreeSet;
@@ -12,7 +13,7 @@ use std::collections::BTreeSet;
 use super::{Entry, not_found};
 use crate::{
     command::Command,
-    reply::{Rejection, Reply},
+    reply::{Outcome, Rejection, Reply},
     state::{Node, State},
 };
 
@@ -27,12 +28,15 @@ pub enum Founder {
 }
 
 impl State {
+    pub(super) fn begin_timeline(&mut self, entry: Entry, id: u64) -> Outcome {
+        self.cluster.iter_mut().for_each(|cluster| cluster.timelines.begin(Timeline { id, from: entry.index }));
+        Ok(Reply::Done)
+    }
+
     /// Returns the same cluster in its next epoch, and the node of its manager. Networks, services, addresses and names
     /// stay. Services replace the tasks of removed nodes.
     pub fn in_next_epoch(mut self, at: Timestamp, founder: &Founder) -> Result<(Self, NodeId), Rejection> {
-        if self.cluster.is_none() {
-            return Err(Rejection::NotInitialised);
-        }
+        self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.timelines = Default::default();
         let epoch = self.applied.epoch().after(at);
         let entry = Entry { index: epoch.start(), at };
         self.last_id = epoch.last_id_before(self.last_id);

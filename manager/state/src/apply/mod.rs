@@ -190,6 +190,7 @@ impl State {
             Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
             Command::ReportLan { node, report } => self.report_lan(entry, *node, report),
             Command::ReportPaths { reports } => self.note_paths(reports),
+            Command::BeginTimeline { id } => self.begin_timeline(entry, *id),
             Command::AnnounceRestart { node } => self.announce_restart(entry, *node),
             Command::ConfirmSilence { node, since, lasted } => self.confirm_silence(*node, *since, *lasted),
             Command::DeployStack { name, spec, prune, unnamed } => {
