@@ -24,6 +24,7 @@ pub mod inventory;
 pub mod label;
 pub mod lan;
 pub mod limits;
+pub mod machine;
 pub mod mesh;
 pub mod name;
 pub mod net;

@@ -152,7 +152,7 @@ impl State {
             | Command::RenameContainer { container, .. }
             | Command::ConnectContainer { container, .. }
             | Command::DisconnectContainer { container, .. } => self.workload_name(*container),
-            Command::UpdateNode { node, .. } | Command::RemoveNode { node, .. } => self.hostname(*node),
+            Command::UpdateNode { node, .. } | Command::RemoveNode { node, .. } | Command::ChangeMachine { node, .. } => self.hostname(*node),
             Command::SetRegistry { name, .. } | Command::RemoveRegistry { name } => name.to_string(),
             Command::GrantLogin { repositories, stacks, .. } => format!("{repositories} {}", listed(stacks)),
             Command::SetQuota { stacks, .. } => stacks.to_string(),

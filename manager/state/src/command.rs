@@ -3,6 +3,7 @@
 mod authority;
 mod change;
 mod data;
+mod machine;
 mod report;
 mod restore;
 mod route;
@@ -40,6 +41,7 @@ use shoal_common::{
 pub use authority::{CaSecrets, CaStep};
 pub use change::{Contact, TaskChange};
 pub use data::DataChange;
+pub use machine::MachineChange;
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
 pub use restore::{PlannedVolume, RestorePlan, SnapshotOwner};
 pub use route::{AcmeAccount, Certificate, CertificateSource, RouteChange};
@@ -385,6 +387,10 @@ pub enum Command {
     ReportLan {
         node: NodeId,
         report: LanReport,
+    },
+    ChangeMachine {
+        node: NodeId,
+        change: MachineChange,
     },
     /// The first entry that a process writes as a leader. See [`shoal_common::timeline`].
     BeginTimeline {

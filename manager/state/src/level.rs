@@ -38,6 +38,7 @@ impl Command {
                 Level::PULLS_FIRST
             }
             Command::DeployStack { unnamed: Some(_), .. } => Level::KNOWS_MOUNTS,
+            Command::ChangeMachine { .. } => Level::KNOWS_MACHINES,
             Command::BeginTimeline { .. } => Level::HAS_TIMELINES,
             Command::ReportLan { .. } => Level::KNOWS_LANS,
             Command::PublishGuest { .. } => Level::KNOWS_WAYS,
@@ -225,6 +226,7 @@ impl Command {
             Command::ReportPreparations { .. } => "ReportPulls",
             Command::ReportLan { .. } => "ReportLan",
             Command::ReportPaths { .. } => "ReportPaths",
+            Command::ChangeMachine { .. } => "ChangeMachine",
             Command::BeginTimeline { .. } => "BeginTimeline",
             Command::AnnounceRestart { .. } => "AnnounceRestart",
             Command::ConfirmSilence { .. } => "ConfirmSilence",

@@ -33,9 +33,9 @@ pub use check::violations;
 pub use checkpoint::Verdict;
 pub use command::{
     AcmeAccount, CaSecrets, CaStep, Cause, Certificate, CertificateSource, Checkpoint, ClusterSettings, Command,
-    Contact, ContainerReport, DataChange, Encryption, FileSpec, LeaseSpec, Location, PathsReport, PlannedVolume,
-    PreparationReport, Proposal, RequestId, RestorePlan, RouteChange, SnapshotChange, SnapshotOwner, StackNetwork,
-    StackService, StackSpec, TaskChange, TaskReport, Upkeep, UploadChange, UserChange, VolumesReport,
+    Contact, ContainerReport, DataChange, Encryption, FileSpec, LeaseSpec, Location, MachineChange, PathsReport,
+    PlannedVolume, PreparationReport, Proposal, RequestId, RestorePlan, RouteChange, SnapshotChange, SnapshotOwner,
+    StackNetwork, StackService, StackSpec, TaskChange, TaskReport, Upkeep, UploadChange, UserChange, VolumesReport,
 };
 pub use digest::digest;
 pub use first_level::FirstState;
@@ -45,9 +45,9 @@ pub use rights::{HiddenNames, Object, Rights};
 pub use state::takeover::{is_same_program, written_by_both};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Domain, Event, File, FileVersion, Floating, Former,
-    Guest, Happened, Key, Network, Node, Order, Policy, Preparation, Record, Repository, RestoreRequest, Rotation,
-    Service, SlotSnapshots, Stack, State, Subject, Takeover, Task, TaskSpec, TriedHosts, Undo, UpdateStatus, Upload,
-    User, VolumeHistory, Workload, called,
+    Guest, Happened, Key, KnownCopy, Machines, Network, Node, Order, Policy, Preparation, Recognition, Record,
+    Repository, RestoreRequest, Rotation, Service, SlotSnapshots, Stack, State, Subject, Takeover, Task, TaskSpec,
+    TriedHosts, Undo, UpdateStatus, Upload, User, VolumeHistory, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

@@ -21,6 +21,8 @@ pub(crate) enum Refusal {
     Paused,
     /// The node's version does not know the cluster's feature level, so it gets no assignments.
     Outdated,
+    /// The host has acted on entries that the log has lost, so it gets no assignments.
+    OtherHistory,
     /// The index of the first constraint that does not hold.
     Constraint(usize),
     /// The image does not exist for the node's platform.
@@ -73,6 +75,9 @@ pub(crate) fn standing_at(
     }
     if state.admits(&node.description).is_err() {
         return Err(Refusal::Outdated);
+    }
+    if node.machines.lost_generation.is_some() {
+        return Err(Refusal::OtherHistory);
     }
     match unmet(node, placement) {
         Some(index) => Err(Refusal::Constraint(index)),

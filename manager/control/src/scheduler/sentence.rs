@@ -62,6 +62,7 @@ pub(crate) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> Strin
         Refusal::Drained => format!("{be} drained"),
         Refusal::Paused => format!("{be} paused"),
         Refusal::Outdated => format!("{} a version of Shoal that is too old", if one { "runs" } else { "run" }),
+        Refusal::OtherHistory => format!("{have} changes that the managers have lost (see 'shoal doctor')"),
         Refusal::Constraint(index) => match service.spec.placement.constraints.get(index) {
             Some(c) if c.equal => format!("{} {c}", if one { "lacks" } else { "lack" }),
             Some(c) => format!("{be} excluded by {c}"),

@@ -5,6 +5,7 @@
 use shoal_common::{
     Level, NodeId, Timestamp,
     node::{Availability, Liveness, NodeDescription, Role},
+    task::TaskState,
     timeline::Timeline,
     user::Actor,
 };
@@ -40,6 +41,14 @@ impl State {
         let epoch = self.applied.epoch().after(at);
         let entry = Entry { index: epoch.start(), at };
         self.last_id = epoch.last_id_before(self.last_id);
+        if self.witnesses_of_loss().next().is_some() {
+            // A host may have another container under the id of a task that it has not started yet.
+            let unstarted =
+                self.tasks.values().filter(|task| task.is_live() && task.status.state == TaskState::Assigned);
+            for id in Vec::from_iter(unstarted.map(|task| task.id)) {
+                self.shut_down(entry, id, "its id may have been used in the history that the managers have lost");
+            }
+        }
         let stays = |node: &Node| match founder {
             Founder::Survivor { node: survivor, answering } => {
                 node.role == Role::Worker || node.id == *survivor || answering.contains(&node.id)
@@ -54,7 +63,7 @@ impl State {
         }
         for id in stay {
             self.change_node(id, |node| {
-                node.role = Role::Worker;
+                (node.role, node.machines.lost_generation) = (Role::Worker, None);
                 if !node.left {
                     // The host has not found this manager yet, so its liveness is unknown.
                     (node.liveness, node.liveness_since) = (Liveness::Unknown, at);

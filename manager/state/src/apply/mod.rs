@@ -13,6 +13,7 @@ mod guest;
 pub(crate) mod host_access;
 mod lan;
 mod lease;
+mod machine;
 pub(crate) mod member;
 mod network;
 mod node;
@@ -190,6 +191,7 @@ impl State {
             Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
             Command::ReportLan { node, report } => self.report_lan(entry, *node, report),
             Command::ReportPaths { reports } => self.note_paths(reports),
+            Command::ChangeMachine { node, change } => self.change_machine(*node, change),
             Command::BeginTimeline { id } => self.begin_timeline(entry, *id),
             Command::AnnounceRestart { node } => self.announce_restart(entry, *node),
             Command::ConfirmSilence { node, since, lasted } => self.confirm_silence(*node, *since, *lasted),

@@ -63,6 +63,7 @@ impl State {
             restarts: None,
             booted: None,
             data_path: DataPath::Whole,
+            machines: Default::default(),
         };
         self.nodes.insert(id, node);
         self.settle_default_bridge(entry, id);
@@ -93,7 +94,17 @@ impl State {
         let has_other_paths = node.description.unreached != description.unreached;
         // A host describes itself a moment before it counts as ready again. Its tasks must not be replaced in between.
         let restarts = node.restarts.filter(|_| self.level >= Level::JUDGES_HOSTS && node.liveness == Liveness::Down);
-        self.nodes.insert(id, Node { description: description.clone(), index, restarts, booted, ..node.clone() });
+        let mut machines = node.machines.clone();
+        if let Some(boots) = node
+            .description
+            .boot_id
+            .zip(description.boot_id)
+            .filter(|_| has_booted && self.level >= Level::KNOWS_MACHINES)
+        {
+            machines.note_boot(boots.into(), node.liveness == Liveness::Down, entry.at);
+        }
+        self.nodes
+            .insert(id, Node { description: description.clone(), index, restarts, booted, machines, ..node.clone() });
         if has_other_paths {
             self.judge_data_paths();
         }
@@ -187,10 +198,15 @@ impl State {
 
     /// The host left the cluster. From now on it is down, whatever heartbeats arrive later.
     pub(super) fn leave_cluster(&mut self, entry: Entry, id: NodeId) -> Outcome {
-        let node = self.nodes.get_mut(&id).ok_or_else(|| not_found("node", id))?;
+        let mut node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?.clone();
         if !node.left {
             (node.left, node.liveness, node.liveness_since) = (true, Liveness::Down, entry.at);
         }
+        // A manager that is locked, or cannot open its log, has not demoted itself.
+        if self.level >= Level::KNOWS_MACHINES && self.managers().any(|other| other.id != id) {
+            node.role = Role::Worker;
+        }
+        self.nodes.insert(id, node);
         self.judge_data_paths();
         self.forget_volumes_of(id);
         self.release_given_up_on(id);
@@ -207,7 +223,7 @@ impl State {
                 && let Some(node) = self.nodes.get_mut(id)
             {
                 node.restarts.take_if(|_| ends_restarts && node.liveness == Liveness::Down);
-                node.liveness = *liveness;
+                (node.liveness, node.machines.replaced_by) = (*liveness, None);
                 (node.liveness_since, node.silent_for) = (entry.at, Duration::ZERO);
                 made += 1;
             }

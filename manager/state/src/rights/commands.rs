@@ -131,6 +131,7 @@ impl Rights<'_> {
             | Command::ReportStatus { .. }
             | Command::ReportLan { .. }
             | Command::ReportPaths { .. }
+            | Command::ChangeMachine { .. }
             | Command::BeginTimeline { .. }
             | Command::AnnounceRestart { .. }
             | Command::ConfirmSilence { .. }

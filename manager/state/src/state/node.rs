@@ -4,12 +4,14 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     NodeId, Timestamp,
+    machine::{Introduction, Machine},
     mesh::NodeIndex,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
 };
 use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
+use super::machine::{Machines, Recognition};
 use crate::rows::Row;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +44,8 @@ pub struct Node {
     pub booted: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "DataPath::is_whole")]
     pub data_path: DataPath,
+    #[serde(default, skip_serializing_if = "Machines::is_unused")]
+    pub machines: Machines,
 }
 
 /// What the probes of all hosts say about the overlays of one.
@@ -79,9 +83,24 @@ impl Node {
         [*vtep, control_addr.ip()].into_iter().chain(addresses.iter().chain(own).copied()).collect()
     }
 
+    pub fn machine(&self) -> Option<Machine> {
+        Machine::of(&self.description)
+    }
+
+    pub fn recognise(&self, caller: &Introduction, now: Timestamp) -> Recognition {
+        self.machines.recognise(self.machine(), caller, now)
+    }
+
+    /// Whether the node has left, or another has its address. It counts in no majority.
+    pub fn is_gone(&self) -> bool {
+        self.left || self.machines.replaced_by.is_some()
+    }
+
     /// Whether the node may get new tasks.
     pub fn is_schedulable(&self) -> bool {
-        self.availability == Availability::Active && self.liveness == Liveness::Ready
+        self.availability == Availability::Active
+            && self.liveness == Liveness::Ready
+            && self.machines.lost_generation.is_none()
     }
 }
 

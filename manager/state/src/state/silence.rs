@@ -43,7 +43,9 @@ impl State {
     /// Whether the node answers, but applies no assignments.
     pub fn is_stalled(&self, node: &Node) -> bool {
         node.liveness == Liveness::Ready
-            && (node.description.stall().is_some() || self.admits(&node.description).is_err())
+            && (node.description.stall().is_some()
+                || node.machines.lost_generation.is_some()
+                || self.admits(&node.description).is_err())
     }
 
     /// The task's node, if the task has not ended and the node is silent.
@@ -134,7 +136,7 @@ impl State {
     /// A host that was drained and then switched off does not count.
     fn holds_for_most(&self, test: impl Fn(&Node) -> bool) -> bool {
         let is_retired = |node: &Node| node.liveness == Liveness::Down && node.availability == Availability::Drain;
-        let counted = self.nodes.values().filter(|node| !node.left && !is_retired(node));
+        let counted = self.nodes.values().filter(|node| !node.is_gone() && !is_retired(node));
         let (all, those) = counted.fold((0, 0), |(all, those), node| (all + 1, those + usize::from(test(node))));
         those * 2 > all
     }

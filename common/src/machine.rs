@@ -1,0 +1,32 @@
+//! The machine behind a node's certificate. A copy of a disk has the same certificate, and even the same `/etc/machine-id`.
+
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+
+use crate::{node::NodeDescription, timeline::Position};
+
+/// One boot of a machine, at one address. A node's machine changes with each reboot and each move, so two different ones prove
+/// a copy only while both are alive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Machine {
+    /// See [`NodeDescription::boot_id`].
+    pub boot: u64,
+    pub address: SocketAddr,
+}
+
+impl Machine {
+    pub fn of(description: &NodeDescription) -> Option<Self> {
+        description.boot_id.map(|boot| Self { boot, address: description.control_addr })
+    }
+}
+
+/// What a host says about itself with each call to another.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Introduction {
+    pub machine: Option<Machine>,
+    /// The boot in which the managers have found this machine to be a copy. The host remembers it on its disk.
+    pub copied_in: Option<u64>,
+    /// The position of its assignment.
+    pub position: Position,
+}
