@@ -5,6 +5,7 @@ use shoal_common::{
     assignment::{Assignment, NodeAssignment},
     condition::Condition,
     directory::HostPaths,
+    machine::{Introduction, Machine},
     node::NodeDescription,
 };
 use shoal_plan::HostFacts;
@@ -94,6 +95,11 @@ impl Agent {
     /// and the data plane stay as they are. Only one agent may run on a host at a time.
     pub fn start(host: Host, membership: Membership, owner: &Owner) -> Agent {
         let remembered = host.store().load(membership.credentials.current().node);
+        let (machine, copied_in) = (Machine::of(&membership.description), host.standing().copied_in());
+        host.standing().begin(machine);
+        membership
+            .credentials
+            .introduce(|it| *it = Introduction { machine, copied_in, position: remembered.position() });
         let (node, node_rx) = watch::channel(remembered.node.clone());
         let (assignment, assignment_rx) = watch::channel(Arc::new(remembered));
         host.follow(assignment_rx.clone());
@@ -280,6 +286,13 @@ impl Agent {
     pub async fn without_tasks(&self) {
         // This fails only if the agent has ended. Then there is nothing to wait for.
         let _ = self.assignment.clone().wait_for(|assignment| assignment.tasks.is_empty()).await;
+    }
+
+    /// Waits until a manager has sent an assignment.
+    pub async fn connected(&self) {
+        if self.session_state.clone().wait_for(|session_state| session_state.connected).await.is_err() {
+            std::future::pending().await
+        }
     }
 
     /// Waits until the managers say that this host was removed from the cluster.

@@ -72,6 +72,6 @@ pub use api::peers::{Peers, peers_service};
 pub use api::probes::{Probes, probes_service};
 pub use disk::{Disk, Marks, created_ms};
 pub use guests::Guests;
-pub use host::{Error, Host, HostConfig};
+pub use host::{Error, Host, HostConfig, Standing};
 pub use shoal_kernel::load_br_netfilter;
 pub use usage::{ContainerUsage, HostUsage};

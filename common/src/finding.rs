@@ -91,6 +91,23 @@ codes! {
          replaced.",
         "check the network between these hosts and the managers, and start those that are off; 'shoal node rm' removes \
          one that is switched off for good";
+    HostCopied: Error,
+        "Two machines have the key of one node, because one is a copy of the other's disk. The copy gets no assignments, and has \
+         stopped its containers.",
+        "run 'shoal leave' on the copy. If it is gone, or should be the node instead, name the right machine: shoal node update \
+         --machine IP HOST";
+    HistoryLost: Error,
+        "A host has acted on changes that the managers do not have, as after they were reverted to a snapshot. It keeps what it \
+         runs, and gets no changes. The ids and addresses of those changes may be given out again.",
+        "if the managers were reverted, save what you need of containers created since, and run 'shoal init --force-new-cluster' \
+         on one manager: it ends them. If only HOST is wrong, run 'shoal leave --force' there and join it again";
+    HostReplaced: Warning,
+        "Another node answers at the address of a node that is down, as after a reinstallation. The old node counts in no majority, \
+         and its tasks with data still wait for it.",
+        "if its machine no longer exists, remove it by its id: shoal node rm NAME";
+    ManagersApart: Error,
+        "Two managers take part in Raft, and one cannot connect to the other. Without the leader they may have no quorum.",
+        "let TCP port 2377 pass between all managers, in both directions, in every firewall and security group";
     HostOutdated: Error,
         "A host runs a version of Shoal that does not know the cluster's feature level, so it gets no changes.",
         "install the managers' version of Shoal on HOST";
@@ -367,8 +384,8 @@ codes! {
         "A part of a manager's Raft log cannot be read.",
         "on another manager: shoal node demote HOST && shoal node promote HOST";
     LogBehind = "E-LOG-BEHIND": Error,
-        "A manager's Raft log lacks entries that the manager has acknowledged.",
-        "on another manager: shoal node demote HOST && shoal node promote HOST";
+        "A manager's Raft log lacks entries that the manager has acknowledged, or the leader contradicts those that it has committed.",
+        "on another manager: shoal node demote HOST && shoal node promote HOST; if the leader contradicts it, see 'shoal info' on HOST";
     LogForeign = "E-LOG-FOREIGN": Error,
         "The Raft log on a manager belongs to another cluster or another host, or dates from before the host's last \
          promotion.",

@@ -202,6 +202,8 @@ impl LocalNode for Local {
             let fault = self.cluster.handle().fault();
             (reply.state, reply.message) = if let Some(fault) = fault {
                 ("active".to_owned(), fault.why)
+            } else if self.cluster.host().standing().copied_in().is_some() {
+                ("error".to_owned(), crate::membership::copy_message())
             } else if agent.removed {
                 ("error".to_owned(), crate::membership::REMOVED.to_owned())
             } else {

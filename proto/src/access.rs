@@ -138,6 +138,7 @@ impl Call {
 
             Call::NodePeersAnnounceManager => (Manager, Host),
             Call::NodePeersExchangeKeys => (Node, Host),
+            Call::NodePeersIdentify => (Member, Host),
 
             Call::NodeProbesResolve => (Manager, Host),
             Call::NodeProbesWitness => (Manager, Host),

@@ -6,6 +6,7 @@ use shoal_proto::{
     pb::{self, node_peers_server},
 };
 use shoal_rt::{Boxed, Peer};
+use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 use crate::Host;
@@ -35,6 +36,14 @@ impl node_peers_server::NodePeers for Peers {
             request.get_ref().address.parse().map_err(|_| Status::invalid_argument("address: expected IP:PORT"))?;
         self.host.announced().send_modify(|announced| _ = announced.insert(manager, address));
         Ok(Response::new(pb::AnnounceManagerReply {}))
+    }
+
+    async fn identify(&self, _: Request<pb::IdentifyRequest>) -> Result<Response<pb::IdentifyReply>, Status> {
+        let standing = self.host.standing();
+        let (boot, address) = standing.machine().map(|it| (it.boot, it.address.to_string())).unwrap_or_default();
+        let (is_copy, no_session) =
+            (standing.copied_in().is_some(), standing.unconnected_for(Duration::ZERO).unwrap_or_default());
+        Ok(Response::new(pb::IdentifyReply { boot, address, is_copy, no_session }))
     }
 
     async fn exchange_keys(&self, request: Request<pb::TunnelKeys>) -> Result<Response<pb::TunnelKeys>, Status> {

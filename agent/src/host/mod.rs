@@ -2,6 +2,7 @@
 
 mod description;
 mod leave;
+mod standing;
 
 use shoal_common::{
     Invalid, NetworkId, NodeId, WorkloadId,
@@ -38,6 +39,8 @@ use crate::{
     shutdown,
     store::{self, AssignmentStore},
 };
+
+pub use standing::Standing;
 
 /// The paths of a host. Two hosts on one machine need different directories, cgroups and network namespaces.
 #[derive(Debug, Clone)]
@@ -119,6 +122,7 @@ struct Inner {
     access_log_dir: PathBuf,
     kernel_boot: String,
     boot: Boot,
+    standing: Standing,
     dns_listen: Option<SocketAddr>,
     restic: Restic,
     snapshot_pause_max: Duration,
@@ -188,6 +192,7 @@ impl Host {
         let kernel_boot = boot_id().map_err(Error::Boot)?;
         Ok(Self(Arc::new(Inner {
             boot: Boot::open(&config.run_dir, &kernel_boot),
+            standing: Standing::open(&config.data_dir),
             kernel_boot,
             runtime,
             kernel,
@@ -215,6 +220,10 @@ impl Host {
             networks: Mutex::default(),
             task_states: Mutex::default(),
         })))
+    }
+
+    pub fn standing(&self) -> &Standing {
+        &self.0.standing
     }
 
     pub fn restic(&self) -> &Restic {

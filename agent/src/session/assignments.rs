@@ -4,7 +4,9 @@ use shoal_common::{
     Generation,
     assignment::{Assignment, AssignmentDelta, NodeAssignment},
     chain,
+    container::Wanted,
     node::NodeDescription,
+    task::DesiredState,
 };
 use shoal_proto::{
     parts::Joined,
@@ -81,6 +83,7 @@ impl Session {
             if acknowledge {
                 owed.send_replace(self.assignment.borrow().generation);
             }
+            self.host.standing().set_unconnected(None);
             self.session_state.send_if_modified(|session_state| {
                 let now = SessionState { connected: true, removed: false, ..*session_state };
                 std::mem::replace(session_state, now) != now
@@ -93,7 +96,8 @@ impl Session {
     async fn take(&self, message: pb::AssignmentsReply) -> Result<bool, String> {
         let kind = message.kind.ok_or("it sent an empty assignment")?;
         let (before, whole) = (self.assignment.borrow().clone(), matches!(kind, Kind::Complete(_)));
-        let (held, is_removed) = (Arc::clone(&before), self.session_state.borrow().removed);
+        let (held, is_removed) =
+            (Arc::clone(&before), self.session_state.borrow().removed || self.host.standing().copied_in().is_some());
         // Merging a large assignment takes long, and would delay the heartbeats that this task sends.
         let merged = tokio::task::spawn_blocking(move || merged(&held, kind, is_removed)).await;
         let (next, delta) = merged.map_err(|error| error.to_string())??;
@@ -117,6 +121,8 @@ impl Session {
             node.clone_from(&next.node);
             news
         });
+        self.host.standing().set_copied_in(None);
+        self.credentials.introduce(|it| (it.copied_in, it.position) = (None, next.position()));
         self.assignment.send_replace(next);
         self.host.announced().send_modify(BTreeMap::clear);
         Ok(message.acknowledge)
@@ -128,18 +134,38 @@ impl Session {
         let present = self.assignment.borrow().clone();
         let node = present.node.clone().map(|node| NodeAssignment { floating: BTreeMap::new(), proxy: None, ..node });
         let empty = Assignment { generation: present.generation, node, ..Assignment::default() };
-        if empty == *present {
+        self.override_assignment(empty).await;
+    }
+
+    /// Stops what a copy runs. It deletes nothing, because an admin may yet choose this machine.
+    pub(super) async fn stand_down(&self, boot: u64) {
+        self.host.standing().set_copied_in(Some(boot));
+        self.credentials.introduce(|it| it.copied_in = Some(boot));
+        let mut stopped = Assignment::clone(&self.assignment.borrow());
+        stopped.tasks.values_mut().for_each(|task| Arc::make_mut(task).desired = DesiredState::Shutdown);
+        for container in stopped.containers.values_mut().filter(|it| it.wanted == Wanted::Running) {
+            Arc::make_mut(container).wanted = Wanted::Stopped;
+        }
+        stopped.preparations.clear();
+        if let Some(node) = &mut stopped.node {
+            (node.floating, node.proxy, node.snapshots.orders) = Default::default();
+        }
+        self.override_assignment(stopped).await;
+    }
+
+    /// Follows an assignment that no manager has sent. It has the generation of the present one.
+    async fn override_assignment(&self, next: Assignment) {
+        let (present, next) = (self.assignment.borrow().clone(), Arc::new(next));
+        if next == present {
             return;
         }
-        let delta = AssignmentDelta::between(&present, &empty);
-        let empty = Arc::new(empty);
-        if let Err(error) = self.remember(empty.clone(), delta).await {
+        if let Err(error) = self.remember(next.clone(), AssignmentDelta::between(&present, &next)).await {
             tracing::error!(
                 error,
-                "cannot store that this host was removed; after a restart it would run its tasks again"
+                "cannot store that this host has to stop its tasks; after a restart it would run them again"
             );
         }
-        self.assignment.send_replace(empty);
+        self.assignment.send_replace(next);
     }
 
     /// Stores an assignment before the host acts on it. Otherwise a restarted host would accept an older one from a

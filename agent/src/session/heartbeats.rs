@@ -38,6 +38,7 @@ impl Session {
             match deadline(tempo.period() * 2, client.send(request)).await {
                 Ok(reply) => {
                     self.heard.notify_one();
+                    self.host.standing().set_copies(reply.copies);
                     tempo.follow(Duration::from_millis(reply.period_ms));
                     let is_missing =
                         reply.has_no_stream || Generation(reply.sent_generation) > self.assignment.borrow().generation;

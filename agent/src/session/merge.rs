@@ -14,7 +14,7 @@ pub(super) fn merged(
         Kind::Complete(whole) => {
             let whole = Assignment::try_from(whole).map_err(|e| format!("its assignment is invalid: {e}"))?;
             let delta = AssignmentDelta::between(before, &whole);
-            // A removed host has emptied its own assignment, so the managers' version may differ at the same generation.
+            // A removed host or a copy has changed its own assignment, so the managers' version may differ at the same generation.
             if is_removed && whole.generation >= next.generation {
                 next = whole;
             } else {

@@ -22,7 +22,9 @@ use shoal_common::{
     node::NodeDescription,
 };
 use shoal_proto::{Heartbeats, MAX_ASSIGNMENT_BYTES, pb::dispatcher_client::DispatcherClient};
-use shoal_rt::{Attempts, Credentials, Removed, Tempo, connect::connect_session, passed_on, tls::Purpose};
+use shoal_rt::{
+    Attempts, Credentials, Removed, Tempo, connect::connect_session, introduction, passed_on, tls::Purpose,
+};
 use shoal_runtime::Volumes;
 use std::{
     collections::BTreeSet,
@@ -115,6 +117,8 @@ enum End {
     Renewed,
     /// The manager says that this host was removed from the cluster.
     Removed(String),
+    /// The manager says that this machine is a copy, which it has found in this boot.
+    Copy(u64, String),
     Lost(String),
 }
 
@@ -127,6 +131,9 @@ impl End {
             "{doing}: {}",
             if status.message().is_empty() { chain(status) } else { status.message().to_owned() }
         );
+        if let Some(boot) = introduction::copied_in(status) {
+            return End::Copy(boot, status.message().to_owned());
+        }
         // A refusal that names another node is not meant for this host, and must not end its containers.
         match Removed::in_status(status) {
             Some(removed) if removed.node == own => End::Removed(reason),
@@ -193,6 +200,10 @@ impl Session {
                         refusals.insert(node);
                         self.log_failure(&format!("manager {node} at {addr} refuses this host"), reason);
                     }
+                    End::Copy(boot, reason) => {
+                        self.stand_down(boot).await;
+                        self.log_failure(&format!("manager {node} at {addr} refuses this machine"), reason);
+                    }
                     End::Lost(reason) => {
                         self.log_failure(&format!("no session with manager {node} at {addr}"), reason);
                         if is_settled {
@@ -235,6 +246,7 @@ impl Session {
 
     /// Logs why there is no session. A repeated reason is logged only at debug level.
     fn log_failure(&self, what: &str, reason: String) {
+        self.host.standing().set_unconnected(Some(format!("{what}: {reason}")));
         if *self.lost.borrow() == reason {
             tracing::debug!("{what}: {reason}");
         } else {

@@ -104,8 +104,15 @@ async fn own_last(client: &Client, names: &[String]) -> Result<Vec<String>, Fail
 }
 
 async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
-    if u.availability.is_none() && u.role.is_none() && u.label_add.is_empty() && u.label_rm.is_empty() {
-        return Err(Failure::usage("nothing to change: give --availability, --role, --label-add or --label-rm"));
+    if u.availability.is_none()
+        && u.role.is_none()
+        && u.label_add.is_empty()
+        && u.label_rm.is_empty()
+        && u.machine.is_none()
+    {
+        return Err(Failure::usage(
+            "nothing to change: give --availability, --role, --label-add, --label-rm or --machine",
+        ));
     }
     let request = pb::UpdateNodeRequest {
         request_id: request_id(),
@@ -115,6 +122,7 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
         labels_add: u.label_add.iter().map(|l| (l.key.clone(), l.value.clone())).collect::<BTreeMap<_, _>>(),
         labels_remove: u.label_rm.clone(),
         force: u.force,
+        machine: u.machine.map(|ip| ip.to_string()).unwrap_or_default(),
     };
     let drains = u.availability == Some(Availability::Drain);
     let of_drain = [("--wait", u.wait), ("--move-data", u.move_data), ("--force", u.force)];

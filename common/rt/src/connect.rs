@@ -9,7 +9,7 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::{
-    Credentials, peer,
+    Credentials, introduction, peer,
     tls::{self, Purpose},
     token::CaDigest,
     turns::Turns,
@@ -83,12 +83,22 @@ async fn connect_for(
         credentials.itself.borrow().filter(|_| expect == Expect::Node(credentials.current().node)).unwrap_or(addr);
     // Raft has only one connection to each member, so it does not queue for a turn to shake hands.
     let turns = (purpose != Purpose::Raft).then(|| credentials.turns.clone());
-    channel(addr, expect, limits, turns, move || tls::client(&credentials.current(), purpose)).await
+    let user_agent = introduction::user_agent(&credentials.introduction());
+    channel(addr, expect, limits, turns, user_agent, move || tls::client(&credentials.current(), purpose)).await
+}
+
+/// A channel to whichever machine answers as this node at `addr`, even if that is this host's own node.
+pub async fn connect_at(addr: SocketAddr, node: NodeId, credentials: &Credentials) -> Result<Channel, Error> {
+    let (credentials, user_agent) = (credentials.clone(), introduction::user_agent(&credentials.introduction()));
+    channel(addr, Expect::Node(node), USUAL, None, user_agent, move || {
+        tls::client(&credentials.current(), Purpose::Calls)
+    })
+    .await
 }
 
 /// The channel from a joining host to a manager whose CA has this digest.
 pub async fn connect_joiner(addr: SocketAddr, ca: CaDigest) -> Result<Channel, Error> {
-    channel(addr, Expect::AnyManager, USUAL, None, move || tls::joiner(ca)).await
+    channel(addr, Expect::AnyManager, USUAL, None, "shoal".to_owned(), move || tls::joiner(ca)).await
 }
 
 async fn channel<C>(
@@ -96,6 +106,7 @@ async fn channel<C>(
     expect: Expect,
     limits: Limits,
     turns: Option<Turns>,
+    user_agent: String,
     config: C,
 ) -> Result<Channel, Error>
 where
@@ -127,7 +138,9 @@ where
         }
     });
     // The scheme matters only to tonic. The connector above always speaks TLS.
-    let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(|source| Error::Connect { addr, source })?;
+    let endpoint = Endpoint::from_shared(format!("http://{addr}"))
+        .and_then(|it| it.user_agent(user_agent))
+        .map_err(|source| Error::Connect { addr, source })?;
     endpoint
         .connect_timeout(limits.connect)
         // Each call has its own window. So calls whose readers pause cannot hold up the others of this connection.

@@ -1,7 +1,7 @@
 //! The identity of this host: key, certificate and the cluster's CA, in one file that is replaced as a whole.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use shoal_common::{NodeId, Timestamp, node::Role, trust::Trust};
+use shoal_common::{NodeId, Timestamp, machine::Introduction, node::Role, trust::Trust};
 use std::{net::SocketAddr, path::Path, sync::Arc};
 use tokio::sync::watch;
 
@@ -151,6 +151,7 @@ pub struct Credentials {
     pub(crate) turns: Turns,
     /// The address at which this host connects to itself, if that differs from the one that other hosts use.
     pub(crate) itself: watch::Sender<Option<SocketAddr>>,
+    introduction: watch::Sender<Introduction>,
 }
 
 impl Credentials {
@@ -159,12 +160,22 @@ impl Credentials {
             identity: watch::Sender::new(Arc::new(identity)),
             turns: Turns::default(),
             itself: watch::Sender::default(),
+            introduction: watch::Sender::default(),
         }
     }
 
     /// Sets the address at which a host behind NAT connects to itself, because many routers do not support hairpin NAT.
     pub fn reach_itself_at(&self, local: Option<SocketAddr>) {
         self.itself.send_replace(local);
+    }
+
+    /// Changes what this host says about itself on the channels that it opens from now on.
+    pub fn introduce(&self, change: impl FnOnce(&mut Introduction)) {
+        self.introduction.send_modify(change);
+    }
+
+    pub fn introduction(&self) -> Introduction {
+        *self.introduction.borrow()
     }
 
     pub fn current(&self) -> Arc<Identity> {

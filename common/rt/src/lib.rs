@@ -16,6 +16,7 @@ mod handshake;
 mod hasher;
 pub mod identity;
 pub mod incoming;
+pub mod introduction;
 pub mod json;
 pub mod middleware;
 pub mod msgpack;

@@ -88,6 +88,7 @@ impl Cluster {
             hostname,
             storage: self.storage(),
             agent: agent.clone(),
+            host: self.host.clone(),
             slot: self.slot.clone(),
             handle: self.handle.clone(),
             heard: self.heard.clone(),

@@ -30,7 +30,7 @@ impl Cluster {
         let (control_addr, origin) = self.control_addr(advertise_addr, Some(manager)).await?;
         let listener = self.listen()?;
         let description = self.describe(control_addr, origin).await.map_err(failed)?;
-        let (key, signing_request_der) = joining::key(&self.config.joining(), token).map_err(failed)?;
+        let (key, signing_request_der) = joining::key(&self.config.joining(), token, control_addr).map_err(failed)?;
         let request = pb::JoinRequest {
             secret: token.secret.clone(),
             signing_request_der,

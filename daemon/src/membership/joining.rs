@@ -5,28 +5,31 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use shoal_manager::ca;
 use shoal_rt::{JoinToken, durable, token::CaDigest};
-use std::path::Path;
+use std::{net::SocketAddr, path::Path};
 
 #[derive(Serialize, Deserialize)]
 struct Joining {
     /// A digest of the token. Another token may be for another role or cluster.
     token: String,
+    /// A copy of the disk has this file too, but another address. `None` in the files of earlier releases.
+    #[serde(default)]
+    address: Option<SocketAddr>,
     /// The private key, as PKCS #8 in DER.
     key: Vec<u8>,
 }
 
 /// Returns the key and its signing request (DER). Both are on disk when this returns.
-pub(crate) fn key(path: &Path, token: &JoinToken) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
+pub(crate) fn key(path: &Path, token: &JoinToken, address: SocketAddr) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
     let token = CaDigest::of(token.to_string().as_bytes()).to_string();
     // A file that cannot be parsed is replaced.
     let kept = durable::read(path)?.and_then(|bytes| serde_json::from_slice::<Joining>(&bytes).ok());
-    if let Some(kept) = kept.filter(|kept| kept.token == token)
+    if let Some(kept) = kept.filter(|kept| kept.token == token && kept.address == Some(address))
         && let Ok(request) = ca::signing_request_of(&kept.key)
     {
         return Ok((kept.key, request));
     }
     let (key, request) = ca::signing_request()?;
-    let joining = Joining { token, key: key.clone() };
+    let joining = Joining { token, address: Some(address), key: key.clone() };
     durable::replace(path, &serde_json::to_vec(&joining)?).context("cannot store the key of this host")?;
     Ok((key, request))
 }
@@ -52,6 +55,8 @@ mod tests {
         assert_eq!(again, key);
         let public = |request: &[u8]| ca::public_key_sha256(request).unwrap();
         assert_eq!(public(&request_again), public(&request));
+        let of_a_copy = super::key(&path, &token("worker"), "192.0.2.2:2377".parse().unwrap()).unwrap();
+        assert_ne!(of_a_copy.0, key);
         // Another token asks for another role.
         assert_ne!(key_of(&path, &token("manager")).0, key);
         let (key, _) = key_of(&path, &token("worker"));
@@ -62,6 +67,6 @@ mod tests {
     }
 
     fn key_of(path: &Path, token: &JoinToken) -> (Vec<u8>, Vec<u8>) {
-        super::key(path, token).unwrap()
+        super::key(path, token, "192.0.2.1:2377".parse().unwrap()).unwrap()
     }
 }

@@ -44,6 +44,7 @@ use crate::{
 };
 use active::Active;
 use departure::depart;
+pub(crate) use role::copy_message;
 
 /// How long a manager may take to answer a join, which needs a write to the Raft log.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -400,8 +401,15 @@ impl Cluster {
         line(&credentials, managers).await
     }
 
-    /// A warning about this manager for `shoal info`, or an empty text.
+    /// A warning about this host for `shoal info`, or an empty text.
     pub(crate) fn warning(&self) -> String {
+        let copies = self.host.standing().copies().join(", ");
+        if !copies.is_empty() {
+            return format!(
+                "{}: the machine at {copies} is a copy of this one, and is refused: run 'shoal leave' there",
+                Code::HostCopied
+            );
+        }
         let Ok(manager) = self.handle.manager() else { return String::new() };
         if !manager.consensus.is_led() {
             let applied = manager.consensus.state().borrow().applied;

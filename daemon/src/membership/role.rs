@@ -2,7 +2,7 @@
 //! follows the role that the cluster assigns.
 
 use anyhow::Context;
-use shoal_agent::Agent;
+use shoal_agent::{Agent, Host};
 use shoal_common::{LogIndex, Timestamp, finding::Code, node::Role};
 use shoal_manager::{
     Fault, Heard, Manager, ManagerHandle, OpenError, audit, blobs, checkpoint, leader,
@@ -72,6 +72,7 @@ pub(crate) struct RoleController {
     pub(crate) hostname: String,
     pub(crate) storage: Storage,
     pub(crate) agent: Agent,
+    pub(crate) host: Host,
     pub(crate) slot: watch::Sender<Option<Manager>>,
     pub(crate) handle: ManagerHandle,
     pub(crate) heard: Heard,
@@ -170,6 +171,9 @@ impl RoleController {
     }
 
     async fn open(&self) -> anyhow::Result<Manager> {
+        if self.host.standing().copied_in().is_some() {
+            return Err(Retired(copy_message()).into());
+        }
         if let Some(why) = self.config.retired()? {
             return Err(Retired(why).into());
         }
@@ -274,6 +278,13 @@ impl RoleController {
             fatal.report(why);
             ended.cancelled().await;
         });
+        let (ended, host, copied) = (leading.shutdown(), self.host.clone(), lost.clone());
+        leading.forever("watch for being a copy", async move {
+            if ended.run_until_cancelled(host.standing().is_copy()).await.is_some() {
+                let _ = copied.send(Fault { why: copy_message(), lasting: true }).await;
+                ended.cancelled().await;
+            }
+        });
         let (ended, replaced) = (leading.shutdown(), epoch::replaced(manager.clone()));
         let (config, lost, member) = (self.config.clone(), lost.clone(), manager.consensus.clone());
         leading.forever("comparison of histories", async move {
@@ -327,6 +338,14 @@ impl RoleController {
         tracing::info!("this host is no longer a manager");
         Ok(())
     }
+}
+
+pub(crate) fn copy_message() -> String {
+    format!(
+        "{}: this machine is a copy of another, which is the node. It has stopped its containers. 'shoal leave' here drops the \
+         identity that it has copied, and changes nothing for the original",
+        Code::HostCopied
+    )
 }
 
 fn is_locked(error: &anyhow::Error) -> bool {

@@ -1,10 +1,10 @@
-//! The layer before the router. It sees the path of a call and the certificate of its connection, and reads nothing of
-//! the request.
+//! The layer before the router. It sees the path and the headers of a call and the certificate of its connection, and reads
+//! nothing of the request's body.
 
 use shoal_common::WorkloadId;
 use shoal_proto::{Call, FOR_TASK, Who};
 use shoal_rt::{
-    Peer,
+    Peer, introduction,
     middleware::{Layer, Middleware, Next, Request, Response},
 };
 use tonic::{Status, body::Body};
@@ -14,6 +14,7 @@ use super::{
     Members,
     body::{Bounded, MESSAGE_HEAD, WithPermit, with_deadline},
     in_flight::{InFlight, Permit},
+    machines::Machines,
     pace,
 };
 
@@ -23,11 +24,17 @@ pub struct Guard {
     members: Members,
     in_flight: InFlight,
     pace: pace::Pace,
+    machines: Machines,
 }
 
 impl Guard {
     pub fn layer(members: Members) -> Layer<Self> {
-        Layer(Self { members, in_flight: InFlight::default(), pace: pace::Pace::default() })
+        Layer(Self {
+            members,
+            in_flight: InFlight::default(),
+            pace: pace::Pace::default(),
+            machines: Machines::default(),
+        })
     }
 
     async fn admit(&self, path: &str, peer: Option<&Peer>) -> Result<(Call, Permit), Status> {
@@ -58,7 +65,14 @@ impl Middleware for Guard {
         let peer = request.extensions().get::<Peer>();
         let (call, permit) = self.admit(request.uri().path(), peer).await?;
         let node = peer.and_then(|peer| peer.identity).map(|host| tracing::field::display(host.node));
-        if let Some(host) = peer.and_then(|peer| peer.identity).filter(|_| call.who() == Who::Forwarder) {
+        let (identity, expired) = peer.map(|peer| (peer.identity, peer.expired)).unwrap_or_default();
+        if let Some((host, caller)) = identity.or(expired).zip(introduction::of_call(request.headers()))
+            && let Ok(manager) = self.members.handle.manager()
+            && let Some(lost) = self.machines.admit(&manager, call, host.node, &caller).await?
+        {
+            request.extensions_mut().insert(lost);
+        }
+        if let Some(host) = identity.filter(|_| call.who() == Who::Forwarder) {
             let task = request.headers().get(FOR_TASK).and_then(|id| id.to_str().ok()?.parse().ok());
             request.extensions_mut().insert(self.members.forwarded(host.node, task.map(WorkloadId))?);
         }

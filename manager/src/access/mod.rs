@@ -7,6 +7,7 @@ mod body;
 mod close;
 mod guard;
 mod in_flight;
+mod machines;
 mod named;
 mod pace;
 mod revoke;
@@ -27,6 +28,7 @@ use crate::{ManagerHandle, refused, removed};
 
 pub use close::close_departed;
 pub use guard::Guard;
+pub(crate) use machines::OfLostHistory;
 pub use revoke::close_revoked;
 pub use users::{Calling, Gate, KeepsImages};
 

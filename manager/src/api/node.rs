@@ -7,7 +7,7 @@ use shoal_common::{
 };
 use shoal_proto::{Call, convert::enumerated_unless_unspecified, pb};
 use shoal_rt::clock;
-use shoal_state::{Command, Node, State, Task};
+use shoal_state::{Command, MachineChange, Node, State, Task};
 use std::collections::BTreeMap;
 
 use super::{
@@ -58,6 +58,15 @@ pub(super) async fn update(
     let node = find::node(&state, &asked.node)?.id;
     if role == Some(Role::Worker) && state.is_manager(node) {
         quorum::keeps_without(manager, &state, node).await?;
+    }
+    if !asked.machine.is_empty() {
+        let address = asked.machine.parse().map_err(|_| Invalid::new("machine", &asked.machine, "an IP address"))?;
+        if availability.is_some() || role.is_some() || !asked.labels_add.is_empty() || !asked.labels_remove.is_empty() {
+            return Err(Invalid::because("machine", address, "choose it without any other change").into());
+        }
+        write(manager, caller, request, Command::ChangeMachine { node, change: MachineChange::Choose { address } })
+            .await?;
+        return Ok(pb::UpdateNodeReply::default());
     }
     let command = Command::UpdateNode {
         node,

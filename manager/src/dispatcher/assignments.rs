@@ -2,10 +2,10 @@
 //! little, and continues with deltas.
 
 use prost::Message as _;
-use shoal_common::{LogIndex, NodeId};
+use shoal_common::{LogIndex, NodeId, node::NodeDescription};
 use shoal_proto::pb::{self, assignments_reply::Kind};
 use shoal_state::{State, View, view, view_after};
-use std::{net::IpAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -79,32 +79,29 @@ struct Message {
     acknowledge: bool,
 }
 
-/// The address of the host that a stream goes to. It reveals a cloned host, which has the same identity but another
-/// address.
+/// The address and the boot of the machine that a stream goes to.
 #[derive(Debug)]
-pub(super) struct StreamAddress {
-    vtep: IpAddr,
-    /// Whether the state has ever shown this address for the node. Until it has, a different address may only mean that
-    /// this manager lags.
+pub(super) struct StreamMachine {
+    machine: (SocketAddr, Option<u64>),
+    /// Whether the state has ever shown this machine for the node. Until it has, another may only mean that this manager lags.
     recorded: bool,
 }
 
-impl StreamAddress {
-    pub(super) fn new(vtep: IpAddr) -> Self {
-        Self { vtep, recorded: false }
+impl StreamMachine {
+    pub(super) fn new(description: &NodeDescription) -> Self {
+        Self { machine: (description.control_addr, description.boot_id), recorded: false }
     }
 
-    /// Fails once the state has another address for the node: a host with the same identity has connected from there.
+    /// Fails once the state has another machine for the node. If this one is still alive, its next call shows that.
     fn check(&mut self, state: &State, node: NodeId) -> Result<(), Status> {
-        let Some(now) = state.nodes.get(&node).map(|n| n.description.vtep) else { return Ok(()) };
-        if now == self.vtep {
+        let Some(now) = state.nodes.get(&node).map(|it| &it.description) else { return Ok(()) };
+        let (address, boot) = self.machine;
+        if now.control_addr == address && now.boot_id.is_none_or(|now| Some(now) == boot) {
             self.recorded = true;
         } else if self.recorded {
-            tracing::warn!(%node, was = %self.vtep, %now, "a node connects from another address while it is connected: was its host copied?");
             return Err(Status::aborted(format!(
-                "{node} has connected as {now}, which replaces {}: if these are two hosts, one is a copy of the \
-                 other and must leave with 'shoal leave --force'",
-                self.vtep
+                "another machine, at {}, has taken the place of this one as {node}",
+                now.control_addr
             )));
         }
         Ok(())
@@ -115,7 +112,7 @@ impl StreamAddress {
 /// stream, the agent gets the reason.
 pub(super) async fn send(
     mut stream: Stream,
-    mut address: StreamAddress,
+    mut machine: StreamMachine,
     mut sent: DeltaEncoder,
     feed: Arc<Feed>,
     vacated: impl Future<Output = ()>,
@@ -131,7 +128,7 @@ pub(super) async fn send(
             status = stream.ended() => return end(&agent, status),
         };
         let Some((permit, (state, turn))) = ready else { return };
-        let next = address.check(&state, node).and_then(|()| sent.next(&feed, &state, node));
+        let next = machine.check(&state, node).and_then(|()| sent.next(&feed, &state, node));
         drop(turn);
         match next {
             Ok(Some(Message { kind, acknowledge })) => {
@@ -167,11 +164,7 @@ fn end(agent: &mpsc::Sender<Result<pb::AssignmentsReply, Status>>, status: Statu
 mod tests {
     use super::*;
     use futures::FutureExt as _;
-    use shoal_common::{
-        Mtu, Timestamp,
-        node::{Liveness, NodeDescription},
-        service::Amount,
-    };
+    use shoal_common::{Mtu, Timestamp, node::Liveness, service::Amount};
     use shoal_proto::convert::digest;
     use shoal_state::{ClusterSettings, Command, Proposal};
     use tokio::sync::watch;
@@ -334,17 +327,18 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_a_host_takes_the_stream_wherever_it_connects() {
-        let mut log = Log::begun();
-        let of = |vtep: &str| NodeDescription { vtep: vtep.parse().unwrap(), ..*description("192.0.2.1:1") };
-        let mut address = StreamAddress::new("192.0.2.7".parse().unwrap());
-        // This manager does not know the node yet.
-        assert!(address.check(&log.0, NODE).is_ok());
-        log.add(Command::DescribeNode { node: NODE, description: of("192.0.2.7") });
-        assert!(address.check(&log.0, NODE).is_ok());
-        log.add(Command::DescribeNode { node: NODE, description: of("192.0.2.8") });
-        let status = address.check(&log.0, NODE).unwrap_err();
-        assert!(status.message().contains("192.0.2.7") && status.message().contains("192.0.2.8"), "{status}");
+    fn a_stream_ends_when_another_machine_becomes_its_node() {
+        let of = |address, boot| NodeDescription { boot_id: Some(boot), ..*description(address) };
+        for other in [of("192.0.2.7:1", 2), of("192.0.2.8:1", 1)] {
+            let (mut log, own) = (Log::begun(), of("192.0.2.7:1", 1));
+            let mut machine = StreamMachine::new(&own);
+            // This manager does not know the machine yet.
+            assert!(machine.check(&log.0, NODE).is_ok());
+            log.add(Command::DescribeNode { node: NODE, description: own });
+            assert!(machine.check(&log.0, NODE).is_ok());
+            log.add(Command::DescribeNode { node: NODE, description: other });
+            assert!(machine.check(&log.0, NODE).is_err());
+        }
     }
 
     #[test]

@@ -33,10 +33,11 @@ impl Heartbeats {
     ) -> Result<pb::HeartbeatReply, Status> {
         let manager = self.handle.manager()?;
         let known = |state: &State| state.nodes.contains_key(&node);
-        let (known_here, nodes) = {
+        let (known_here, nodes, copies) = {
             let states = manager.consensus.state();
             let here = states.borrow();
-            (known(&here), here.nodes.len())
+            let copies = here.nodes.get(&node).into_iter().flat_map(|it| it.machines.open_copies());
+            (known(&here), here.nodes.len(), copies.map(|copy| copy.address.ip().to_string()).collect())
         };
         // This member may be behind, so ask the leader before calling the node removed.
         if !known_here && !known(&*manager.consensus.read().await.map_err(refused)?) {
@@ -52,6 +53,7 @@ impl Heartbeats {
             period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
             sent_generation: sent.map_or(0, |index| index.0),
             has_no_stream: sent.is_none(),
+            copies,
         })
     }
 

@@ -53,6 +53,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     Manager, ManagerHandle,
+    access::OfLostHistory,
     ca::addresses,
     drain,
     others::Others,
@@ -121,6 +122,7 @@ impl Dispatcher for Dispatch {
         let manager = self.handle.manager()?;
         let node = peer::node(&request)?.node;
         let from = peer::address(&request)?;
+        let lost = request.extensions().get::<OfLostHistory>().cloned();
         let r = request.into_inner();
         let description: NodeDescription = r
             .description
@@ -128,17 +130,20 @@ impl Dispatcher for Dispatch {
             .try_into()
             .map_err(refused::<Invalid>)?;
         let applied = manager.consensus.state().borrow().applied;
-        if applied.0 < r.have_generation {
+        if applied.0 < r.have_generation && lost.is_none() {
             return Err(Status::unavailable(format!(
                 "this manager has only applied entry {applied}, but the host has already seen {}",
                 r.have_generation
             )));
         }
-        let address = assignments::StreamAddress::new(description.vtep);
+        let machine = assignments::StreamMachine::new(&description);
         describe(&manager, node, from, description.clone()).await?;
         // The call counts as a heartbeat even if it is refused below, so the host's tasks keep running while it
         // retries.
         self.heartbeats.alive(&manager, node)?;
+        if let Some(OfLostHistory(refusal)) = lost {
+            return Err(refusal);
+        }
         let state = manager.consensus.state().borrow().clone();
         state.admits(&description).map_err(refused)?;
         let knows = description.level;
@@ -154,7 +159,7 @@ impl Dispatcher for Dispatch {
             let conditions = stale::conditions(manager.consensus.state(), node, description.conditions.clone());
             tokio::select! {
                 () = conditions => {}
-                () = assignments::send(open, address, sent, feed, handle.vacated(), tx) => {}
+                () = assignments::send(open, machine, sent, feed, handle.vacated(), tx) => {}
                 never = describe_at_its_level(manager, node, from, description, level) => match never {},
             }
         });

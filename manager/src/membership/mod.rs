@@ -4,5 +4,6 @@ pub mod backup;
 pub mod bootstrap;
 pub(crate) mod demotion;
 pub mod epoch;
+pub(crate) mod identify;
 pub mod lock;
 pub(crate) mod quorum;

@@ -140,6 +140,10 @@ impl State {
         }
         for row in before.nodes.diff(&self.nodes) {
             let [old, new] = sides(&row);
+            // The node's stream has to notice that it leads to another machine.
+            touched
+                .nodes
+                .extend(old.zip(new).filter(|(old, new)| old.machine() != new.machine()).map(|(old, _)| old.id));
             let peer = |node: &Node| Some((assign::mesh_peer(node)?, node.description.underlay_mtu));
             if old.and_then(peer) != new.and_then(peer) {
                 visible.update_mesh_peer(old, new);

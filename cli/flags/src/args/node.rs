@@ -79,6 +79,9 @@ pub struct Update {
     /// Label to remove: KEY; repeatable
     #[arg(long)]
     pub label_rm: Vec<String>,
+    /// If the host was copied: the address of the machine that is this node. The others stop their containers
+    #[arg(long, value_name = "IP")]
+    pub machine: Option<std::net::IpAddr>,
     /// Id, host name, or self
     pub node: String,
 }

@@ -1,0 +1,181 @@
+//! Refuses the calls of a node's copy, and of a host that has acted on a history that this log has lost. Both have valid
+//! certificates.
+
+use shoal_common::{
+    Level, NodeId,
+    finding::Code,
+    machine::{Introduction, Machine},
+    node::Liveness,
+    timeline::Position,
+};
+use shoal_proto::{
+    Call, Who,
+    pb::{HeartbeatRequest, dispatcher_client::DispatcherClient},
+};
+use shoal_rt::{clock, connect::connect_at, introduction};
+use shoal_state::{Command, MachineChange, Node, Recognition, State};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+use crate::{Manager, membership::identify, propose::propose};
+
+/// How long the recorded machine may take to answer. One that is down gets little time, because its node has most likely moved.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT_IF_DOWN: Duration = Duration::from_millis(300);
+/// After no answer, the caller is admitted for this long without another question. Its description records it meanwhile.
+const UNANSWERED_FOR: Duration = Duration::from_secs(10);
+/// How long a read or a write of the log may take here.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A request has this extension if its host belongs to a lost history. The host must still count as alive.
+#[derive(Debug, Clone)]
+pub(crate) struct OfLostHistory(pub(crate) Status);
+
+/// Clones share what they have found.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Machines {
+    unanswered: Arc<Mutex<BTreeMap<NodeId, (Machine, Instant)>>>,
+}
+
+impl Machines {
+    pub(super) async fn admit(
+        &self,
+        manager: &Manager,
+        call: Call,
+        node: NodeId,
+        caller: &Introduction,
+    ) -> Result<Option<OfLostHistory>, Status> {
+        let state = manager.consensus.state().borrow().clone();
+        // The answer to `Identify` decides this check, and so cannot wait for it.
+        let is_checked = state.level >= Level::KNOWS_MACHINES && call != Call::NodePeersIdentify;
+        let Some(known) = state.nodes.get(&node).filter(|_| is_checked) else { return Ok(None) };
+        match (known.recognise(caller, clock::now()), caller.machine) {
+            (Recognition::Node, _) | (_, None) => {}
+            (Recognition::Moved, Some(machine)) if !self.is_other_alive(manager, known, machine).await => {}
+            (found, Some(machine)) => return Err(refuse_copy(manager, call, known, (found, machine), caller).await),
+        }
+        if !depends_on_history(call) {
+            return Ok(None);
+        }
+        match check_history(manager, call, &state, known, caller.position).await {
+            Err(refusal) if call == Call::DispatcherAssignments => Ok(Some(OfLostHistory(refusal))),
+            checked => checked.map(|()| None),
+        }
+    }
+
+    /// Whether a machine other than the caller answers as the node at its recorded address.
+    async fn is_other_alive(&self, manager: &Manager, node: &Node, caller: Machine) -> bool {
+        if self.unanswered().get(&node.id).is_some_and(|(of, at)| *of == caller && at.elapsed() < UNANSWERED_FOR) {
+            return false;
+        }
+        let limit = if node.liveness == Liveness::Down { ANSWER_TIMEOUT_IF_DOWN } else { ANSWER_TIMEOUT };
+        let address = node.description.control_addr;
+        let reply = identify::ask(&manager.credentials, (node.id, address), limit).await;
+        let is_alive = reply.ok().and_then(|reply| identify::machine(&reply)).is_some_and(|other| other != caller);
+        if !is_alive {
+            let mut unanswered = self.unanswered();
+            unanswered.retain(|_, (_, at)| at.elapsed() < UNANSWERED_FOR);
+            unanswered.insert(node.id, (caller, Instant::now()));
+        } else if manager.credentials.introduction().machine == Some(caller) {
+            // This manager is the copy, and may have a log of its own. The original records the copy when it gets any call.
+            let call = async {
+                let channel = connect_at(address, node.id, &manager.credentials).await.ok()?;
+                DispatcherClient::new(channel).heartbeat(HeartbeatRequest::default()).await.ok()
+            };
+            drop(timeout(ANSWER_TIMEOUT, call).await);
+        }
+        is_alive
+    }
+
+    fn unanswered(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Machine, Instant)>> {
+        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A copy stops its containers, so it is told only what the newest state says. An admin may just have chosen it.
+async fn refuse_copy(
+    manager: &Manager,
+    call: Call,
+    node: &Node,
+    (found, copy): (Recognition, Machine),
+    caller: &Introduction,
+) -> Status {
+    if let Some(first) = node.machine().filter(|_| !matches!(found, Recognition::Copy(_))) {
+        if node.machines.open_copies().count() < shoal_state::Machines::MAX_COPIES {
+            record(manager, node.id, MachineChange::Copied { first, copy }).await;
+        }
+        tracing::warn!(node = %node.id, first = %first.address, copy = %copy.address, "two machines have the key of one node");
+    }
+    let (name, first) = (&node.description.hostname, node.description.control_addr.ip());
+    let newest = newest(manager).await;
+    let confirmed =
+        newest.as_ref().and_then(|state| state.nodes.get(&node.id)).map(|it| it.recognise(caller, clock::now()));
+    let Some(Recognition::Copy(boot)) = confirmed else {
+        return Status::unavailable(format!("another machine, at {first}, may have the key of {name} too"));
+    };
+    if call == Call::DispatcherLeave {
+        record(manager, node.id, MachineChange::CopyLeft { boot }).await;
+    }
+    introduction::refuse_copy(
+        boot,
+        format!("{}: this machine is a copy of {name}, which is at {first}", Code::HostCopied),
+    )
+}
+
+/// Whether the call names ids of the log, which mean something else in another history. A host of a lost history may still show
+/// that it is alive, keep its writers running, and leave.
+fn depends_on_history(call: Call) -> bool {
+    matches!(call.who(), Who::Node | Who::Forwarder)
+        && !matches!(
+            call,
+            Call::DispatcherHeartbeat
+                | Call::DispatcherHeartbeats
+                | Call::DispatcherRenewLeases
+                | Call::DispatcherAnnounceRestart
+                | Call::DispatcherLeave
+                | Call::CertificateAuthorityConfirmTrust
+                | Call::NodePeersExchangeKeys
+        )
+}
+
+async fn check_history(
+    manager: &Manager,
+    call: Call,
+    state: &State,
+    node: &Node,
+    position: Position,
+) -> Result<(), Status> {
+    let begins = matches!(call, Call::DispatcherAssignments | Call::DispatcherReportStatus);
+    // A host that is ahead of this manager proves a loss only if it is ahead of the leader too.
+    let newest = if begins && position.index > state.applied { newest(manager).await } else { None };
+    let is_lost = newest.as_deref().unwrap_or(state).has_lost(node.id, position, newest.is_some());
+    let generation = is_lost.then_some(position.index);
+    let is_known = is_lost || position.index <= state.applied;
+    if call == Call::DispatcherAssignments && is_known && node.machines.lost_generation != generation {
+        record(manager, node.id, MachineChange::LostHistory { generation }).await;
+    }
+    match is_lost {
+        true => Err(Status::unavailable(format!(
+            "{}: this host has acted on entry {} of a history that the managers do not have, so it keeps what it runs and \
+             gets no changes; see 'shoal doctor' on a manager",
+            Code::HistoryLost,
+            position.index
+        ))),
+        false => Ok(()),
+    }
+}
+
+async fn newest(manager: &Manager) -> Option<Arc<State>> {
+    let read = manager.consensus.is_led().then(|| timeout(LOG_TIMEOUT, manager.consensus.read()))?;
+    read.await.ok()?.ok()
+}
+
+/// A failure is ignored: the host calls again.
+async fn record(manager: &Manager, node: NodeId, change: MachineChange) {
+    drop(timeout(LOG_TIMEOUT, propose(manager, Command::ChangeMachine { node, change })).await);
+}
