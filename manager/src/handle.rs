@@ -14,7 +14,7 @@ use std::{
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::health_reports::HealthReports;
+use crate::{health_reports::HealthReports, succession::Succession};
 
 /// How long opening the log may take after a host gets a manager's certificate. 0.4 s were measured.
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,6 +49,7 @@ pub struct ManagerHandle {
     /// The key with which a user has unlocked this host, and when.
     unlocked: Arc<watch::Sender<Option<(UnlockKey, Instant)>>>,
     health_reports: HealthReports,
+    succession: Succession,
 }
 
 /// Why a host that should be a manager is not one.
@@ -71,6 +72,7 @@ pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
         is_opening: Arc::default(),
         unlocked: Arc::new(watch::Sender::new(None)),
         health_reports: HealthReports::default(),
+        succession: Succession::default(),
     };
     (tx, handle)
 }
@@ -92,6 +94,10 @@ impl ManagerHandle {
 
     pub(crate) fn health_reports(&self) -> &HealthReports {
         &self.health_reports
+    }
+
+    pub fn succession(&self) -> &Succession {
+        &self.succession
     }
 
     pub fn fault(&self) -> Option<Fault> {

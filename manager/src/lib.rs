@@ -25,11 +25,13 @@ mod refusal;
 mod routes;
 mod schedule;
 pub mod snapshots;
+mod succession;
 
 pub use dispatcher::Heard;
 pub use handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};
 pub use shoal_raft::{Heartbeat, OpenError, lock::unlock, space::Level};
 pub use shoal_state::Encryption;
+pub use succession::Succession;
 
 fn removed(node: shoal_common::NodeId) -> tonic::Status {
     shoal_rt::Removed { node }.into()

@@ -197,6 +197,10 @@ impl Config {
         }
     }
 
+    pub(crate) fn end_retirement(&self) -> Result<(), durable::Error> {
+        durable::remove(&self.retirement()).map(drop)
+    }
+
     /// The file that records the retirement. A demotion removes it together with its directory.
     fn retirement(&self) -> PathBuf {
         self.raft_dir().join("diverged")

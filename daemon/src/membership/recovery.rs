@@ -2,6 +2,7 @@
 
 use shoal_common::{
     Epoch, LogIndex, NodeId,
+    finding::Code,
     node::{Availability, Role},
     snapshot::Access,
 };
@@ -48,7 +49,10 @@ impl Cluster {
                  backup (shoal restore)"
             ));
         }
-        if let Some(why) = self.config.retired().map_err(failed)? {
+        // A log that the leader has contradicted is sound, and may be the one with the history that the user wants.
+        if let Some(why) =
+            self.config.retired().map_err(failed)?.filter(|why| !why.starts_with(Code::LogBehind.as_str()))
+        {
             return refused(why);
         }
         let (control_addr, origin) = if advertise_addr.is_empty() {
@@ -60,11 +64,15 @@ impl Cluster {
         others.remove(&node);
         let (survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
         let present_epoch = LogIndex(present.agent.status().generation.0).epoch();
-        may_continue(&others, &survey, self.handle.manager().is_ok(), present_epoch)
+        let manager = self.handle.manager().ok();
+        let has_lost =
+            manager.as_ref().is_some_and(|it| it.consensus.state().borrow().witnesses_of_loss().next().is_some());
+        may_continue(&others, &survey, manager.is_some(), has_lost, present_epoch)
             .map_err(Status::failed_precondition)?;
-        if has_quorum {
+        if has_quorum && !has_lost {
             return refused(format!("the managers have a quorum, {NOTHING_TO_RECOVER}"));
         }
+        drop(manager);
 
         let path = self.config.joined();
         let before = Joined::load(&path).map_err(failed)?;
@@ -72,6 +80,8 @@ impl Cluster {
         let Some(incarnation) = joined.incarnation.clone() else {
             return refused(format!("{node} has no log of the managers yet, so it cannot continue the cluster"));
         };
+        let answering = others.iter().filter(|(other, _)| survey.answering.contains(other));
+        self.claim(&credentials, answering.map(|(other, addr)| (*other, *addr)).collect(), present_epoch).await?;
         if let Some(present) = active.take() {
             present.end().await;
         }
@@ -83,6 +93,9 @@ impl Cluster {
         let again = async {
             if alone.is_ok() {
                 joined.store(&path)?;
+                self.config.end_retirement()?;
+                self.host.standing().set_copied_in(None);
+                self.handle.set_fault(None);
             }
             self.again(credentials).await
         };
@@ -102,6 +115,29 @@ impl Cluster {
         tracing::warn!(%node, ?workers, ?removed, "this manager continues the cluster alone");
         let manager = Initialised { node, worker_token, manager_token, control_addr };
         Ok(Continued { manager, workers: shown(workers), removed: shown(removed) })
+    }
+
+    /// Fails unless this is the only one of the answering managers that continues the cluster.
+    async fn claim(
+        &self,
+        credentials: &Credentials,
+        others: BTreeMap<NodeId, SocketAddr>,
+        epoch: Epoch,
+    ) -> Result<(), Status> {
+        let (succession, node) = (self.handle.succession(), credentials.current().node);
+        let claimed = async {
+            succession.begin(node, epoch)?;
+            let survey = epoch::claim(credentials, others).await;
+            let newer = survey.managing.iter().find(|(_, of)| **of > epoch).map(|(other, _)| *other);
+            survey.continued_by.or(newer).map_or_else(|| succession.commit(node, epoch), Err)
+        };
+        claimed.await.map_err(|other| {
+            succession.abandon(node);
+            let other = self.node_name(other);
+            Status::failed_precondition(format!(
+                "{other} is continuing this cluster at this moment, so nothing was changed here"
+            ))
+        })
     }
 
     /// Whether the managers have a quorum. It asks Raft, not the state, because a partly demoted host still votes.
@@ -152,11 +188,12 @@ fn shown(managers: BTreeMap<NodeId, SocketAddr>) -> Vec<String> {
 }
 
 /// Refuses if there is a quorum, or if another manager has already continued the cluster. `manages` says whether this
-/// host has a readable log.
+/// host has a readable log. A quorum is no obstacle if hosts have shown that it `has_lost` a part of its history.
 fn may_continue(
     others: &BTreeMap<NodeId, SocketAddr>,
     survey: &Survey,
     manages: bool,
+    has_lost: bool,
     present: Epoch,
 ) -> Result<(), String> {
     if let Some((node, _)) = survey.managing.iter().find(|(_, epoch)| **epoch > present) {
@@ -165,7 +202,7 @@ fn may_continue(
         ));
     }
     let (managing, all) = (survey.managing.len() + usize::from(manages), others.len() + 1);
-    if managing * 2 <= all {
+    if managing * 2 <= all || has_lost {
         return Ok(());
     }
     Err(format!("{managing} of {all} managers answer, which is a quorum, {NOTHING_TO_RECOVER}"))
@@ -190,7 +227,7 @@ mod tests {
             let others = others.iter().map(|id| (NodeId(*id), addr)).collect();
             let managing = managing.iter().map(|(id, epoch)| (NodeId(*id), Epoch(*epoch))).collect();
             let survey = Survey { managing, ..Survey::default() };
-            let answer = may_continue(&others, &survey, manages, Epoch(0));
+            let answer = may_continue(&others, &survey, manages, false, Epoch(0));
             match refused {
                 Some(part) => assert!(answer.is_err_and(|why| why.contains(part)), "{others:?} {survey:?}"),
                 None => assert_eq!(answer, Ok(()), "{others:?} {survey:?}"),

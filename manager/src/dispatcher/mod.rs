@@ -377,9 +377,12 @@ impl Dispatcher for Dispatch {
 
     async fn get_epoch(&self, request: Request<pb::GetEpochRequest>) -> Result<Response<pb::GetEpochReply>, Status> {
         let node = peer::node(&request)?.node;
-        let state = self.handle.manager()?.consensus.state().borrow().clone();
-        let (epoch, is_member) = (state.applied.epoch().0, state.nodes.contains_key(&node));
-        Ok(Response::new(pb::GetEpochReply { epoch, is_member }))
+        let manager = self.handle.manager()?;
+        let state = manager.consensus.state().borrow().clone();
+        let (epoch, is_member) = (state.applied.epoch(), state.nodes.contains_key(&node));
+        let asks = request.get_ref().continues && is_member && peer::manager(&request).is_ok();
+        let refused = asks.then(|| self.handle.succession().grant(manager.node, node, epoch).err()).flatten();
+        Ok(Response::new(pb::GetEpochReply { epoch: epoch.0, is_member, continued_by: refused.map_or(0, |by| by.0) }))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 use shoal_common::{Epoch, NodeId, finding};
-use shoal_proto::pb::{GetEpochRequest, dispatcher_client::DispatcherClient};
+use shoal_proto::pb::{GetEpochReply, GetEpochRequest, dispatcher_client::DispatcherClient};
 use shoal_rt::{Credentials, Expect};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +31,7 @@ pub async fn replaced(manager: Manager) -> String {
         let managers: Vec<_> = managers.map(|other| (other.id, other.description.hostname.clone())).collect();
         let (manager, others) = (&manager, &others);
         let asked = managers.into_iter().map(|(node, name)| async move {
-            let call = |mut to: DispatcherClient<_>| async move { to.get_epoch(GetEpochRequest {}).await };
+            let call = |mut to: DispatcherClient<_>| async move { to.get_epoch(GetEpochRequest::default()).await };
             (name, others.call(manager, node, TIMEOUT, call).await)
         });
         for (name, reply) in join_all(asked).await {
@@ -57,29 +57,53 @@ pub struct Survey {
     pub answering: BTreeSet<NodeId>,
     /// The hosts that have a log, each with its epoch.
     pub managing: BTreeMap<NodeId, Epoch>,
+    /// The manager that is continuing the cluster, in the answer to [`claim`].
+    pub continued_by: Option<NodeId>,
 }
 
 /// Asks these managers, all at the same time.
 pub async fn survey(credentials: &Credentials, managers: BTreeMap<NodeId, SocketAddr>) -> Survey {
+    ask_all(credentials, managers, GetEpochRequest::default()).await
+}
+
+/// Like [`survey`], and asks for the promise of [`crate::Succession`].
+pub async fn claim(credentials: &Credentials, managers: BTreeMap<NodeId, SocketAddr>) -> Survey {
+    ask_all(credentials, managers, GetEpochRequest { continues: true }).await
+}
+
+async fn ask_all(
+    credentials: &Credentials,
+    managers: BTreeMap<NodeId, SocketAddr>,
+    request: GetEpochRequest,
+) -> Survey {
     let asked = managers.into_iter().map(|(node, addr)| async move {
-        let answer = timeout(LAST_CHANCE, ask(credentials, node, addr)).await;
+        let answer = timeout(LAST_CHANCE, ask(credentials, node, addr, request)).await;
         (node, answer.ok().flatten())
     });
     let mut survey = Survey::default();
     for (node, answer) in join_all(asked).await {
         survey.answering.extend(answer.is_some().then_some(node));
-        survey.managing.extend(answer.flatten().map(|epoch| (node, epoch)));
+        if let Some(reply) = answer.flatten() {
+            survey.managing.insert(node, Epoch(reply.epoch));
+            survey.continued_by =
+                survey.continued_by.or((reply.continued_by != 0).then_some(NodeId(reply.continued_by)));
+        }
     }
     survey
 }
 
 /// Asks one host for its epoch. `None`: it does not answer. `Some(None)`: it is not a manager at the moment.
-async fn ask(credentials: &Credentials, node: NodeId, addr: SocketAddr) -> Option<Option<Epoch>> {
+async fn ask(
+    credentials: &Credentials,
+    node: NodeId,
+    addr: SocketAddr,
+    request: GetEpochRequest,
+) -> Option<Option<GetEpochReply>> {
     let channel = shoal_rt::connect(addr, Expect::Node(node), credentials).await.ok()?;
-    match DispatcherClient::new(channel).get_epoch(GetEpochRequest {}).await {
-        Ok(reply) => Some(Some(Epoch(reply.into_inner().epoch))),
+    match DispatcherClient::new(channel).get_epoch(request).await {
+        Ok(reply) => Some(Some(reply.into_inner())),
         // The host runs an older version, which has no epochs.
-        Err(status) if status.code() == Code::Unimplemented => Some(Some(Epoch::default())),
+        Err(status) if status.code() == Code::Unimplemented => Some(Some(GetEpochReply::default())),
         Err(_) => Some(None),
     }
 }
