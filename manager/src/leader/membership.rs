@@ -2,7 +2,7 @@
 
 use shoal_common::{NodeId, node::Liveness};
 use shoal_rt::Paced;
-use shoal_state::State;
+use shoal_state::{Node, State};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
@@ -46,11 +46,15 @@ pub(super) async fn run(manager: Manager) {
 }
 
 /// The managers that should be in the Raft group. A new manager is added only once it is ready: otherwise it could not
-/// catch up, and the quorum would count its missing vote.
+/// catch up, and the quorum would count its missing vote. A member with the same address has to be replaced first. Before
+/// level 7, a manager that has left keeps its role.
 fn wanted(state: &State, present: &BTreeSet<NodeId>) -> BTreeMap<NodeId, SocketAddr> {
-    state
-        .managers()
-        .filter(|m| present.contains(&m.id) || m.liveness == Liveness::Ready)
+    let managers = || state.managers().filter(|m| !m.left);
+    let is_taken = |new: &Node| {
+        managers().any(|m| present.contains(&m.id) && m.description.control_addr == new.description.control_addr)
+    };
+    managers()
+        .filter(|m| present.contains(&m.id) || (m.liveness == Liveness::Ready && !is_taken(m)))
         .map(|m| (m.id, m.description.control_addr))
         .collect()
 }

@@ -14,6 +14,7 @@ mod membership;
 mod orchestrate;
 mod orders;
 mod releases;
+mod replaced;
 mod rotation;
 mod snapshots;
 mod uploads;
@@ -65,6 +66,7 @@ pub async fn run(manager: Manager, heard: Heard, storage: Storage, raft_threads:
             for lane in [Lane::Cluster, Lane::NewServices, Lane::Services] {
                 begin(&duties, "leader: repositories", snapshots::look_after(manager.clone(), storage.clone(), lane));
             }
+            begin(&duties, "leader: replaced nodes", replaced::run(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {
             // On the main threads, it would wait behind the handshakes of hosts.
