@@ -77,6 +77,7 @@ pub fn run(args: &Daemon, socket: &Path, build: &'static str, release: fn()) -> 
         match args {
             Daemon { clear: true, .. } => clear(&config).await,
             Daemon { shutdown: true, .. } => shutdown::run(&config).await,
+            Daemon { forget: true, .. } => forget(&config).await,
             Daemon { .. } => serve(config, runtimes.threads(), build).await,
         }
     });
@@ -135,6 +136,11 @@ async fn clear(config: &Config) -> anyhow::Result<()> {
     let (host, _lock) = open(config).await?;
     PluginLease::of(&config.run_dir).clear();
     Ok(host.clear().await?)
+}
+
+async fn forget(config: &Config) -> anyhow::Result<()> {
+    let (host, _lock) = open(config).await?;
+    membership::forget(config, &host).await
 }
 
 async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow::Result<()> {

@@ -168,8 +168,18 @@ impl LocalNode for Local {
 
     async fn leave(&self, request: Request<pb::LeaveRequest>) -> Result<Response<pb::LeaveReply>, Status> {
         let cluster = Arc::clone(&self.cluster);
-        whole(async move { cluster.leave(request.into_inner().force).await }).await?;
-        Ok(Response::new(pb::LeaveReply {}))
+        let warnings = whole(async move { cluster.leave(request.into_inner().force).await }).await?;
+        Ok(Response::new(pb::LeaveReply { warnings }))
+    }
+
+    async fn describe_leave(&self, request: Request<pb::LeaveRequest>) -> Result<Response<pb::LeaveReply>, Status> {
+        Ok(Response::new(pb::LeaveReply { warnings: self.cluster.describe_leave(request.get_ref().force).await }))
+    }
+
+    async fn undo_leave(&self, _: Request<pb::UndoLeaveRequest>) -> Result<Response<pb::UndoLeaveReply>, Status> {
+        let cluster = Arc::clone(&self.cluster);
+        whole(async move { cluster.undo_leave().await }).await?;
+        Ok(Response::new(pb::UndoLeaveReply {}))
     }
 
     async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockReply>, Status> {

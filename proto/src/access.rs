@@ -250,6 +250,8 @@ impl Call {
             Call::LocalNodeRestoreFrom => (Local, Everywhere(Admin)),
             Call::LocalNodeJoinCluster => (Local, Everywhere(Admin)),
             Call::LocalNodeLeave => (Local, Everywhere(Admin)),
+            Call::LocalNodeDescribeLeave => (Local, Everywhere(Admin)),
+            Call::LocalNodeUndoLeave => (Local, Everywhere(Admin)),
             Call::LocalNodeUnlock => (Local, Everywhere(Admin)),
             Call::LocalNodeStatus => (Local, Somewhere(View)),
             Call::LocalNodePullImage => (Local, Somewhere(Deploy)),

@@ -112,6 +112,15 @@ fn with_id(dir: &Path, name: &str, about: AboutVolume) -> AboutVolume {
     }
 }
 
+/// Gives each volume whose record can be read a new id.
+pub(crate) fn renew_ids(dir: &Path, known: &mut Volumes) -> Result<(), Error> {
+    for (name, about) in known.iter_mut().filter(|(_, about)| about.copy.is_some()) {
+        about.copy = Some(VolumeInstanceId(rand::random()));
+        json::write(&dir.join(ABOUT).join(name), about)?;
+    }
+    Ok(())
+}
+
 /// Reads the volume instances that users have removed, oldest first. If the list is lost, their slots wait for data
 /// that is gone, and their status says so.
 pub(crate) fn removed(dir: &Path) -> Vec<VolumeInstanceId> {

@@ -181,7 +181,16 @@ pub(super) async fn unlock(client: &Client) -> Result<(), Failure> {
 }
 
 pub(super) async fn leave(client: &Client, a: &Leave) -> Result<(), Failure> {
-    client.local().leave(pb::LeaveRequest { force: a.force }).await?;
+    if a.undo {
+        client.local().undo_leave(pb::UndoLeaveRequest {}).await?;
+        return out::line("This host is in its cluster again. If its managers are locked, run 'shoal unlock'.");
+    }
+    let request = pb::LeaveRequest { force: a.force };
+    // A daemon of an earlier release does not know this call. Any other failure comes again with the next.
+    if let Ok(described) = client.local().describe_leave(request).await {
+        out::warnings(&described.into_inner().warnings);
+    }
+    out::warnings(&client.local().leave(request).await?.into_inner().warnings);
     out::line("This host left the cluster.")
 }
 

@@ -29,6 +29,10 @@ pub struct Daemon {
     /// come back with the next daemon, if they are tasks or have a restart policy
     #[arg(long, conflicts_with = "clear")]
     pub(crate) shutdown: bool,
+    /// Instead of running: drop this host's identity and delete its containers, and tell no manager. It is for a copy of another
+    /// machine. Volumes stay, and no longer count as the original's data
+    #[arg(long, conflicts_with_all = ["clear", "shutdown"])]
+    pub(crate) forget: bool,
     #[command(flatten)]
     pub(crate) settings: Settings,
 }

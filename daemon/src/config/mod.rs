@@ -181,6 +181,10 @@ impl Config {
         self.data_dir.join("raft")
     }
 
+    pub(crate) fn uploads_dir(&self) -> PathBuf {
+        self.data_dir.join("uploads")
+    }
+
     pub(crate) fn joining(&self) -> PathBuf {
         self.data_dir.join("joining.json")
     }

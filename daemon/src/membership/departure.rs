@@ -2,8 +2,8 @@
 
 use shoal_agent::Agent;
 use shoal_proto::pb::{self, dispatcher_client::DispatcherClient};
-use shoal_rt::Credentials;
-use std::{collections::BTreeMap, time::Duration};
+use shoal_rt::{Credentials, Expect, connect, connect::root_cause};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use tonic::Status;
 
 use crate::dial::line;
@@ -18,8 +18,8 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
 /// Lets the managers move this host's tasks elsewhere before they end here, so that no connection goes to a stopped
-/// task. If no manager answers or there is no quorum, the host leaves anyway.
-pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
+/// task. If no manager answers or there is no quorum, the host leaves anyway. Returns whether they have recorded that.
+pub(super) async fn depart(credentials: &Credentials, agent: &Agent) -> bool {
     let reported = async |gone| {
         let mut last = Status::unavailable("no manager is known");
         // Try each manager in turn: one that was just promoted or demoted may not run as a manager, and refuses the call.
@@ -38,7 +38,7 @@ pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
     };
     if let Err(status) = reported(false).await {
         tracing::warn!(reported = status.message(), "could not tell any manager that this host is leaving");
-        return;
+        return false;
     }
     let moved = async {
         // Each call also ends the tasks for which no other host has been found since.
@@ -49,15 +49,21 @@ pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
     if tokio::time::timeout(MOVE_TIMEOUT, moved).await.is_err() {
         tracing::warn!("some containers of this host did not end within {MOVE_TIMEOUT:?}");
     }
-    if let Err(status) = reported(true).await {
-        tracing::warn!(reported = status.message(), "could not tell any manager that this host has left");
-    }
+    let warn = |status: &Status| {
+        tracing::warn!(reported = status.message(), "could not tell any manager that this host has left")
+    };
+    reported(true).await.inspect_err(warn).is_ok()
 }
 
-/// Tells the managers that a host that has just joined leaves again.
-pub(super) async fn withdraw(credentials: &Credentials, agent: &Agent) {
+/// Tells the managers that a host which runs nothing leaves. `manager` is an address at which one is known to answer.
+pub(super) async fn withdraw(credentials: &Credentials, agent: &Agent, manager: Option<SocketAddr>) {
     let reported = async {
-        let channel = line(credentials, agent.managers()).await?;
+        let channel = match manager {
+            Some(addr) => {
+                connect(addr, Expect::AnyManager, credentials).await.map_err(|e| Status::unavailable(root_cause(&e)))?
+            }
+            None => line(credentials, agent.managers()).await?,
+        };
         DispatcherClient::new(channel).leave(pb::DepartureRequest { gone: true }).await
     };
     match tokio::time::timeout(DEPART_TIMEOUT, reported).await {

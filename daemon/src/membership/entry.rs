@@ -88,7 +88,7 @@ impl Cluster {
                 return Ok(who);
             }
             // Leave again. A manager that the others cannot reach would count for the quorum and never vote.
-            withdraw(&credentials, &agent).await;
+            withdraw(&credentials, &agent, None).await;
             self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))?;
             return Err(Status::unavailable(format!(
                 "no manager has reached this host at {control_addr} within {} s, so it has left the cluster again: open \

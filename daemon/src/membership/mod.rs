@@ -8,6 +8,8 @@ mod departure;
 mod entry;
 mod joined;
 mod joining;
+mod kept_log;
+mod leave;
 mod recovery;
 mod role;
 mod unlock;
@@ -43,7 +45,7 @@ use crate::{
     },
 };
 use active::Active;
-use departure::depart;
+pub(crate) use leave::forget;
 pub(crate) use role::copy_message;
 
 /// How long a manager may take to answer a join, which needs a write to the Raft log.
@@ -55,8 +57,6 @@ const REACHED_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the local socket waits for a manager to open its log, before it answers that this host is not a manager.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the other managers may take to demote a manager that leaves.
-const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a daemon that is asked to end waits for the managers to record that.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -116,7 +116,7 @@ impl Cluster {
         let (heard, active) = (Heard::default(), Mutex::new(None));
         let joined = config.joined();
         let disk = Disk::new(host.clone(), config.image_marks, move || joined.try_exists().unwrap_or(true));
-        let blobs = Blobs::new(config.data_dir.join("uploads"), config.upload_quota_bytes);
+        let blobs = Blobs::new(config.uploads_dir(), config.upload_quota_bytes);
         Self { config, host, disk, blobs, slot, handle, heard, fatal, threads, users, active }
     }
 
@@ -155,7 +155,21 @@ impl Cluster {
 
     /// Restores the membership at a start of the daemon. Returns the host's role, or `None` if it is in no cluster.
     pub(crate) async fn resume(&self) -> anyhow::Result<Option<Role>> {
+        self.resume_in(&mut *self.active.lock().await).await
+    }
+
+    /// Makes this host again the manager whose log its last leave has set aside.
+    pub(crate) async fn undo_leave(&self) -> Result<(), Status> {
         let mut active = self.active.lock().await;
+        self.not_yet_in(active.as_ref())?;
+        kept_log::bring_back(&self.config).map_err(failed)?;
+        self.resume_in(&mut active).await.map_err(failed)?;
+        drop(active);
+        let _ = tokio::time::timeout(OPEN_TIMEOUT, self.handle.settled()).await;
+        Ok(())
+    }
+
+    async fn resume_in(&self, active: &mut Option<Active>) -> anyhow::Result<Option<Role>> {
         let identity = Identity::load(&self.config.identity()).context("cannot read this host's identity")?;
         let path = self.config.joined();
         let joined = Joined::find(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -274,96 +288,6 @@ impl Cluster {
         Ok(Initialised { node, worker_token: founded.worker_token, manager_token: founded.manager_token, control_addr })
     }
 
-    pub(crate) async fn leave(&self, force: bool) -> Result<(), Status> {
-        let (credentials, agent) = {
-            let active = self.active.lock().await;
-            let Some(present) = active.as_ref() else {
-                return match self.handle.fault() {
-                    None => Err(not_a_manager::status("this host is in no cluster")),
-                    Some(fault) if !force => Err(Status::failed_precondition(fault.why)),
-                    Some(_) => self.give_up().await,
-                };
-            };
-            (present.credentials.clone(), present.agent.clone())
-        };
-        let identity = credentials.current();
-        let removed = agent.status().removed;
-        if identity.role == Role::Manager && !force && !removed {
-            return Err(Status::failed_precondition(format!(
-                "this host is a manager: demote it first (shoal node demote {}), or leave with --force, which demotes \
-                 it if there is a quorum",
-                identity.node
-            )));
-        }
-        if !removed && !force {
-            self.host().check_unclaimed().map_err(Status::failed_precondition)?;
-        }
-        if !removed {
-            if let Ok(manager) = self.handle.manager()
-                && manager.may_step_down().await?
-            {
-                self.step_down(&manager, &credentials).await;
-            }
-            if let Some(present) = self.active.lock().await.as_mut() {
-                present.is_leaving = true;
-            }
-            depart(&credentials, &agent).await;
-        }
-        let mut active = self.active.lock().await;
-        match active.take_if(|present| present.credentials.current().node == identity.node) {
-            Some(present) => present.end().await,
-            // Another call has completed the leave in the meantime.
-            None => return Ok(()),
-        }
-        self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))
-    }
-
-    /// Demotes this manager before it leaves. A manager that just disappears stays a voter: with two managers, the other
-    /// one would never have a majority again.
-    async fn step_down(&self, manager: &Manager, credentials: &Credentials) {
-        let stepped = async {
-            manager.step_down().await?;
-            // The certificate changes to a worker's once the other managers have removed this one from Raft.
-            let mut now = credentials.changes();
-            now.wait_for(|identity| identity.role == Role::Worker).await.map(drop).map_err(|e| e.to_string())
-        };
-        let why = match tokio::time::timeout(STEP_DOWN_TIMEOUT, stepped).await {
-            Ok(Ok(())) => return,
-            Ok(Err(why)) => why,
-            Err(_) => format!("timed out after {STEP_DOWN_TIMEOUT:?}"),
-        };
-        tracing::warn!(why, "this manager leaves, but the others have not demoted it");
-    }
-
-    /// Removes everything that makes this host a member. After a crash, the next start of the daemon continues with it.
-    async fn clear(&self) -> Result<(), String> {
-        let text = |e: &dyn std::fmt::Display| format!("{e:#}");
-        if let Some(joined) = Joined::find(&self.config.joined()).map_err(|e| text(&e))? {
-            let leaving = Joined { stage: Stage::Leaving, incarnation: None, ..joined };
-            leaving.store(&self.config.joined()).map_err(|e| text(&e))?;
-        }
-        self.handle.set_member(false);
-        // Remove the identity first. After a crash, the host is then in no cluster, instead of being a second copy of a node.
-        durable::remove(&self.config.identity()).map_err(|e| text(&e))?;
-        remove_dir(&self.config.raft_dir()).map_err(|e| text(&e))?;
-        remove_dir(self.blobs.dir()).map_err(|e| text(&e))?;
-        self.host.clear().await.map_err(|e| text(&e))?;
-        durable::remove(&self.config.joined()).map_err(|e| text(&e))?;
-        // Clear the fault: it was about the log that was just removed.
-        self.handle.set_fault(None);
-        Ok(())
-    }
-
-    /// Removes the membership of a host that has lost its identity, and moves its log aside.
-    async fn give_up(&self) -> Result<(), Status> {
-        let dir = self.config.raft_dir();
-        if dir.exists() {
-            let aside = durable::set_aside(&dir).map_err(failed)?;
-            tracing::warn!(kept = %aside.display(), "moved this host's Raft log aside");
-        }
-        self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))
-    }
-
     /// Marks the membership as complete once the identity is stored. Without this, a host that loses its identity later
     /// would delete its log, and a host that leaves would join again as the node that has left.
     fn entered(&self, mut joined: Joined) -> io::Result<Joined> {
@@ -379,6 +303,13 @@ impl Cluster {
         match (active, self.handle.fault()) {
             (None, None) => Ok(()),
             (None, Some(fault)) => Err(Status::failed_precondition(fault.why)),
+            (Some(active), _) if leave::is_only_manager(&active.credentials, &active.agent) => {
+                Err(Status::failed_precondition(format!(
+                    "this host is in a cluster already, as {}; {}. To end that cluster, run 'shoal leave --force'",
+                    active.credentials.current().node,
+                    leave::ONLY_MANAGER
+                )))
+            }
             (Some(active), _) => Err(Status::failed_precondition(format!(
                 "this host is in a cluster already, as {}: run 'shoal leave' first, on a manager with --force",
                 active.credentials.current().node

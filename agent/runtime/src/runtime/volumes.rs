@@ -33,6 +33,11 @@ impl Runtime {
         lock(&self.0.volumes).subscribe()
     }
 
+    /// Makes each volume another instance. On a copy of a disk, they would otherwise count as the data of the original.
+    pub fn renew_volume_ids(&self) -> Result<(), Error> {
+        self.with_volumes(|known| volumes::renew_ids(&self.volumes_dir(), known))
+    }
+
     /// The volume instances that users have removed recently.
     pub fn removed_instances(&self) -> watch::Receiver<Vec<VolumeInstanceId>> {
         self.0.removed_instances.subscribe()

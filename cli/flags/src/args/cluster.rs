@@ -214,7 +214,11 @@ pub struct JoinToken {
 
 #[derive(Debug, Args)]
 pub struct Leave {
-    /// Leave even if this host has the data of services, or is a manager; the remaining managers may lose their quorum
+    /// Leave even if this host has the data of services, or is a manager; the remaining managers may lose their quorum.
+    /// The last manager sets the cluster's state aside, and leaves the other hosts without a manager
     #[arg(short, long)]
     pub force: bool,
+    /// Become again the manager whose state the last leave has set aside
+    #[arg(long, conflicts_with = "force")]
+    pub undo: bool,
 }

@@ -1,0 +1,184 @@
+//! Takes this host out of its cluster, for `shoal leave`.
+
+use shoal_agent::{Agent, Host};
+use shoal_common::node::Role;
+use shoal_manager::Manager;
+use shoal_rt::{Credentials, durable, not_a_manager};
+use std::time::Duration;
+use tonic::Status;
+
+use super::{
+    Cluster,
+    departure::{depart, withdraw},
+    failed,
+    joined::{Joined, Stage},
+    kept_log,
+    role::remove_dir,
+};
+use crate::config::Config;
+
+/// How long the other managers may take to demote a manager that leaves.
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How many containers a warning names.
+const MAX_NAMED: usize = 20;
+
+impl Cluster {
+    /// Says what only this host has, and what a leave does with it.
+    pub(crate) async fn describe_leave(&self, force: bool) -> Vec<String> {
+        let active = self.active.lock().await;
+        let Some(present) = active.as_ref().filter(|_| !self.is_copy()) else { return Vec::new() };
+        let listed = present.agent.containers().unwrap_or_default().containers;
+        let standalone =
+            Vec::from_iter(listed.into_iter().filter(|it| it.service == 0).filter_map(|it| Some(it.spec?.name)));
+        let files = (!standalone.is_empty()).then(|| {
+            let more =
+                standalone.len().checked_sub(MAX_NAMED + 1).map(|n| format!(" and {} more", n + 1)).unwrap_or_default();
+            let named = standalone[..standalone.len().min(MAX_NAMED)].join(", ");
+            format!("a leave deletes these containers with their files, except for volumes: {named}{more}")
+        });
+        let state =
+            (force && is_only_manager(&present.credentials, &present.agent)).then(|| format!("{ONLY_MANAGER}. {KEPT}"));
+        state.into_iter().chain(files).collect()
+    }
+
+    /// Returns warnings.
+    pub(crate) async fn leave(&self, force: bool) -> Result<Vec<String>, Status> {
+        let (credentials, agent) = {
+            let active = self.active.lock().await;
+            let Some(present) = active.as_ref() else {
+                return match self.handle.fault() {
+                    None => Err(not_a_manager::status("this host is in no cluster")),
+                    Some(fault) if !force => Err(Status::failed_precondition(fault.why)),
+                    Some(_) => self.give_up().await.map(|()| Vec::new()),
+                };
+            };
+            (present.credentials.clone(), present.agent.clone())
+        };
+        let node = credentials.current().node;
+        let lives_on = if self.is_copy() {
+            // The managers take this for the end of the copy, and not of the node.
+            withdraw(&credentials, &agent, None).await;
+            true
+        } else {
+            agent.status().removed || self.say_goodbye(&credentials, &agent, force).await?
+        };
+        let mut active = self.active.lock().await;
+        match active.take_if(|present| present.credentials.current().node == node) {
+            Some(present) => present.end().await,
+            // Another call has completed the leave in the meantime.
+            None => return Ok(Vec::new()),
+        }
+        let kept = match lives_on {
+            true => kept_log::remove_unusable(&self.config).map(|()| None),
+            false => kept_log::set_aside(&self.config),
+        };
+        let warnings = Vec::from_iter(kept.map_err(failed)?.map(|dir| kept_log::warning(&dir)));
+        if self.is_copy() {
+            self.host.runtime().renew_volume_ids().map_err(failed)?;
+        }
+        self.clear().await.map(|()| warnings).map_err(|why| failed(anyhow::Error::msg(why)))
+    }
+
+    fn is_copy(&self) -> bool {
+        self.host.standing().copied_in().is_some()
+    }
+
+    /// Hands this host's duties to others. Returns whether managers have recorded that it is gone, and so have the state.
+    async fn say_goodbye(&self, credentials: &Credentials, agent: &Agent, force: bool) -> Result<bool, Status> {
+        let (identity, is_alone) = (credentials.current(), is_only_manager(credentials, agent));
+        if identity.role == Role::Manager && !force {
+            return Err(Status::failed_precondition(match is_alone {
+                true => format!("{ONLY_MANAGER}. To end the cluster, leave with --force"),
+                false => format!(
+                    "this host is a manager: demote it first (shoal node demote {}), or leave with --force, which demotes \
+                     it if there is a quorum",
+                    identity.node
+                ),
+            }));
+        }
+        if !force {
+            self.host().check_unclaimed().map_err(Status::failed_precondition)?;
+        }
+        if let Ok(manager) = self.handle.manager()
+            && manager.may_step_down().await?
+        {
+            self.step_down(&manager, credentials).await;
+        }
+        if let Some(present) = self.active.lock().await.as_mut() {
+            present.is_leaving = true;
+        }
+        Ok(!is_alone && depart(credentials, agent).await)
+    }
+
+    /// Demotes this manager before it leaves. A manager that just disappears stays a voter: with two managers, the other
+    /// one would never have a majority again.
+    async fn step_down(&self, manager: &Manager, credentials: &Credentials) {
+        let stepped = async {
+            manager.step_down().await?;
+            // The certificate changes to a worker's once the other managers have removed this one from Raft.
+            let mut now = credentials.changes();
+            now.wait_for(|identity| identity.role == Role::Worker).await.map(drop).map_err(|e| e.to_string())
+        };
+        let why = match tokio::time::timeout(STEP_DOWN_TIMEOUT, stepped).await {
+            Ok(Ok(())) => return,
+            Ok(Err(why)) => why,
+            Err(_) => format!("timed out after {STEP_DOWN_TIMEOUT:?}"),
+        };
+        tracing::warn!(why, "this manager leaves, but the others have not demoted it");
+    }
+
+    /// Removes everything that makes this host a member. After a crash, the next start of the daemon continues with it.
+    pub(super) async fn clear(&self) -> Result<(), String> {
+        self.handle.set_member(false);
+        erase(&self.config, &self.host).await.map_err(|error| format!("{error:#}"))?;
+        // Clear the fault: it was about the log that was just removed.
+        self.handle.set_fault(None);
+        Ok(())
+    }
+
+    /// Removes the membership of a host that has lost its identity, and moves its log aside.
+    async fn give_up(&self) -> Result<(), Status> {
+        let dir = self.config.raft_dir();
+        if dir.exists() {
+            let aside = durable::set_aside(&dir).map_err(failed)?;
+            tracing::warn!(kept = %aside.display(), "moved this host's Raft log aside");
+        }
+        self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))
+    }
+}
+
+pub(super) const ONLY_MANAGER: &str = "this host is the only manager, so only it has the cluster's services, secrets and CA: \
+    'shoal backup' saves them";
+const KEPT: &str = "A leave sets them aside, and the other hosts are left without a manager";
+
+pub(super) fn is_only_manager(credentials: &Credentials, agent: &Agent) -> bool {
+    let identity = credentials.current();
+    identity.role == Role::Manager && agent.managers().keys().all(|node| *node == identity.node)
+}
+
+async fn erase(config: &Config, host: &Host) -> anyhow::Result<()> {
+    if let Some(joined) = Joined::find(&config.joined())? {
+        Joined { stage: Stage::Leaving, incarnation: None, ..joined }.store(&config.joined())?;
+    }
+    // Remove the identity first. After a crash, the host is then in no cluster, instead of being a second copy of a node.
+    durable::remove(&config.identity())?;
+    remove_dir(&config.raft_dir())?;
+    remove_dir(&config.uploads_dir())?;
+    host.standing().set_copied_in(None);
+    host.clear().await?;
+    durable::remove(&config.joined())?;
+    Ok(())
+}
+
+/// Drops the identity of a host whose daemon does not run, and tells no manager.
+pub(crate) async fn forget(config: &Config, host: &Host) -> anyhow::Result<()> {
+    if let Some(dir) = kept_log::set_aside(config)? {
+        tracing::warn!("{}", kept_log::warning(&dir));
+    }
+    host.runtime().renew_volume_ids()?;
+    // Either file may be damaged, and `erase` would read one.
+    for file in [config.identity(), config.joining(), config.joined()] {
+        durable::remove(&file)?;
+    }
+    erase(config, host).await
+}
