@@ -106,6 +106,7 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
     )?;
     // The cluster is restored even if this query fails.
     super::volume::claims::note_waiting(&shoal_client::volumes::replica_claims(&client, "").await.unwrap_or_default());
+    note_lock(&client).await;
     invite(&r)
 }
 
@@ -132,7 +133,21 @@ async fn restore_from(daemon: &Connection, a: &cluster::Restore) -> Result<(), F
     out::line(
         "The cluster only reads its snapshots. If this is no drill, run 'shoal snapshot setup' with --take-over.",
     )?;
+    note_lock(client).await;
     invite(&manager)
+}
+
+/// The key may have been rotated since the backup, and then nobody has kept the one that the restored cluster wants.
+async fn note_lock(client: &Client) {
+    let key = client.control().get_unlock_key(pb::GetUnlockKeyRequest { rotate: false }).await;
+    out::note(match key.map(|reply| reply.into_inner().key.is_empty()) {
+        Ok(true) => "The managers are not locked.",
+        Ok(false) => {
+            "warning: the managers are locked with the key from the time of the backup. Keep it before a daemon restarts: 'shoal \
+             unlock-key' shows it, and 'shoal unlock-key --rotate' makes a new one"
+        }
+        Err(_) => "warning: the managers may be locked. Run 'shoal unlock-key' before a daemon restarts",
+    });
 }
 
 #[cfg(test)]
