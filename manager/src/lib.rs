@@ -29,7 +29,7 @@ mod succession;
 
 pub use dispatcher::Heard;
 pub use handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};
-pub use shoal_raft::{Heartbeat, OpenError, lock::unlock, space::Level};
+pub use shoal_raft::{Heartbeat, Leadership, OpenError, lock::unlock, space::Level};
 pub use shoal_state::Encryption;
 pub use succession::Succession;
 

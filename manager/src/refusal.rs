@@ -37,6 +37,10 @@ pub(crate) enum Refusal {
         .silent.join(" and "), .silent.first().map_or("", String::as_str)
     )]
     LosesQuorum { leaving: String, silent: Vec<String> },
+    #[error(
+        "{node} does not have the managers' log yet: {why}. It becomes a manager when it can, unless you demote it"
+    )]
+    LacksLog { node: String, why: String },
     #[error("timed out after {0:?} waiting for the container")]
     TooLate(Duration),
     #[error("this host is not a manager any more: try again")]
@@ -86,7 +90,7 @@ impl Refusal {
             | Refusal::Immovable { .. }
             | Refusal::TaskOfService { .. }
             | Refusal::LosesQuorum { .. } => Code::FailedPrecondition,
-            Refusal::TooLate(_) => Code::DeadlineExceeded,
+            Refusal::TooLate(_) | Refusal::LacksLog { .. } => Code::DeadlineExceeded,
             Refusal::Ending => Code::Unavailable,
             Refusal::PlanOutdated => Code::Aborted,
             Refusal::BadCertificate(_) => Code::Internal,

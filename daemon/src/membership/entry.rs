@@ -1,13 +1,15 @@
 //! Joins a cluster, for `shoal join`.
 
 use shoal_common::node::{Availability, NodeDescription, Role};
+use shoal_manager::Leadership;
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
 use shoal_rt::{Credentials, Identity, JoinToken, connect::root_cause, tls::WrongPeer, token::CaDigest};
-use std::net::IpAddr;
+use std::{net::IpAddr, time::Duration};
 use tonic::Status;
 
 use super::{
     Cluster, JOIN_TIMEOUT, REACHED_TIMEOUT,
+    active::Active,
     departure::withdraw,
     failed,
     joined::{Joined, Stage},
@@ -15,6 +17,9 @@ use super::{
     role::remove_dir,
 };
 use crate::dial::{resolve, understood};
+
+/// How long a new host may take for its first session. The managers count it as down after 30 s.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster {
     pub(crate) async fn join(
@@ -73,42 +78,66 @@ impl Cluster {
         joined.store(&self.config.joined()).map_err(failed)?;
         identity.store(&self.config.identity()).map_err(failed)?;
         let joined = self.entered(joined).map_err(failed)?;
-        let warnings = Vec::from_iter(hidden_by_router(&description, &reply.seen_from));
-        let who = pb::JoinClusterReply { node: identity.node.0, role: pb::Role::from(identity.role).into(), warnings };
-        let is_manager = identity.role == Role::Manager;
+        let mut warnings = Vec::from_iter(hidden_by_router(&description, &reply.seen_from));
+        let (node, role) = (identity.node, identity.role);
         let present = self.activate(Credentials::new(identity), joined, description, listener, None);
-        if is_manager && !self.is_heard().await {
+        if let Err(why) = self.works(&present, role).await {
             let (credentials, agent) = (present.credentials.clone(), present.agent.clone());
-            let manager = self.handle.manager();
+            let own = self.handle.manager();
             present.end().await;
             // The servers have stopped now. If the leader reached this host just before, the host may already be a voter that the
             // quorum needs, so it stays.
-            if manager.is_ok_and(|manager| manager.consensus.leadership().borrow().has_members()) {
-                *active = Some(self.again(credentials).await.map_err(failed)?);
-                return Ok(who);
+            if !own.is_ok_and(|own| own.consensus.leadership().borrow().has_members()) {
+                withdraw(&credentials, &agent, Some(manager)).await;
+                self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))?;
+                return Err(Status::unavailable(why));
             }
-            // Leave again. A manager that the others cannot reach would count for the quorum and never vote.
-            withdraw(&credentials, &agent, None).await;
-            self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))?;
-            return Err(Status::unavailable(format!(
-                "no manager has reached this host at {control_addr} within {} s, so it has left the cluster again: open \
-                 that port to all managers, or name another address with --advertise-addr",
-                REACHED_TIMEOUT.as_secs()
-            )));
+            *active = Some(self.again(credentials).await.map_err(failed)?);
+        } else {
+            *active = Some(present);
         }
-        *active = Some(present);
-        Ok(who)
+        drop(active);
+        if role == Role::Manager && !self.awaits_group(move |group| group.voters.contains(&node)).await {
+            warnings
+                .push("this manager is still fetching the log, and does not vote yet: see 'shoal node ls'".to_owned());
+        }
+        Ok(pb::JoinClusterReply { node: node.0, role: pb::Role::from(role).into(), warnings })
     }
 
-    /// Waits until the leader has reached this new manager. Only the leader can write the first entry of its log.
-    async fn is_heard(&self) -> bool {
+    /// Waits until this new host has a session, and until the leader has reached it if it is a manager. A manager that the others
+    /// cannot reach would count for the quorum and never vote.
+    async fn works(&self, present: &Active, role: Role) -> Result<(), String> {
+        if tokio::time::timeout(SESSION_TIMEOUT, present.agent.connected()).await.is_err() {
+            let addresses = Vec::from_iter(present.agent.managers().values().map(ToString::to_string)).join(", ");
+            return Err(format!(
+                "this host has had no session with a manager within {} s, so it has left the cluster again. The managers advertise \
+                 {addresses} ({}). If other hosts cannot reach them there, set advertise-addr in their configuration, and restart \
+                 their daemons",
+                SESSION_TIMEOUT.as_secs(),
+                present.agent.status().unconnected
+            ));
+        }
+        // Only the leader can write the first entry of its log.
+        if role == Role::Manager && !self.awaits_group(Leadership::has_members).await {
+            return Err(format!(
+                "no manager has reached this host at {} within {} s, so it has left the cluster again: open \
+                 that port to all managers, or name another address with --advertise-addr",
+                present.control_addr,
+                REACHED_TIMEOUT.as_secs()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Waits until this manager's log shows such a Raft group. Returns whether it does.
+    async fn awaits_group(&self, holds: impl Fn(&Leadership) -> bool) -> bool {
         let heard = async {
             let mut slot = self.slot.subscribe();
             let opened = slot.wait_for(Option::is_some).await.ok().and_then(|slot| slot.clone());
             let Some(manager) = opened else { return };
             let mut leadership = manager.consensus.leadership();
             // An error means that the Raft member has ended: the leader cannot reach it any more.
-            if leadership.wait_for(|known| known.has_members()).await.is_err() {
+            if leadership.wait_for(holds).await.is_err() {
                 std::future::pending().await
             }
         };

@@ -82,8 +82,13 @@ pub(super) async fn update(
         }
         _ => command,
     };
+    let is_promoted = role == Some(Role::Manager)
+        && !(state.is_manager(node) && manager.consensus.leadership().borrow().voters.contains(&node));
     let warnings = if drains { Vec::new() } else { misfits(&state, node, command.clone()).unwrap_or_default() };
     write(manager, caller, request, command).await?;
+    if is_promoted {
+        quorum::has_log(manager, node).await?;
+    }
     let stops = if asked.force { Stops::All } else { Stops::Tied };
     let stopped = if drains { drain::stop_tasks(manager, node, stops).await? } else { Vec::new() };
     Ok(pb::UpdateNodeReply { stopped, warnings })

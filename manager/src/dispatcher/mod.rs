@@ -27,7 +27,7 @@ use futures::{
 };
 use shoal_common::{
     Invalid, Level, LogIndex, NodeId, TaskId,
-    node::{Availability, NodeDescription, Role},
+    node::{Availability, Liveness, NodeDescription, Role},
 };
 use shoal_proto::{
     MAX_ASSIGNMENT_BYTES, parts,
@@ -37,7 +37,7 @@ use shoal_proto::{
     },
 };
 use shoal_rt::{Boxed, Tasks, tasks};
-use shoal_state::{Command, State};
+use shoal_state::{Command, Node, State};
 use std::{
     convert::Infallible,
     net::SocketAddr,
@@ -401,10 +401,13 @@ impl Dispatch {
     }
 }
 
-/// Whether the node is a manager that never became a voter. When it leaves, it is demoted and removed at once.
+/// Whether the node is a manager that never became a voter, or a host that has never had a session. When it leaves, it is removed
+/// at once.
 fn is_half_a_member(manager: &Manager, node: NodeId) -> bool {
     let votes = manager.consensus.leadership().borrow().voters.contains(&node);
-    manager.consensus.state().borrow().is_manager(node) && !votes
+    let is_new =
+        |it: &Node| it.role == Role::Manager || (it.liveness == Liveness::Unknown && it.liveness_since == it.joined);
+    manager.consensus.state().borrow().nodes.get(&node).is_some_and(is_new) && !votes
 }
 
 async fn forget(manager: &Manager, node: NodeId) -> Result<Response<pb::DepartureReply>, Status> {

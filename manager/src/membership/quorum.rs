@@ -1,11 +1,16 @@
 //! Whether the managers keep their quorum when one of them stops being a manager.
 
 use shoal_common::{NodeId, node::Liveness};
-use shoal_state::State;
-use std::collections::BTreeMap;
+use shoal_state::{Node, State};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, sleep};
 
 use super::epoch;
 use crate::{Manager, refusal::Refusal};
+
+/// How long a promotion waits for the new manager to fetch the log, and the pause between two checks.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
+const PROMOTION_CHECK: Duration = Duration::from_millis(100);
 
 /// The managers that are failing now, each with the reason. `state` must come from a fresh read, which also tells which
 /// managers the leader cannot reach. The rest are asked directly, because the leader needs seconds to notice a loss.
@@ -25,13 +30,38 @@ pub(crate) async fn faults(manager: &Manager, state: &State) -> BTreeMap<NodeId,
 pub(crate) async fn keeps_without(manager: &Manager, state: &State, leaving: NodeId) -> Result<(), Refusal> {
     let faults = faults(manager, state).await;
     let others = state.managers().filter(|other| other.id != leaving);
-    let others = others.map(|other| (other.id, other.liveness != Liveness::Down && !faults.contains_key(&other.id)));
+    let voters = manager.consensus.leadership().borrow().voters.clone();
+    // A manager that was just promoted answers before it has the log.
+    let answers = |other: &Node| {
+        other.liveness != Liveness::Down && !faults.contains_key(&other.id) && voters.contains(&other.id)
+    };
+    let others = others.map(|other| (other.id, answers(other)));
     match silent_majority(&others.collect::<Vec<_>>()) {
         None => Ok(()),
         Some(silent) => {
             let silent = silent.into_iter().map(|node| state.node_name(node)).collect();
             Err(Refusal::LosesQuorum { leaving: state.node_name(leaving), silent })
         }
+    }
+}
+
+/// Waits until a node that was promoted votes, and has the log up to its promotion.
+pub(crate) async fn has_log(manager: &Manager, node: NodeId) -> Result<(), Refusal> {
+    let (promoted, end) = (manager.consensus.read().await?.applied, Instant::now() + PROMOTION_TIMEOUT);
+    loop {
+        // The read also fetches what the leader knows of the members.
+        let state = manager.consensus.read().await?;
+        let votes = manager.consensus.leadership().borrow().voters.contains(&node);
+        if votes && manager.consensus.held().get(&node).is_some_and(|held| *held >= promoted) {
+            return Ok(());
+        }
+        let is_down = state.nodes.get(&node).is_none_or(|it| it.liveness == Liveness::Down);
+        if is_down || Instant::now() >= end {
+            let why = manager.consensus.faults().remove(&node).or(is_down.then(|| "it is down".to_owned()));
+            let why = why.unwrap_or_else(|| format!("it has not caught up within {PROMOTION_TIMEOUT:?}"));
+            return Err(Refusal::LacksLog { node: state.node_name(node), why });
+        }
+        sleep(PROMOTION_CHECK).await;
     }
 }
 
