@@ -136,7 +136,8 @@ impl Call {
             Call::NodeContainersRemoveVolume => (Manager, Named(Deploy)),
             Call::NodeLogsTaskLogs => (Manager, Host),
 
-            Call::NodePeersAnnounceManager => (Manager, Host),
+            // The host may have been off when the caller was promoted. It listens only while it has no session.
+            Call::NodePeersAnnounceManager => (Member, Host),
             Call::NodePeersExchangeKeys => (Node, Host),
             Call::NodePeersIdentify => (Member, Host),
 

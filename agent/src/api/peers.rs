@@ -34,7 +34,9 @@ impl node_peers_server::NodePeers for Peers {
         let manager = caller(&request)?;
         let address =
             request.get_ref().address.parse().map_err(|_| Status::invalid_argument("address: expected IP:PORT"))?;
-        self.host.announced().send_modify(|announced| _ = announced.insert(manager, address));
+        if self.host.standing().unconnected_for(Duration::ZERO).is_some() {
+            self.host.announced().send_modify(|announced| _ = announced.insert(manager, address));
+        }
         Ok(Response::new(pb::AnnounceManagerReply {}))
     }
 

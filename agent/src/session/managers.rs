@@ -14,14 +14,13 @@ pub(crate) struct Managers {
 }
 
 impl Managers {
-    /// Only a session can correct the assignment after a manager's address has changed. So what a manager has said itself
+    /// Only a session can correct the assignment after the managers or their addresses have changed. So what a manager has said itself
     /// counts more.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
         let assigned = self.host.assignment().node.as_ref().map(|node| node.managers.clone());
         let mut all = assigned.filter(|all| !all.is_empty()).unwrap_or_else(|| self.first.clone());
-        for (node, address) in self.host.announced().borrow().clone().into_iter().chain([self.own]) {
-            all.entry(node).and_modify(|known| *known = address);
-        }
+        all.extend(self.host.announced().borrow().clone());
+        all.entry(self.own.0).and_modify(|known| *known = self.own.1);
         all
     }
 }

@@ -1,4 +1,5 @@
-//! Tells the hosts that are down where the leader listens. Its address may have changed, and they would dial the old one for ever.
+//! Tells the hosts that are down where the leader listens. Its address may have changed, or it was promoted while they were
+//! off. They would dial the old managers for ever.
 
 use futures::{StreamExt as _, stream};
 use shoal_common::node::Liveness;
