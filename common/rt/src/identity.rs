@@ -92,6 +92,10 @@ impl Identity {
         self.trust.roots.first().is_none_or(|issuer| issuer.0 == *self.ca)
     }
 
+    pub fn is_valid(&self, now: Timestamp) -> bool {
+        (self.issued..self.expires).contains(&now)
+    }
+
     pub fn key(&self) -> PrivateKeyDer<'static> {
         PrivateKeyDer::Pkcs8(self.key.clone_key())
     }

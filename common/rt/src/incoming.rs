@@ -255,8 +255,10 @@ fn count(connections: &Connections, addr: SocketAddr, stream: &TlsStream<TcpStre
     if session.alpn_protocol() == Some(tls::user::PROTOCOL) {
         return None;
     }
-    let (identity, expires) = certificate.and_then(|certificate| peer_identity(certificate)).unzip();
-    let is_expired = expires.is_some_and(|at| at <= clock::now());
+    let (identity, life) = certificate.and_then(|certificate| peer_identity(certificate)).unzip();
+    // One that was issued while a clock was ahead is as good as an expired one: it can only be renewed.
+    let is_expired = life.is_some_and(|(issued, expires)| !(issued..expires).contains(&clock::now()));
+    let expires = life.map(|(_, expires)| expires);
     let (identity, expired) = if is_expired { (None, identity) } else { (identity, None) };
     let peer = Peer { addr, identity, expired, user: None };
     let issuer = certificate.and_then(|certificate| issuer(certificate));
@@ -264,9 +266,9 @@ fn count(connections: &Connections, addr: SocketAddr, stream: &TlsStream<TcpStre
 }
 
 /// The identity of the peer, and when its certificate expires.
-fn peer_identity(certificate: &[u8]) -> Option<(PeerIdentity, Timestamp)> {
+fn peer_identity(certificate: &[u8]) -> Option<(PeerIdentity, (Timestamp, Timestamp))> {
     match PeerIdentity::of_certificate(certificate) {
-        Ok((identity, (_, expires))) => Some((identity, expires)),
+        Ok(found) => Some(found),
         Err(error) => {
             tracing::warn!(%error, "a certificate of our CA does not belong to a node");
             None

@@ -93,8 +93,8 @@ pub fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {
     Ok(Arc::new(config))
 }
 
-/// Accepts the certificates that the wrapped verifier accepts, those whose only fault is that they have expired, and those of
-/// users.
+/// Accepts the certificates that the wrapped verifier accepts, those whose only fault is that they have expired or are not valid
+/// yet, and those of users.
 #[derive(Debug)]
 struct Lenient(Arc<dyn ClientCertVerifier>);
 
@@ -111,7 +111,12 @@ impl ClientCertVerifier for Lenient {
         let verified = self.0.verify_client_cert(end_entity, intermediates, now);
         let expired = matches!(
             verified,
-            Err(TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }))
+            Err(TlsError::InvalidCertificate(
+                CertificateError::Expired
+                    | CertificateError::ExpiredContext { .. }
+                    | CertificateError::NotValidYet
+                    | CertificateError::NotValidYetContext { .. }
+            ))
         );
         let life = PeerIdentity::of_certificate(end_entity).map(|(_, life)| life);
         let (true, Ok((issued, _))) = (expired, life) else { return verified };

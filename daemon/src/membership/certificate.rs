@@ -21,7 +21,7 @@ type Authority = CertificateAuthorityClient<Channel>;
 impl RoleController {
     pub(super) async fn renew(&self) -> anyhow::Result<()> {
         let present = self.credentials.current();
-        if present.expires <= clock::now()
+        if !present.is_valid(clock::now())
             && let Some(renewed) = self.handle.manager().ok().and_then(|manager| bootstrap::renewed(&manager))
         {
             return self.keep(renewed?.after(&present));
@@ -36,6 +36,10 @@ impl RoleController {
         anyhow::ensure!(renewed.node == present.node, "{node} sent the certificate of {}", renewed.node);
         let is_issuer = if renewed.trust.is_empty() { renewed.ca == present.ca } else { renewed.has_present_issuer() };
         anyhow::ensure!(is_issuer, "{node} sent the certificate of another CA");
+        anyhow::ensure!(
+            renewed.is_valid(clock::now()),
+            "the certificate from {node} is not valid by this host's clock"
+        );
         self.keep(renewed)
     }
 

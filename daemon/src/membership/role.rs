@@ -20,8 +20,8 @@ use super::joined::Joined;
 use crate::config::Config;
 
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// How often to check the certificate's age.
-const AGE_CHECK: Duration = Duration::from_secs(60);
+/// How often to check the certificate's age. It changes at once when the clock is corrected.
+const AGE_CHECK: Duration = Duration::from_secs(5);
 /// How long the leader's tasks may take to end before they are aborted.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -54,9 +54,10 @@ fn next(wanted: Option<Role>, certified: Role, has_log: bool, faulty: bool, old:
     }
 }
 
-/// True if half of the certificate's lifetime has passed, or another CA issues now.
+/// True if half of the certificate's lifetime has passed, it is not valid yet, or another CA issues now.
 fn is_old(identity: &Identity, now: Timestamp) -> bool {
     !identity.has_present_issuer()
+        || !identity.is_valid(now)
         || now.0 > identity.issued.0 + identity.expires.0.saturating_sub(identity.issued.0) / 2
 }
 

@@ -55,7 +55,8 @@ pub fn generate(cluster_id: &str) -> Result<CaMaterial, Error> {
     params.distinguished_name = name(&[(DnType::OrganizationName, cluster_id), (DnType::CommonName, &own)]);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    (params.not_before, params.not_after) = life(clock::now(), CA_LIFE);
+    // A CA cannot be issued again after a wrong clock has been corrected.
+    (params.not_before, params.not_after) = (OffsetDateTime::UNIX_EPOCH, life(clock::now(), CA_LIFE).1);
     let certificate = params.self_signed(&key)?;
     Ok(CaMaterial { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
 }
