@@ -5,6 +5,7 @@ use shoal_proto::pb::raft_server::RaftServer;
 use shoal_raft::Consensus;
 use shoal_rt::{Boxed, Credentials, not_a_manager};
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -50,6 +51,8 @@ pub struct ManagerHandle {
     unlocked: Arc<watch::Sender<Option<(UnlockKey, Instant)>>>,
     health_reports: HealthReports,
     succession: Succession,
+    /// The other managers that this one cannot call, each with the reason.
+    unreached: watch::Sender<BTreeMap<NodeId, String>>,
 }
 
 /// Why a host that should be a manager is not one.
@@ -73,6 +76,7 @@ pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
         unlocked: Arc::new(watch::Sender::new(None)),
         health_reports: HealthReports::default(),
         succession: Succession::default(),
+        unreached: watch::Sender::default(),
     };
     (tx, handle)
 }
@@ -94,6 +98,10 @@ impl ManagerHandle {
 
     pub(crate) fn health_reports(&self) -> &HealthReports {
         &self.health_reports
+    }
+
+    pub(crate) fn unreached(&self) -> &watch::Sender<BTreeMap<NodeId, String>> {
+        &self.unreached
     }
 
     pub fn succession(&self) -> &Succession {

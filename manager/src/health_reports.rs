@@ -37,7 +37,9 @@ impl HealthReports {
             .flat_map(|it| &mut it.connections)
             .flat_map(|it| [&mut it.from, &mut it.to, &mut it.port]);
         let texts = report.symptoms.iter_mut().flat_map(|symptom| [&mut symptom.code, &mut symptom.message]);
-        for text in texts.chain(drops).chain(report.paths.iter_mut().map(|path| &mut path.code)) {
+        for text in
+            texts.chain([&mut report.no_session]).chain(drops).chain(report.paths.iter_mut().map(|path| &mut path.code))
+        {
             *text = text::cut(std::mem::take(text), TEXT_MAX_BYTES);
         }
         // Cloning frees the spare capacity that the truncation has left.

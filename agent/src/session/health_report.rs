@@ -9,6 +9,8 @@ use tokio::time::Instant;
 use crate::Host;
 
 const REPEAT: Duration = Duration::from_secs(10);
+/// A shorter time without a session is not reported. It outlasts an election.
+const NO_SESSION_AFTER: Duration = Duration::from_secs(10);
 /// How many sizes of snapshots a report has. Where the largest fit, the others do.
 const SIZES_MAX: usize = 16;
 
@@ -41,6 +43,7 @@ impl LastHealthReport {
             rename_failures: host.runtime().rename_failures(),
             volume_spare_bytes: host.runtime().space_of_volumes().ok().map(|space| space.spare_bytes()),
             snapshot_bytes: largest_snapshots(host),
+            no_session: host.standing().unconnected_for(NO_SESSION_AFTER).unwrap_or_default(),
             lacks_restic: !shoal_restic::is_installed(),
             ..found
         })

@@ -286,7 +286,7 @@ impl RoleController {
                 ended.cancelled().await;
             }
         });
-        let (ended, replaced) = (leading.shutdown(), epoch::replaced(manager.clone()));
+        let (ended, replaced) = (leading.shutdown(), epoch::replaced(manager.clone(), self.handle.clone()));
         let (config, lost, member) = (self.config.clone(), lost.clone(), manager.consensus.clone());
         leading.forever("comparison of histories", async move {
             let why = tokio::select! {

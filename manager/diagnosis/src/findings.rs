@@ -38,6 +38,7 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// These stand first among the findings of their severity: they concern the whole cluster, or cost requests now.
 const URGENT: &[Code] = &[
     Code::NoQuorum,
+    Code::HistoryLost,
     Code::MostHostsSilent,
     Code::ManagerMissing,
     Code::PathLossy,
@@ -54,6 +55,7 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     found.managers();
     found.outage();
     it.state.nodes.values().for_each(|node| found.host(node));
+    found.all.extend(crate::members::findings(it));
     found.networks();
     found.addresses();
     it.state.services.values().filter(|service| rights.sees(*service)).for_each(|service| found.service(service));
@@ -219,7 +221,7 @@ impl Findings<'_> {
 
     fn outage(&mut self) {
         if self.are_most_silent {
-            let hosts = || self.it.state.nodes.values().filter(|node| !node.left);
+            let hosts = || self.it.state.nodes.values().filter(|node| !node.is_gone());
             let (silent, all) = (hosts().filter(|node| node.liveness == Liveness::Down).count(), hosts().count());
             let message = format!("{silent} of {all} hosts send no heartbeats, so their tasks are not replaced");
             self.add(Code::MostHostsSilent, None, "", message);

@@ -17,6 +17,7 @@ pub mod findings;
 #[cfg(test)]
 mod fixture;
 pub mod floating;
+pub mod members;
 pub mod mounts;
 pub mod names;
 pub mod overview;

@@ -12,7 +12,7 @@ use crate::{Answer, ClusterSnapshot};
 /// `HostDown` says what the managers know in any case. If the host answers, a second finding is its cause.
 pub(crate) fn findings(it: &ClusterSnapshot, node: &Node) -> Vec<pb::Finding> {
     // A host that was drained or has left is expected to be down.
-    let is_down = node.liveness == Liveness::Down && !node.left && node.availability != Availability::Drain;
+    let is_down = node.liveness == Liveness::Down && !node.is_gone() && node.availability != Availability::Drain;
     // Without a quorum, the log cannot say that a manager is down.
     let is_missing = !it.has_quorum && it.missing.contains_key(&node.id);
     if !is_down && !is_missing {
@@ -33,7 +33,8 @@ pub(crate) fn findings(it: &ClusterSnapshot, node: &Node) -> Vec<pb::Finding> {
             Some((Code::ControlPortBlocked, format!("it is on, and packets to {at} are dropped")))
         }
         Some(Answer::Handshake) => {
-            is_down.then(|| (Code::ControlPortBlocked, "its daemon runs, and reaches no manager".to_owned()))
+            let why = it.without_session.get(&node.id).map(|why| format!(" ({why})")).unwrap_or_default();
+            is_down.then(|| (Code::ControlPortBlocked, format!("its daemon runs, and reaches no manager{why}")))
         }
     };
     let since = if node.restarts.is_some() { " since its daemon has announced a restart" } else { "" };

@@ -37,6 +37,10 @@ pub struct ClusterSnapshot {
     pub health_reports: BTreeMap<NodeId, pb::HeardCheckup>,
     /// How the silent hosts have answered when this manager probed them.
     pub silent: BTreeMap<NodeId, Answer>,
+    /// The pairs of managers of which the first cannot call the second, each with the reason.
+    pub apart: BTreeMap<(NodeId, NodeId), String>,
+    /// The hosts that were found to have no session when this manager asked them, each with the reason.
+    pub without_session: BTreeMap<NodeId, String>,
     /// Whether the disk with this manager's log is full.
     pub is_log_full: bool,
 }

@@ -33,6 +33,8 @@ fn snapshot(state: State, report: pb::Checkup) -> ClusterSnapshot {
         missing: Default::default(),
         health_reports: [(NodeId(2), heard)].into(),
         is_log_full: false,
+        apart: Default::default(),
+        without_session: Default::default(),
         silent: Default::default(),
     }
 }

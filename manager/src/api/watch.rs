@@ -108,6 +108,9 @@ fn reply(caller: Caller, known: &CallerState, id: ServiceId) -> pb::WatchService
         service: state.services.get(&id).map(|s| view::for_caller(caller, known, awaited(view::service(state, s)))),
         tasks: view::tasks(known, state.tasks_of_service(id)),
         index: state.applied.0,
-        warnings: shoal_diagnosis::findings::path_warnings(state, id),
+        warnings: shoal_diagnosis::findings::path_warnings(state, id)
+            .into_iter()
+            .chain(shoal_diagnosis::members::loss_warning(state))
+            .collect(),
     }
 }

@@ -190,7 +190,8 @@ impl Dispatcher for Dispatch {
         _: Request<pb::ListCheckupsRequest>,
     ) -> Result<Response<pb::ListCheckupsReply>, Status> {
         self.handle.manager()?;
-        Ok(Response::new(pb::ListCheckupsReply { checkups: self.handle.health_reports().recent() }))
+        let unreached = self.handle.unreached().borrow().iter().map(|(node, why)| (node.0, why.clone())).collect();
+        Ok(Response::new(pb::ListCheckupsReply { checkups: self.handle.health_reports().recent(), unreached }))
     }
 
     async fn report_status(

@@ -13,7 +13,7 @@ use std::{
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::{Manager, others::Others};
+use crate::{Manager, ManagerHandle, others::Others};
 
 /// How often a manager asks. A new leader marks no host as down for 5 s, so a manager that was replaced stops before it
 /// changes anything.
@@ -22,9 +22,13 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for managers that may be gone. It is longer, because the answer decides whether a manager is removed.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
 
-/// Waits until another manager is in a later epoch. Then returns an error message with the remedy.
-pub async fn replaced(manager: Manager) -> String {
-    let others = Others::default();
+/// After this many failed calls in a row, another manager counts as unreached.
+const FAILURES: u32 = 3;
+
+/// Waits until another manager is in a later epoch. Then returns an error message with the remedy. Meanwhile it tells `handle`
+/// which managers it cannot call: Raft shows that only for the leader.
+pub async fn replaced(manager: Manager, handle: ManagerHandle) -> String {
+    let (others, mut failures) = (Others::default(), BTreeMap::<NodeId, (u32, String)>::new());
     loop {
         let state = manager.consensus.state().borrow().clone();
         let managers = state.managers().filter(|other| other.id != manager.node);
@@ -32,9 +36,12 @@ pub async fn replaced(manager: Manager) -> String {
         let (manager, others) = (&manager, &others);
         let asked = managers.into_iter().map(|(node, name)| async move {
             let call = |mut to: DispatcherClient<_>| async move { to.get_epoch(GetEpochRequest::default()).await };
-            (name, others.call(manager, node, TIMEOUT, call).await)
+            (node, name, others.call(manager, node, TIMEOUT, call).await)
         });
-        for (name, reply) in join_all(asked).await {
+        let (replies, before) = (join_all(asked).await, std::mem::take(&mut failures));
+        for (node, name, reply) in replies {
+            let count = before.get(&node).map_or(1, |(count, _)| count.saturating_add(1));
+            failures.extend(reply.as_ref().err().map(|why| (node, (count, why.clone()))));
             let Some(reply) = reply.ok().filter(|reply| Epoch(reply.epoch) > state.applied.epoch()) else { continue };
             let now = if reply.is_member {
                 "This host becomes a worker"
@@ -46,6 +53,8 @@ pub async fn replaced(manager: Manager) -> String {
                 finding::Code::ClusterReplaced
             );
         }
+        let lasting = failures.iter().filter(|(_, (count, _))| *count >= FAILURES);
+        handle.unreached().send_replace(lasting.map(|(node, (_, why))| (*node, why.clone())).collect());
         shoal_rt::clock::tick(CHECK).await;
     }
 }

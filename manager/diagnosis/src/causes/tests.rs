@@ -44,6 +44,8 @@ fn with_paths(code: Code, paths: &[(u64, u64)]) -> ClusterSnapshot {
         missing: Default::default(),
         silent: Default::default(),
         is_log_full: false,
+        apart: Default::default(),
+        without_session: Default::default(),
     }
 }
 

@@ -118,6 +118,8 @@ impl Cluster {
             missing: Default::default(),
             health_reports: Default::default(),
             is_log_full: false,
+            apart: Default::default(),
+            without_session: Default::default(),
             silent: Default::default(),
         }
     }

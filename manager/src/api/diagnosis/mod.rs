@@ -57,7 +57,7 @@ impl Diagnosis {
     /// Returns `None` if this host is not a manager.
     pub async fn figures(&self) -> Option<Figures> {
         let manager = self.handle.manager().ok()?;
-        let it = snapshot::take(&manager, self.handle.health_reports(), &self.others, &self.silent).await;
+        let it = snapshot::take(&manager, &self.handle, &self.others, &self.silent).await;
         let rights = it.state.rights(Principal::Root);
         let failed = it.state.services.values().flat_map(|service| findings::failing_slots(&it.state, service, it.now));
         let leadership = manager.consensus.leadership().borrow().clone();
@@ -77,7 +77,7 @@ impl Diagnosis {
     pub(super) async fn snapshot<T>(&self, request: &Request<T>) -> Result<(ClusterSnapshot, Caller), Status> {
         let manager = self.handle.manager_once_known().await?;
         let caller = Caller::user(&manager, request);
-        Ok((snapshot::take(&manager, self.handle.health_reports(), &self.others, &self.silent).await, caller))
+        Ok((snapshot::take(&manager, &self.handle, &self.others, &self.silent).await, caller))
     }
 }
 

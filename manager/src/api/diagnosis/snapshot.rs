@@ -4,8 +4,9 @@ use futures::future::join_all;
 use shoal_common::{
     NodeId,
     node::{Availability, Liveness},
+    text,
 };
-use shoal_diagnosis::ClusterSnapshot;
+use shoal_diagnosis::{Answer, ClusterSnapshot};
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{self, dispatcher_client::DispatcherClient},
@@ -17,11 +18,15 @@ use tokio::time::timeout;
 use tonic::{Code, Response};
 
 use super::silent::SilentHosts;
-use crate::{Manager, health_reports::HealthReports, others::Others};
+use crate::{Manager, ManagerHandle, membership::identify, others::Others};
 
 /// How long to wait for a quorum. It is longer than an election takes.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many hosts are asked why they have no session, and how long they may take.
+const MAX_ASKED: usize = 16;
+const HOST_TIMEOUT: Duration = Duration::from_secs(2);
+const REASON_MAX_BYTES: usize = 512;
 
 /// The newest state, and whether a quorum has confirmed it.
 pub(super) async fn newest(manager: &Manager) -> (Arc<State>, bool) {
@@ -33,7 +38,7 @@ pub(super) async fn newest(manager: &Manager) -> (Arc<State>, bool) {
 
 pub(super) async fn take(
     manager: &Manager,
-    health_reports: &HealthReports,
+    handle: &ManagerHandle,
     others: &Others,
     silent: &SilentHosts,
 ) -> ClusterSnapshot {
@@ -53,10 +58,15 @@ pub(super) async fn take(
     };
     let asked =
         asked.map(|other| async move { (other.id, others.call(manager, other.id, MANAGER_TIMEOUT, call).await) });
-    let mut heard = health_reports.recent();
+    let mut heard = handle.health_reports().recent();
+    let mut apart =
+        BTreeMap::from_iter(handle.unreached().borrow().clone().into_iter().map(|(to, why)| ((manager.node, to), why)));
     for (node, answer) in join_all(asked.collect::<Vec<_>>()).await {
         match answer {
-            Ok(reply) => heard.extend(reply.checkups),
+            Ok(pb::ListCheckupsReply { checkups, unreached }) => {
+                heard.extend(checkups);
+                apart.extend(unreached.into_iter().map(|(to, why)| ((node, NodeId(to)), why)));
+            }
             // With a quorum, the leader's report counts, so one failed call does not make a manager missing.
             Err(why) => missing.extend((!is_confirmed).then_some((node, why))),
         }
@@ -70,6 +80,12 @@ pub(super) async fn take(
     };
     let nodes = Vec::from_iter(state.nodes.values().filter(is_silent).map(|node| node.id));
     let silent = silent.answers(manager, &state, nodes.into_iter()).await;
+    let health_reports = BTreeMap::from_iter(heard.into_iter().map(|heard| (NodeId(heard.node), heard)));
+    let is_in_doubt = |node: &&Node| match node.liveness {
+        Liveness::Down => silent.get(&node.id) == Some(&Answer::Handshake),
+        Liveness::Ready | Liveness::Unknown => is_confirmed && !health_reports.contains_key(&node.id),
+    };
+    let without_session = without_session(manager, state.nodes.values().filter(is_in_doubt)).await;
     let leadership = manager.consensus.leadership().borrow().clone();
     ClusterSnapshot {
         now: shoal_rt::clock::now(),
@@ -79,8 +95,27 @@ pub(super) async fn take(
         has_quorum: is_confirmed || (has_majority && manager.consensus.is_led()),
         missing,
         silent,
-        health_reports: heard.into_iter().map(|heard| (NodeId(heard.node), heard)).collect(),
+        health_reports,
+        apart,
+        without_session,
         is_log_full: manager.consensus.space() == Level::Full,
         state,
     }
+}
+
+/// Asks hosts that have sent no health report whether they have a session. Those of earlier releases cannot say.
+async fn without_session(manager: &Manager, nodes: impl Iterator<Item = &Node>) -> BTreeMap<NodeId, String> {
+    let can_say =
+        |node: &&Node| node.machine().is_some() && node.description.level >= shoal_common::Level::KNOWS_MACHINES;
+    let ask = |node: &Node| {
+        let to = (node.id, node.description.control_addr);
+        async move {
+            let why = match identify::ask(&manager.credentials, to, HOST_TIMEOUT).await {
+                Ok(reply) => text::cut(reply.no_session, REASON_MAX_BYTES),
+                Err(why) => format!("it has sent no report, and a call to {} fails: {why}", to.1),
+            };
+            (!why.is_empty()).then_some((to.0, why))
+        }
+    };
+    join_all(Vec::from_iter(nodes.filter(can_say).take(MAX_ASKED).map(ask))).await.into_iter().flatten().collect()
 }
