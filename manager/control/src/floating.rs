@@ -30,7 +30,7 @@ pub fn decide(state: &State, now: Timestamp) -> Option<Command> {
         {
             std::mem::swap(holder, standby);
         }
-        (state.placed(*address, floating, &hosts) != **floating)
+        (state.placed(*address, floating, &hosts, now) != **floating)
             .then_some(Command::PlaceAddress { address: *address, hosts })
     })
 }
@@ -216,7 +216,7 @@ mod tests {
 
     fn settled(state: &mut State) -> Vec<u64> {
         if let Some(Command::PlaceAddress { hosts, .. }) = decide(state, Timestamp(0)) {
-            let placed = state.placed(ADDRESS, &state.floating[&ADDRESS], &hosts);
+            let placed = state.placed(ADDRESS, &state.floating[&ADDRESS], &hosts, Timestamp(0));
             state.floating.insert(ADDRESS, placed.into());
         }
         assert_eq!(decide(state, Timestamp(0)), None);
@@ -268,13 +268,51 @@ mod tests {
         has_it(&mut lab.state, 1, true);
         lab.liveness(1, Liveness::Down);
         lab.drain(1, false);
-        for takes_over in [true, false] {
-            lab.propose(decide(&lab.state, lab.now).unwrap()).unwrap();
-            assert_eq!(lab.state.floating[&ADDRESS].takeover.is_due, takes_over);
+        for is_due in [true, false] {
+            assert_eq!(takes_over(&mut lab), is_due);
             has_it(&mut lab.state, 2, true);
         }
         has_it(&mut lab.state, 2, false);
-        assert_eq!(decide(&lab.state, lab.now), None, "a machine outside the cluster may have it now");
+        assert!(!takes_over(&mut lab), "a machine outside the cluster may have it now");
+    }
+
+    /// Whether a takeover is due once the leader has decided.
+    fn takes_over(lab: &mut Lab) -> bool {
+        if let Some(command) = decide(&lab.state, lab.now) {
+            lab.propose(command).unwrap();
+        }
+        lab.state.floating[&ADDRESS].takeover.is_due
+    }
+
+    #[test]
+    fn a_holder_that_has_kept_the_address_takes_it_back_from_a_silent_host() {
+        let mut lab = Lab::new(3);
+        floating(&mut lab, FloatingSpec::default());
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        lab.liveness(1, Liveness::Down);
+        lab.drain(1, false);
+        for _ in 0..3 {
+            assert!(takes_over(&mut lab));
+            has_it(&mut lab.state, 2, true);
+            assert!(!takes_over(&mut lab));
+            lab.now = lab.now + Duration::from_secs(30);
+            has_it(&mut lab.state, 2, false);
+        }
+    }
+
+    #[test]
+    fn a_silent_host_that_never_had_a_duty_causes_no_takeover() {
+        let mut lab = Lab::new(3);
+        floating(&mut lab, FloatingSpec::default());
+        has_it(&mut lab.state, 1, false);
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        for has in [true, false] {
+            has_it(&mut lab.state, 1, has);
+            assert!(!takes_over(&mut lab));
+        }
+        lab.liveness(3, Liveness::Down);
+        assert!(!takes_over(&mut lab));
     }
 
     #[test]
@@ -318,6 +356,7 @@ mod tests {
             floating(&mut lab, FloatingSpec { service: "db".parse().ok(), constraints: Vec::new() });
             assert_eq!(settled(&mut lab.state), [1, 2]);
             has_it(&mut lab.state, 1, true);
+            assert_eq!(settled(&mut lab.state), [1, 2]);
             change(&mut lab.state, 1, fault);
             assert_eq!(decide(&lab.state, lab.now + RESTART_TIMEOUT), None);
         }

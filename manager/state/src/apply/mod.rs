@@ -146,7 +146,7 @@ impl State {
             Command::SetHostAccess { network, is_on } => self.set_host_access(*network, *is_on),
             Command::LearnFlows { network, flows } => self.learn_flows(*network, flows),
             Command::CreateAddress { address, spec } => self.create_address(entry, *address, spec),
-            Command::PlaceAddress { address, hosts } => self.place_address(*address, hosts),
+            Command::PlaceAddress { address, hosts } => self.place_address(*address, hosts, entry.at),
             Command::RemoveAddress { address } => self.remove_address(*address),
             Command::CreateService { spec } => {
                 self.create_service(entry, spec).inspect(|it| self.discard_unnamed_of(it))

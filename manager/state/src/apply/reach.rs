@@ -1,7 +1,7 @@
 //! Floating addresses, and the policies of networks.
 
 use shoal_common::{
-    Invalid, NetworkId, NodeId,
+    Invalid, NetworkId, NodeId, Timestamp,
     floating::{self, FloatingSpec},
     network::Driver,
     policy::{ObservedFlow, PolicyMode},
@@ -81,8 +81,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(super) fn place_address(&mut self, address: IpAddr, hosts: &[NodeId]) -> Outcome {
-        if let Some(placed) = self.floating.get(&address).map(|floating| self.placed(address, floating, hosts)) {
+    pub(super) fn place_address(&mut self, address: IpAddr, hosts: &[NodeId], at: Timestamp) -> Outcome {
+        if let Some(placed) = self.floating.get(&address).map(|floating| self.placed(address, floating, hosts, at)) {
             self.floating.insert(address, placed.into());
         }
         Ok(Reply::Done)

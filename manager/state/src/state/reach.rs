@@ -10,6 +10,7 @@ use shoal_common::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    time::Duration,
 };
 
 use super::{Node, State};
@@ -28,18 +29,26 @@ pub struct Floating {
 
 /// When the holder takes the address although a machine answers for it. A host that gets no assignments cannot learn that it has
 /// to release an address, and takes it back whenever it is free.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Takeover {
     /// Whether the holder has to take over now.
     pub is_due: bool,
+    /// The hosts that have been holder or standby. No other host can have the address.
+    named: BTreeSet<NodeId>,
     /// Whether a host has had the address. Until then, whoever answers for it is outside the cluster.
     was_held: bool,
-    /// The holder that has taken over, and its boot. It does so only once, because it may have met such a machine.
+    /// Since when the holder has had the address.
+    held_since: Option<Timestamp>,
+    /// The holder that has taken over, and its boot. It may have met a machine outside the cluster, so it does so again only
+    /// after it has kept the address for [`Self::KEPT`].
     done_by: Option<(NodeId, Option<u64>)>,
 }
 
 impl Takeover {
+    /// Longer than a holder insists on an address for which another machine goes on answering.
+    const KEPT: Duration = Duration::from_secs(20);
+
     fn is_unused(&self) -> bool {
         *self == Self::default()
     }
@@ -75,19 +84,29 @@ impl Policy {
 
 impl State {
     /// The address's row after `PlaceAddress` with these hosts.
-    pub fn placed(&self, address: IpAddr, floating: &Floating, hosts: &[NodeId]) -> Floating {
-        let (has_it, before) = (|node: &Node| node.description.floating.contains(&address), floating.takeover);
+    pub fn placed(&self, address: IpAddr, floating: &Floating, hosts: &[NodeId], now: Timestamp) -> Floating {
+        let placed = Floating { hosts: hosts.to_vec(), ..floating.clone() };
+        if self.level < Level::JUDGES_HOSTS {
+            return placed;
+        }
+        let (has_it, before) = (|node: &Node| node.description.floating.contains(&address), &floating.takeover);
+        let is_out_of_date = |node: &Node| node.liveness == Liveness::Down || self.is_stalled(node);
+        let named = before.named.iter().chain(&floating.hosts).chain(hosts).filter_map(|id| self.nodes.get(id));
+        let named = Vec::from_iter(named.filter(|node| !node.left));
         let holder = hosts.first().and_then(|id| self.nodes.get(id));
         let boot = holder.map(|node| (node.id, node.description.boot_id));
-        let is_out_of_date =
-            |node: &Node| node.is_on_link_of(address) && (node.liveness == Liveness::Down || self.is_stalled(node));
-        let was_held = before.was_held || (self.level >= Level::JUDGES_HOSTS && self.nodes.values().any(has_it));
+
+        let was_held = before.was_held || named.iter().any(|node| has_it(node));
+        let held_before = before.held_since.filter(|_| floating.hosts.first() == hosts.first());
+        let held_since = holder.is_some_and(has_it).then(|| held_before.unwrap_or(now));
+        let was_kept = held_since.is_none() && held_before.is_some_and(|since| now.since(since) >= Takeover::KEPT);
+        let has_tried = before.done_by == boot && !was_kept;
         let is_due = was_held
             && holder.is_some_and(|node| !has_it(node) && !is_out_of_date(node))
-            && (before.is_due || before.done_by != boot)
-            && self.nodes.values().any(|node| !node.left && is_out_of_date(node));
-        let done_by = boot.filter(|_| is_due || before.done_by == boot);
-        Floating { hosts: hosts.to_vec(), takeover: Takeover { is_due, was_held, done_by }, ..floating.clone() }
+            && (before.is_due || !has_tried)
+            && named.iter().any(|node| is_out_of_date(node));
+        let (named, done_by) = (named.iter().map(|node| node.id).collect(), boot.filter(|_| is_due || has_tried));
+        Floating { takeover: Takeover { is_due, named, was_held, held_since, done_by }, ..placed }
     }
 
     pub fn policy_of(&self, network: NetworkId) -> PolicyMode {
