@@ -155,13 +155,18 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     // the address without waiting for a manager.
     let is_last_resort =
         |node: &Node| position(node).is_some() && obstacle(state, node, address) == Some(Obstacle::Unplugged);
-    let mut all: Vec<&Node> = all.filter(|node| is_free(node) || has_it(node) || is_last_resort(node)).collect();
+    // A host whose overlays are in doubt is better than none.
+    let may_take = |node: &Node| {
+        matches!(obstacle(state, node, address), None | Some(Obstacle::Unreached))
+            && !node.description.floating.contains(&address)
+    };
+    let mut all: Vec<&Node> = all.filter(|node| may_take(node) || has_it(node) || is_last_resort(node)).collect();
     let is_better = |node: &&Node| is_free(node) && tasks.get(&node.id) == Some(&true);
     let has_better = all.iter().any(is_better);
     // Drop a holder that has no task if a better host exists. It releases the address once the log no longer names it.
     all.retain(|node| !(has_it(node) && is_up(node) && has_better && !has_task(node)));
     if all.iter().any(|node| is_free(node)) {
-        all.retain(|node| !is_unreached(state, node) || (has_it(node) && is_only_host(state, floating, node.id)));
+        all.retain(|node| !(has_it(node) && is_unreached(state, node)) || is_only_host(state, floating, node.id));
     }
     // If a host that is up reports the address, drop the hosts that are down.
     if all.iter().any(|node| has_it(node) && is_up(node)) {
@@ -179,7 +184,7 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
         )
     });
     // Of two hosts that are down, the second must not keep the place from a host that could take the address.
-    if all.iter().take(2).all(|node| !is_up(node)) && all.iter().skip(2).any(|node| is_free(node)) {
+    if all.iter().take(2).all(|node| !is_up(node)) && all.iter().skip(2).any(|node| may_take(node)) {
         let first = all[0].id;
         all.retain(|node| node.id == first || is_up(node));
     }
@@ -333,6 +338,18 @@ mod tests {
         has_it(&mut lab.state, 1, true);
         change(&mut lab.state, 1, |node| node.data_path = DataPath::Broken);
         assert_eq!(settled(&mut lab.state), [2, 3]);
+    }
+
+    #[test]
+    fn a_host_that_others_do_not_reach_stands_by_if_no_other_can() {
+        let mut lab = Lab::new(2);
+        floating(&mut lab, FloatingSpec::default());
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        change(&mut lab.state, 1, |node| node.data_path = DataPath::Broken);
+        assert_eq!(settled(&mut lab.state), [2]);
+        has_it(&mut lab.state, 1, false);
+        assert_eq!(settled(&mut lab.state), [2, 1]);
     }
 
     #[test]
