@@ -64,6 +64,8 @@ pub(crate) struct Paths {
     watched: BTreeMap<Key, Watched>,
     /// How many rounds in a row had nothing to probe.
     idle_rounds: u32,
+    /// For how many more probing rounds a failure may stem from a loss of the session.
+    doubtful_rounds: u32,
 }
 
 pub(crate) fn answers(row: &EndpointAssignment) -> bool {
@@ -161,7 +163,9 @@ impl Paths {
     pub(crate) fn note(&mut self, round: impl IntoIterator<Item = (Path, pb::ProbeResult, u16)>) {
         let mut round = round.into_iter().peekable();
         self.idle_rounds = if round.peek().is_some() { 0 } else { self.idle_rounds.saturating_add(1) };
-        let is_isolated = self.unreached().len() >= 2 && self.watched.values().all(Watched::is_broken);
+        self.doubtful_rounds = self.doubtful_rounds.saturating_sub(u32::from(self.idle_rounds == 0));
+        let is_isolated =
+            self.doubtful_rounds == 0 && self.unreached().len() >= 2 && self.watched.values().all(Watched::is_broken);
         if is_isolated && (1..=REMEMBERED_ROUNDS).contains(&self.idle_rounds) {
             return;
         }
@@ -193,6 +197,11 @@ impl Paths {
             }
             self.watched.insert(path.key, it);
         }
+    }
+
+    /// Other hosts drop the endpoints of a host without a manager, so what it has measured is not worth remembering.
+    pub(crate) fn note_lost_session(&mut self) {
+        self.doubtful_rounds = FAILURES;
     }
 
     /// The hosts to which a path is broken.
@@ -313,6 +322,16 @@ mod tests {
         (0..FAILURES).for_each(|_| drop(round(paths, &with_peers(2), Outcome::Silent, 0)));
         (0..REMEMBERED_ROUNDS).for_each(|_| paths.note([]));
         assert_eq!(paths.unreached(), [100, 101].map(NodeId).into());
+        paths.note([]);
+        assert_eq!(paths.unreached(), [].into());
+    }
+
+    #[test]
+    fn a_host_forgets_that_it_reached_nobody_while_it_had_no_manager() {
+        let paths = &mut Paths::default();
+        (0..FAILURES).for_each(|_| drop(round(paths, &with_peers(2), Outcome::Silent, 0)));
+        paths.note_lost_session();
+        round(paths, &with_peers(2), Outcome::Silent, 0);
         paths.note([]);
         assert_eq!(paths.unreached(), [].into());
     }

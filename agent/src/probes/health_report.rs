@@ -82,6 +82,9 @@ pub(crate) async fn run(
             tokio::join!(join_all(probes), join_all(ways), silent_upstream(host, &assignment));
         ports.note(&dark);
         paths.note(results.into_iter().flatten());
+        if host.standing().unconnected_for(Duration::ZERO).is_some() {
+            paths.note_lost_session();
+        }
         upstream_failures = if silent.is_some() { upstream_failures + 1 } else { 0 };
         count_drops(host, &assignment, &mut drops).await;
         if round == 0 {
