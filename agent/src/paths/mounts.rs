@@ -146,7 +146,7 @@ impl Mounts {
             // Unlike a stat, O_DIRECTORY also triggers an automount.
             let kind = match open(at, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()) {
                 Ok(directory) => self.kind_at(&directory)?,
-                Err(Errno::NOTDIR) if at.exists() => DataKind::None,
+                Err(Errno::NOTDIR) if at.exists() => self.kind_of_file(at)?,
                 Err(Errno::NOENT | Errno::NOTDIR) => continue,
                 Err(error) => return Err(error.into()),
             };
@@ -155,8 +155,15 @@ impl Mounts {
         Ok(HostPath { exists: false, kind: DataKind::None })
     }
 
-    fn kind_at(&self, directory: &OwnedFd) -> io::Result<DataKind> {
-        let about = fs::read_to_string(format!("/proc/self/fdinfo/{}", directory.as_raw_fd()))?;
+    /// A single file ties no slot to its host, but on shared storage it must not get two writers either.
+    fn kind_of_file(&self, path: &Path) -> io::Result<DataKind> {
+        let file = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        let is_shared = path.is_file() && self.kind_at(&file)? == DataKind::Shared;
+        Ok(if is_shared { DataKind::Shared } else { DataKind::None })
+    }
+
+    fn kind_at(&self, opened: &OwnedFd) -> io::Result<DataKind> {
+        let about = fs::read_to_string(format!("/proc/self/fdinfo/{}", opened.as_raw_fd()))?;
         let id = about.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse::<u64>().ok());
         let in_table = |mounts: &Self| mounts.types.get(&id?).map(|name| kind_of(name));
         match in_table(self) {
@@ -204,6 +211,17 @@ mod tests {
         ] {
             assert_eq!(mounts.examine(&dir.path().join(path)).unwrap(), HostPath { exists, kind }, "{path}");
         }
+    }
+
+    #[test]
+    fn a_file_on_a_network_file_system_is_shared() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let about = open(file.path(), OFlags::PATH, Mode::empty())
+            .map(|it| fs::read_to_string(format!("/proc/self/fdinfo/{}", it.as_raw_fd())).unwrap())
+            .unwrap();
+        let id = about.lines().find_map(|line| line.strip_prefix("mnt_id:")).unwrap().trim();
+        let mounts = Mounts::parse(&format!("{id} 0 0:9 / /nas rw - nfs4 nas:/ rw\n"));
+        assert_eq!(mounts.examine(file.path()).unwrap(), HostPath { exists: true, kind: DataKind::Shared });
     }
 
     #[test]
