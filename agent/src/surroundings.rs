@@ -85,9 +85,10 @@ fn frozen(host: &Host) -> Option<Condition> {
         .tasks
         .iter()
         .filter(|(id, task)| task.lease.is_some() && host.runtime().is_fenced(&containers::id(**id)));
-    let names = Vec::from_iter(frozen.map(|(_, task)| &*task.name));
-    let message = || format!("no manager renews the leases of these tasks, so they are frozen: {}", names.join(", "));
-    (!names.is_empty()).then(|| Condition::warning(Code::Frozen, &message()))
+    // Every user sees the conditions of a host, so this one does not name the tasks.
+    let count = frozen.count();
+    let message = || format!("this host has frozen {count} of its tasks, because no manager renews their leases");
+    (count > 0).then(|| Condition::warning(Code::Frozen, &message()))
 }
 
 /// The host's conditions. `space` describes the disk with the images.
