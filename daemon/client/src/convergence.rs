@@ -289,7 +289,7 @@ impl Watch {
         };
     }
 
-    /// Removes the tasks of silent hosts that the wait does without, and describes those whose slots have no other task.
+    /// Removes the tasks of silent or failing hosts that the wait does without, and describes those whose slots have no other task.
     fn take_stranded(&self, service: &pb::Service, tasks: &mut Vec<ParsedTask<'_>>) -> Vec<String> {
         let is_release = service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms);
         let is_live = |t: &ParsedTask<'_>| t.wanted && !t.state.is_terminal() && !t.task.is_unknown;
@@ -308,7 +308,13 @@ impl Watch {
             let why = if t.task.is_unknown { &t.task.reason } else { t.message() };
             (t.slot, format!("{} does not serve: {why}", t.task.name))
         });
-        BTreeMap::from_iter(described).into_values().collect()
+        let mut described = BTreeMap::from_iter(described);
+        for node in service.update.iter().filter(|_| is_release && !self.is_kept).flat_map(|it| &it.excused_nodes) {
+            described.extend(tasks.extract_if(.., |t| t.slot == Slot::Node(*node)).map(|t| {
+                (t.slot, format!("{} already failed before this update, which did not wait for it", t.task.name))
+            }));
+        }
+        described.into_values().collect()
     }
 
     fn note_update(&mut self, service: &pb::Service) {

@@ -53,7 +53,7 @@ pub use orchestrator::{
 };
 pub use reaper::HISTORY_PER_SLOT;
 pub use scheduler::{check_spare_capacity, sharing, uneven};
-pub use slots::{completed_slots, wanted_slots};
+pub use slots::{completed_slots, excused_nodes, wanted_slots};
 pub use survey::Survey;
 
 /// What the leader should propose now, and when to decide again if nothing changes until then.

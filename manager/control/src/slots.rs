@@ -1,6 +1,7 @@
 //! Counts the slots of a service, for the figures that users see, such as `2/3`.
 
 use shoal_common::{
+    NodeId,
     node::{Availability, Liveness},
     service::{Mode, ServiceSpec},
     task::{DesiredState, Slot, TaskState},
@@ -27,6 +28,23 @@ pub fn wanted_slots(state: &State, service: &Service) -> u32 {
             state.nodes.values().filter(|n| wants_global_task(n, &service.spec, &live)).count() as u32
         }
     }
+}
+
+/// The nodes on which a global service already failed before its last update, and still has no older task that serves. If these
+/// are most of its nodes, the service is at fault and the update has to mend that, so none is excused.
+pub fn excused_nodes(state: &State, service: &Service) -> BTreeSet<NodeId> {
+    let Some(update) = service.update.as_ref().filter(|_| service.spec.mode == Mode::Global) else {
+        return BTreeSet::new();
+    };
+    let slots = (service.id, Slot::Node(NodeId(0)))..=(service.id, Slot::Node(NodeId(u64::MAX)));
+    let failed = state.tried.range(slots).filter(|(_, it)| it.failing_since.is_some_and(|first| first <= update.after));
+    let nodes = failed.filter_map(|((_, slot), _)| if let Slot::Node(node) = slot { Some(*node) } else { None });
+    let has_recovered = |task: &Task| task.service == service.id && task.is_serving() && task.id <= update.after;
+    let is_usable =
+        |node: &Node| node.liveness == Liveness::Ready && wants_global_task(node, &service.spec, &BTreeSet::new());
+    let nodes = nodes.filter(|node| state.nodes.get(node).is_some_and(is_usable));
+    let nodes = BTreeSet::from_iter(nodes.filter(|node| !state.tasks_of_node(*node).any(has_recovered)));
+    if nodes.is_empty() || nodes.len() * 2 > wanted_slots(state, service) as usize { BTreeSet::new() } else { nodes }
 }
 
 /// How many slots of a job are complete.

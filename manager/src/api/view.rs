@@ -218,6 +218,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
             started_ms: update.started.0,
             since_ms: update.since.0,
             message: update.message.clone(),
+            excused_nodes: shoal_control::excused_nodes(state, service).into_iter().map(|node| node.0).collect(),
         }),
         completed: completed_slots(state, service),
         waits_for: waits_for(service, state)

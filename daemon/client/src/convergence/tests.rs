@@ -91,7 +91,7 @@ fn updating(mut said: pb::WatchServiceReply, state: &str) -> pb::WatchServiceRep
     service.updated_ms = T0.0;
     let message = "web.1 did not start".to_owned();
     service.update =
-        Some(pb::UpdateStatus { good_version: 0, state: state.into(), started_ms: T0.0, since_ms: T0.0, message });
+        Some(pb::UpdateStatus { state: state.into(), started_ms: T0.0, since_ms: T0.0, message, ..Default::default() });
     said
 }
 
@@ -268,6 +268,17 @@ fn a_task_of_a_silent_host_neither_counts_nor_holds_up_the_wait() {
     assert_eq!(verdict_after(5, &[(0, reply(5, 5, 0, "any", vec![unknown(D::Shutdown)]))], 1000), Verdict::Converged);
     let global = pb::Task { slot: Some(pb::Slot { slot: Some(pb::slot::Slot::Node(2)) }), ..unknown(D::Running) };
     assert_eq!(verdict_after(5, &[(0, reply(5, 5, 0, "any", vec![blocked(global)]))], 1000), Verdict::Converged);
+}
+
+#[test]
+fn a_release_does_without_a_host_on_which_the_service_already_failed() {
+    let on = |node, it| pb::Task { slot: Some(pb::Slot { slot: Some(pb::slot::Slot::Node(node)) }), ..it };
+    let mut tasks = Vec::from_iter((1..=3).map(|id| on(1, task(id, 1, 7, D::Running, S::Failed, "exit 1"))));
+    tasks.push(on(2, task(4, 2, 7, D::Running, S::Running, "")));
+    let mut said = updating(reply(7, 7, 2, "any", tasks), "completed");
+    assert!(matches!(verdict_after(7, &[(0, said.clone())], 1000), Verdict::Failing { .. }));
+    said.service.as_mut().and_then(|it| it.update.as_mut()).expect("there is one").excused_nodes = vec![1];
+    assert_eq!(verdict_after(7, &[(0, said)], 1000), Verdict::Converged);
 }
 
 #[test]

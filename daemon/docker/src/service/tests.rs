@@ -91,6 +91,7 @@ fn web() -> pb::Service {
         pending_routes: Vec::new(),
         update: Some(pb::UpdateStatus {
             good_version: 0,
+            excused_nodes: Vec::new(),
             state: "paused".into(),
             started_ms: 1_000,
             since_ms: 2_000,

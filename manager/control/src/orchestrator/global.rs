@@ -14,7 +14,7 @@ use shoal_common::{
 use shoal_state::{Node, Service, State};
 
 use super::Slots;
-use crate::{history::SlotHistory, scheduler::filter};
+use crate::{history::SlotHistory, scheduler::filter, slots::excused_nodes};
 
 pub(super) fn slots<'s, 'a>(
     service: &Service,
@@ -70,20 +70,10 @@ pub(super) fn slots<'s, 'a>(
         }
     }
     slots.surplus.extend(histories.map(|history| (history, NODE_GONE.to_owned())));
-    let broken = slots.filled.iter().filter(|history| has_failed_before_update(service, history, state));
-    slots.broken = broken.map(SlotHistory::slot).collect();
-    // If most hosts fail, the service is at fault, and the update has to mend that.
-    if slots.broken.len() * 2 > slots.filled.len() {
-        slots.broken.clear();
+    if service.unfinished_update().is_some() {
+        slots.broken = excused_nodes(state, service).into_iter().map(Slot::Node).collect();
     }
     slots
-}
-
-fn has_failed_before_update(service: &Service, history: &SlotHistory<'_, '_>, state: &State) -> bool {
-    let Some(update) = service.unfinished_update() else { return false };
-    let since = state.tried.get(&(service.id, history.slot())).and_then(|tried| tried.failing_since);
-    since.is_some_and(|first| first <= update.after)
-        && !history.live().any(|view| view.serves() && view.task.id <= update.after)
 }
 
 fn restarts(history: &SlotHistory<'_, '_>, node: &Node, state: &State) -> bool {

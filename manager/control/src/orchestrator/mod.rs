@@ -261,7 +261,7 @@ fn advance<'r, 'a: 'r>(
         let is_blocked = matches!(standing, Standing::Blocked(_) | Standing::Stranded(_));
         let (is_settled, is_moving) = (standing == Standing::Settled, standing == Standing::Moving);
         is_rebalanced |= moves.is_some() && !is_moving && !is_settled;
-        if is_blocked && !history.live().any(|view| view.serves()) {
+        if is_blocked && !history.live().any(|view| view.serves()) && !slots.broken.contains(&slot) {
             replacer.budget.note_failing(slot);
         }
         if matches!(standing, Standing::Stranded(_)) && !slots.broken.contains(&slot) {
