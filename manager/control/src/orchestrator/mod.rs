@@ -22,7 +22,11 @@ mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_common::{LogIndex, TaskId, Timestamp, service::Mode, task::Slot};
+use shoal_common::{
+    LogIndex, TaskId, Timestamp,
+    service::Mode,
+    task::{Slot, TaskState},
+};
 use shoal_state::{Service, State, TaskChange};
 
 use crate::{
@@ -218,6 +222,14 @@ fn is_stranded(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
     }
 }
 
+/// Whether the slot's only tasks have yet to start on a host that applies no assignments.
+fn waits_on_stalled_host(history: &SlotHistory<'_, '_>, state: &State) -> bool {
+    let waits = |view: TaskView<'_>| {
+        view.task.status.state < TaskState::Running && view.node.is_some_and(|node| state.is_stalled(node))
+    };
+    history.current().is_some() && history.live().all(waits)
+}
+
 /// Gives each slot its goal, and takes its next step. Returns how the slots in `filled` stand, and whether any other
 /// slot waits.
 fn advance<'r, 'a: 'r>(
@@ -261,11 +273,14 @@ fn advance<'r, 'a: 'r>(
         let is_blocked = matches!(standing, Standing::Blocked(_) | Standing::Stranded(_));
         let (is_settled, is_moving) = (standing == Standing::Settled, standing == Standing::Moving);
         is_rebalanced |= moves.is_some() && !is_moving && !is_settled;
-        if is_blocked && !history.live().any(|view| view.serves()) && !slots.broken.contains(&slot) {
-            replacer.budget.note_failing(slot);
-        }
-        if matches!(standing, Standing::Stranded(_)) && !slots.broken.contains(&slot) {
-            replacer.budget.note_stranded(history);
+        if !slots.broken.contains(&slot) {
+            let is_hung = waits_on_stalled_host(history, state);
+            if is_hung || (is_blocked && !history.live().any(|view| view.serves())) {
+                replacer.budget.note_failing(slot);
+            }
+            if is_hung || matches!(standing, Standing::Stranded(_)) {
+                replacer.budget.note_stranded(history);
+            }
         }
         if !is_settled && !is_blocked {
             unneeded.remove(&slot);

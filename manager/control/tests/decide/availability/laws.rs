@@ -92,7 +92,12 @@ impl Ledger {
                         before.tasks_of_service(service.id).filter(|it| it.is_live() && test(it)).map(|it| it.slot),
                     )
                 };
-                let has_host = |task: &Task| task.node.is_some() && before.silent_node(task).is_none();
+                let is_stalled = |task: &Task| {
+                    let node = task.node.and_then(|node| before.nodes.get(&node));
+                    task.status.state < TaskState::Running && node.is_some_and(|node| before.is_stalled(node))
+                };
+                let has_host =
+                    |task: &Task| task.node.is_some() && before.silent_node(task).is_none() && !is_stalled(task);
                 let lost = slots(&|_| true).difference(&slots(&has_host)).count();
                 let excused = if has > 0 && service.spec.container.mounts.is_empty() { lost } else { 0 };
                 if has < had && has + excused < replicas.saturating_sub(spare) as usize {
@@ -167,7 +172,9 @@ fn is_right(task: &Task, service: &Service, state: &State) -> bool {
     let is_left = service.spec.mode == Mode::Global && node.availability == Availability::Pause;
     node.liveness != Liveness::Down
         && node.availability != Availability::Drain
-        && service.spec_at(task.spec_version).is_some_and(|spec| meets_constraints(node, &spec.placement))
+        && service
+            .spec_at(task.spec_version)
+            .map_or(service.is_scheduled(), |spec| meets_constraints(node, &spec.placement))
         && (task.spec_version == service.spec_version
             || is_paused
             || is_left
