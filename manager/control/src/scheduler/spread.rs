@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{NodeId, node::Availability, service::Amount, task::Slot};
-use shoal_state::{Node, Service, TriedHosts};
+use shoal_state::{DataPath, Node, Service, TriedHosts};
 
 use super::{
     branch::{self, Branch},
@@ -148,7 +148,10 @@ impl<'s> Spread<'s> {
         // The failures of another version may be its own, so they keep this one only from hosts that never had it.
         let is_excused = |node: &NodeId| tried.version != self.service.spec_version && Some(*node) == tried.served;
         let failed = Vec::from_iter(tried.failed.iter().copied().filter(|node| !is_excused(node)));
-        let avoids = &wish.avoids.iter().chain(&failed).copied().collect();
+        // The task would have to leave a host with broken overlays again, so a host on which it has failed is the better try.
+        let has_overlay = board.state.has_overlay(&self.service.spec.networks);
+        let broken = board.state.nodes.values().filter(|node| has_overlay && node.data_path == DataPath::Broken);
+        let avoids = &wish.avoids.iter().chain(&failed).copied().chain(broken.map(|node| node.id)).collect();
         let is_well = |id: &NodeId| board.state.nodes.get(id).is_some_and(|node| !node.is_avoided());
         let served = tried.served.filter(is_well).and_then(|node| self.again(board, node, Wish { avoids, ..wish }));
         served

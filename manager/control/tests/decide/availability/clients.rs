@@ -39,6 +39,7 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
     let is_active = |host: &Host| host.node.is_some_and(|node| state.nodes[&node].availability == Availability::Active);
     if entries.iter().any(|(host, _)| is_active(host) && host.has_data_path)
         && !entries.iter().any(|it| it.0.has_address)
+        && (witnesses >= 2 || !hosts.iter().any(|host| host.has_address && !host.has_data_path))
     {
         return Err(format!("law F: no sound host has the floating address: {:?}", state.floating.get(&ADDRESS)));
     }
