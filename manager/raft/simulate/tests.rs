@@ -73,4 +73,8 @@ mutants! {
     a_level_that_is_ignored_is_noticed: LevelIgnored,
     a_failed_sync_that_nobody_hears_of_is_noticed: FailureUnheard,
     a_log_that_may_shrink_is_noticed: LogReversion,
+    a_host_that_mixes_two_histories_is_noticed: NoTimelines,
+    managers_with_two_histories_are_noticed: ContradictionIgnored,
+    a_node_on_two_machines_is_noticed: CopiesAdmitted,
+    a_reinstalled_manager_that_keeps_its_vote_is_noticed: ReplacedManagerStays,
 }

@@ -57,7 +57,7 @@ pub(super) fn address(nth: u64) -> std::net::SocketAddr {
     ([192, 0, 2, u8::try_from(nth % 250).unwrap_or(0)], 2377).into()
 }
 
-fn description(nth: u64, level: Level) -> NodeDescription {
+pub(super) fn description(nth: u64, level: Level) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
@@ -142,7 +142,7 @@ fn label(dice: &mut Dice, node: NodeId) -> Command {
     }
 }
 
-fn create_network(dice: &mut Dice) -> Command {
+pub(super) fn create_network(dice: &mut Dice) -> Command {
     let name = format!("net-{}", dice.below(4));
     let spec = NetworkSpec {
         encrypted: None,
@@ -164,6 +164,10 @@ fn create_service(dice: &mut Dice, network: NetworkId) -> Command {
     let name = format!("service-{}", dice.below(5));
     let volume = Mount::new(MountSource::Volume(snapshots::VOLUME.parse().expect("this is a name")), "/data");
     let mounts = Vec::from_iter((dice.below(2) == 0).then_some(volume));
+    service(&name, network, mounts)
+}
+
+pub(super) fn service(name: &str, network: NetworkId, mounts: Vec<Mount>) -> Command {
     let spec = ServiceSpec {
         name: name.parse().expect("this is a name"),
         labels: BTreeMap::new(),

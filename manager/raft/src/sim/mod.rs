@@ -10,6 +10,7 @@ mod cluster;
 mod commands;
 pub(crate) mod dice;
 mod disk;
+mod machines;
 mod many;
 pub(crate) mod mutant;
 mod net;

@@ -31,10 +31,14 @@ pub enum Mutant {
     NoTimelines,
     /// A member follows a leader that contradicts its committed entries.
     ContradictionIgnored,
+    /// A machine that is known to be a copy gets assignments.
+    CopiesAdmitted,
+    /// A manager whose address answers as another node keeps its vote.
+    ReplacedManagerStays,
 }
 
 impl Mutant {
-    pub const ALL: [Mutant; 13] = [
+    pub const ALL: [Mutant; 15] = [
         Mutant::NoSync,
         Mutant::CallbackBeforeSync,
         Mutant::VoteUnsynced,
@@ -48,6 +52,8 @@ impl Mutant {
         Mutant::LogReversion,
         Mutant::NoTimelines,
         Mutant::ContradictionIgnored,
+        Mutant::CopiesAdmitted,
+        Mutant::ReplacedManagerStays,
     ];
 
     pub fn named(name: &str) -> Option<Mutant> {

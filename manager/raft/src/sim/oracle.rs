@@ -66,8 +66,8 @@ struct Oracle {
     leaders: BTreeMap<u64, NodeId>,
     /// The log ids that each member claims to hold, by index.
     promised: BTreeMap<NodeId, BTreeMap<u64, LogId>>,
-    /// Whether any member was taken out of the group, and started again with an empty log.
-    has_let_go: bool,
+    /// Whether a disk was reverted. Raft promises nothing then, so entries are no longer compared.
+    has_two_histories: bool,
     wrong: Option<String>,
     trace: Trace,
 }
@@ -153,7 +153,7 @@ pub(crate) fn fingerprint(entry: &Entry) -> Fingerprint {
 
 /// A member has applied an entry.
 pub(crate) fn applied(id: LogId, entry: Fingerprint, answer: &Answer, state: &Arc<State>) {
-    let found = with(|oracle| oracle.apply(id, entry, answer, state));
+    let found = with(|oracle| if oracle.has_two_histories { None } else { oracle.apply(id, entry, answer, state) });
     if let Some((what, wrongs)) = found {
         note(&what);
         for each in wrongs {
@@ -165,7 +165,9 @@ pub(crate) fn applied(id: LogId, entry: Fingerprint, answer: &Answer, state: &Ar
 /// A member has installed a snapshot instead of applying the entries.
 pub(crate) fn installed(id: Option<LogId>, state: &State) {
     let Some(id) = id else { return };
-    let same = with(|oracle| oracle.agreed.get(&id.index).is_some_and(|a| a.id == id && a.is(state)));
+    let same = with(|oracle| {
+        oracle.has_two_histories || oracle.agreed.get(&id.index).is_some_and(|a| a.id == id && a.is(state))
+    });
     if !same {
         wrong(format!("a snapshot up to {id} holds another state than was applied there"));
     }
@@ -344,19 +346,25 @@ pub(super) fn promised(node: NodeId, id: LogId) {
 
 /// The host was taken out of the group, and starts again with an empty log.
 pub(super) fn released(node: NodeId) {
-    with(|oracle| {
-        oracle.promised.remove(&node);
-        oracle.has_let_go = true;
-    });
+    with(|oracle| oracle.promised.remove(&node));
 }
 
-pub(super) fn has_let_go() -> bool {
-    with(|oracle| oracle.has_let_go)
+pub(super) fn allow_two_histories() {
+    with(|oracle| oracle.has_two_histories = true);
 }
 
 /// The last committed entry that this member claims to hold.
 pub(super) fn owes(node: NodeId) -> Option<LogId> {
-    with(|oracle| oracle.promised.get(&node)?.values().rev().find(|id| oracle.committed(id)).copied())
+    with(|oracle| {
+        oracle
+            .promised
+            .get(&node)
+            .filter(|_| !oracle.has_two_histories)?
+            .values()
+            .rev()
+            .find(|id| oracle.committed(id))
+            .copied()
+    })
 }
 
 /// The committed entry at this index.

@@ -24,6 +24,7 @@ use super::{
     commands,
     dice::{self, Dice},
     disk::Loss,
+    machines,
     mutant::{self, Mutant},
     net::Net,
     oracle,
@@ -40,6 +41,8 @@ const HEAL_TIMEOUT: Duration = Duration::from_millis(12_500);
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time to add the first members, or one that returns.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
+/// One in this many seeds plays a fault of [`machines`].
+const MACHINES_EVERY: u64 = 6;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
@@ -67,20 +70,13 @@ thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// An assertion of openraft that release builds do not have. It is wrong in one case: a leader that is cut off does not
-/// know that another leader took a member out, which then starts again with an empty log.
-const REVERSION: &str = "follower log reversion is not allowed";
-
 /// The runtime catches panics in tasks. They are recorded here, because openraft's assertions are panics.
 fn hear_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            let is_stale = info.to_string().contains(REVERSION) && oracle::has_let_go();
-            if is_stale {
-                oracle::note("a deposed leader sees a shorter log on a member that started again, and ends");
-            } else if clock::since_start().is_some() {
+            if clock::since_start().is_some() {
                 PANIC.with_borrow_mut(|first| *first = first.take().or_else(|| Some(info.to_string())));
             } else {
                 usual(info);
@@ -99,7 +95,7 @@ pub fn run(plan: Plan) -> Report {
     let mut runtime = Runtime::with_seed(dice.next());
     let begun = Arc::new(Mutex::new((0, Counts::default())));
     let told = Arc::clone(&begun);
-    let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(scenario(dice, told))));
+    let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(scenario(plan.seed, dice, told))));
     let took = ended.as_ref().map_or(Duration::ZERO, |took| *took);
     // Drops the remaining tasks inside of the runtime.
     drop(runtime);
@@ -110,8 +106,13 @@ pub fn run(plan: Plan) -> Report {
 }
 
 /// Plays one run. It ends early if a property is violated.
-async fn scenario(mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) -> Duration {
+async fn scenario(seed: u64, mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) -> Duration {
     let begun = now();
+    if seed.is_multiple_of(MACHINES_EVERY) {
+        let played = machines::play(dice).await;
+        *told.lock().unwrap_or_else(PoisonError::into_inner) = played;
+        return now() - begun;
+    }
     let voters = *dice.pick(&[3, 3, 5, 5, 7]).unwrap_or(&3);
     let mut scenario = Scenario {
         cluster: Cluster::new(dice.fork(2)),
