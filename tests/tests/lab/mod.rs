@@ -24,6 +24,7 @@ mod ingress;
 mod ipv6;
 mod leases;
 mod limits;
+mod machines;
 mod marks;
 mod members;
 mod options;

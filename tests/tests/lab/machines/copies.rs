@@ -1,0 +1,121 @@
+//! Two machines with one disk.
+
+use super::*;
+
+/// The row that a client of the database gets.
+fn row(lab: &Lab) -> anyhow::Result<String> {
+    get(lab, M1, 8080, "data/row")
+}
+
+fn has_row(lab: &Lab, wanted: &str) -> anyhow::Result<()> {
+    let found = eventually("the database answers", SETTLE_TIMEOUT, || row(lab))?;
+    ensure!(found == wanted, "the row is {found}");
+    Ok(())
+}
+
+fn write_row(lab: &Lab, row: &str) -> anyhow::Result<()> {
+    let script = format!("echo {row} >/www/data/row");
+    lab.shoal("w1", ["exec", "db.1", "sh", "-c", &script])?.success().map(drop)
+}
+
+/// Gives w2 the disk that w1 had before its last row. w2 stays off.
+fn copy_database_host(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    shoal(lab, "w2", "leave")?;
+    eventually("w2 is removed", SETTLE_TIMEOUT, || shoal(lab, "m1", "node rm w2"))?;
+    let db = "service create --name db -p 8080:80 --mount source=rows,target=/www/data --constraint node.role==worker";
+    shoal(lab, "m1", &format!("{db} page serve"))?;
+    write_row(lab, "old")?;
+    let disk = snapshot(lab, "w1")?;
+    write_row(lab, "new")?;
+    replace_disk(lab, "w2", Some(disk))
+}
+
+fn boot_copy(lab: &Lab, host: &str, address: &str) -> anyhow::Result<()> {
+    fs::write(lab.dir(host)?.join("daemon.toml"), format!("advertise-addr = '{address}'"))?;
+    control(lab, &format!("start {host}"))
+}
+
+#[test]
+fn a_copy_of_a_worker_never_answers_with_old_rows_and_leaves_without_the_original() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        copy_database_host(lab)?;
+        boot_copy(lab, "w2", W2)?;
+        says(lab, "m1", "doctor", &format!("the machine at {W1} is the node, and the copy at {W2} is refused"))?;
+        says(lab, "w2", "info", "is a copy of w1")?;
+        says(lab, "w1", "info", W2)?;
+        has_row(lab, "new")?;
+        eventually("the copy runs no database", SETTLE_TIMEOUT, || {
+            ensure!(lab.exec("w2", ["pgrep", "httpd"])?.stdout.is_empty());
+            Ok(())
+        })?;
+
+        // The copy stays one after a reboot, and while the original is away.
+        control(lab, "power-off w1 w2")?;
+        control(lab, "start w2")?;
+        says(lab, "m1", "node inspect w1 --format {{.Status.State}}", "down")?;
+        ensure!(row(lab).is_err() && get(lab, W2, 8080, "data/row").is_err(), "the copy answers");
+        control(lab, "start w1")?;
+        has_row(lab, "new")?;
+
+        shoal(lab, "w2", "leave --force")?;
+        has_row(lab, "new")?;
+        join(lab, "w2", "worker", ("m1", M1))?.success()?;
+        shoal(lab, "m1", "service update --force db")?;
+        has_row(lab, "new")?;
+        ensure!(!run(lab, "m1", "doctor")?.stdout.contains("HostCopied"));
+        Ok(())
+    })
+}
+
+#[test]
+fn an_admin_chooses_the_copy() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        copy_database_host(lab)?;
+        boot_copy(lab, "w2", W2)?;
+        says(lab, "m1", "doctor", "HostCopied")?;
+        shoal(lab, "m1", &format!("node update --machine {W2} w1"))?;
+        eventually("the copy answers", SETTLE_TIMEOUT, || has_row(lab, "old"))?;
+        says(lab, "w1", "info", "is a copy of")
+    })
+}
+
+#[test]
+fn a_migrated_host_is_the_same_node_and_a_copy_without_a_daemon_forgets_its_identity() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        copy_database_host(lab)?;
+        control(lab, "power-off w1")?;
+        boot_copy(lab, "w2", W2)?;
+        has_row(lab, "old")?;
+
+        let (program, data) = (shoal_tests::built()?, lab.data("w1")?.to_owned());
+        fs::write(lab.dir("w1")?.join("daemon.toml"), "advertise-addr = '192.0.2.1'")?;
+        ensure!(lab.lab(["start", "w1"])?.stderr.contains("shoal daemon --forget"));
+        lab.exec("w1", [program, "daemon".into(), "--forget".into(), "--data-dir".into(), data])?.success()?;
+        boot_copy(lab, "w1", W1)?;
+        join(lab, "w1", "worker", ("m1", M1))?.success()?;
+        shoal(lab, "m1", "service update --force db")?;
+        has_row(lab, "old")
+    })
+}
+
+#[test]
+fn a_copy_of_one_of_three_managers_takes_no_part() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
+        lab.import("page")?;
+        shoal(lab, "w1", "leave")?;
+        let disk = snapshot(lab, "m3")?;
+        replace_disk(lab, "w1", Some(disk))?;
+        writes(lab, "m3")?;
+        create(lab, "m1", ("alpha", 8081), "m3")?;
+        boot_copy(lab, "w1", W1)?;
+        says(lab, "w1", "info", "is a copy of m3")?;
+        ensure!(!run(lab, "w1", "network create -d overlay copied")?.status.success());
+        control(lab, "power-off m1")?;
+        writes(lab, "m3")?;
+        shoal(lab, "w1", "leave --force")?;
+        create(lab, "m2", ("beta", 8082), "m3")?;
+        answers(lab, M2, ("alpha", 8081))?;
+        answers(lab, M2, ("beta", 8082))
+    })
+}

@@ -1,0 +1,118 @@
+//! Managers that go back to a snapshot of their disk.
+
+use super::*;
+use shoal_tests::in_lab_without_cluster;
+use std::thread;
+
+const ALPHA: (&str, u16) = ("alpha", 8081);
+const BETA: (&str, u16) = ("beta", 8082);
+
+fn revert(lab: &Lab, host: &str, disk: PathBuf) -> anyhow::Result<()> {
+    replace_disk(lab, host, Some(disk))?;
+    control(lab, &format!("start {host}"))
+}
+
+#[test]
+fn a_host_keeps_what_the_only_manager_has_lost_until_the_cluster_is_continued() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        lab.import("page")?;
+        let disk = snapshot(lab, "m1")?;
+        writes(lab, "m1")?;
+        create(lab, "m1", ALPHA, "w1")?;
+        answers(lab, W1, ALPHA)?;
+        shoal(lab, "w1", "run -d --name kept -p 8083:80 --hostname kept page serve")?;
+
+        // The new history grows past the lost one before w1 sees it.
+        control(lab, "partition w1")?;
+        revert(lab, "m1", disk)?;
+        writes(lab, "m1")?;
+        create(lab, "m1", BETA, "w1")?;
+        for nth in 0..40 {
+            shoal(lab, "m1", &format!("node update --label-add nth={nth} m1"))?;
+        }
+        control(lab, "heal")?;
+        says(lab, "m1", "doctor", "HistoryLost")?;
+        says(lab, "w1", "info", "HistoryLost")?;
+        answers(lab, W1, ALPHA)?;
+        answers(lab, W1, ("kept", 8083))?;
+        ensure!(get(lab, W1, BETA.1, "").is_err() && get(lab, M1, BETA.1, "").is_err());
+
+        shoal(lab, "m1", "init --force-new-cluster")?;
+        answers(lab, W1, BETA)?;
+        answers(lab, M1, BETA)?;
+        ensure!(get(lab, W1, ALPHA.1, "").is_err() && !run(lab, "m1", "doctor")?.stdout.contains("HistoryLost"));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_manager_that_is_reverted_to_the_time_when_it_was_alone_stops() -> anyhow::Result<()> {
+    in_lab_without_cluster(Shape { managers: 3, workers: 0 }, |lab| {
+        shoal(lab, "m1", "init")?;
+        let disk = snapshot(lab, "m1")?;
+        for host in ["m2", "m3"] {
+            join(lab, host, "manager", ("m1", M1))?.success()?;
+        }
+        lab.import("page")?;
+        create(lab, "m2", ALPHA, "m2")?;
+        answers(lab, M3, ALPHA)?;
+        control(lab, "partition m1")?;
+        revert(lab, "m1", disk)?;
+        writes(lab, "m1")?;
+        control(lab, "heal")?;
+        says(lab, "m1", "network create -d overlay late", "E-LOG-BEHIND")?;
+        says(lab, "m1", "info", "only this manager has acknowledged are lost")?;
+
+        shoal(lab, "m1", "leave --force")?;
+        join(lab, "m1", "manager", ("m2", M2))?.success()?;
+        answers(lab, M1, ALPHA)?;
+        has_voters(lab, "m2", 3)?;
+        control(lab, "power-off m3")?;
+        writes(lab, "m2")
+    })
+}
+
+#[test]
+fn one_of_three_managers_is_reverted_and_no_write_is_lost() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
+        lab.import("page")?;
+        let disk = snapshot(lab, "m3")?;
+        writes(lab, "m3")?;
+        create(lab, "m3", ALPHA, "m1")?;
+        answers(lab, M3, ALPHA)?;
+        revert(lab, "m3", disk)?;
+        writes(lab, "m1")?;
+        create(lab, "m1", BETA, "m2")?;
+        answers(lab, M1, BETA)?;
+        says(lab, "m1", "doctor", "demote it and promote it again")?;
+
+        shoal(lab, "m1", "node demote m3")?;
+        says(lab, "m3", "node ls", "not a manager")?;
+        shoal(lab, "m1", "node promote m3")?;
+        control(lab, "power-off m2")?;
+        writes(lab, "m3")?;
+        answers(lab, M3, ALPHA)
+    })
+}
+
+#[test]
+fn only_one_of_two_survivors_continues_the_cluster() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 4, workers: 0 }, |lab| {
+        lab.import("page")?;
+        create(lab, "m1", ALPHA, "m1")?;
+        answers(lab, M2, ALPHA)?;
+        control(lab, "power-off m3 m4")?;
+        let hosts = ["m1", "m2"];
+        let said = thread::scope(|scope| {
+            let both = hosts.map(|host| scope.spawn(move || run(lab, host, "init --force-new-cluster")));
+            both.map(|one| one.join().expect("it does not panic"))
+        });
+        let said = said.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+        let winners = Vec::from_iter(hosts.into_iter().zip(&said).filter(|(_, said)| said.status.success()));
+        ensure!(winners.len() == 1, "{} and {}", said[0], said[1]);
+        let (winner, _) = winners.first().context("there is one")?;
+        create(lab, winner, BETA, "m2")?;
+        answers(lab, M1, BETA)?;
+        answers(lab, M2, ALPHA)
+    })
+}
