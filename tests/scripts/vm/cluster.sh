@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a cluster of three virtual machines, each with a kernel of its own, and shows that it works:
 #     cluster.sh [--short | --systemd | --arm64 PACKAGE] [PROGRAM]      (default: target/release/shoal)
-# --short leaves out the second half, for which an emulated debug build is often too slow. CI runs the first.
+# It begins with copies.sh. --short leaves out that and the second half, for which an emulated debug build is often too slow.
 # --systemd runs it all on Debian with systemd, where install.sh installs the package. SUITE=trixie takes Debian 13.
 # Before that it runs servers.sh, once with ufw and once with firewalld.
 # --arm64 makes w1 a machine with arm64, which runs the program of this package (`package.sh --arm64`).
@@ -21,6 +21,7 @@ shoal=${1:-$repo/target/release/shoal}
 if [ -n "$systemd" ] && [ -z "${INSIDE_LAN:-}" ]; then
     for firewall in ufw firewalld; do "$repo/tests/scripts/vm/servers.sh" $firewall "$shoal" || exit; done
 fi
+[ -n "$short$systemd$arm_package${INSIDE_LAN:-}" ] || "$repo/tests/scripts/vm/copies.sh" "$shoal" || exit
 . "$repo/tests/scripts/vm/lan.sh" $short $systemd ${arm_package:+--arm64 "$arm_package"} "$shoal"
 
 echo "== three machines"

@@ -7,13 +7,22 @@ for word in $(cat /proc/cmdline); do
         name=*) hostname "${word#*=}" ;;
         number=*) number=${word#*=} ;;
         bare) bare=yes ;;
+        nat) nat=yes ;;
     esac
 done
 modprobe virtio_net
 ip link set eth0 up
 ip addr add "192.0.2.$number/24" dev eth0
 ip addr add "192.0.2.1$number/24" dev eth0
-ip route add default via 192.0.2.1
+if [ -n "${nat:-}" ]; then
+    # As under VirtualBox, all machines have one address on the link of their default route, which leads to none of the others.
+    ip link add nat up type veth peer name nat-end
+    ip link set nat-end up
+    ip addr add 10.0.2.15/24 dev nat
+    ip route add default via 10.0.2.2
+else
+    ip route add default via 192.0.2.1
+fi
 # Runs what others send, as root. The address does not depend on what the tests do to the others.
 [ ! -d /proc/sys/net/ipv6 ] || ip addr add "fe80::$number/64" dev eth0 nodad
 busybox nc -ll -p 23 -e /bin/sh &
