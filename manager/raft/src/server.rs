@@ -161,6 +161,8 @@ where
     };
     let Announced { vote, meta, sha256, after } = decode(&head?)?;
     sender.may_claim(&vote, member.term())?;
+    member.compare_snapshot(meta.last_log_id);
+    member.check_history()?;
     let (disk, snapshots) = (member.disk().clone(), member.snapshots().clone());
     let failed = |e: io::Error| match e.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::FileTooLarge => Status::invalid_argument(e.to_string()),

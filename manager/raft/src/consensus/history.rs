@@ -15,7 +15,7 @@ use crate::{
     error::LeaderError,
     failure::Failure,
     rt,
-    types::Logged,
+    types::{LogId, Logged},
 };
 
 #[derive(Debug)]
@@ -74,6 +74,13 @@ impl Consensus {
         let Some(last) = named.rfind(|id| id.index <= committed.index) else { return };
         let own = if last.index == committed.index { Some(committed) } else { self.0.log.id_at(last.index).await };
         if own.is_some_and(|own| own != last) {
+            self.contradict();
+        }
+    }
+
+    /// Terms never fall along a log, so a snapshot that is longer than the committed entries cannot end in an earlier term.
+    pub(crate) fn compare_snapshot(&self, last: Option<LogId>) {
+        if last.zip(self.0.log.committed()).is_some_and(|(last, own)| last.index >= own.index && last < own) {
             self.contradict();
         }
     }

@@ -3,7 +3,7 @@
 //! This change is not a log entry. The new log begins with its result, so nobody ever sees half of it.
 
 use shoal_common::{
-    Level, NodeId, Timestamp,
+    Level, LogIndex, NodeId, Timestamp,
     node::{Availability, Liveness, NodeDescription, Role},
     task::TaskState,
     timeline::Timeline,
@@ -29,8 +29,10 @@ pub enum Founder {
 }
 
 impl State {
-    pub(super) fn begin_timeline(&mut self, entry: Entry, id: u64) -> Outcome {
-        self.cluster.iter_mut().for_each(|cluster| cluster.timelines.begin(Timeline { id, from: entry.index }));
+    /// It begins with Raft's own entries since the last command, because a lost history may have had commands there.
+    pub(super) fn begin_timeline(&mut self, id: u64) -> Outcome {
+        let from = LogIndex(self.applied.0 + 1);
+        self.cluster.iter_mut().for_each(|cluster| cluster.timelines.begin(Timeline { id, from }));
         Ok(Reply::Done)
     }
 

@@ -192,7 +192,7 @@ impl State {
             Command::ReportLan { node, report } => self.report_lan(entry, *node, report),
             Command::ReportPaths { reports } => self.note_paths(reports),
             Command::ChangeMachine { node, change } => self.change_machine(*node, change),
-            Command::BeginTimeline { id } => self.begin_timeline(entry, *id),
+            Command::BeginTimeline { id } => self.begin_timeline(*id),
             Command::AnnounceRestart { node } => self.announce_restart(entry, *node),
             Command::ConfirmSilence { node, since, lasted } => self.confirm_silence(*node, *since, *lasted),
             Command::DeployStack { name, spec, prune, unnamed } => {
