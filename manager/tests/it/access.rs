@@ -141,6 +141,11 @@ async fn every_call_with_every_certificate() {
     let mut wrong = Vec::new();
     for call in Call::ALL {
         let expected = match call.who() {
+            // Raft checks the sender itself.
+            _ if *call == Call::RaftAppendEntries => [stranger, no, yes, yes, no, yes, stranger],
+            _ if matches!(call, Call::NodePeersAnnounceManager | Call::NodePeersIdentify) => {
+                [stranger, no, yes, yes, no, no, stranger]
+            }
             Who::Local => [no; 7],
             Who::Stranger => [yes; 7],
             Who::Former => [stranger, yes, yes, yes, yes, yes, stranger],

@@ -238,7 +238,16 @@ async fn nodes_are_found_by_id_or_by_a_unique_hostname() {
         }))
     };
     refused(update("node-1", pb::Role::Worker).await, Code::FailedPrecondition, "node m1 is the last manager");
-    update("node-2", pb::Role::Manager).await.unwrap();
+    // The promotion takes effect at once, but the call waits for a log that this node never fetches.
+    let promoted = async {
+        while !stage.manager.consensus.state().borrow().is_manager(second) {
+            tokio::task::yield_now().await
+        }
+    };
+    tokio::select! {
+        ended = update("node-2", pb::Role::Manager) => panic!("{ended:?}"),
+        () = promoted => {}
+    }
     let remove = |node: &str| {
         stage.control.remove_node(Request::new(pb::RemoveNodeRequest { node: node.to_owned(), ..Default::default() }))
     };
