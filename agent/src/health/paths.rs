@@ -55,7 +55,7 @@ struct Watched {
 
 impl Watched {
     fn is_broken(&self) -> bool {
-        matches!(self.fault, Some((Code::PathBroken, ..)))
+        matches!(self.fault, Some((Code::PathBroken | Code::PathDropsTcp, ..)))
     }
 }
 
@@ -334,6 +334,13 @@ mod tests {
         round(paths, &with_peers(2), Outcome::Silent, 0);
         paths.note([]);
         assert_eq!(paths.unreached(), [].into());
+    }
+
+    #[test]
+    fn a_path_that_passes_only_pings_leads_nowhere() {
+        let paths = &mut Paths::default();
+        (0..FAILURES).for_each(|_| drop(round(paths, &with_peers(1), Outcome::Silent, 1450)));
+        assert_eq!(paths.unreached(), [NodeId(100)].into());
     }
 
     #[test]
