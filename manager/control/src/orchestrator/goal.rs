@@ -9,7 +9,7 @@ use shoal_common::{
     LogIndex, NodeId,
     data::SlotName,
     node::Availability,
-    service::{Constraint, Placement, ServiceSpec},
+    service::{Constraint, Mode, Placement, ServiceSpec},
     task::Slot,
 };
 use shoal_state::{Data, DataPath, Node, Service, State, Task};
@@ -96,7 +96,14 @@ impl<'a> Goal<'a> {
 fn has_tied_neighbour(task: &Task, state: &State) -> bool {
     let shares =
         |other: &Task| other.networks.iter().any(|it| task.networks.iter().any(|own| own.network == it.network));
-    let stays = |service: &Service| is_tied(service, state) || service.spec.placement.names_one_host();
+    // A global service, such as a log shipper, is on the next host too.
+    let is_elsewhere = |service: &Service| {
+        service.spec.mode == Mode::Global
+            && state.tasks_of_service(service.id).any(|other| other.is_serving() && other.node != task.node)
+    };
+    let stays = |service: &Service| {
+        (is_tied(service, state) || service.spec.placement.names_one_host()) && !is_elsewhere(service)
+    };
     let others = task.node.into_iter().flat_map(|node| state.tasks_of_node(node));
     others
         .filter(|other| other.is_live() && other.service != task.service && shares(other))

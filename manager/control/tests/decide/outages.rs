@@ -291,9 +291,13 @@ fn a_task_stays_on_an_unreached_host_for_as_long_as_its_database_does() {
     let app = lab.create("app", 1, |spec| spec.networks = vec![blue.clone()]);
     live(&mut lab, 10, |_| false);
     let own = serving(&lab, app)[0].0;
+    let shared = blue.clone();
     let db = lab.create("db", 1, |spec| {
         (spec.networks, spec.placement.constraints) =
             (vec![blue], vec![format!("node.id==node-{own}").parse().unwrap()]);
+    });
+    lab.create("logs", 1, |spec| {
+        (spec.mode, spec.networks, spec.container.mounts) = (Mode::Global, vec![shared], vec![mount("positions")]);
     });
     live(&mut lab, 10, |_| false);
     for node in 1..=3 {
