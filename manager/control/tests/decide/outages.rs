@@ -55,6 +55,21 @@ fn a_slot_returns_from_a_bad_host_to_where_it_has_served_also_in_a_rollback() {
 }
 
 #[test]
+fn a_slot_leaves_a_host_on_which_its_program_takes_minutes_to_fail() {
+    let mut lab = Lab::new(2);
+    lab.create("others", 3, |spec| spec.placement.constraints = vec!["node.id==node-2".parse().unwrap()]);
+    live(&mut lab, 1, |_| false);
+    let web = lab.create("web", 1, |_| {});
+    for _ in 0..2 {
+        live(&mut lab, 80, |_| false);
+        assert_eq!(serving(&lab, web), [(1, "busybox")]);
+        lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+    }
+    live(&mut lab, 20, |_| false);
+    assert_eq!(serving(&lab, web), [(2, "busybox")]);
+}
+
+#[test]
 fn a_slot_that_has_never_served_tries_each_host_once() {
     let mut lab = Lab::new(4);
     lab.create("others", 3, |spec| spec.placement.constraints = vec!["node.id==node-4".parse().unwrap()]);

@@ -22,7 +22,11 @@ impl State {
         let ran = task.started.map(|started| task.status.since.since(started));
         let was_stable = ran.is_some_and(|ran| ran >= STABLE_AFTER);
         let monitor = self.services.get(&slot.0).map_or(STABLE_AFTER, |service| service.spec.update.monitor);
-        if was_stable || (!has_failed && ran.is_some_and(|ran| ran >= monitor)) {
+        // A program may wait for minutes before it fails, so a second failure on one host counts however long it took.
+        let repeats = has_failed
+            && matches!(task.slot, Slot::Replica(_))
+            && self.tried.get(&slot).is_some_and(|it| it.served == task.node || it.failed.last() == task.node.as_ref());
+        if (was_stable && !repeats) || (!has_failed && ran.is_some_and(|ran| ran >= monitor)) {
             self.note_host(id, true);
         } else if has_failed {
             self.note_host(id, false);
