@@ -90,7 +90,7 @@ impl fmt::Display for Obstacle {
             Self::Paused => "is paused",
             Self::Stalled => "gets no assignments",
             Self::ShuttingDown => "is shutting down",
-            Self::Unreached => "has no overlay path to other hosts",
+            Self::Unreached => "does not pass clients on to all tasks",
             Self::Unplugged => "has no carrier in that subnet",
         })
     }
@@ -113,9 +113,10 @@ pub fn obstacle(state: &State, node: &Node, address: IpAddr) -> Option<Obstacle>
     all.into_iter().find_map(|(holds, obstacle)| holds.then_some(obstacle))
 }
 
-/// A host's own word is enough if it has no task to which it could lead clients.
+/// A host's own word is enough if it has found a firewall rule in the way, or has no task to which it could lead clients.
 fn is_unreached(state: &State, node: &Node) -> bool {
     match node.data_path {
+        _ if node.description.conditions.iter().any(|condition| condition.is(Code::FirewallBlocks)) => true,
         DataPath::Whole => false,
         DataPath::Suspect => {
             !node.description.unreached.is_empty()
@@ -350,6 +351,16 @@ mod tests {
         assert_eq!(settled(&mut lab.state), [2]);
         has_it(&mut lab.state, 1, false);
         assert_eq!(settled(&mut lab.state), [2, 1]);
+    }
+
+    #[test]
+    fn a_holder_whose_firewall_drops_forwarded_packets_is_dropped() {
+        let mut lab = Lab::new(3);
+        floating(&mut lab, FloatingSpec::default());
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        lab.describe(1, |it| it.conditions.push(Condition::warning(Code::FirewallBlocks, "")));
+        assert_eq!(settled(&mut lab.state), [2, 3]);
     }
 
     #[test]
