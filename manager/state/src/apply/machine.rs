@@ -20,7 +20,7 @@ impl State {
     pub fn has_lost(&self, node: NodeId, position: Position, is_newest: bool) -> bool {
         let Some(cluster) = self.cluster.as_ref().filter(|_| self.level >= Level::HAS_TIMELINES) else { return false };
         cluster.timelines.contradict(self.applied, position)
-            || (is_newest && position.index > self.applied && position.index.epoch() == self.applied.epoch())
+            || (is_newest && position.index > self.applied)
             || self.nodes.get(&node).is_some_and(|node| node.machines.lost_generation == Some(position.index))
     }
 
