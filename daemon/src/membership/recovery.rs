@@ -63,6 +63,9 @@ impl Cluster {
         let mut others = present.agent.managers();
         others.remove(&node);
         let (survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
+        if self.host.standing().copied_in().is_some() && !survey.answering.is_empty() {
+            return refused(super::copy_message());
+        }
         let present_epoch = LogIndex(present.agent.status().generation.0).epoch();
         let manager = self.handle.manager().ok();
         let has_lost =

@@ -110,7 +110,9 @@ fn a_copy_of_one_of_three_managers_takes_no_part() -> anyhow::Result<()> {
         create(lab, "m1", ("alpha", 8081), "m3")?;
         boot_copy(lab, "w1", W1)?;
         says(lab, "w1", "info", "is a copy of m3")?;
-        ensure!(!run(lab, "w1", "network create -d overlay copied")?.status.success());
+        for line in ["network create -d overlay copied", "init --force-new-cluster"] {
+            ensure!(!run(lab, "w1", line)?.status.success(), "{line}");
+        }
         control(lab, "power-off m1")?;
         writes(lab, "m3")?;
         shoal(lab, "w1", "leave --force")?;
