@@ -26,7 +26,7 @@ impl Cluster {
     /// Says what only this host has, and what a leave does with it.
     pub(crate) async fn describe_leave(&self, force: bool) -> Vec<String> {
         let active = self.active.lock().await;
-        let Some(present) = active.as_ref().filter(|_| !self.is_copy()) else { return Vec::new() };
+        let Some(present) = active.as_ref() else { return Vec::new() };
         let listed = present.agent.containers().unwrap_or_default().containers;
         let standalone =
             Vec::from_iter(listed.into_iter().filter(|it| it.service == 0).filter_map(|it| Some(it.spec?.name)));
@@ -56,9 +56,12 @@ impl Cluster {
         };
         let node = credentials.current().node;
         let lives_on = if self.is_copy() {
+            if !force && !self.host.runtime().volumes().await.map_err(failed)?.is_empty() {
+                return Err(Status::failed_precondition(COPY_HAS_VOLUMES));
+            }
             // The managers take this for the end of the copy, and not of the node.
             withdraw(&credentials, &agent, None).await;
-            true
+            !is_only_manager(&credentials, &agent)
         } else {
             agent.status().removed || self.say_goodbye(&credentials, &agent, force).await?
         };
@@ -107,7 +110,12 @@ impl Cluster {
         if let Some(present) = self.active.lock().await.as_mut() {
             present.is_leaving = true;
         }
-        Ok(!is_alone && depart(credentials, agent).await)
+        // The others may have left in the meantime. Only a manager that has been demoted knows that another has the state.
+        let own = self.handle.manager().ok().filter(|_| credentials.current().role == Role::Manager);
+        let own = own.map(|manager| manager.consensus.state().borrow().clone());
+        let is_last = own.as_ref().is_some_and(|state| state.managers().all(|it| it.id == identity.node));
+        let is_demoted = own.is_none_or(|state| !state.is_manager(identity.node));
+        Ok(!is_alone && !is_last && depart(credentials, agent).await && is_demoted)
     }
 
     /// Demotes this manager before it leaves. A manager that just disappears stays a voter: with two managers, the other
@@ -149,6 +157,8 @@ impl Cluster {
 
 pub(super) const ONLY_MANAGER: &str = "this host is the only manager, so only it has the cluster's services, secrets and CA: \
     'shoal backup' saves them";
+const COPY_HAS_VOLUMES: &str = "this machine counts as a copy, and has volumes. If they have the newer data, make it the node: \
+    shoal node update --machine IP HOST. Otherwise leave with --force: they stay, but no service uses them again";
 const KEPT: &str = "A leave sets them aside, and the other hosts are left without a manager";
 
 pub(super) fn is_only_manager(credentials: &Credentials, agent: &Agent) -> bool {

@@ -44,7 +44,7 @@ check "it gets an address of its own" configure m2
 check "doctor names both machines" within 120 says m1 doctor "the machine at 192.0.2.13 is the node, and the copy at 192.0.2.12"
 check "the copy says what it is" within 60 says m2 info "is a copy"
 check "clients get the newer row" has_row new
-check "the copy leaves" on m2 shoal leave
+check "the copy leaves" on m2 shoal leave --force
 check "and joins as another node" on m2 sh -c "$join"
 check "the database is restarted" ask service update --force db
 check "clients still get the newer row" within 60 has_row new

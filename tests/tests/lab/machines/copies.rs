@@ -58,6 +58,7 @@ fn a_copy_of_a_worker_never_answers_with_old_rows_and_leaves_without_the_origina
         control(lab, "start w1")?;
         has_row(lab, "new")?;
 
+        says(lab, "w2", "leave", "has volumes")?;
         shoal(lab, "w2", "leave --force")?;
         has_row(lab, "new")?;
         join(lab, "w2", "worker", ("m1", M1))?.success()?;

@@ -61,3 +61,17 @@ fn the_last_manager_says_what_it_has_and_comes_back_after_a_leave() -> anyhow::R
         Ok(())
     })
 }
+
+#[test]
+fn a_log_is_left_when_all_managers_leave_at_once() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 2, workers: 0 }, |lab| {
+        lab.import("page")?;
+        create(lab, "m1", WEB, "m1")?;
+        std::thread::scope(|scope| {
+            let both = ["m1", "m2"].map(|host| scope.spawn(move || shoal(lab, host, "leave --force")));
+            both.into_iter().try_for_each(|one| one.join().expect("it does not panic").map(drop))
+        })?;
+        ensure!(lab.data("m1")?.join("left/raft").exists() || lab.data("m2")?.join("left/raft").exists());
+        Ok(())
+    })
+}
