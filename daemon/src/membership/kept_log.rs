@@ -50,9 +50,19 @@ pub(super) fn set_aside(config: &Config) -> anyhow::Result<Option<PathBuf>> {
 pub(super) fn warning(dir: &Path) -> String {
     format!(
         "no other manager is known to have the cluster's state, so it is kept in {}, with its secrets and the key of its CA. \
-         'shoal leave --undo' brings it back; delete that directory when you no longer need it",
-        dir.display()
+         'shoal leave --undo' brings it back; delete that directory when you no longer need it{}",
+        dir.display(),
+        earlier(dir).map_or_else(String::new, |it| format!(
+            ". The state that an earlier leave has kept is now in {}: to bring that back instead, give it the other's name",
+            it.display()
+        ))
     )
+}
+
+/// The directory that had this name last.
+fn earlier(dir: &Path) -> Option<PathBuf> {
+    let beside = fs::read_dir(dir.parent()?).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
+    beside.filter(|path| path != dir && path.with_extension("") == dir).max()
 }
 
 /// Moves the files back. The identity comes last, because it makes the host a member.
