@@ -15,7 +15,7 @@ use std::{
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::{health_reports::HealthReports, succession::Succession};
+use crate::{health_reports::HealthReports, lost_hosts::LostHosts, succession::Succession};
 
 /// How long opening the log may take after a host gets a manager's certificate. 0.4 s were measured.
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(3);
@@ -51,6 +51,7 @@ pub struct ManagerHandle {
     unlocked: Arc<watch::Sender<Option<(UnlockKey, Instant)>>>,
     health_reports: HealthReports,
     succession: Succession,
+    lost_hosts: LostHosts,
     /// The other managers that this one cannot call, each with the reason.
     unreached: watch::Sender<BTreeMap<NodeId, String>>,
 }
@@ -76,6 +77,7 @@ pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
         unlocked: Arc::new(watch::Sender::new(None)),
         health_reports: HealthReports::default(),
         succession: Succession::default(),
+        lost_hosts: LostHosts::default(),
         unreached: watch::Sender::default(),
     };
     (tx, handle)
@@ -102,6 +104,10 @@ impl ManagerHandle {
 
     pub(crate) fn unreached(&self) -> &watch::Sender<BTreeMap<NodeId, String>> {
         &self.unreached
+    }
+
+    pub fn lost_hosts(&self) -> &LostHosts {
+        &self.lost_hosts
     }
 
     pub fn succession(&self) -> &Succession {

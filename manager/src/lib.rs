@@ -16,6 +16,7 @@ mod fixture;
 mod handle;
 mod health_reports;
 pub mod leader;
+mod lost_hosts;
 pub mod membership;
 mod others;
 mod peer;
@@ -29,6 +30,7 @@ mod succession;
 
 pub use dispatcher::Heard;
 pub use handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};
+pub use lost_hosts::LostHosts;
 pub use shoal_raft::{Heartbeat, Leadership, OpenError, lock::unlock, space::Level};
 pub use shoal_state::Encryption;
 pub use succession::Succession;

@@ -69,7 +69,8 @@ impl Cluster {
         let present_epoch = LogIndex(present.agent.status().generation.0).epoch();
         let manager = self.handle.manager().ok();
         let has_lost =
-            manager.as_ref().is_some_and(|it| it.consensus.state().borrow().witnesses_of_loss().next().is_some());
+            manager.as_ref().is_some_and(|it| it.consensus.state().borrow().witnesses_of_loss().next().is_some())
+                || !self.handle.lost_hosts().addresses().is_empty();
         may_continue(&others, &survey, manager.is_some(), has_lost, present_epoch)
             .map_err(Status::failed_precondition)?;
         if has_quorum && !has_lost {
@@ -90,6 +91,7 @@ impl Cluster {
         }
         // The hosts sent these heartbeats before they began to look for another manager.
         self.heard.clear();
+        self.handle.lost_hosts().clear();
         let (dir, of, answering) = (self.config.raft_dir(), credentials.clone(), survey.answering.clone());
         let alone = async move { bootstrap::continue_alone(&dir, &of, incarnation, control_addr, answering).await };
         let alone = apart::on(&self.threads.raft, alone).await;

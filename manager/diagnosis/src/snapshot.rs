@@ -41,6 +41,8 @@ pub struct ClusterSnapshot {
     pub apart: BTreeMap<(NodeId, NodeId), String>,
     /// The hosts that were found to have no session when this manager asked them, each with the reason.
     pub without_session: BTreeMap<NodeId, String>,
+    /// The hosts that have joined in a history which the managers have lost.
+    pub lost_hosts: Vec<std::net::IpAddr>,
     /// Whether the disk with this manager's log is full.
     pub is_log_full: bool,
 }

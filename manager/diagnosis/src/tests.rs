@@ -35,6 +35,7 @@ fn snapshot(state: State, report: pb::Checkup) -> ClusterSnapshot {
         is_log_full: false,
         apart: Default::default(),
         without_session: Default::default(),
+        lost_hosts: Vec::new(),
         silent: Default::default(),
     }
 }

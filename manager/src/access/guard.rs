@@ -1,7 +1,7 @@
 //! The layer before the router. It sees the path and the headers of a call and the certificate of its connection, and reads
 //! nothing of the request's body.
 
-use shoal_common::WorkloadId;
+use shoal_common::{WorkloadId, machine::Introduction};
 use shoal_proto::{Call, FOR_TASK, Who};
 use shoal_rt::{
     Peer, introduction,
@@ -37,7 +37,12 @@ impl Guard {
         })
     }
 
-    async fn admit(&self, path: &str, peer: Option<&Peer>) -> Result<(Call, Permit), Status> {
+    async fn admit(
+        &self,
+        path: &str,
+        peer: Option<&Peer>,
+        caller: Option<&Introduction>,
+    ) -> Result<(Call, Permit), Status> {
         // Tonic would refuse an unknown path too, but only after the caller is admitted.
         let call = Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("there is no call {path:?}")))?;
         let peer = peer.ok_or_else(|| Status::internal("the manager cannot identify the caller of this connection"))?;
@@ -53,6 +58,10 @@ impl Guard {
                 peer.identity
             }
         };
+        let is_as_node = matches!(call.who(), Who::Holder | Who::Node | Who::Forwarder);
+        if let Some((host, caller)) = identity.zip(caller).filter(|_| is_as_node) {
+            super::machines::refuse_lost_host(&self.members.handle, host.node, caller).await?;
+        }
         self.members.admit(call.who(), identity).await.inspect_err(|status| {
             tracing::debug!(addr = %peer.addr, identity = ?peer.identity, path, reason = status.message(), "a call is refused");
         })?;
@@ -63,10 +72,11 @@ impl Guard {
 impl Middleware for Guard {
     async fn handle(self, mut request: Request, next: Next) -> Result<Response, Status> {
         let peer = request.extensions().get::<Peer>();
-        let (call, permit) = self.admit(request.uri().path(), peer).await?;
+        let caller = introduction::of_call(request.headers());
+        let (call, permit) = self.admit(request.uri().path(), peer, caller.as_ref()).await?;
         let node = peer.and_then(|peer| peer.identity).map(|host| tracing::field::display(host.node));
         let (identity, expired) = peer.map(|peer| (peer.identity, peer.expired)).unwrap_or_default();
-        if let Some((host, caller)) = identity.or(expired).zip(introduction::of_call(request.headers()))
+        if let Some((host, caller)) = identity.or(expired).zip(caller)
             && let Ok(manager) = self.members.handle.manager()
             && let Some(lost) = self.machines.admit(&manager, call, host.node, &caller).await?
         {

@@ -22,7 +22,7 @@ use std::{
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use crate::{Manager, membership::identify, propose::propose};
+use crate::{Manager, ManagerHandle, membership::identify, propose::propose};
 
 /// How long the recorded machine may take to answer. One that is down gets little time, because its node has most likely moved.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -160,14 +160,43 @@ async fn check_history(
         record(manager, node.id, MachineChange::LostHistory { generation }).await;
     }
     match is_lost {
-        true => Err(Status::unavailable(format!(
-            "{}: this host has acted on entry {} of a history that the managers do not have, so it keeps what it runs and \
-             gets no changes; see 'shoal doctor' on a manager",
-            Code::HistoryLost,
-            position.index
-        ))),
+        true => Err(history_lost(position)),
         false => Ok(()),
     }
+}
+
+fn history_lost(position: Position) -> Status {
+    Status::unavailable(format!(
+        "{}: this host has acted on entry {} of a history that the managers do not have, so it keeps what it runs and gets no \
+         changes; see 'shoal doctor' on a manager",
+        Code::HistoryLost,
+        position.index
+    ))
+}
+
+/// Refuses a host that has joined in a lost history. It must neither hear that it was removed, because it would delete its
+/// containers, nor be taken for a node that has got its id since.
+pub(super) async fn refuse_lost_host(
+    handle: &ManagerHandle,
+    node: NodeId,
+    caller: &Introduction,
+) -> Result<(), Status> {
+    let (Ok(manager), Some(Machine { address, .. })) = (handle.manager(), caller.machine) else { return Ok(()) };
+    let is_known = |state: &State| state.nodes.get(&node).is_some_and(|it| it.description.control_addr == address);
+    let mut state = manager.consensus.state().borrow().clone();
+    if is_known(&state) {
+        return Ok(());
+    }
+    let is_ahead = caller.position.index > state.applied;
+    if is_ahead {
+        state =
+            newest(&manager).await.ok_or_else(|| Status::unavailable("this manager is behind, and has no leader"))?;
+    }
+    if is_known(&state) || !state.has_lost(node, caller.position, is_ahead) {
+        return Ok(());
+    }
+    handle.lost_hosts().note(node, address.ip());
+    Err(history_lost(caller.position))
 }
 
 async fn newest(manager: &Manager) -> Option<Arc<State>> {

@@ -46,6 +46,7 @@ fn with_paths(code: Code, paths: &[(u64, u64)]) -> ClusterSnapshot {
         is_log_full: false,
         apart: Default::default(),
         without_session: Default::default(),
+        lost_hosts: Vec::new(),
     }
 }
 

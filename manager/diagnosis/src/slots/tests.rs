@@ -120,6 +120,7 @@ impl Cluster {
             is_log_full: false,
             apart: Default::default(),
             without_session: Default::default(),
+            lost_hosts: Vec::new(),
             silent: Default::default(),
         }
     }

@@ -98,6 +98,7 @@ pub(super) async fn take(
         health_reports,
         apart,
         without_session,
+        lost_hosts: handle.lost_hosts().addresses(),
         is_log_full: manager.consensus.space() == Level::Full,
         state,
     }

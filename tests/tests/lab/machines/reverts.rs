@@ -116,3 +116,19 @@ fn only_one_of_two_survivors_continues_the_cluster() -> anyhow::Result<()> {
         answers(lab, M2, ALPHA)
     })
 }
+
+#[test]
+fn a_host_that_joined_after_the_snapshot_keeps_its_containers() -> anyhow::Result<()> {
+    in_lab_without_cluster(Shape { managers: 1, workers: 1 }, |lab| {
+        shoal(lab, "m1", "init")?;
+        let disk = snapshot(lab, "m1")?;
+        join(lab, "w1", "worker", ("m1", M1))?.success()?;
+        lab.import("page")?;
+        shoal(lab, "w1", "run -d --name kept -p 8083:80 --hostname kept page serve")?;
+        revert(lab, "m1", disk)?;
+        says(lab, "m1", "doctor", &format!("HistoryLost {W1}"))?;
+        says(lab, "w1", "info", "HistoryLost")?;
+        answers(lab, W1, ("kept", 8083))?;
+        shoal(lab, "m1", "init --force-new-cluster").map(drop)
+    })
+}
