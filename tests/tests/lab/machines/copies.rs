@@ -70,7 +70,7 @@ fn a_copy_of_a_worker_never_answers_with_old_rows_and_leaves_without_the_origina
 }
 
 #[test]
-fn an_admin_chooses_the_copy() -> anyhow::Result<()> {
+fn slow_an_admin_chooses_the_copy() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         copy_database_host(lab)?;
         boot_copy(lab, "w2", W2)?;
@@ -82,7 +82,7 @@ fn an_admin_chooses_the_copy() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_migrated_host_is_the_same_node_and_a_copy_without_a_daemon_forgets_its_identity() -> anyhow::Result<()> {
+fn slow_a_migrated_host_is_the_same_node_and_a_copy_without_a_daemon_forgets_its_identity() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         copy_database_host(lab)?;
         control(lab, "power-off w1")?;
@@ -101,7 +101,7 @@ fn a_migrated_host_is_the_same_node_and_a_copy_without_a_daemon_forgets_its_iden
 }
 
 #[test]
-fn a_copy_of_one_of_three_managers_takes_no_part() -> anyhow::Result<()> {
+fn slow_a_copy_of_one_of_three_managers_takes_no_part() -> anyhow::Result<()> {
     in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         lab.import("page")?;
         shoal(lab, "w1", "leave")?;

@@ -4,7 +4,7 @@ use super::*;
 use shoal_tests::in_lab_without_cluster;
 
 #[test]
-fn a_join_fails_if_the_advertised_address_leads_nowhere() -> anyhow::Result<()> {
+fn slow_a_join_fails_if_the_advertised_address_leads_nowhere() -> anyhow::Result<()> {
     in_lab_without_cluster(Shape { managers: 1, workers: 1 }, |lab| {
         // VirtualBox gives each machine this address.
         for host in ["m1", "w1"] {
@@ -27,7 +27,7 @@ fn a_join_fails_if_the_advertised_address_leads_nowhere() -> anyhow::Result<()> 
 }
 
 #[test]
-fn doctor_names_two_managers_that_do_not_connect_and_a_join_survives_a_lost_one() -> anyhow::Result<()> {
+fn slow_doctor_names_two_managers_that_do_not_connect_and_a_join_survives_a_lost_one() -> anyhow::Result<()> {
     in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         let rule =
             format!("table inet apart {{ chain in {{ type filter hook input priority 0; ip saddr {M2} drop; }}; }}");

@@ -5,7 +5,7 @@ use super::*;
 const WEB: (&str, u16) = ("web", 8080);
 
 #[test]
-fn reinstalled_managers_and_a_locked_one_that_has_left_count_in_no_majority() -> anyhow::Result<()> {
+fn slow_reinstalled_managers_and_a_locked_one_that_has_left_count_in_no_majority() -> anyhow::Result<()> {
     in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         for (host, through) in [("m3", ("m1", M1)), ("m2", ("m1", M1))] {
             replace_disk(lab, host, None)?;

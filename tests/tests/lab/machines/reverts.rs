@@ -46,7 +46,7 @@ fn a_host_keeps_what_the_only_manager_has_lost_until_the_cluster_is_continued() 
 }
 
 #[test]
-fn a_manager_that_is_reverted_to_the_time_when_it_was_alone_stops() -> anyhow::Result<()> {
+fn slow_a_manager_that_is_reverted_to_the_time_when_it_was_alone_stops() -> anyhow::Result<()> {
     in_lab_without_cluster(Shape { managers: 3, workers: 0 }, |lab| {
         shoal(lab, "m1", "init")?;
         let disk = snapshot(lab, "m1")?;
@@ -73,7 +73,7 @@ fn a_manager_that_is_reverted_to_the_time_when_it_was_alone_stops() -> anyhow::R
 }
 
 #[test]
-fn one_of_three_managers_is_reverted_and_no_write_is_lost() -> anyhow::Result<()> {
+fn slow_one_of_three_managers_is_reverted_and_no_write_is_lost() -> anyhow::Result<()> {
     in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         let disk = snapshot(lab, "m3")?;
@@ -96,7 +96,7 @@ fn one_of_three_managers_is_reverted_and_no_write_is_lost() -> anyhow::Result<()
 }
 
 #[test]
-fn only_one_of_two_survivors_continues_the_cluster() -> anyhow::Result<()> {
+fn slow_only_one_of_two_survivors_continues_the_cluster() -> anyhow::Result<()> {
     in_lab(Shape { managers: 4, workers: 0 }, |lab| {
         lab.import("page")?;
         create(lab, "m1", ALPHA, "m1")?;
