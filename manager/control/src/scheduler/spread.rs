@@ -143,15 +143,17 @@ impl<'s> Spread<'s> {
 
     /// The node for a slot whose last task has failed, because its host may have been the cause.
     fn after_failure(&mut self, board: &Board<'_>, wish: Wish<'_>) -> Option<NodeId> {
-        let is_last = |it: &&TriedHosts| !it.failed.is_empty() && wish.old.is_none_or(|old| old.task.id < it.task);
+        // A task on a host with broken overlays is no success, so the search for a host goes on after it.
+        let is_broken = |node: NodeId| board.state.nodes.get(&node).is_some_and(|it| it.data_path == DataPath::Broken);
+        let is_last = |it: &&TriedHosts| {
+            !it.failed.is_empty()
+                && wish.old.is_none_or(|old| old.task.id < it.task || old.task.node.is_some_and(is_broken))
+        };
         let tried = board.state.tried.get(&(self.service.id, wish.slot)).filter(is_last)?;
         // The failures of another version may be its own, so they keep this one only from hosts that never had it.
         let is_excused = |node: &NodeId| tried.version != self.service.spec_version && Some(*node) == tried.served;
         let failed = Vec::from_iter(tried.failed.iter().copied().filter(|node| !is_excused(node)));
-        // The task would have to leave a host with broken overlays again, so a host on which it has failed is the better try.
-        let has_overlay = board.state.has_overlay(&self.service.spec.networks);
-        let broken = board.state.nodes.values().filter(|node| has_overlay && node.data_path == DataPath::Broken);
-        let avoids = &wish.avoids.iter().chain(&failed).copied().chain(broken.map(|node| node.id)).collect();
+        let avoids = &wish.avoids.iter().chain(&failed).copied().collect();
         let is_well = |id: &NodeId| board.state.nodes.get(id).is_some_and(|node| !node.is_avoided());
         let served = tried.served.filter(is_well).and_then(|node| self.again(board, node, Wish { avoids, ..wish }));
         served
