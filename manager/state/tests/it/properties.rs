@@ -131,7 +131,7 @@ fn holds(first: Vec<Command>, dice: Vec<Dice>) -> Result<(), TestCaseError> {
                 let is_thrifty = !same || !is_touched(node) || before.nodes.get(node) != state.nodes.get(node);
                 prop_assert!(is_thrifty, "{:?} wakes the stream of {} for nothing", proposal, node);
                 // A node whose assignment did not change is not touched, unless its stream now leads to another machine.
-                let machine = |state: &State| state.nodes.get(node).map(shoal_state::Node::machine);
+                let machine = |state: &State| state.nodes.get(node).map(Node::machine);
                 let same = same && machine(&before) == machine(&state);
                 prop_assert!(!same || changed_at != index, "{:?} troubles {} for nothing", proposal, node);
                 let views = [&before, &state].map(|state| shoal_state::view(state, *node).unwrap());
