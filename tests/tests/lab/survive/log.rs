@@ -146,7 +146,7 @@ fn a_host_that_lost_its_identity_changes_nothing_and_works_again_once_it_is_rest
 
 /// A manager whose disk is full cannot open its log. Earlier it still appeared as `Reachable`, because its agent was.
 #[test]
-fn a_manager_whose_disk_is_full_is_unreachable_until_there_is_space() -> anyhow::Result<()> {
+fn a_manager_that_starts_on_a_full_disk_votes_from_its_reserve() -> anyhow::Result<()> {
     in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.shoal("m1", ["network", "create", "-d", "overlay", "precious"])?.success()?;
         let before = networks(lab, "m1")?;
@@ -159,19 +159,13 @@ fn a_manager_whose_disk_is_full_is_unreachable_until_there_is_space() -> anyhow:
         );
         lab.exec(full, ["sh", "-c", &fill])?.success()?;
         lab.lab(["start", full])?.success()?;
-        eventually("the others report the full disk", OBSERVE_TIMEOUT, || {
-            let status = status(lab, "m1", full)?;
-            ensure!(status["Reachability"] == "unreachable", "{status}");
-            ensure!(status["Error"].as_str().is_some_and(|e| e.contains("the disk is full")), "{status}");
-            ensure!(error(lab, full)?.contains("the disk is full"), "the host itself reports it");
-            Ok(())
+        lab.lab(["power-off", if full == "m2" { "m3" } else { "m2" }])?.success()?;
+        eventually("the two accept a change", OBSERVE_TIMEOUT, || {
+            lab.shoal("m1", ["node", "update", "--label-add", "disk=full", full])?.success()
         })?;
-        lab.shoal("m1", ["network", "create", "-d", "overlay", "second"])?.success()?;
         lab.exec(full, ["rm", &format!("{dir}/fill")])?.success()?;
-        eventually("the manager is reachable again", Duration::from_secs(30), || {
-            let status = status(lab, "m1", full)?;
-            ensure!(status["Reachability"] == "reachable", "{status}");
-            Ok(())
+        eventually("a network is created", OBSERVE_TIMEOUT, || {
+            lab.shoal("m1", ["network", "create", "-d", "overlay", "second"])?.success()
         })?;
         eventually("it knows everything", OBSERVE_TIMEOUT, || {
             ensure!(networks(lab, full)?.len() == before.len() + 1, "both");
