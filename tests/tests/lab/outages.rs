@@ -120,15 +120,14 @@ fn without_a_manager_hosts_restart_tasks_skip_dead_ones_and_keep_encrypting() ->
         lab.lab(["start", "w2"])?.success()?;
         is_answered(lab, ("w1", &client), 2)?;
         // The second exit uses up the attempts, so the task stays dead on a host that is up.
-        let mut killed = BTreeSet::new();
-        eventually("it has ended twice", SETTLE_TIMEOUT, || {
-            let pid = lab.first_process("w2", &remote)?;
-            if killed.insert(pid) {
-                kill(pid)?;
-            }
-            ensure!(killed.len() == 2);
+        let first = lab.first_process("w2", &remote)?;
+        kill(first)?;
+        eventually("it runs again", SETTLE_TIMEOUT, || {
+            ensure!(lab.first_process("w2", &remote)? != first);
             Ok(())
         })?;
+        is_answered(lab, ("w1", &client), 2)?;
+        kill(lab.first_process("w2", &remote)?)?;
         is_answered(lab, ("w1", &client), 1)?;
 
         lab.lab(["start", "m1"])?.success()?;
