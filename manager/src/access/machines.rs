@@ -97,7 +97,7 @@ impl Machines {
     }
 }
 
-/// A copy stops its containers, so it is told only what the newest state says. An admin may just have chosen it.
+/// A copy stops its containers, so only the newest state may call it one. An admin may just have chosen it.
 async fn refuse_copy(
     manager: &Manager,
     call: Call,
