@@ -6,7 +6,10 @@ pub(crate) mod limits;
 pub(crate) mod program;
 pub(crate) mod user;
 
-use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, pidfd_open, pidfd_send_signal, wait};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    process::{Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, pidfd_open, pidfd_send_signal, wait},
+};
 use std::{fs, io, num::NonZeroI32, os::fd::OwnedFd};
 
 use crate::container::record::Started;
@@ -24,6 +27,15 @@ pub(crate) fn open(started: &Started) -> io::Result<Option<OwnedFd>> {
     // The handle was opened first. If the start time still matches, the handle refers to that process.
     let same = start_ticks(started.pid)? == Some(started.start_ticks) && boot_id()? == started.boot_id;
     Ok(same.then_some(fd))
+}
+
+/// Whether all threads of a process have ended, also if its parent has not collected it yet.
+pub fn has_ended(pid: i32) -> bool {
+    match Pid::from_raw(pid).map(|pid| pidfd_open(pid, PidfdFlags::empty())) {
+        Some(Ok(fd)) => poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&Timespec::default())) == Ok(1),
+        Some(Err(error)) => error == rustix::io::Errno::SRCH,
+        None => false,
+    }
 }
 
 /// Returns the ID of this host's current boot (random(4)).

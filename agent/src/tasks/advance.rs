@@ -21,6 +21,7 @@ use super::{
     shared::{Group, Sharing},
     status::{self, Observation},
     step::{Goal, Restart, Step, View, next, of_pod},
+    vanished,
 };
 use crate::containers::{self, Containers, is_alive};
 
@@ -106,7 +107,10 @@ impl Tasks {
             container: there,
             image: &life.image,
             failure: life.failure.as_ref(),
-            health: life.watch().map(|watch| (watch.health(), watch.why())),
+            health: match self.vanished.contains(id) {
+                true => Some((Health::Unhealthy, vanished::WHY)),
+                false => life.watch().map(|watch| (watch.health(), watch.why())),
+            },
             retries: life.retries,
             starts: matches!(step, Step::Start(_)),
             has_booted: self.host.has_booted(),

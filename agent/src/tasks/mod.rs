@@ -23,6 +23,7 @@ mod socket;
 mod status;
 mod step;
 mod template;
+mod vanished;
 mod volumes;
 mod wait;
 mod work;
@@ -33,7 +34,7 @@ use shoal_common::{
     health::Health,
     task::DesiredState,
 };
-use shoal_rt::tasks::caught;
+use shoal_rt::{clock::tick, tasks::caught};
 use shoal_runtime::ContainerState;
 use std::{
     any::Any,
@@ -67,6 +68,7 @@ use preparations::Preparations;
 pub(crate) use resume::BlockedTasks;
 use routed::Reached;
 use step::{Image, Unstarted};
+use vanished::Vanished;
 use work::Outcome;
 
 /// The most containers that start at once. More would only slow each other down.
@@ -102,6 +104,7 @@ pub(crate) struct Tasks {
     probes: JoinSet<(WorkloadId, u64, Checked)>,
     pulls: Pulls,
     leases: Leases,
+    vanished: Vanished,
     starts: Arc<Semaphore>,
 }
 
@@ -132,6 +135,7 @@ impl Tasks {
             last_pass_at: Instant::now(),
             work: JoinSet::new(),
             probes: JoinSet::new(),
+            vanished: Vanished::default(),
             starts: Arc::new(Semaphore::new(MAX_STARTS)),
         }
     }
@@ -204,6 +208,7 @@ impl Tasks {
                 changed = resolver_ended.changed() => if changed.is_err() { return },
                 changed = confirmations.changed() => if changed.is_err() { return },
                 () = rested => {}
+                () = tick(vanished::PERIOD) => if !self.find_vanished() { continue },
             }
             // Collect all finished steps, so that one pass handles them together.
             while let Some(done) = self.work.try_join_next() {

@@ -286,3 +286,28 @@ fn a_host_whose_connection_for_assignments_is_lost_opens_another() -> anyhow::Re
         .map(drop)
     })
 }
+
+#[test]
+fn slow_a_task_without_a_health_check_is_replaced_after_a_crash_on_a_disk_that_hangs() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        let (data, disk) = (lab.data("w1")?.display(), lab.dir("w1")?.join("disk"));
+        let disk = disk.display();
+        lab.lab(["stop", "w1"])?.success()?;
+        sh(lab, "w1", &format!("truncate -s 2G {disk} && mkfs.ext4 -q {disk} && cp -a {data} /run/copy"))?;
+        sh(lab, "w1", &format!("mount -o loop {disk} {data} && cp -a /run/copy/. {data}"))?;
+        lab.lab(["start", "w1"])?.success()?;
+        prepare(lab)?;
+        sh(lab, "m1", "shoal node update --availability pause m1")?;
+        sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;
+        sh(lab, "m1", "shoal node update --availability active m1")?;
+        let process = lab.first_process("w1", &task_on(lab, "web", "w1")?)?;
+
+        sh(lab, "w1", &format!("fsfreeze --freeze {data}"))?;
+        let replaced = kill(process).and_then(|()| {
+            eventually("m1 has the task", SETTLE_TIMEOUT * 3, || task_on(lab, "web", "m1"))?;
+            serves(lab, "172.31.0.11", "one")
+        });
+        sh(lab, "w1", &format!("fsfreeze --unfreeze {data}"))?;
+        replaced
+    })
+}
