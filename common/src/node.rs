@@ -197,6 +197,11 @@ impl NodeDescription {
     pub fn is_avoided(&self) -> bool {
         self.conditions.iter().any(|condition| condition.effect() == Effect::Avoid)
     }
+
+    /// Whether the host has found a firewall rule by which no other host can pass a client on to its tasks.
+    pub fn refuses_mesh(&self) -> bool {
+        self.conditions.iter().any(|it| it.is(crate::finding::Code::FirewallBlocks) && it.effect() == Effect::Avoid)
+    }
 }
 
 /// How a host wants its default bridge (`--bip`, `--fixed-cidr`, `--ipv6`, `--fixed-cidr-v6`, `--mtu` of its daemon).

@@ -55,7 +55,7 @@ struct Watched {
 
 impl Watched {
     fn is_broken(&self) -> bool {
-        matches!(self.fault, Some((Code::PathBroken | Code::PathDropsTcp, ..)))
+        matches!(self.fault, Some((Code::PathBroken | Code::PathDropsTcp | Code::PathNarrow, ..)))
     }
 }
 

@@ -311,3 +311,20 @@ fn slow_a_task_without_a_health_check_is_replaced_after_a_crash_on_a_disk_that_h
         replaced
     })
 }
+
+#[test]
+fn a_replica_leaves_a_host_whose_firewall_forwards_nothing() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", "shoal node update --availability pause m1")?;
+        sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;
+        sh(lab, "m1", "shoal node update --availability active m1")?;
+        let chain = "chain forward { type filter hook forward priority 0; policy drop; }";
+        sh(lab, "w1", &format!("echo 'table inet filter {{ {chain}\n}}' | nft -f -"))?;
+        serves(lab, "172.31.0.11", "one")?;
+        sh(lab, "m1", "shoal service update --no-resolve-image --replicas 2 --env-add RELEASE=two web")?;
+        serves(lab, "172.31.0.11", "two")?;
+        ensure!(task_on(lab, "web", "w1").is_err());
+        Ok(())
+    })
+}

@@ -1,12 +1,16 @@
 //! Finds the rule of another program that cuts containers off, by trying its rules on typical packets. Nothing is sent.
 
 use ipnet::IpNet;
-use shoal_common::{LinkName, condition::Condition, finding::Code};
+use shoal_common::{
+    LinkName, Vni,
+    condition::{Condition, Effect},
+    finding::Code,
+};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{Hook, Ruleset, rules::Packet};
 use crate::{
-    names,
+    mesh, names,
     nft::{Family, Ip, Protocol},
     ns::Ns,
     world::{LinkKind, Namespace, World},
@@ -26,14 +30,36 @@ pub struct Outside<'a> {
     pub underlay: &'a LinkName,
 }
 
-/// The first place in these tables that refuses a packet that the containers of `desired` need.
+/// The first place in these tables that refuses a packet that the containers of `desired` need. The host is avoided only if the
+/// routing mesh can reach none of its tasks: an operator may refuse any other packet on purpose.
 pub fn cutting_off(tables: &[Ruleset], desired: &World, outside: Outside<'_>) -> Option<Condition> {
     let host = desired.namespaces.get(&Ns::Host)?;
-    let mut packets = forwarded(host, outside.way_out).chain(encapsulated(desired, outside.underlay));
-    packets.find_map(|packet| {
+    let packets = forwarded(host, outside.way_out).chain(encapsulated(desired, outside.underlay));
+    let is_refused = |packet: &Packet| tables.iter().any(|table| table.refuses(packet).is_some());
+    let of_mesh = Some(from_mesh()).filter(|all| host.links.contains_key(&mesh::link()) && all.iter().all(is_refused));
+    let effect = if of_mesh.is_some() { Effect::Avoid } else { Effect::Warning };
+    packets.chain(of_mesh.into_iter().flatten()).find_map(|packet| {
         let place = tables.iter().find_map(|table| Some(table.refuses(&packet)?.within(table)))?;
         let message = format!("{place} refuses {}", packet.remedy());
-        Some(Condition::warning(Code::FirewallBlocks, &message))
+        Some(Condition::of(Code::FirewallBlocks, &message, effect))
+    })
+}
+
+/// A connection that another host passes on to a task on the default bridge, and to one on an overlay. They do not depend on
+/// this host's tasks, so the condition stays when those have left.
+fn from_mesh() -> [Packet; 2] {
+    [names::default_bridge(), names::host_uplink(Vni::FIRST)].map(|link| Packet {
+        hook: Hook::Forward,
+        input: mesh::link().to_string(),
+        output: link.to_string(),
+        family: Ip::V4,
+        transport: Protocol::Tcp,
+        from: None,
+        to: None,
+        port: None,
+        asked_port: None,
+        is_answer: false,
+        is_translated: true,
     })
 }
 

@@ -87,15 +87,18 @@ impl<'a> Goal<'a> {
     }
 
     pub(super) fn is_unreached(&self, view: &TaskView<'_>) -> bool {
-        view.node.is_some_and(|node| node.data_path == DataPath::Broken) && self.state.has_overlay(&view.task.networks)
+        view.node.is_some_and(|node| node.data_path == DataPath::Broken)
+            && self.state.needs_data_path(view.task.service, &view.task.networks)
     }
 }
 
 /// Whether a task that cannot leave the host shares a network with this one. It may be its database, which the task would not
 /// reach from elsewhere.
 fn has_tied_neighbour(task: &Task, state: &State) -> bool {
-    let shares =
-        |other: &Task| other.networks.iter().any(|it| task.networks.iter().any(|own| own.network == it.network));
+    // The default bridge has no names, so tasks do not find each other there.
+    let default_bridge = task.node.and_then(|node| state.default_bridge(node));
+    let own = || task.networks.iter().map(|it| it.network).filter(|network| Some(*network) != default_bridge);
+    let shares = |other: &Task| other.networks.iter().any(|it| own().any(|network| network == it.network));
     // A global service, such as a log shipper, is on the next host too.
     let is_elsewhere = |service: &Service| {
         service.spec.mode == Mode::Global

@@ -334,7 +334,7 @@ impl State {
         found.map(|c| Container::clone(c)).ok_or_else(|| not_found("container", id))
     }
 
-    pub(crate) fn default_bridge(&self, node: NodeId) -> Option<NetworkId> {
+    pub fn default_bridge(&self, node: NodeId) -> Option<NetworkId> {
         let is = |driver: &Driver| matches!(driver, Driver::Bridge(b) if b.is_default);
         self.networks.local_to(node).find(|n| is(&n.spec.driver)).map(|n| n.id)
     }

@@ -1,7 +1,7 @@
 //! Finds the hosts that broken paths have in common. Both ends of a path report it, so one report does not say which is at
 //! fault. And one host's word is never enough to take another out of use.
 
-use shoal_common::{NodeId, node::Liveness};
+use shoal_common::{Level, NodeId, node::Liveness};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::{DataPath, Node, State};
@@ -13,7 +13,10 @@ impl State {
         let reports = self.nodes.values().flat_map(|node| node.description.unreached.iter().map(|to| (node.id, *to)));
         let verdicts = verdicts(&reports.filter(|(from, to)| from != to && is_ready(from) && is_ready(to)).collect());
         let changed = |node: &Node| {
-            let data_path = verdicts.get(&node.id).copied().unwrap_or_default();
+            let data_path = match self.level >= Level::JUDGES_HOSTS && node.description.refuses_mesh() {
+                true => DataPath::Broken,
+                false => verdicts.get(&node.id).copied().unwrap_or_default(),
+            };
             (data_path != node.data_path).then(|| Node { data_path, ..node.clone() })
         };
         for node in Vec::from_iter(self.nodes.values().filter_map(changed)) {

@@ -91,7 +91,8 @@ impl State {
         let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
         let has_booted = node.description.boot_id.zip(description.boot_id).is_some_and(|(before, now)| before != now);
         let (index, booted) = (self.index_for(id, description), if has_booted { Some(entry.at) } else { node.booted });
-        let has_other_paths = node.description.unreached != description.unreached;
+        let has_other_paths = node.description.unreached != description.unreached
+            || node.description.refuses_mesh() != description.refuses_mesh();
         // A host describes itself a moment before it counts as ready again. Its tasks must not be replaced in between.
         let restarts = node.restarts.filter(|_| self.level >= Level::JUDGES_HOSTS && node.liveness == Liveness::Down);
         let mut machines = node.machines.clone();

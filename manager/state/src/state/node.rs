@@ -55,7 +55,8 @@ pub enum DataPath {
     Whole,
     /// A path is broken, and this end is at least as likely to be the cause as the other.
     Suspect,
-    /// The host reports broken paths, and two others that have fewer of them do not reach it.
+    /// The host reports broken paths, and two others that have fewer of them do not reach it. Or its firewall refuses the
+    /// routing mesh.
     Broken,
 }
 

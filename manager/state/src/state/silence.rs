@@ -6,7 +6,7 @@
 //! writes no more.
 
 use shoal_common::{
-    Level, NodeId, TaskId, Timestamp,
+    Level, NodeId, ServiceId, TaskId, Timestamp,
     data::SlotName,
     node::{Availability, Liveness},
     service::{Mount, NetworkAttachment, ReplaceAfter, ServiceSpec, UpdateOrder},
@@ -88,6 +88,11 @@ impl State {
     /// Whether tasks with these networks need the paths between hosts.
     pub fn has_overlay(&self, networks: &[NetworkAttachment]) -> bool {
         networks.iter().any(|it| self.networks.get(&it.network).is_some_and(|network| network.vni.is_some()))
+    }
+
+    /// Whether other hosts send packets to a task of the service with these networks: on an overlay, or through the routing mesh.
+    pub fn needs_data_path(&self, service: ServiceId, networks: &[NetworkAttachment]) -> bool {
+        self.publishing.contains(&service) || self.has_overlay(networks)
     }
 
     /// The lease that the task would get on this node. A task that cannot run on another host gets no successor there,

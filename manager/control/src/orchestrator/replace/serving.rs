@@ -82,7 +82,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
 
     /// The hosts on which the next task would be of no use, although they fit.
     fn unreached(&self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> BTreeSet<NodeId> {
-        let matters = self.state.has_overlay(&self.hosts.at(goal.version).spec.networks)
+        let matters = self.state.needs_data_path(self.service.id, &self.hosts.at(goal.version).spec.networks)
             && goal.node.is_none()
             && (matches!(cause, Cause::Unreached(_)) || !goal.is_unreached(&old));
         let nodes = matters.then(|| self.state.nodes.values()).into_iter().flatten();
