@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 
 use crate::{
     Guests, Host,
-    alone::{Corrections, KeyExchange},
+    alone::{Corrections, Peers},
     api::listing,
     containers, failover,
     files::{self, Files},
@@ -129,13 +129,15 @@ impl Agent {
         let own = membership.credentials.current().node;
         let keys = assignment_rx.borrow().tunnels.get(&own).map(|own| own.keys.clone()).unwrap_or_default();
         let (found, found_rx) = watch::channel(LinkFacts { underlay_mtu: facts.underlay_mtu, keys });
-        let (corrected, corrected_rx) = watch::channel(assignment_rx.borrow().clone());
+        let [for_tasks, for_network] = [(); 2].map(|()| watch::Sender::new(assignment_rx.borrow().clone()));
+        let (for_tasks_rx, corrected_rx) = (for_tasks.subscribe(), for_network.subscribe());
         let corrections = Corrections {
             host: host.clone(),
             assigned: assignment_rx.clone(),
-            corrected,
-            keys: KeyExchange {
-                found: found_rx.clone(),
+            for_tasks,
+            for_network,
+            found: found_rx.clone(),
+            peers: Peers {
                 credentials: membership.credentials.clone(),
                 control_port: membership.description.control_addr.port(),
             },
@@ -148,14 +150,14 @@ impl Agent {
         host.runtime().images().use_uploads(uploads::of(manager_rx.clone(), membership.credentials.clone()));
         let tasks = Tasks::new(
             host.clone(),
-            corrected_rx.clone(),
+            for_tasks_rx,
             converged_rx.clone(),
             reports.clone(),
             departures.clone(),
             Files::new(host.run_dir(), manager_rx.clone()),
             session_state_rx.clone(),
         );
-        let reconciler = Reconciler::new(&host, facts, found, corrected_rx, tasks.waiting(), converged);
+        let reconciler = Reconciler::new(&host, facts, found, corrected_rx.clone(), tasks.waiting(), converged);
         let (served, served_rx) = watch::channel(BTreeSet::new());
         let names =
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);
@@ -176,7 +178,7 @@ impl Agent {
         let asking = host.clone();
         let fetching = certificates.run(assignment_rx.clone(), manager_rx.clone(), move || asking.ask_for_secrets());
         forever(owner, "agent: certificates", fetching);
-        forever(owner, "agent: proxy", supervisor.run());
+        forever(owner, "agent: proxy", supervisor.run(corrected_rx));
         forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone(), proxy.clone()));
         forever(owner, "agent: history", crate::sampler::run(host.clone()));
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));

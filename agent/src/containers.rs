@@ -8,7 +8,7 @@ use shoal_common::{
     label,
     name::Labels,
     service::RestartCondition,
-    task::{DesiredState, TaskState},
+    task::DesiredState,
 };
 use shoal_plan::Ns;
 use shoal_runtime::{ContainerState, Exit, Runtime};
@@ -66,8 +66,7 @@ pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
 /// crash of the host has ended it, or its restart policy follows its exit.
 pub(crate) fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
     let restarts = |exit: &Exit| task.restart.is_some_and(|it| exit.code != 0 || it.condition == RestartCondition::Any);
-    matches!(container, ContainerState::Exited(exit) if exit.is_by_host() || restarts(exit))
-        && (task.desired, task.stage()) == (DesiredState::Running, TaskState::Running)
+    matches!(container, ContainerState::Exited(exit) if exit.is_by_host() || restarts(exit)) && task.should_serve()
 }
 
 /// Whether an ended task keeps its network, to resume without a manager. It does only if nobody else can have its addresses.

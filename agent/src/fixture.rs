@@ -125,6 +125,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             trust: Default::default(),
             reports_mounts: false,
             out_of_reach: Default::default(),
+            cut_off: Default::default(),
             timeline: None,
             given_up: Default::default(),
             views: Default::default(),

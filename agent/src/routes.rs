@@ -106,8 +106,8 @@ impl Supervisor {
     }
 
     /// Never returns. When the future is dropped, the proxy goes on.
-    pub(crate) async fn run(mut self) {
-        let (mut assignments, mut retry) = (self.host.assignments(), Backoff::new(RETRY.0, RETRY.1));
+    pub(crate) async fn run(mut self, mut assignments: watch::Receiver<Arc<Assignment>>) {
+        let mut retry = Backoff::new(RETRY.0, RETRY.1);
         let (mut source, mut wanted) = (Arc::<Assignment>::default(), None);
         self.adopt().await;
         loop {

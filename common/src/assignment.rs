@@ -4,6 +4,7 @@
 //! endpoint cross the wire, not a network of thousands.
 
 pub mod alone;
+pub mod backends;
 mod ingress;
 mod patch;
 mod routes;
@@ -155,6 +156,9 @@ pub struct NodeAssignment {
     /// The timeline of the assignment's generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeline: Option<Timeline>,
+    /// The hosts whose tasks other hosts do not reach. See [`backends::correct`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub cut_off: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -343,6 +347,16 @@ impl TaskAssignment {
     /// How far the task's life has come for good: [`Self::known`], except that a task which may recover counts as running.
     pub fn stage(&self) -> TaskState {
         if self.may_recover { TaskState::Running } else { self.known }
+    }
+
+    /// Whether the task has served, and is meant to go on.
+    pub fn should_serve(&self) -> bool {
+        (self.desired, self.stage()) == (DesiredState::Running, TaskState::Running)
+    }
+
+    /// Whether the managers lead clients to the task.
+    pub fn gets_traffic(&self) -> bool {
+        (self.desired, self.known) == (DesiredState::Running, TaskState::Running)
     }
 }
 

@@ -139,6 +139,7 @@ impl Call {
             // The host may have been off when the caller was promoted. It listens only while it has no session.
             Call::NodePeersAnnounceManager => (Member, Host),
             Call::NodePeersExchangeKeys => (Node, Host),
+            Call::NodePeersReportServing => (Node, Host),
             Call::NodePeersIdentify => (Member, Host),
 
             Call::NodeProbesResolve => (Manager, Host),

@@ -1,47 +1,71 @@
-//! Corrects the last assignment while no manager can. The reconciler and the task loop follow the corrected one.
+//! Corrects the last assignment by what this host knows better, which is little while a manager answers. The reconciler, the
+//! resolver and the proxy follow the corrected one.
 //!
 //! Corrections are only in memory, and the stored assignment stays the managers' own.
 
 mod backends;
 mod keys;
+mod peers;
 
 use shoal_common::assignment::{
     Assignment,
-    alone::{Dead, leave_out},
+    backends::{Observed, correct, correct_own_tasks},
 };
 use std::sync::Arc;
 use tokio::sync::watch;
 
-use crate::{Host, network::progress::Converged, session::SessionState};
-pub(crate) use keys::KeyExchange;
+use crate::{
+    Host,
+    network::progress::{Converged, LinkFacts},
+    session::SessionState,
+};
+pub(crate) use peers::Peers;
 
 pub(crate) struct Corrections {
     pub(crate) host: Host,
     pub(crate) assigned: watch::Receiver<Arc<Assignment>>,
-    pub(crate) corrected: watch::Sender<Arc<Assignment>>,
+    /// This one has the host's tasks in the states that the managers know, because reports continue from those.
+    pub(crate) for_tasks: watch::Sender<Arc<Assignment>>,
+    pub(crate) for_network: watch::Sender<Arc<Assignment>>,
     pub(crate) session_state: watch::Receiver<SessionState>,
     pub(crate) converged: watch::Receiver<Converged>,
-    pub(crate) keys: KeyExchange,
+    pub(crate) found: watch::Receiver<LinkFacts>,
+    pub(crate) peers: Peers,
 }
 
 impl Corrections {
     /// Never returns.
     pub(crate) async fn run(self) {
-        let dead = watch::Sender::default();
-        let find_dead = backends::find_dead(&self.host, self.session_state.clone(), &self.converged, &dead);
-        tokio::join!(self.publish(dead.subscribe()), find_dead, self.keys.run(&self.host, self.session_state.clone()));
+        let Self { host, peers, session_state, .. } = &self;
+        tokio::join!(
+            self.publish(),
+            backends::observe(host, peers, session_state.clone(), &self.converged),
+            keys::exchange(host, peers, session_state.clone(), self.found.clone()),
+        );
     }
 
-    async fn publish(&self, mut dead: watch::Receiver<Dead>) {
+    async fn publish(&self) {
         let (mut assigned, mut keys) = (self.assigned.clone(), self.host.learned_keys().subscribe());
+        let (mut observed, mut session_state) = (self.host.observed().subscribe(), self.session_state.clone());
+        let send = |to: &watch::Sender<Arc<Assignment>>, next: Arc<Assignment>| {
+            to.send_if_modified(|last| !Arc::ptr_eq(&std::mem::replace(last, next), last))
+        };
         loop {
             let mut next = assigned.borrow_and_update().clone();
-            leave_out(&mut next, &dead.borrow_and_update());
+            let mut known = observed.borrow_and_update().clone();
+            if session_state.borrow_and_update().connected && !session_state.borrow().is_alone {
+                self.host.observed().send_if_modified(|it| std::mem::take(it) != Observed::default());
+                known = Observed::default();
+            }
+            correct(&mut next, &known);
             keys.borrow_and_update().apply(&mut next);
-            self.corrected.send_if_modified(|last| !Arc::ptr_eq(&std::mem::replace(last, next), last));
+            send(&self.for_tasks, Arc::clone(&next));
+            correct_own_tasks(&mut next, &known);
+            send(&self.for_network, next);
             tokio::select! {
                 Ok(()) = assigned.changed() => {}
-                _ = dead.changed() => {}
+                Ok(()) = session_state.changed() => {}
+                _ = observed.changed() => {}
                 _ = keys.changed() => {}
             }
         }

@@ -2,7 +2,7 @@
 
 use shoal_common::NodeId;
 use shoal_proto::{
-    convert::{tunnel_keys, tunnel_keys_bytes},
+    convert::{serving, tunnel_keys, tunnel_keys_bytes},
     pb::{self, node_peers_server},
 };
 use shoal_rt::{Boxed, Peer};
@@ -46,6 +46,19 @@ impl node_peers_server::NodePeers for Peers {
         let (is_copy, no_session) =
             (standing.copied_in().is_some(), standing.unconnected_for(Duration::ZERO).unwrap_or_default());
         Ok(Response::new(pb::IdentifyReply { boot, address, is_copy, no_session }))
+    }
+
+    async fn report_serving(
+        &self,
+        request: Request<pb::ReportServingRequest>,
+    ) -> Result<Response<pb::ReportServingReply>, Status> {
+        let caller = caller(&request)?;
+        let serving = serving(request.into_inner()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if self.host.standing().unconnected_for(Duration::ZERO).is_none() {
+            return Err(Status::failed_precondition("this host follows a manager"));
+        }
+        self.host.learn_serving(caller, serving);
+        Ok(Response::new(pb::ReportServingReply {}))
     }
 
     async fn exchange_keys(&self, request: Request<pb::TunnelKeys>) -> Result<Response<pb::TunnelKeys>, Status> {

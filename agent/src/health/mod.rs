@@ -12,7 +12,7 @@ use shoal_proto::pb;
 use std::{collections::BTreeSet, net::SocketAddr};
 
 pub(crate) use drops::Drops;
-pub(crate) use paths::{Opening, Paths, answers, sources, way};
+pub(crate) use paths::{Opening, Paths, sources, way};
 pub(crate) use ports::Ports;
 pub(crate) use quality::BURST;
 pub(crate) use requests::Requests;
@@ -22,6 +22,8 @@ pub(crate) struct HealthReport {
     pub(crate) paths: Paths,
     /// See [`shoal_common::node::NodeDescription::unreached`].
     pub(crate) unreached: BTreeSet<NodeId>,
+    /// See [`shoal_common::assignment::backends::Observed::dark`].
+    pub(crate) dark: BTreeSet<(shoal_common::ServiceId, NodeId)>,
     /// The servers of resolv.conf, if none of them answers.
     pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
     pub(crate) conditions: Vec<WorkloadCondition>,

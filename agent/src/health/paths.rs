@@ -68,7 +68,7 @@ pub(crate) struct Paths {
     doubtful_rounds: u32,
 }
 
-pub(crate) fn answers(row: &EndpointAssignment) -> bool {
+fn answers(row: &EndpointAssignment) -> bool {
     row.serving && !row.may_filter
 }
 

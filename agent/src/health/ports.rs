@@ -88,6 +88,11 @@ impl Ports {
         dark.map(|(way, _)| way.node)
     }
 
+    /// The services with a dark port, each with the host to which it leads.
+    pub(crate) fn dark(&self) -> impl Iterator<Item = (ServiceId, NodeId)> {
+        self.failing.iter().filter(|(_, failures)| **failures >= FAILURES).map(|(way, _)| (way.service, way.node))
+    }
+
     /// The dark ports, except towards hosts for which `is_explained` holds.
     pub(crate) fn conditions(&self, is_explained: impl Fn(NodeId) -> bool) -> Vec<WorkloadCondition> {
         let dark = self.failing.iter().filter(|(way, failures)| **failures >= FAILURES && !is_explained(way.node));

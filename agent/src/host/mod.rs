@@ -6,7 +6,10 @@ mod standing;
 
 use shoal_common::{
     Invalid, NetworkId, NodeId, WorkloadId,
-    assignment::{Assignment, GuestAssignment},
+    assignment::{
+        Assignment, GuestAssignment,
+        backends::{Observed, Serving},
+    },
     guest::{GuestKey, Wiring},
     lan::LanAddresses,
     task::TaskState,
@@ -142,6 +145,8 @@ struct Inner {
     /// The addresses that managers have announced since this host last got a whole assignment or a change.
     announced: watch::Sender<BTreeMap<NodeId, SocketAddr>>,
     learned_keys: watch::Sender<LearnedKeys>,
+    /// What this host knows about backends while no manager answers.
+    observed: watch::Sender<Observed>,
     /// The public keys that this host's tunnels have now.
     own_keys: watch::Sender<Keys>,
     /// The assignment of the running agent. It is empty if no agent runs.
@@ -214,6 +219,7 @@ impl Host {
             released: watch::Sender::default(),
             answered: watch::Sender::default(),
             learned_keys: watch::Sender::default(),
+            observed: watch::Sender::default(),
             own_keys: watch::Sender::default(),
             announced: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
@@ -297,6 +303,18 @@ impl Host {
 
     pub(crate) fn learn_keys(&self, node: NodeId, keys: Keys) {
         self.0.learned_keys.send_if_modified(|learned| learned.note(&self.assignment(), node, keys));
+    }
+
+    pub(crate) fn observed(&self) -> &watch::Sender<Observed> {
+        &self.0.observed
+    }
+
+    /// Records what a host says about its own tasks.
+    pub(crate) fn learn_serving(&self, node: NodeId, serving: Serving) {
+        self.0.observed.send_if_modified(|observed| match serving.is_empty() {
+            true => observed.serving.remove(&node).is_some(),
+            false => observed.serving.insert(node, serving.clone()) != Some(serving),
+        });
     }
 
     pub(crate) fn announced(&self) -> &watch::Sender<BTreeMap<NodeId, SocketAddr>> {

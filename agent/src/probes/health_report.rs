@@ -108,6 +108,7 @@ pub(crate) async fn run(
                 .chain(ports.unreached())
                 .take(NodeDescription::MAX_UNREACHED)
                 .collect(),
+            dark: ports.dark().collect(),
             silent_upstream,
             conditions,
             drops: drops.reported(),

@@ -1,4 +1,4 @@
-//! What a host may do with its last assignment while no manager answers: restart tasks, and leave dead backends out.
+//! Which tasks of its last assignment a host may start again while no manager answers.
 //!
 //! The managers may have replaced a task while its host was off, or cut off. They give up the tasks of a host one by one, so other
 //! hosts may still accept its packets. A task resumes only if that does no harm:
@@ -9,29 +9,8 @@
 //!   hosts then send its packets to the new owner. So the task is in the position of one that runs on behind a partition.
 //! - An address of a macvlan network would be on the LAN twice.
 
-use std::{collections::BTreeSet, sync::Arc};
-
-use super::{Assignment, EndpointAssignment, NetworkKind, TaskAssignment};
-use crate::{
-    NetworkId, WorkloadId,
-    service::{Backing, Mount, MountSource},
-};
-
-/// The endpoints that do not answer.
-pub type Dead = BTreeSet<(NetworkId, WorkloadId)>;
-
-/// Takes the traffic from dead endpoints, unless their service has no other: this host may be the one that is cut off.
-pub fn leave_out(assignment: &mut Arc<Assignment>, dead: &Dead) {
-    for network in BTreeSet::from_iter(dead.iter().map(|(network, _)| *network)) {
-        let Some(rows) = Arc::make_mut(assignment).endpoints.get_mut(&network) else { continue };
-        let serving = rows.iter().filter(|(_, row)| row.serving).map(|(id, row)| (*id, Arc::clone(row)));
-        let (gone, alive): (Vec<_>, Vec<_>) = serving.partition(|(id, _)| dead.contains(&(network, *id)));
-        let served = BTreeSet::from_iter(alive.iter().filter_map(|(_, row)| row.service));
-        for (id, row) in gone.into_iter().filter(|(_, row)| row.service.is_some_and(|it| served.contains(&it))) {
-            rows.insert(id, Arc::new(EndpointAssignment { serving: false, keeps_name: true, ..(*row).clone() }));
-        }
-    }
-}
+use super::{Assignment, NetworkKind, TaskAssignment};
+use crate::service::{Backing, Mount, MountSource};
 
 /// Why the task cannot start without a manager. Each of its `mounts` comes as in the spec, and with its templates filled.
 /// `backing` says what is behind a volume that exists.

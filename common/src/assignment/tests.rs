@@ -30,6 +30,7 @@ fn node() -> NodeAssignment {
         trust: Default::default(),
         reports_mounts: false,
         out_of_reach: Default::default(),
+        cut_off: Default::default(),
         timeline: None,
         given_up: Default::default(),
         views: Views::default(),

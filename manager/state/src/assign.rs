@@ -313,7 +313,7 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
         }
         // Check the task's own networks too: it may belong to an earlier version of the service, which had other networks.
         row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
-        if let Some(backend) = host.mesh.as_mut().filter(|_| serves) {
+        if let Some(backend) = host.mesh.as_mut().filter(|_| serves || task.may_recover) {
             let has_way = |has_family: fn(&Endpoint) -> bool| {
                 let networks = task.endpoints.iter().filter(|it| has_family(it)).map(|it| it.network);
                 state.port_way(networks).is_some()

@@ -149,6 +149,7 @@ impl State {
                 visible.update_mesh_peer(old, new);
                 stale.mesh_peers.insert(key(&row));
             }
+            touched.all |= visible.update_cut_off(self, key(&row));
             self.node(before, [old, new], &mut touched, &mut stale);
         }
         for row in before.floating.diff(&self.floating) {
@@ -269,7 +270,8 @@ impl State {
             touched.nodes.extend(both(sides).filter_map(|task| task.node));
         }
         stale.endpoints.extend(both(sides).flat_map(|task| task.endpoints.iter().map(|e| (e.network, task.id))));
-        let [was, is] = sides.map(|task| task.and_then(|task| Some((task.ingress_backend()?, &task.route_ports))));
+        let [was, is] = sides
+            .map(|task| task.and_then(|task| Some((task.ingress_backend()?, &task.route_ports, task.may_recover))));
         if was != is {
             let publishes = |id: &ServiceId| self.publishing.contains(id) || before.publishing.contains(id);
             stale.ingress.extend(both(sides).map(|task| task.service).filter(publishes));

@@ -175,6 +175,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             given_up: state.given_up_on(node),
             out_of_reach: state.out_of_reach(node),
             timeline: cluster.timelines.last(),
+            cut_off: visible.cut_off.iter().copied().collect(),
             views: cluster.views.clone(),
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),

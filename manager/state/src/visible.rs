@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use crate::{
     assign,
     state::{
-        Node, State,
+        DataPath, Node, State,
         derived::{NetworkHost, OnNetwork, Visible},
     },
     table::{Index, Table},
@@ -43,6 +43,7 @@ impl Visible {
         for node in state.nodes.values() {
             visible.update_tunnel(state, node.id);
             visible.update_mesh_peer(None, Some(node));
+            visible.update_cut_off(state, node.id);
         }
         for network in state.networks.values() {
             visible.update_network(state, network.id);
@@ -172,6 +173,14 @@ impl Visible {
         if let Some((new, peer)) = new.and_then(|new| Some((new, assign::mesh_peer(new)?))) {
             self.ingress_nodes.insert(new.id, peer);
             self.mesh_underlays.insert((new.description.underlay_mtu, new.id));
+        }
+    }
+
+    /// Updates whether a host is cut off. Returns whether hosts see a difference.
+    pub(crate) fn update_cut_off(&mut self, state: &State, node: NodeId) -> bool {
+        match state.nodes.get(&node).is_some_and(|node| node.data_path == DataPath::Broken) {
+            true => self.cut_off.insert(node).is_none(),
+            false => self.cut_off.remove(&node).is_some(),
         }
     }
 

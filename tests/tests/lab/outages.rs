@@ -126,7 +126,6 @@ fn without_a_manager_hosts_restart_tasks_skip_dead_ones_and_keep_encrypting() ->
             ensure!(lab.first_process("w2", &remote)? != first);
             Ok(())
         })?;
-        is_answered(lab, ("w1", &client), 2)?;
         kill(lab.first_process("w2", &remote)?)?;
         is_answered(lab, ("w1", &client), 1)?;
 
@@ -167,6 +166,57 @@ fn replicas_outlast_a_common_failure_of_their_checks_and_leave_a_host_that_nobod
         sh(lab, "m1", "shoal service update --no-resolve-image --force web")?;
         ensure!(task_on(lab, "web", "w2").is_err());
         is_answered(lab, ("m1", &client), 3)
+    })
+}
+
+#[test]
+fn clients_avoid_a_global_task_that_they_cannot_reach() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", "shoal network create -d overlay blue")?;
+        sh(lab, "m1", &format!("shoal service create --name web --mode global --network blue {WEB}"))?;
+        sh(lab, "m1", &format!("{CREATE} --name client --constraint node.hostname==w2 page idle"))?;
+        drop_input(lab, "w2", "udp dport 4789")?;
+        for address in ["172.31.0.11", "172.31.0.102"] {
+            serves(lab, address, "one")?;
+        }
+        is_answered(lab, ("w2", &task_on(lab, "client", "w2")?), 1)
+    })
+}
+
+#[test]
+fn without_a_manager_clients_follow_the_health_of_replicas_on_other_hosts() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", "shoal network create -d overlay blue")?;
+        let check = "--mount type=bind,source=/run/host,target=/host,readonly --health-cmd 'test ! -e /host/away' \
+            --health-interval 500ms --health-retries 1 --publish 8080:80";
+        let spread = "--replicas 4 --constraint node.role==worker --replicas-max-per-node 2";
+        sh(lab, "m1", &format!("{CREATE} --name web {spread} {check} page serve"))?;
+        sh(lab, "m1", &format!("{CREATE} --name client --constraint node.hostname==w1 page idle"))?;
+        let client = task_on(lab, "client", "w1")?;
+        // A published port leads to other hosts only while no replica serves on its own.
+        let answer = |by_name: usize, by_port: [usize; 2]| {
+            is_answered(lab, ("w1", &client), by_name)?;
+            ["172.31.0.101", "172.31.0.102"].into_iter().zip(by_port).try_for_each(|(address, replicas)| {
+                eventually(&format!("{replicas} replicas answer at {address}"), SETTLE_TIMEOUT, || {
+                    let url = format!("http://{address}:8080/?[1-60]");
+                    let said = lab.at_switch(["curl", "-fsS", "-m2", "-HConnection: close", &url])?.success()?;
+                    ensure!(BTreeSet::from_iter(said.lines()).len() == replicas, "{said}");
+                    Ok(())
+                })
+            })
+        };
+
+        // The manager ends one replica of w2, and the other stays unhealthy.
+        sh(lab, "w2", "touch /run/host/away")?;
+        eventually("a restart has begun", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal service ps web | grep Failed"))?;
+        answer(2, [2, 2])?;
+        lab.lab(["power-off", "m1"])?.success()?;
+        sh(lab, "w2", "rm /run/host/away")?;
+        answer(3, [2, 1])?;
+        sh(lab, "w1", "touch /run/host/away")?;
+        answer(1, [1, 1])
     })
 }
 

@@ -44,6 +44,7 @@ pub(super) fn host() -> Assignment {
         trust: Default::default(),
         reports_mounts: false,
         out_of_reach: Default::default(),
+        cut_off: Default::default(),
         timeline: None,
         given_up: Default::default(),
         views: Default::default(),

@@ -10,7 +10,7 @@ use shoal_common::{
     container::Wanted,
     mesh::NodeIndex,
     port::{Protocol, PublishedPort},
-    task::{DesiredState, TaskState},
+    task::DesiredState,
     ways::{self, PortWay},
 };
 use std::{
@@ -246,11 +246,6 @@ impl Ports {
         self.sandboxes.entry(network).or_default().push(Publication { host_ip: Some(transit), transport, port, to });
         Some(SocketAddr::new(transit, port))
     }
-}
-
-/// Whether a task gets connections to its service's ports.
-pub(super) fn serves(task: &TaskAssignment) -> bool {
-    task.desired == DesiredState::Running && task.known == TaskState::Running
 }
 
 fn unspecified(is_v4: bool) -> IpAddr {

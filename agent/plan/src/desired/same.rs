@@ -8,8 +8,6 @@ use shoal_common::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::ports::serves;
-
 /// Whether [`super::desired`] and [`super::Desired::listeners`] are the same for both assignments.
 pub fn is_same_network(before: &Assignment, after: &Assignment) -> bool {
     before.node.as_ref().map(of_node) == after.node.as_ref().map(of_node)
@@ -35,7 +33,14 @@ fn of_node(node: &NodeAssignment) -> impl PartialEq + '_ {
 }
 
 fn of_task(task: &TaskAssignment) -> impl PartialEq + '_ {
-    (task.service, &task.endpoints, &task.ports, &task.route_ports, task.desired == DesiredState::Running, serves(task))
+    (
+        task.service,
+        &task.endpoints,
+        &task.ports,
+        &task.route_ports,
+        task.desired == DesiredState::Running,
+        task.gets_traffic(),
+    )
 }
 
 fn of_container(container: &ContainerAssignment) -> impl PartialEq + '_ {

@@ -75,6 +75,8 @@ pub(crate) struct Visible {
     pub(crate) tunnels: Tunnels,
     /// Networks that hosts encrypt.
     pub(crate) encrypted: Index<NetworkId>,
+    /// The hosts whose data path is broken.
+    pub(crate) cut_off: Index<NodeId>,
     /// The hosts of the routing mesh.
     pub(crate) ingress_nodes: IngressNodes,
     /// The underlay MTUs of the hosts in the routing mesh, in ascending order.

@@ -8,7 +8,7 @@ use shoal_common::{
 };
 use std::net::{IpAddr, SocketAddr};
 
-use super::{Context, LocalTarget, Ports, Way, serves, unspecified};
+use super::{Context, LocalTarget, Ports, Way, unspecified};
 use crate::{
     listen::{Listener, ListenerTargets, Publisher},
     mesh::{self, Side},
@@ -89,7 +89,8 @@ impl Ports {
             .iter()
             .filter_map(|(id, task)| {
                 let target = service.index.target(port, task.spec_version)?;
-                self.inwards(cx, *id, target, ip == Ip::V4, Way::Published(port.protocol)).filter(|_| serves(task))
+                self.inwards(cx, *id, target, ip == Ip::V4, Way::Published(port.protocol))
+                    .filter(|_| task.gets_traffic())
             })
             .collect()
     }

@@ -3,7 +3,10 @@
 
 use shoal_common::{
     TaskId,
-    assignment::{Assignment, alone},
+    assignment::{
+        Assignment, TaskAssignment, alone,
+        backends::{Observed, correct, serving},
+    },
     task::{DesiredState, TaskState},
 };
 use std::sync::Arc;
@@ -49,6 +52,8 @@ impl World {
         let reboots = self.random.below(2) == 0;
         self.note(|| format!("no quorum; a crash on host {}, and host {} is off", crashes + 1, dies + 1));
         self.hosts[crashes].crash();
+        // Deadlocks end by themselves now, so some tasks recover while nobody can log that.
+        self.hosts.iter_mut().flat_map(|host| host.processes.values_mut()).for_each(|it| it.is_deadlocked = false);
         let had_power = self.hosts[dies].has_power;
         self.hosts[dies].power_off();
         self.hosts[dies].has_power = had_power && reboots;
@@ -72,23 +77,48 @@ impl World {
                 return Err(format!("law G: host {} does not start {} again", host.number, task.name));
             }
         }
-        let answers = |id: TaskId| self.answers(id);
-        let backends = backends(&self.corrected(assignment));
-        match backends.iter().find(|id| !answers(**id)).filter(|_| backends.iter().any(|id| answers(*id))) {
-            Some(dead) => Err(format!("law G: host {} leads clients to {dead}, which does not answer", host.number)),
+        let works = |id: &TaskId| self.works(*id);
+        let assigned = Arc::new(assignment);
+        let backends = backends(&self.corrected(Arc::clone(&assigned)));
+        let dead = backends.iter().find(|id| !self.answers(**id));
+        if let Some(dead) = dead.filter(|_| backends.iter().any(|id| works(id) && self.is_reported(*id))) {
+            return Err(format!("law G: host {} leads clients to {dead}, which does not answer", host.number));
+        }
+        let is_web = |task: &TaskAssignment| task.service_name.as_str() == "web" && task.should_serve();
+        let own = assigned.tasks.iter().filter(|(id, task)| is_web(task) && works(id));
+        let is_named = assigned.services.values().any(|it| it.name.as_str() == "web" && !it.is_removed);
+        match own.filter(|(_, task)| is_named && task.may_recover).find(|(id, _)| !backends.contains(id)) {
+            Some((id, _)) => Err(format!("law G: {id} has recovered, and host {} leads no client to it", host.number)),
             None => Ok(()),
         }
     }
 
-    /// The assignment after the host has probed its backends.
-    fn corrected(&self, assignment: Assignment) -> Arc<Assignment> {
-        let silent = backends(&assignment).into_iter().filter(|id| !self.answers(*id));
-        let dead = silent.map(|id| (self.overlay.network, id)).collect();
-        let mut assignment = Arc::new(assignment);
+    /// Whether the host tells others about its tasks.
+    fn tells(&self, host: &Host) -> bool {
+        host.has_power && host.has_daemon && host.node.is_some()
+    }
+
+    /// Whether the task's host counts it among those that serve.
+    fn is_reported(&self, task: TaskId) -> bool {
+        let mut assignments = self.hosts.iter().filter_map(Host::assignment);
+        assignments.any(|it| it.tasks.get(&task).is_some_and(|task| task.should_serve()))
+    }
+
+    /// The assignment after the host has probed its backends, and has heard from the other hosts.
+    fn corrected(&self, mut assignment: Arc<Assignment>) -> Arc<Assignment> {
+        let rows = assignment.endpoints.get(&self.overlay.network).into_iter().flat_map(|rows| rows.keys());
+        let silent = rows.filter(|id| !self.answers(**id)).map(|id| (self.overlay.network, *id)).collect();
+        let report = |host: &Host| Some((host.node?, serving(&host.assignment()?, |id, _| self.works(id))));
+        let serving = self.hosts.iter().filter(|host| self.tells(host)).filter_map(report).collect();
         if self.planted != Some(Planted::HostsKeepDeadBackends) {
-            alone::leave_out(&mut assignment, &dead);
+            correct(&mut assignment, &Observed { silent, serving, ..Observed::default() });
         }
         assignment
+    }
+
+    fn works(&self, task: TaskId) -> bool {
+        let mut processes = self.hosts.iter().filter_map(|host| host.processes.get(&task));
+        processes.any(|it| it.phase == Phase::Running && it.is_healthy(self.is_dependency_away()))
     }
 
     fn answers(&self, task: TaskId) -> bool {

@@ -1,20 +1,24 @@
 //! **Law F.** The operator has stopped, and the faults stay. If some host could serve a slot, then within
 //! [`BOUND_SECONDS`] a process of that slot runs, and the last assignment of each sound host leads clients to it: by name and
-//! VIP, by published port and by route. None leads to a process that has ended. A sound host has the floating address, and
+//! VIP, by published port and by route. None leads to a process that has ended, or to a host that is known to be
+//! cut off. A sound host has the floating address, and
 //! runs the scheduled job. [`is_excepted`] has the exceptions.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use shoal_common::{
     NodeId, TaskId,
-    assignment::Assignment,
+    assignment::{
+        Assignment,
+        backends::{Observed, correct},
+    },
     data::SlotName,
     node::Availability,
     service::{Mode, ReplaceAfter, ServiceSpec},
     task::{DesiredState, Slot, TaskState},
 };
 use shoal_control::meets_constraints;
-use shoal_state::{Service, State, Task};
+use shoal_state::{DataPath, Service, State, Task};
 
 use super::{
     World,
@@ -66,6 +70,18 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
             true => task.gets_traffic(),
             false => ways.iter().all(|(_, to)| to.contains(&task.id)),
         };
+        let is_broken = |id: &TaskId| {
+            let node = state.tasks.get(id).and_then(|task| state.nodes.get(&task.node?));
+            node.is_some_and(|node| node.data_path == DataPath::Broken)
+        };
+        for (host, assigned) in entries.iter().filter(|(host, _)| host.has_data_path) {
+            let mut corrected = Arc::new(assigned.clone());
+            correct(&mut corrected, &Observed::default());
+            let is_wrong = |(_, to): &(String, Vec<TaskId>)| to.iter().any(is_broken) && !to.iter().all(is_broken);
+            if let Some((way, _)) = self::ways(world, service, host, &corrected).into_iter().find(is_wrong) {
+                return Err(format!("law F: {way} leads to a host that is cut off"));
+            }
+        }
         let is_reached = |host: &&Host| service.spec.networks.is_empty() || !is_cut_off(host);
         let works = hosts.iter().filter(is_reached).flat_map(|host| host.processes.values());
         let works =

@@ -1,0 +1,38 @@
+//! What a host without a manager tells other hosts about its tasks.
+
+use shoal_common::{
+    Invalid, LogIndex, ServiceId, WorkloadId,
+    assignment::backends::{Serving, ServingTask},
+};
+
+use crate::pb;
+
+/// The most services in a report, and the most tasks.
+const MAX: usize = 4096;
+
+pub fn serving(report: pb::ReportServingRequest) -> Result<Serving, Invalid> {
+    let longest = report.services.len().max(report.tasks.len());
+    if longest > MAX {
+        return Err(Invalid::new("tasks", longest, format!("at most {MAX}")));
+    }
+    let mut all = Serving::from_iter(report.services.into_iter().map(|id| (ServiceId(id), Default::default())));
+    for task in report.tasks {
+        let port = |port: &u32| u16::try_from(*port).map_err(|_| Invalid::new("route_ports", port, "a port"));
+        let route_ports = task.route_ports.iter().map(port).collect::<Result<_, _>>()?;
+        let serving = ServingTask { version: LogIndex(task.spec_version), route_ports };
+        all.entry(ServiceId(task.service)).or_default().insert(WorkloadId(task.id), serving);
+    }
+    Ok(all)
+}
+
+pub fn serving_report(serving: &Serving) -> pb::ReportServingRequest {
+    let tasks = serving.iter().flat_map(|(service, tasks)| {
+        tasks.iter().map(|(id, task)| pb::ServingTask {
+            id: id.0,
+            service: service.0,
+            spec_version: task.version.0,
+            route_ports: task.route_ports.iter().copied().map(u32::from).collect(),
+        })
+    });
+    pb::ReportServingRequest { services: serving.keys().map(|id| id.0).collect(), tasks: tasks.collect() }
+}
