@@ -23,19 +23,27 @@ pub(super) struct Guard {
     /// The id of the timeline of this process.
     timeline: u64,
     has_begun: AtomicBool,
+    has_replayed: AtomicBool,
     contradicted: Failure,
 }
 
 impl Guard {
     pub(super) fn new() -> Self {
-        Self { timeline: rt::chance().to_bits(), has_begun: false.into(), contradicted: Failure::default() }
+        let (has_begun, has_replayed, contradicted) = Default::default();
+        Self { timeline: rt::chance().to_bits(), has_begun, has_replayed, contradicted }
     }
 }
 
 impl Consensus {
     /// Logs this process's timeline before its `first` entry as a leader.
     pub(super) async fn begin_timeline(&self, first: &Logged) -> Result<(), LeaderError> {
-        let Guard { timeline, has_begun, .. } = &self.0.history;
+        let Guard { timeline, has_begun, has_replayed, .. } = &self.0.history;
+        // A process may lead before it has applied its own log, and does not know the level until then.
+        if !has_replayed.load(Ordering::Relaxed) && self.state().borrow().level < Level::HAS_TIMELINES {
+            let (index, mut applied) = (self.read_index_as_leader().await?, self.0.published.applied.subscribe());
+            drop(applied.wait_for(|at| at.is_some_and(|at| at >= index)).await);
+            has_replayed.store(true, Ordering::Relaxed);
+        }
         if has_begun.load(Ordering::Relaxed)
             || self.state().borrow().level < Level::HAS_TIMELINES
             || mutant!(NoTimelines)
