@@ -101,6 +101,10 @@ codes! {
          runs, and gets no changes. The ids and addresses of those changes may be given out again.",
         "if the managers were reverted, save what you need of containers created since, and run 'shoal init --force-new-cluster' \
          on one manager: it ends them. If only HOST is wrong, run 'shoal leave --force' there and join it again";
+    ClusterSplit: Error,
+        "A host follows a manager that has another history of this cluster, as after a manager was copied or reverted. Both managers \
+         accept changes, and neither gets those of the other.",
+        "choose the history to keep, and run 'shoal leave --force' on the manager of the other. Its hosts then report HistoryLost";
     HostReplaced: Warning,
         "Another node answers at the address of a node that is down, as after a reinstallation. The old node counts in no majority, \
          and its tasks with data still wait for it.",

@@ -45,7 +45,21 @@ impl node_peers_server::NodePeers for Peers {
         let (boot, address) = standing.machine().map(|it| (it.boot, it.address.to_string())).unwrap_or_default();
         let (is_copy, no_session) =
             (standing.copied_in().is_some(), standing.unconnected_for(Duration::ZERO).unwrap_or_default());
-        Ok(Response::new(pb::IdentifyReply { boot, address, is_copy, no_session }))
+        let (manager, manager_address) =
+            standing.manager().map(|(node, at)| (node.0, at.to_string())).unwrap_or_default();
+        let position = self.host.assignment().position();
+        let (timeline, timeline_from) = position.timeline.map(|it| (it.id, it.from.0)).unwrap_or_default();
+        Ok(Response::new(pb::IdentifyReply {
+            boot,
+            address,
+            is_copy,
+            no_session,
+            manager,
+            manager_address,
+            generation: position.index.0,
+            timeline,
+            timeline_from,
+        }))
     }
 
     async fn report_serving(

@@ -1,8 +1,9 @@
 //! How this host stands with its managers: whether it has a session, and whether it is a copy or was copied.
 
-use shoal_common::machine::Machine;
+use shoal_common::{NodeId, machine::Machine};
 use shoal_rt::durable;
 use std::{
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -18,6 +19,8 @@ pub struct Standing {
     machine: watch::Sender<Option<Machine>>,
     /// The addresses of the copies of this host.
     copies: watch::Sender<Vec<String>>,
+    /// The manager of the last session.
+    manager: watch::Sender<Option<(NodeId, SocketAddr)>>,
     /// Since when there has been no session, and the last reason.
     gap: watch::Sender<Option<(Instant, String)>>,
 }
@@ -26,14 +29,15 @@ impl Standing {
     pub(super) fn open(data_dir: &Path) -> Self {
         let file = data_dir.join(FILE);
         let copied_in = std::fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok());
-        let (machine, copies, gap) = Default::default();
-        Self { file, copied_in: watch::Sender::new(copied_in), machine, copies, gap }
+        let (machine, copies, manager, gap) = Default::default();
+        Self { file, copied_in: watch::Sender::new(copied_in), machine, copies, manager, gap }
     }
 
     /// Call this when an agent starts.
     pub(crate) fn begin(&self, machine: Option<Machine>) {
         self.machine.send_replace(machine);
         self.copies.send_replace(Vec::new());
+        self.manager.send_replace(None);
         self.gap.send_replace(None);
     }
 
@@ -70,6 +74,15 @@ impl Standing {
 
     pub(crate) fn set_copies(&self, addresses: Vec<String>) {
         self.copies.send_replace(addresses);
+    }
+
+    pub(crate) fn set_manager(&self, node: NodeId, address: SocketAddr) {
+        self.manager.send_replace(Some((node, address)));
+    }
+
+    /// The manager that this host has a session with.
+    pub(crate) fn manager(&self) -> Option<(NodeId, SocketAddr)> {
+        self.manager.borrow().filter(|_| self.gap.borrow().is_none())
     }
 
     /// `None` says that a session has begun.

@@ -290,6 +290,7 @@ impl Session {
             };
             let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
             self.manager.send_replace(Some(client.clone()));
+            self.host.standing().set_manager(node, addr);
             has_calls.send_replace(true);
             let assignments = async {
                 self.first_reports().await;

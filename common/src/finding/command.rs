@@ -18,6 +18,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::MostHostsSilent, "shoal node ls"),
     (Code::HostCopied, "shoal node ps HOST"),
     (Code::HistoryLost, "ssh HOST sudo shoal ps"),
+    (Code::ClusterSplit, "ssh HOST sudo shoal info"),
     (Code::HostReplaced, "shoal node ps NAME"),
     (Code::ManagersApart, FIREWALL),
     (Code::HostOutdated, "shoal cluster upgrade --check"),

@@ -29,6 +29,7 @@ const OF_PATHS: &[Code] = &[Code::PathBroken, Code::PathNarrow, Code::PathDropsT
 const RULES: &[(Code, Scope, &[Code])] = &[
     (Code::DaemonStopped, Scope::Host, OF_SILENCE),
     (Code::ControlPortBlocked, Scope::Host, OF_SILENCE),
+    (Code::ClusterSplit, Scope::Host, OF_SILENCE),
     (Code::HistoryLost, Scope::Host, &[Code::TaskStuck, Code::TaskBlocked]),
     (Code::HostDown, Scope::Host, OF_SILENCE.split_at(1).1),
     (Code::MostHostsSilent, Scope::Cluster, &[Code::HostDown]),

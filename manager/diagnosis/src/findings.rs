@@ -38,6 +38,7 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// These stand first among the findings of their severity: they concern the whole cluster, or cost requests now.
 const URGENT: &[Code] = &[
     Code::NoQuorum,
+    Code::ClusterSplit,
     Code::HistoryLost,
     Code::MostHostsSilent,
     Code::ManagerMissing,

@@ -29,6 +29,16 @@ pub(crate) fn findings(it: &ClusterSnapshot, node: &Node) -> Vec<pb::Finding> {
         Some(Answer::NoHandshake) => {
             Some((Code::DaemonStopped, format!("it is on, but its daemon hangs: what listens at {at} does not answer")))
         }
+        Some(Answer::OtherAuthority) => Some((
+            Code::HostSilent,
+            format!(
+                "the daemon at {at} trusts another CA: it is in another cluster, or the managers were reverted to a time before \
+                 'shoal ca rotate'. Restore a newer backup, or run 'shoal leave --force' there and join it again"
+            ),
+        )),
+        Some(Answer::OtherHistory(other)) => {
+            Some((Code::ClusterSplit, format!("it follows the manager at {}, which has another history", other.ip())))
+        }
         Some(Answer::OnlyElsewhere) => {
             Some((Code::ControlPortBlocked, format!("it is on, and packets to {at} are dropped")))
         }

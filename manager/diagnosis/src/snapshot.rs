@@ -18,7 +18,11 @@ pub enum Answer {
     Refusal,
     /// The kernel accepts the connection, and no daemon shows the host's certificate.
     NoHandshake,
+    /// What listens has a certificate of a CA that this manager does not know, or does not know this manager's.
+    OtherAuthority,
     Handshake,
+    /// The host has a session with the manager at this address, which has another history.
+    OtherHistory(std::net::SocketAddr),
 }
 
 /// All that one manager can learn about its cluster at one moment, with or without a quorum. It has nothing to do with

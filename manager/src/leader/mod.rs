@@ -5,6 +5,7 @@
 
 mod announce;
 mod certificates;
+mod deserted;
 mod floating;
 mod forward;
 mod jobs;
@@ -66,6 +67,7 @@ pub async fn run(manager: Manager, heard: Heard, storage: Storage, raft_threads:
             for lane in [Lane::Cluster, Lane::NewServices, Lane::Services] {
                 begin(&duties, "leader: repositories", snapshots::look_after(manager.clone(), storage.clone(), lane));
             }
+            begin(&duties, "leader: other histories", deserted::run(manager.clone()));
             begin(&duties, "leader: replaced nodes", replaced::run(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {

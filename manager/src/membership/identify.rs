@@ -1,6 +1,10 @@
-//! Asks which machine answers as a node.
+//! Asks which machine answers as a node, and which history it follows.
 
-use shoal_common::{NodeId, machine::Machine};
+use shoal_common::{
+    LogIndex, NodeId,
+    machine::Machine,
+    timeline::{Position, Timeline},
+};
 use shoal_proto::pb::{IdentifyReply, IdentifyRequest, node_peers_client::NodePeersClient};
 use shoal_rt::{
     Credentials,
@@ -8,6 +12,10 @@ use shoal_rt::{
 };
 use std::{net::SocketAddr, time::Duration};
 use tokio::time::timeout;
+
+use crate::Manager;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The error says why no machine has answered as this node.
 pub(crate) async fn ask(
@@ -26,4 +34,14 @@ pub(crate) async fn ask(
 /// The machine that has answered, unless it is a copy.
 pub(crate) fn machine(reply: &IdentifyReply) -> Option<Machine> {
     Some(Machine { boot: reply.boot, address: reply.address.parse().ok()? }).filter(|_| !reply.is_copy)
+}
+
+/// The manager of the host's session, if that manager has given it entries which this log does not have.
+pub(crate) async fn other_leader(manager: &Manager, reply: &IdentifyReply) -> Option<(NodeId, SocketAddr)> {
+    let other = (NodeId(reply.manager), reply.manager_address.parse().ok()?);
+    let timeline = Some(Timeline { id: reply.timeline, from: LogIndex(reply.timeline_from) });
+    let position = Position { index: LogIndex(reply.generation), timeline: timeline.filter(|it| it.from.0 != 0) };
+    // The read begins after the host has answered, so it has all that the host can have got from this history.
+    let newest = timeout(READ_TIMEOUT, manager.consensus.read()).await.ok()?.ok()?;
+    newest.lacks(position, true).then_some(other)
 }

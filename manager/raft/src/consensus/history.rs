@@ -93,7 +93,8 @@ impl Consensus {
         }
     }
 
-    fn contradict(&self) {
+    /// Stops this member, because another leader has entries that contradict its own. See [`Self::contradicted`].
+    pub fn contradict(&self) {
         if !mutant!(ContradictionIgnored) {
             self.0.history.contradicted.note(format!(
                 "{}: the leader's log contradicts entries that this manager has committed, so this host or most managers were \

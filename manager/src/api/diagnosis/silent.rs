@@ -8,6 +8,7 @@ use shoal_rt::tasks;
 use shoal_state::State;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     sync::Arc,
     time::Duration,
 };
@@ -16,8 +17,8 @@ use tokio::{
     time::Instant,
 };
 
-use crate::Manager;
 use crate::probes::{answer, connect, within};
+use crate::{Manager, membership::identify};
 
 /// Each host takes two of the 32 targets of one request. If more are silent, the cause is hardly in each of them.
 const MAX_HOSTS: usize = 16;
@@ -101,12 +102,22 @@ async fn probe(manager: &Manager, state: &State, nodes: &BTreeSet<NodeId>) -> Re
 async fn judge(manager: &Manager, state: &State, node: NodeId, [own, other]: &[pb::ProbeResult; 2]) -> Answer {
     let is_on = other.largest_bytes > 0 || matches!(other.outcome(), Outcome::Answered | Outcome::Refused);
     match own.outcome() {
-        Outcome::Answered if within(HANDSHAKE_TIMEOUT, connect(manager, state, node)).await.is_ok() => {
-            Answer::Handshake
-        }
-        Outcome::Answered => Answer::NoHandshake,
+        Outcome::Answered => match within(HANDSHAKE_TIMEOUT, connect(manager, state, node)).await {
+            Ok(_) => other_history(manager, state, node).await.map_or(Answer::Handshake, Answer::OtherHistory),
+            // These are the names of rustls, whose errors reach this place only as text.
+            Err(why) if why.contains("UnknownIssuer") || why.contains("UnknownCA") || why.contains("BadSignature") => {
+                Answer::OtherAuthority
+            }
+            Err(_) => Answer::NoHandshake,
+        },
         Outcome::Refused => Answer::Refusal,
         Outcome::Silent | Outcome::NoRoute | Outcome::Failed | Outcome::Unspecified if is_on => Answer::OnlyElsewhere,
         Outcome::Silent | Outcome::NoRoute | Outcome::Failed | Outcome::Unspecified => Answer::Nothing,
     }
+}
+
+async fn other_history(manager: &Manager, state: &State, node: NodeId) -> Option<SocketAddr> {
+    let to = (node, state.nodes.get(&node)?.description.control_addr);
+    let reply = identify::ask(&manager.credentials, to, HANDSHAKE_TIMEOUT).await.ok()?;
+    identify::other_leader(manager, &reply).await.map(|(_, address)| address)
 }

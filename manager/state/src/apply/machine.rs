@@ -15,12 +15,15 @@ use crate::{
 };
 
 impl State {
-    /// Whether the node's host has acted on entries that this log does not have. `is_newest` says that the state has all that
-    /// was committed when the host named its position.
-    pub fn has_lost(&self, node: NodeId, position: Position, is_newest: bool) -> bool {
+    /// Whether the position is not in this log. `is_newest` says that the state has all that was committed when a host named it.
+    pub fn lacks(&self, position: Position, is_newest: bool) -> bool {
         let Some(cluster) = self.cluster.as_ref().filter(|_| self.level >= Level::HAS_TIMELINES) else { return false };
-        cluster.timelines.contradict(self.applied, position)
-            || (is_newest && position.index > self.applied)
+        cluster.timelines.contradict(self.applied, position) || (is_newest && position.index > self.applied)
+    }
+
+    /// Whether the node's host has acted on entries that this log does not have. See [`Self::lacks`].
+    pub fn has_lost(&self, node: NodeId, position: Position, is_newest: bool) -> bool {
+        self.lacks(position, is_newest)
             || self.nodes.get(&node).is_some_and(|node| node.machines.lost_generation == Some(position.index))
     }
 

@@ -122,3 +122,21 @@ fn slow_a_copy_of_one_of_three_managers_takes_no_part() -> anyhow::Result<()> {
         answers(lab, M2, ("beta", 8082))
     })
 }
+
+#[test]
+fn slow_the_only_manager_stops_if_its_hosts_have_gone_on_with_its_copy() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        lab.import("page")?;
+        shoal(lab, "w2", "leave")?;
+        eventually("w2 is removed", SETTLE_TIMEOUT, || shoal(lab, "m1", "node rm w2"))?;
+        control(lab, "power-off m1")?;
+        replace_disk(lab, "w2", Some(lab.data("m1")?.to_owned()))?;
+        boot_copy(lab, "w2", W2)?;
+        eventually("the copy leads", SETTLE_TIMEOUT, || create(lab, "w2", ("first", 8081), "w1"))?;
+        answers(lab, W1, ("first", 8081))?;
+        control(lab, "start m1")?;
+        says(lab, "m1", "node update --label-add late=yes w1", "E-LOG-BEHIND")?;
+        create(lab, "w2", ("second", 8082), "w1")?;
+        answers(lab, W1, ("second", 8082))
+    })
+}

@@ -132,3 +132,44 @@ fn a_host_that_joined_after_the_snapshot_keeps_its_containers() -> anyhow::Resul
         shoal(lab, "m1", "init --force-new-cluster").map(drop)
     })
 }
+
+#[test]
+fn slow_a_former_manager_that_is_reverted_stops_and_its_successor_goes_on() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        lab.import("page")?;
+        let disk = snapshot(lab, "m1")?;
+        writes(lab, "m1")?;
+        shoal(lab, "m1", "node promote w1")?;
+        shoal(lab, "w1", "node demote m1")?;
+        has_voters(lab, "w1", 1)?;
+        create(lab, "w1", ALPHA, "w2")?;
+        answers(lab, W2, ALPHA)?;
+        revert(lab, "m1", disk)?;
+        says(lab, "m1", "node update --label-add late=yes m1", "E-LOG-BEHIND")?;
+        create(lab, "w1", BETA, "w2")?;
+        answers(lab, W2, BETA)
+    })
+}
+
+#[test]
+fn slow_doctor_names_a_split_in_which_no_manager_stops_and_a_host_with_a_newer_ca() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        let disk = snapshot(lab, "m1")?;
+        writes(lab, "m1")?;
+        shoal(lab, "m1", "node promote w1")?;
+        shoal(lab, "w1", "node demote m1")?;
+        has_voters(lab, "w1", 1)?;
+        revert(lab, "m1", disk)?;
+        writes(lab, "m1")?;
+        ["m1", "w1"].into_iter().try_for_each(|host| says(lab, host, "doctor", "ClusterSplit"))?;
+
+        shoal(lab, "m1", "leave --force")?;
+        eventually("m1 is removed", SETTLE_TIMEOUT, || shoal(lab, "w1", "node rm m1"))?;
+        join(lab, "m1", "worker", ("w1", W1))?.success()?;
+        let disk = snapshot(lab, "w1")?;
+        writes(lab, "w1")?;
+        shoal(lab, "w1", "ca rotate")?;
+        revert(lab, "w1", disk)?;
+        says(lab, "w1", "doctor", "trusts another CA")
+    })
+}
