@@ -16,10 +16,14 @@ use shoal_rt::{clock, connect::connect_at, introduction};
 use shoal_state::{Command, MachineChange, Node, Recognition, State};
 use std::{
     collections::BTreeMap,
+    io::ErrorKind,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::time::{Instant, timeout};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
 use tonic::Status;
 
 use crate::{Manager, ManagerHandle, membership::identify, propose::propose};
@@ -68,7 +72,7 @@ impl Machines {
         }
     }
 
-    /// Whether a machine other than the caller answers as the node at its recorded address.
+    /// Whether a machine other than the caller is alive as the node, at its recorded address.
     async fn is_other_alive(&self, manager: &Manager, node: &Node, caller: Machine) -> bool {
         if self.unanswered().get(&node.id).is_some_and(|(of, at)| *of == caller && at.elapsed() < UNANSWERED_FOR) {
             return false;
@@ -76,7 +80,10 @@ impl Machines {
         let limit = if node.liveness == Liveness::Down { ANSWER_TIMEOUT_IF_DOWN } else { ANSWER_TIMEOUT };
         let address = node.description.control_addr;
         let reply = identify::ask(&manager.credentials, (node.id, address), limit).await;
-        let is_alive = reply.ok().and_then(|reply| identify::machine(&reply)).is_some_and(|other| other != caller);
+        let is_alive = match reply {
+            Ok(reply) => identify::machine(&reply).is_some_and(|other| other != caller),
+            Err(_) => node.id != manager.node && runs_without_daemon(node, caller).await,
+        };
         if !is_alive {
             let mut unanswered = self.unanswered();
             unanswered.retain(|_, (_, at)| at.elapsed() < UNANSWERED_FOR);
@@ -95,6 +102,17 @@ impl Machines {
     fn unanswered(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Machine, Instant)>> {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether the node's daemon was stopped in another boot than the caller's, and that machine is still on. Its containers run on, so
+/// it is alive. A machine that has shut down says so first, and whoever refuses connections at its address then is another.
+async fn runs_without_daemon(node: &Node, caller: Machine) -> bool {
+    let has_shut_down = node.description.conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
+    if node.restarts.is_none() || has_shut_down || node.description.boot_id == Some(caller.boot) {
+        return false;
+    }
+    let connected = timeout(ANSWER_TIMEOUT_IF_DOWN, TcpStream::connect(node.description.control_addr)).await;
+    matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
 /// A copy stops its containers, so only the newest state may call it one. An admin may just have chosen it.

@@ -140,3 +140,17 @@ fn slow_the_only_manager_stops_if_its_hosts_have_gone_on_with_its_copy() -> anyh
         answers(lab, W1, ("second", 8082))
     })
 }
+
+#[test]
+fn slow_a_copy_is_refused_while_only_the_daemon_of_the_original_is_stopped() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        copy_database_host(lab)?;
+        control(lab, "stop w1")?;
+        boot_copy(lab, "w2", W2)?;
+        says(lab, "w2", "info", "is a copy of w1")?;
+        has_row(lab, "new")?;
+        control(lab, "start w1")?;
+        says(lab, "w1", "info", W2)?;
+        has_row(lab, "new")
+    })
+}
