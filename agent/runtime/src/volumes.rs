@@ -113,10 +113,12 @@ fn with_id(dir: &Path, name: &str, about: AboutVolume) -> AboutVolume {
 }
 
 /// Gives each volume whose record can be read a new id.
-pub(crate) fn renew_ids(dir: &Path, known: &mut Volumes) -> Result<(), Error> {
-    for (name, about) in known.iter_mut().filter(|(_, about)| about.copy.is_some()) {
-        about.copy = Some(VolumeInstanceId(rand::random()));
-        json::write(&dir.join(ABOUT).join(name), about)?;
+pub(crate) fn replace_ids(dir: &Path, known: &mut Volumes, ids: &[[VolumeInstanceId; 2]]) -> Result<(), Error> {
+    for (name, about) in known {
+        if let Some([_, new]) = ids.iter().find(|[old, _]| about.copy == Some(*old)) {
+            about.copy = Some(*new);
+            json::write(&dir.join(ABOUT).join(name), about)?;
+        }
     }
     Ok(())
 }

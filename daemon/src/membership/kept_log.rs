@@ -2,6 +2,8 @@
 //! log stays locked.
 
 use anyhow::{Context as _, ensure};
+use shoal_agent::Host;
+use shoal_common::data::VolumeInstanceId;
 use shoal_rt::{clock, durable};
 use std::{
     fs::{self, File},
@@ -9,6 +11,9 @@ use std::{
 };
 
 use crate::config::Config;
+
+/// The file that has the present id of each volume, and the id by which the log knows it.
+const VOLUME_IDS: &str = "volume-ids";
 
 fn dir(config: &Config) -> PathBuf {
     config.data_dir.join("left")
@@ -47,6 +52,18 @@ pub(super) fn set_aside(config: &Config) -> anyhow::Result<Option<PathBuf>> {
     Ok(Some(dir))
 }
 
+/// Makes each volume another instance. On a copy of a disk, they would otherwise count as the data of the original. `kept` is the
+/// result of [`set_aside`].
+pub(super) fn renew_volume_ids(host: &Host, kept: Option<&Path>) -> anyhow::Result<()> {
+    let volumes = host.runtime().known_volumes().borrow().clone();
+    let ids = Vec::from_iter(volumes.values().filter_map(|it| Some([it.copy?, VolumeInstanceId(rand::random())])));
+    if let Some(dir) = kept {
+        let back = Vec::from_iter(ids.iter().map(|[old, new]| [new, old]));
+        durable::replace(&dir.join(VOLUME_IDS), &serde_json::to_vec(&back)?)?;
+    }
+    Ok(host.runtime().replace_volume_ids(&ids)?)
+}
+
 pub(super) fn warning(dir: &Path) -> String {
     format!(
         "no other manager is known to have the cluster's state, so it is kept in {}, with its secrets and the key of its CA. \
@@ -66,13 +83,16 @@ fn earlier(dir: &Path) -> Option<PathBuf> {
 }
 
 /// Moves the files back. The identity comes last, because it makes the host a member.
-pub(super) fn bring_back(config: &Config) -> anyhow::Result<()> {
+pub(super) fn bring_back(config: &Config, host: &Host) -> anyhow::Result<()> {
     let dir = dir(config);
     ensure!(
         inside(&dir, &config.identity()).exists(),
         "this host has no log that a leave has set aside in {}",
         dir.display()
     );
+    if let Some(bytes) = durable::read(&dir.join(VOLUME_IDS))? {
+        host.runtime().replace_volume_ids(&serde_json::from_slice::<Vec<_>>(&bytes)?)?;
+    }
     for place in [config.raft_dir(), config.uploads_dir(), config.joined(), config.identity()] {
         if inside(&dir, &place).exists() {
             rename(&inside(&dir, &place), &place)?;

@@ -75,9 +75,10 @@ impl Cluster {
             true => kept_log::remove_unusable(&self.config).map(|()| None),
             false => kept_log::set_aside(&self.config),
         };
-        let warnings = Vec::from_iter(kept.map_err(failed)?.map(|dir| kept_log::warning(&dir)));
+        let kept = kept.map_err(failed)?;
+        let warnings = Vec::from_iter(kept.as_deref().map(kept_log::warning));
         if self.is_copy() {
-            self.host.runtime().renew_volume_ids().map_err(failed)?;
+            kept_log::renew_volume_ids(&self.host, kept.as_deref()).map_err(failed)?;
         }
         self.clear().await.map(|()| warnings).map_err(|why| failed(anyhow::Error::msg(why)))
     }
@@ -182,10 +183,11 @@ async fn erase(config: &Config, host: &Host) -> anyhow::Result<()> {
 
 /// Drops the identity of a host whose daemon does not run, and tells no manager.
 pub(crate) async fn forget(config: &Config, host: &Host) -> anyhow::Result<()> {
-    if let Some(dir) = kept_log::set_aside(config)? {
-        tracing::warn!("{}", kept_log::warning(&dir));
+    let kept = kept_log::set_aside(config)?;
+    if let Some(dir) = &kept {
+        tracing::warn!("{}", kept_log::warning(dir));
     }
-    host.runtime().renew_volume_ids()?;
+    kept_log::renew_volume_ids(host, kept.as_deref())?;
     // Either file may be damaged, and `erase` would read one.
     for file in [config.identity(), config.joining(), config.joined()] {
         durable::remove(&file)?;

@@ -162,7 +162,7 @@ impl Cluster {
     pub(crate) async fn undo_leave(&self) -> Result<(), Status> {
         let mut active = self.active.lock().await;
         self.not_yet_in(active.as_ref())?;
-        kept_log::bring_back(&self.config).map_err(failed)?;
+        kept_log::bring_back(&self.config, &self.host).map_err(failed)?;
         self.resume_in(&mut active).await.map_err(failed)?;
         drop(active);
         let _ = tokio::time::timeout(OPEN_TIMEOUT, self.handle.settled()).await;

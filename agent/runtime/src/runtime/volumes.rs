@@ -33,9 +33,9 @@ impl Runtime {
         lock(&self.0.volumes).subscribe()
     }
 
-    /// Makes each volume another instance. On a copy of a disk, they would otherwise count as the data of the original.
-    pub fn renew_volume_ids(&self) -> Result<(), Error> {
-        self.with_volumes(|known| volumes::renew_ids(&self.volumes_dir(), known))
+    /// Gives the volume that has the first id of a pair the second, which makes it another instance.
+    pub fn replace_volume_ids(&self, ids: &[[VolumeInstanceId; 2]]) -> Result<(), Error> {
+        self.with_volumes(|known| volumes::replace_ids(&self.volumes_dir(), known, ids))
     }
 
     /// The volume instances that users have removed recently.

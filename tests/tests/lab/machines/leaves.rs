@@ -75,3 +75,20 @@ fn a_log_is_left_when_all_managers_leave_at_once() -> anyhow::Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn a_manager_that_has_forgotten_its_identity_comes_back_with_its_data() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        lab.import("page")?;
+        shoal(lab, "m1", "service create --name db -p 8080:80 --mount source=rows,target=/www/data page serve")?;
+        lab.shoal("m1", ["exec", "db.1", "sh", "-c", "echo kept >/www/data/row"])?.success()?;
+        control(lab, "stop m1")?;
+        let (program, data) = (shoal_tests::built()?, lab.data("m1")?.to_owned());
+        lab.exec("m1", [program, "daemon".into(), "--forget".into(), "--data-dir".into(), data])?.success()?;
+        control(lab, "start m1")?;
+        shoal(lab, "m1", "leave --undo")?;
+        let row = eventually("the database answers", SETTLE_TIMEOUT, || get(lab, M1, 8080, "data/row"))?;
+        ensure!(row == "kept", "{row}");
+        Ok(())
+    })
+}
