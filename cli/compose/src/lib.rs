@@ -100,6 +100,8 @@ pub struct Loaded {
     pub project: Project,
     /// Notes on what works differently than the file says, or not at all. Each note appears once.
     pub notes: Vec<Diagnostic>,
+    /// The environment together with the files of variables.
+    pub variables: BTreeMap<String, String>,
     tree: Node,
 }
 
@@ -120,6 +122,10 @@ impl Loaded {
 /// Reads the files of `-c`, in their order. On failure, the diagnostics contain the notes too.
 pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Result<Loaded, Vec<Diagnostic>> {
     let mut loader = Loader::new(around, read, true);
+    if let Dialect::Up { name } = &around.dialect {
+        let name = up::project_name(name.as_deref(), files, around, Loader::new(around, read, true));
+        loader.variables.insert(up::PROJECT_NAME.to_owned(), name);
+    }
     let mut tree = loader.merged(files);
     // After a limit was exceeded, the tree is incomplete, so further diagnostics would mislead.
     if let Err(excess) = loader.budget.check() {
@@ -127,8 +133,8 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         return Err(loader.report.finish());
     }
     normal::activate(&mut tree, around, &mut loader);
-    if let Dialect::Up { name } = &around.dialect {
-        up::translate(&mut tree, name.as_deref(), around, &mut loader);
+    if around.dialect != Dialect::Swarm {
+        up::translate(&mut tree, around, &mut loader);
     }
     check::check(keys::root(), &mut tree, &mut loader.report);
     normal::normalize(&mut tree, &mut loader);
@@ -138,10 +144,15 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
     }
     match (project, loader.report.finish()) {
         (Some(project), notes) if notes.iter().all(|d| d.severity == Severity::Note) => {
-            Ok(Loaded { project, notes, tree })
+            Ok(Loaded { project, notes, variables: loader.variables, tree })
         }
         (_, diagnostics) => Err(diagnostics),
     }
+}
+
+/// The environment together with the files of variables. [`load`] reports their mistakes.
+pub fn variables(around: &Surroundings) -> BTreeMap<String, String> {
+    Loader::new(around, &|_| Err(io::ErrorKind::NotFound.into()), true).variables
 }
 
 /// Merges the files into YAML without replacing their variables, for `stack config --skip-interpolation`.

@@ -3,7 +3,7 @@
 use shoal_common::Invalid;
 
 use crate::{
-    Surroundings,
+    Source, Surroundings,
     canonical::{HOME, LOCAL},
     normal,
     sources::Loader,
@@ -20,10 +20,23 @@ const BUILD_KEYS: [&str; 6] = ["context", "dockerfile", "args", "target", "secre
 /// These make a build faster, and do not change its result.
 const CACHE_KEYS: [&str; 2] = ["cache_from", "cache_to"];
 
-pub(crate) fn translate(tree: &mut Node, given: Option<&str>, around: &Surroundings, loader: &mut Loader<'_>) {
-    let of_variable = loader.variables.get("COMPOSE_PROJECT_NAME").map(String::as_str).filter(|name| !name.is_empty());
-    let named = given.or(of_variable).or_else(|| tree.get("name")?.as_text());
-    let name = named.map_or_else(|| of_directory(&around.directory), str::to_owned);
+pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
+/// The files may use the name as a variable, so `loader` reads them once before, and its diagnostics are dropped.
+pub(crate) fn project_name(
+    given: Option<&str>,
+    files: &[Source],
+    around: &Surroundings,
+    mut loader: Loader<'_>,
+) -> String {
+    let of_variable = loader.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()).cloned();
+    let named = given.map(str::to_owned).or(of_variable);
+    let named = named.or_else(|| Some(loader.merged(files).get("name")?.as_text()?.to_owned()));
+    named.unwrap_or_else(|| of_directory(&around.directory))
+}
+
+pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) {
+    let name = loader.variables.get(PROJECT_NAME).cloned().unwrap_or_default();
     *tree.slot("name") = Node::text(&name, &tree.at.clone());
     let awaited = normal::awaited_jobs(tree.slot("services").keys());
     for (key, service) in tree.slot("services").keys() {
@@ -174,6 +187,18 @@ mod tests {
         );
         assert_eq!(loaded.notes, []);
         assert!(up(&["services: {web: {build: {network: host}}}"], UP).unwrap_err().contains("`network` of a build"));
+    }
+
+    #[test]
+    fn the_name_of_the_project_is_a_variable_wherever_it_comes_from() {
+        let services = "services: {web: {image: '${COMPOSE_PROJECT_NAME}_web'}}";
+        let given = Dialect::Up { name: Some("staging".to_owned()) };
+        for (key, dialect, image) in
+            [("", UP, "myshop_web"), ("name: blog", UP, "blog_web"), ("name: blog", given, "staging_web")]
+        {
+            let loaded = up(&[&format!("{key}\n{services}")], dialect).unwrap();
+            assert_eq!(loaded.project.services["web"].image.as_str(), image);
+        }
     }
 
     #[test]

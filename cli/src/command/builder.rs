@@ -9,7 +9,7 @@ use shoal_client::{
 };
 use shoal_common::{Platform, upload::Digest};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     env,
     io::{self, Read as _, Write as _},
     process::{Command, Output, Stdio},
@@ -75,7 +75,7 @@ impl Builder {
         &self,
         names: &[String],
         platform: &Platform,
-        flags: &[String],
+        (flags, variables): (&[String], &BTreeMap<String, String>),
         no_cache: bool,
     ) -> Result<Built, Failure> {
         let built = Built { program: self.program.clone(), tag: format!("localhost/shoal-build:{}", request_id()) };
@@ -89,7 +89,7 @@ impl Builder {
         };
         args.extend(own.iter().copied().chain(no_cache.then_some("--no-cache")).map(str::to_owned));
         let mut command = Command::new(&self.program);
-        command.args(args).args(flags).stdin(Stdio::null());
+        command.args(args).args(flags).envs(variables).stdin(Stdio::null());
         // The builder writes to stderr only, so that stdout has Shoal's own answer.
         if !self.is_quiet {
             command.stdout(io::stderr()).stderr(Stdio::inherit());

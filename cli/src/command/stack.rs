@@ -4,6 +4,7 @@ mod converge;
 mod data;
 mod deploy;
 mod files;
+mod find;
 mod plan;
 mod quota;
 mod request;

@@ -188,8 +188,9 @@ fn cpus(text: &str) -> Result<Limit, String> {
     limit(text, parse::cpus)
 }
 
-#[derive(Debug, Args)]
-pub struct Up {
+/// The flags that find a Compose project.
+#[derive(Debug, Clone, Default, Args)]
+pub struct Project {
     /// Compose file; repeatable (default: COMPOSE_FILE, or the nearest compose.yaml and its override)
     #[arg(short, long, value_name = "FILE")]
     pub file: Vec<PathBuf>,
@@ -202,6 +203,12 @@ pub struct Up {
     /// Also deploy the services with this profile; repeatable
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Up {
+    #[command(flatten)]
+    pub project: Project,
     /// Remove the stack's objects that the file no longer has
     #[arg(long, visible_alias = "remove-orphans")]
     pub prune: bool,

@@ -21,7 +21,7 @@ use super::request::{Content, Draft, deployment, draft};
 use crate::{failure::Failure, out};
 
 /// The file beside a stack file that sets variables for it.
-const DOT_ENV: &str = ".env";
+pub(super) const DOT_ENV: &str = ".env";
 /// The placeholder name for checking a file whose stack has no name yet.
 const ANY_STACK: &str = "stack";
 
@@ -65,11 +65,8 @@ impl StackFiles {
             }
             given => given.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
         };
-        let environment: BTreeMap<String, String> = env::vars_os()
-            .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
-            .collect();
-        let directory = directory.to_string_lossy().into_owned();
-        let around = Surroundings { directory, environment, env_files, profiles: files.profile.clone(), dialect };
+        let (directory, profiles) = (directory.to_string_lossy().into_owned(), files.profile.clone());
+        let around = Surroundings { directory, environment: environment(), env_files, profiles, dialect };
         Ok(Self { sources, around, is_strict: files.strict })
     }
 
@@ -110,7 +107,7 @@ impl StackFiles {
         let shoal_compose::Project { services, secrets, configs, .. } = &mut stack.project;
         secrets.retain(|name, _| services.values().any(|service| service.uses_secret(name)));
         configs.retain(|name, _| services.values().flat_map(|it| &it.configs).any(|it| it.source.value == *name));
-        let draft = draft(&stack, &|file| self.content(file));
+        let draft = draft(&stack, &|file| file.read(&file.at, &loaded.variables, &read));
         if !draft.wrong.is_empty() {
             return Err(failed(draft.wrong));
         }
@@ -158,6 +155,16 @@ impl StackFiles {
         notes.iter().for_each(|note| out::note(note.to_string()));
         Ok(())
     }
+}
+
+fn environment() -> BTreeMap<String, String> {
+    env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?))).collect()
+}
+
+/// The environment together with these files of variables.
+pub(super) fn variables(env_files: &[PathBuf]) -> Result<BTreeMap<String, String>, Failure> {
+    let env_files = env_files.iter().map(|path| source(path)).collect::<Result<_, _>>()?;
+    Ok(shoal_compose::variables(&Surroundings { environment: environment(), env_files, ..Surroundings::default() }))
 }
 
 fn source(path: &Path) -> Result<Source, Failure> {

@@ -5,7 +5,6 @@
 mod back;
 mod build;
 mod ended;
-mod find;
 mod hosts;
 mod layout;
 mod loaded;
@@ -22,11 +21,7 @@ use shoal_client::{
     uploads::{self, Target},
 };
 use shoal_common::{Reference, service::FailureAction};
-use shoal_compose::Dialect;
-use shoal_flags::args::{
-    service::Wait,
-    stack::{Files, Up},
-};
+use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 use std::{collections::BTreeSet, iter, process::ExitCode};
 use tonic::Code;
@@ -34,7 +29,8 @@ use tonic::Code;
 use super::{
     converge::{Accepted, remedy},
     deploy::{self, Resolve, diff, of_dry_run, pin},
-    files::{StackFiles, failed},
+    files::failed,
+    find,
 };
 use crate::{
     command::{report_all, route, upload::send},
@@ -159,9 +155,7 @@ async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
 }
 
 async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
-    let compose_file = if a.file.is_empty() { find::files()? } else { a.file.clone() };
-    let files = Files { compose_file, env_file: a.env_file.clone(), profile: a.profile.clone(), strict: false };
-    let files = StackFiles::read_as(&files, Dialect::Up { name: a.project_name.as_ref().map(ToString::to_string) })?;
+    let files = find::project(&a.project)?;
     let (loaded, stack, mut draft) = files.project()?;
     let client = daemon.client().await?;
     let (hosts, present, claims, uploaded) = tokio::join!(
@@ -179,7 +173,7 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
     hosts.encrypt(&client, &mut request).await?;
-    let builds = Build::all(&stack, &loaded.project, &request, &hosts)?;
+    let builds = Build::all(&stack, &loaded, &request, &hosts)?;
     let of_flag = Resolve::of_flag(&a.resolve_image);
     if of_flag != Resolve::Never {
         // The managers pin an upload to its newest digest.

@@ -33,6 +33,8 @@ pub(super) struct Build {
     pub(super) names: Vec<String>,
     /// The builder's flags, and the context.
     flags: Vec<String>,
+    /// The variables that hold its secrets.
+    variables: BTreeMap<String, String>,
     platforms: BTreeSet<Platform>,
 }
 
@@ -45,11 +47,11 @@ pub(super) enum Image {
 }
 
 impl Build {
-    /// The builds in the order of `depends_on`, because an image may be the base of another. `project` has the secrets
+    /// The builds in the order of `depends_on`, because an image may be the base of another. `loaded` has the secrets
     /// under their keys in the file.
     pub(super) fn all(
         stack: &Stack,
-        project: &Project,
+        loaded: &compose::Loaded,
         request: &pb::DeployStackRequest,
         hosts: &Hosts,
     ) -> Result<Vec<Self>, Failure> {
@@ -58,7 +60,10 @@ impl Build {
         for (service, build) in
             ordered.iter().filter_map(|name| Some((&services[name], services[name].build.as_ref()?)))
         {
-            let (image, flags) = (&service.image.value, flags(build, project)?);
+            let (image, flags) = (&service.image.value, flags(build, &loaded.project)?);
+            let secrets = build.secrets.iter().filter_map(|it| loaded.project.secrets.get(it.source.as_str()));
+            let set = secrets.filter_map(|it| loaded.variables.get_key_value(it.environment.as_ref()?.as_str()));
+            let variables = set.map(|(name, value)| (name.clone(), value.clone())).collect();
             if image.parse::<Reference>().is_ok_and(|image| image.digest().is_some()) {
                 return Err(Failure::usage(format!(
                     "{}: an image that is built cannot have a digest",
@@ -79,7 +84,7 @@ impl Build {
             };
             match all.iter_mut().find(|other| (&other.flags, &other.platforms) == (&flags, &platforms)) {
                 Some(equal) => equal.names.push(image.clone()),
-                None => all.push(Self { names: vec![image.clone()], flags, platforms }),
+                None => all.push(Self { names: vec![image.clone()], flags, variables, platforms }),
             }
         }
         Ok(all)
@@ -98,7 +103,7 @@ impl Build {
                 if !a.wait.quiet {
                     out::note(format!("building {} for {platform}", build.shown()));
                 }
-                built.push(builder.build(&build.names, platform, &build.flags, a.no_cache).await?);
+                built.push(builder.build(&build.names, platform, (&build.flags, &build.variables), a.no_cache).await?);
             }
             results.push((build, built));
         }
@@ -147,7 +152,7 @@ impl Build {
             let mut image = builder.export(&built.tag, held.clone()).await?;
             // buildah 1.28 may answer from its cache with the image of another platform.
             if !fits(&image) && !no_cache {
-                let again = builder.build(&self.names, platform, &self.flags, true).await?;
+                let again = builder.build(&self.names, platform, (&self.flags, &self.variables), true).await?;
                 image = builder.export(&again.tag, held.clone()).await?;
             }
             if !fits(&image) {
