@@ -56,7 +56,7 @@ pub use keys::KEYS;
 pub use limits::MAX_FILE_BYTES;
 pub use model::*;
 pub use shape::{Key, Verdict};
-pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack};
+pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack, service_name};
 
 use sources::Loader;
 use tree::Node;

@@ -44,6 +44,10 @@ keys! {
         pub has_failure_action: bool,
         pub always_pulls: bool,
         pub never_pulls: bool,
+        /// Braces that name no node, service or task are no template.
+        pub keeps_braces: bool,
+        /// A name that is too long with the prefix of its stack is shortened.
+        pub shortens_name: bool,
     }
 
     pub struct Service {

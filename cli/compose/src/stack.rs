@@ -38,14 +38,24 @@ impl Project {
         let (volume_names, volumes) = renamed(project.volumes, stack, as_it_is, &mut report);
         let (secret_names, secrets) = renamed(project.secrets, stack, as_it_is, &mut report);
         let (config_names, configs) = renamed(project.configs, stack, as_it_is, &mut report);
-        let service_name = |key: &str| as_label(&format!("{stack}_{key}"));
+        let shortens = project.services.values().any(|service| service.up.shortens_name);
+        let service_name =
+            |key: &str| if shortens { service_name(stack, key) } else { as_label(&format!("{stack}_{key}")) };
 
         let keys: BTreeSet<String> = project.services.keys().map(|key| key.to_lowercase()).collect();
 
         let mut services = BTreeMap::new();
         for (key, mut service) in project.services {
             let at = service.at.clone();
-            let name = named(format!("{stack}_{key}"), &at, &mut report);
+            let (whole, name) = (format!("{stack}_{key}"), service_name(&key));
+            if name.len() < whole.len() {
+                report.note(
+                    &at,
+                    format!("{key} is named {name}"),
+                    "a name has at most 63 bytes; its key still resolves",
+                );
+            }
+            let name = named(if name.len() < whole.len() { name } else { whole }, &at, &mut report);
             let alias = Spanned { value: key.to_lowercase(), at: at.clone() };
             let this = &mut service.value;
             for (key, network) in std::mem::take(&mut this.networks) {
@@ -101,6 +111,19 @@ impl Project {
             true => Err(notes),
             false => Ok(Stack { name: stack.to_owned(), project, notes }),
         }
+    }
+}
+
+/// The name that `shoal up` gives a service. One that is too long gets its beginning, and a digest of the whole.
+pub fn service_name(stack: &str, key: &str) -> String {
+    /// This leaves room for the number of a slot.
+    const KEPT_BYTES: usize = 48;
+    let name = as_label(&format!("{stack}_{key}"));
+    // FNV-1a. It must never change, because a service with another name has other data.
+    let digest = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    match name.get(..KEPT_BYTES).filter(|_| name.len() > 63) {
+        Some(kept) => format!("{kept}-{digest:08x}"),
+        None => name,
     }
 }
 

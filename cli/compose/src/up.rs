@@ -16,6 +16,8 @@ const LOCAL_TARGETS: &str = "x-shoal local targets";
 const CHOICES: &str = "x-shoal up";
 const HOME_TARGETS: &str = "x-shoal home targets";
 
+const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
+
 const BUILD_KEYS: [&str; 6] = ["context", "dockerfile", "args", "target", "secrets", "ssh"];
 /// These make a build faster, and do not change its result.
 const CACHE_KEYS: [&str; 2] = ["cache_from", "cache_to"];
@@ -51,6 +53,8 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
         }
         choose(service, "waits_for_health", !is_job);
         choose(service, "stays_on_data", !is_job);
+        choose(service, "keeps_braces", true);
+        choose(service, "shortens_name", true);
         choose(service, "has_failure_action", service.get("deploy.update_config.failure_action").is_some());
         pull_policy(service, loader);
         // These keys mean here what they mean to Compose, so they need no note.
@@ -59,7 +63,18 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
         start_first(service);
     }
     for network in tree.keys().get_mut("networks").into_iter().flat_map(|networks| networks.keys().values_mut()) {
-        if network.get("driver").and_then(Node::as_text) == Some("bridge") && network.get("driver_opts").is_none() {
+        let has_ipv6_option =
+            network.get("driver_opts").and_then(Node::as_map).is_some_and(|it| it.contains_key(ENABLE_IPV6));
+        if let Some(option) = has_ipv6_option.then(|| network.slot("driver_opts").keys().remove(ENABLE_IPV6)).flatten()
+        {
+            loader.report.note(
+                &option.at,
+                format!("`{ENABLE_IPV6}` has no effect"),
+                "the network's key `enable_ipv6` decides",
+            );
+        }
+        let has_options = network.get("driver_opts").and_then(Node::as_map).is_some_and(|options| !options.is_empty());
+        if network.get("driver").and_then(Node::as_text) == Some("bridge") && !has_options {
             network.take("driver");
         }
     }
@@ -199,6 +214,22 @@ mod tests {
             let loaded = up(&[&format!("{key}\n{services}")], dialect).unwrap();
             assert_eq!(loaded.project.services["web"].image.as_str(), image);
         }
+    }
+
+    #[test]
+    fn a_long_name_an_option_of_bridges_and_braces_refuse_only_a_stack() {
+        let key = "a".repeat(60);
+        let file = format!(
+            "services:\n  {key}: {{image: i, environment: {{A: 'x{{{{ .Y', B: '{{{{.Task.Slot}}}}'}}}}\n  b: {{image: i, depends_on: [{key}]}}\n\
+             networks: {{default: {{driver: bridge, driver_opts: {{com.docker.network.enable_ipv6: 'false'}}}}}}"
+        );
+        assert!(up(&[&file], Dialect::Swarm).unwrap().project.in_stack("shop").is_err());
+        let stack = up(&[&file], UP).unwrap().project.in_stack("shop").unwrap();
+        let name = stack.project.services["shop_b"].depends_on.keys().next().unwrap();
+        let (spec, _) = stack.spec(name, &stack.project.services[name]).unwrap();
+        assert_eq!(Vec::from_iter(spec.container.env.values()), [r#"x{{"{{"}} .Y"#, "{{.Task.Slot}}"]);
+        assert_eq!(spec.networks[0].aliases[0].to_string(), key);
+        assert!(stack.project.networks["shop_default"].driver_opts.is_empty());
     }
 
     #[test]

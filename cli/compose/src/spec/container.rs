@@ -26,7 +26,10 @@ pub(super) fn spec(service: &Service, project: &Project, report: &mut Report) ->
     Ok(ContainerSpec {
         entrypoint: service.entrypoint.clone(),
         args: service.command.clone().unwrap_or_default(),
-        env: values(&service.environment),
+        env: values(&service.environment)
+            .into_iter()
+            .map(|(name, value)| (name, variable(value, service.up.keeps_braces)))
+            .collect(),
         hostname: text(&service.hostname),
         workdir: text(&service.working_dir),
         user: text(&service.user),
@@ -248,4 +251,11 @@ fn mounted(mount: &Spanned<Mount>, project: &Project) -> Result<service::Mount, 
             service::Mount { tmpfs, ..from(service::MountSource::Tmpfs) }
         }
     })
+}
+
+/// Compose has no templates, so a password may have braces. A value that is written for Shoal stays as it is.
+fn variable(value: String, keeps_braces: bool) -> String {
+    const ESCAPED: &str = r#"{{"{{"}}"#;
+    let is_template = [".Node", ".Service", ".Task", ESCAPED].iter().any(|it| value.contains(it));
+    if keeps_braces && !is_template { value.replace("{{", ESCAPED) } else { value }
 }
