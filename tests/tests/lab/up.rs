@@ -152,11 +152,10 @@ fn a_release_sends_one_layer_and_a_failed_build_nothing(project: &Project<'_>) -
         "compose.yaml",
         &COMPOSE.replace("./site:/www/site:ro", "./site:/www/site").replace("./motd:/etc/motd", "./gone:/gone:ro"),
     )?;
+    project.write("site/rows.sqlite", "")?;
+    project.sh("echo '  odd: {image: shop_web, working_dir: here}' >>compose.yaml")?.success()?;
     let refusal = project.sh("shoal up")?.failure(2)?;
-    ensure!(
-        refusal.contains("./site is a writable directory") && refusal.contains("./gone does not exist"),
-        "{refusal}"
-    );
+    ["./site is a writable directory", "./gone does not exist", "here"].iter().try_for_each(|it| has(&refusal, it))?;
     ensure!(state()? == before);
     Ok(())
 }

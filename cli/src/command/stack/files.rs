@@ -97,7 +97,8 @@ impl StackFiles {
         self.around.environment.get("HOME").map(Path::new)
     }
 
-    /// Loads a project that has its own name. As in Compose, secrets and configs that no service has are left out.
+    /// Loads a project that has its own name. As in Compose, secrets and configs that no service has are left out. The
+    /// draft may have refusals, which the caller shows together with its own.
     pub(super) fn project(&self) -> Result<(Loaded, Stack, Draft), Failure> {
         let loaded = shoal_compose::load(&self.sources, &self.around, &read).map_err(failed)?;
         let name = loaded.project.name.as_ref().map_or("", |name| name.as_str());
@@ -108,9 +109,6 @@ impl StackFiles {
         secrets.retain(|name, _| services.values().any(|service| service.uses_secret(name)));
         configs.retain(|name, _| services.values().flat_map(|it| &it.configs).any(|it| it.source.value == *name));
         let draft = draft(&stack, &|file| file.read(&file.at, &loaded.variables, &read));
-        if !draft.wrong.is_empty() {
-            return Err(failed(draft.wrong));
-        }
         self.note(&[&loaded.notes[..], &stack.notes, &draft.notes].concat())?;
         Ok((loaded, stack, draft))
     }

@@ -5,6 +5,7 @@
 mod back;
 mod build;
 mod ended;
+mod found;
 mod hosts;
 mod layout;
 mod loaded;
@@ -157,7 +158,10 @@ async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
 async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let files = find::project(&a.project)?;
     let (loaded, stack, mut draft) = files.project()?;
-    let client = daemon.client().await?;
+    let client = match daemon.client().await {
+        Err(_) if !draft.wrong.is_empty() => return Err(failed(draft.wrong)),
+        connected => connected?,
+    };
     let (hosts, present, claims, uploaded) = tokio::join!(
         Hosts::list(&client),
         services::list(&client, &[]),
@@ -166,7 +170,16 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     );
     let (hosts, present, claims) = (hosts?, present?, claims?);
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
-    let packed = mounts::settle(&mut draft.specs, &stack, &names, &deployed).await?;
+    let packed = match mounts::settle(&mut draft.specs, &stack, &names, &deployed).await {
+        Ok(packed) => packed,
+        Err(of_mounts) => {
+            // Some settings are refused only because their mounts are still paths.
+            draft.specs.iter_mut().for_each(|spec| spec.snapshots = Default::default());
+            let others = draft.checked(&loaded, &stack).err().map(|wrong| failed(wrong).message);
+            let message = Vec::from_iter(others.into_iter().chain([of_mounts.message])).join("\n");
+            return Err(Failure { message, ..of_mounts });
+        }
+    };
     together::label(&mut draft.specs, &deployed);
     out::warnings(&together::copies(&draft.specs, &deployed));
     let needed_volumes = mounts::external(&draft.specs, &stack);

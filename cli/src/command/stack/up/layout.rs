@@ -57,6 +57,8 @@ pub(super) enum Found {
     /// It may have further directories, but no files.
     EmptyDirectory,
     Directory,
+    /// A directory whose files look like the data of a program.
+    Data,
     File,
 }
 
@@ -147,18 +149,23 @@ impl<'a> Layout<'a> {
         if let Some(place) = own.iter().chain(&outer).find(is_deployed) {
             return Ok(place.clone());
         }
-        if local.found == Found::Directory
+        if matches!(local.found, Found::Directory | Found::Data)
             && !self.is_sent_already(local)
             && let Some(inside) = outer.first()
         {
             return Ok(inside.clone());
         }
         match (local.found, local.is_written) {
-            (Found::Directory, true) => {
-                Err("is a writable directory with files: add :ro to send them, or name a volume to keep data"
+            (Found::Data, true) => {
+                Err("is a writable directory that looks like a program's data: name a volume and fill \
+                it with 'shoal volume import', or add :ro to send the files"
                     .to_owned())
             }
-            (Found::File, _) | (Found::Directory, false) => Ok(Place::Sent),
+            (Found::Directory, true) if own.is_some() => {
+                Err("has files here, and a volume in the cluster: empty it to use the volume, or add :ro to send them"
+                    .to_owned())
+            }
+            (Found::File | Found::Directory | Found::Data, _) => Ok(Place::Sent),
             (Found::Nothing | Found::EmptyDirectory, is_written) => {
                 let new = is_written.then(|| whole(self.names.volume(path, local.is_home)));
                 Ok(own.or(outer.into_iter().next()).or(new).unwrap_or(Place::Sent))
@@ -223,7 +230,9 @@ impl<'a> Layout<'a> {
                     "warning: {shown} is sent from here, and is not what the volume {name} has there"
                 ));
             }
-            return local.is_written.then(|| format!("{shown} is sent, and so is read-only: add :ro to say so"));
+            return local.is_written.then(|| {
+                format!("{shown} is sent, and so is read-only: add :ro to say so, or name a volume to keep data")
+            });
         };
         let is_whole = subpath.as_os_str().is_empty();
         let what = match is_whole {
@@ -232,7 +241,7 @@ impl<'a> Layout<'a> {
         };
         if is_whole && *name != self.names.volume(path, local.is_home) {
             Some(format!("warning: {shown} stays {what}, although a new one would not be named after a checkout"))
-        } else if matches!(local.found, Found::Directory | Found::File) {
+        } else if matches!(local.found, Found::Directory | Found::Data | Found::File) {
             Some(format!("{shown} is {what} in the cluster, so its files here are not sent"))
         } else {
             let is_new = !self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath);

@@ -7,11 +7,12 @@ use shoal_compose::Stack;
 use shoal_flags::service::Spec;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
 use super::{
+    found::find,
     layout::{Deployed, Found, Layout, Local, Place},
     names::Names,
 };
@@ -120,22 +121,4 @@ fn mount_points(specs: &[Spec]) -> BTreeMap<PathBuf, MountPoints> {
         }
     }
     all
-}
-
-fn find(path: &Path) -> io::Result<Found> {
-    match fs::metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Found::Nothing),
-        Err(error) => Err(error),
-        Ok(about) if !about.is_dir() => Ok(Found::File),
-        Ok(_) => Ok(if is_empty(path)? { Found::EmptyDirectory } else { Found::Directory }),
-    }
-}
-
-/// Whether the tree has no files. Git keeps no empty directory, so projects put a placeholder there.
-fn is_empty(directory: &Path) -> io::Result<bool> {
-    let counts_as_empty = |entry: &fs::DirEntry| match entry.file_type().is_ok_and(|it| it.is_dir()) {
-        true => is_empty(&entry.path()).unwrap_or(false),
-        false => [".gitkeep", ".gitignore", ".keep"].iter().any(|it| entry.file_name() == *it),
-    };
-    Ok(fs::read_dir(directory)?.all(|entry| entry.as_ref().is_ok_and(counts_as_empty)))
 }

@@ -89,15 +89,18 @@ const READER: (&str, &str) = ("copy", "volumes: ['./data:/d:ro']");
 
 #[test]
 fn no_data_is_replaced_by_files_and_no_files_are_hidden_by_a_volume() {
-    for found in [Found::Nothing, Found::EmptyDirectory, Found::Directory, Found::File] {
+    for found in [Found::Nothing, Found::EmptyDirectory, Found::Directory, Found::Data, Found::File] {
         for (service, is_written) in [(READER, false), (COPY, true)] {
             let mut project = Project { has: vec![("data", found)], ..Project::new() };
             let first = project.up(&[service]);
-            let has_files = matches!(found, Found::Directory | Found::File);
+            let has_files = matches!(found, Found::Directory | Found::Data | Found::File);
             assert_eq!(first == Ok(vec!["copy /d=dir-data".to_owned()]), is_written && !has_files, "{found:?}");
-            assert_eq!(first.is_err(), found == if is_written { Found::Directory } else { Found::Nothing });
+            assert_eq!(first.is_err(), found == if is_written { Found::Data } else { Found::Nothing });
             project.deployed_earlier("other", "dir-data", 1);
             assert_eq!(project.up(&[service]).unwrap(), ["copy /d=dir-data"]);
+            project.remove_services();
+            let is_sent = project.up(&[service]) == Ok(vec!["copy /d=sent".to_owned()]);
+            assert_eq!(is_sent, found == Found::File || (has_files && !is_written), "{found:?}");
         }
     }
 }
