@@ -79,6 +79,8 @@ pub struct Surroundings {
     pub env_files: Vec<Source>,
     /// `--profile`; `*` means all. Without any, the variable `COMPOSE_PROFILES` names them.
     pub profiles: Vec<String>,
+    /// The keys of services that are active whatever their profiles are.
+    pub services: Vec<String>,
     pub dialect: Dialect,
 }
 
@@ -100,6 +102,8 @@ pub struct Loaded {
     pub project: Project,
     /// Notes on what works differently than the file says, or not at all. Each note appears once.
     pub notes: Vec<Diagnostic>,
+    /// The keys of the services that no active profile has.
+    pub inactive: Vec<String>,
     /// The environment together with the files of variables.
     pub variables: BTreeMap<String, String>,
     tree: Node,
@@ -132,7 +136,7 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         loader.report.add(excess);
         return Err(loader.report.finish());
     }
-    normal::activate(&mut tree, around, &mut loader);
+    let inactive = normal::activate(&mut tree, around, &mut loader);
     if around.dialect != Dialect::Swarm {
         up::translate(&mut tree, around, &mut loader);
     }
@@ -144,7 +148,7 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
     }
     match (project, loader.report.finish()) {
         (Some(project), notes) if notes.iter().all(|d| d.severity == Severity::Note) => {
-            Ok(Loaded { project, notes, variables: loader.variables, tree })
+            Ok(Loaded { project, notes, inactive, variables: loader.variables, tree })
         }
         (_, diagnostics) => Err(diagnostics),
     }

@@ -20,25 +20,30 @@ const SAME: [(&str, &str); 5] = [
     ("mem_reservation", "deploy.resources.reservations.memory"),
 ];
 
-/// Removes the services that belong to no active profile.
-pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) {
+/// Removes the services that belong to no active profile, and returns their keys.
+pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) -> Vec<String> {
     let list = tree.slot("services");
     let at = list.at.clone();
     let services = list.keys();
     let there_were = !services.is_empty();
     let named = loader.variables.get("COMPOSE_PROFILES").filter(|_| around.profiles.is_empty());
     let named = named.into_iter().flat_map(|all| all.split(',')).map(|name| name.trim().to_owned());
-    let profiles: Vec<String> = around.profiles.iter().cloned().chain(named).collect();
-    let mut inactive = BTreeSet::new();
+    // As in Compose, a service that is named brings its profiles, because it may depend on their other services.
+    let of_services = around.services.iter().filter_map(|key| services.get(key)?.get("profiles").cloned());
+    let of_services =
+        of_services.flat_map(|mut it| Vec::from_iter(it.items().iter().filter_map(Node::as_text).map(str::to_owned)));
+    let profiles: Vec<String> = around.profiles.iter().cloned().chain(named).chain(of_services).collect();
+    let mut inactive = Vec::new();
     services.retain(|key, service| {
         let is_active = is_active(service, &profiles);
-        inactive.extend((!is_active).then(|| key.to_lowercase()));
+        inactive.extend((!is_active).then(|| key.clone()));
         is_active
     });
-    forget_clients(services, &inactive);
+    forget_clients(services, &inactive.iter().map(|key| key.to_lowercase()).collect());
     if there_were && services.is_empty() {
         loader.report.error(&at, "no service has an active profile", "name one with --profile");
     }
+    inactive
 }
 
 pub(crate) fn normalize(tree: &mut Node, loader: &mut Loader<'_>) {

@@ -227,6 +227,15 @@ pub struct Up {
     /// Show what would change, and build and send nothing; exits with 0 if nothing would, with 2 if something would
     #[arg(long)]
     pub dry_run: bool,
+    /// Do not deploy the services that the named ones depend on
+    #[arg(long, requires = "services")]
+    pub no_deps: bool,
+    /// Accepted for compatibility with Docker Compose: waiting is the default
+    #[arg(long = "wait", hide = true)]
+    pub waits: bool,
     #[command(flatten)]
     pub wait: service::Wait,
+    /// Deploy only these services of the file, and those that they depend on
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
 }

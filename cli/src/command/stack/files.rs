@@ -66,7 +66,8 @@ impl StackFiles {
             given => given.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
         };
         let (directory, profiles) = (directory.to_string_lossy().into_owned(), files.profile.clone());
-        let around = Surroundings { directory, environment: environment(), env_files, profiles, dialect };
+        let around =
+            Surroundings { directory, environment: environment(), env_files, profiles, services: Vec::new(), dialect };
         Ok(Self { sources, around, is_strict: files.strict })
     }
 
@@ -97,14 +98,25 @@ impl StackFiles {
         self.around.environment.get("HOME").map(Path::new)
     }
 
-    /// Loads a project that has its own name. As in Compose, secrets and configs that no service has are left out. The
-    /// draft may have refusals, which the caller shows together with its own.
-    pub(super) fn project(&self) -> Result<(Loaded, Stack, Draft), Failure> {
+    /// Makes these services active, whatever their profiles are.
+    pub(super) fn activate(&mut self, keys: &[String]) {
+        self.around.services.extend_from_slice(keys);
+    }
+
+    /// Loads a project that has its own name, and prints no note.
+    pub(super) fn named(&self) -> Result<(Loaded, Stack), Failure> {
         let loaded = shoal_compose::load(&self.sources, &self.around, &read).map_err(failed)?;
         let name = loaded.project.name.as_ref().map_or("", |name| name.as_str());
         name.parse::<Name>()
             .map_err(|why| Failure::usage(format!("{}; give the stack a name with -p", why.at("project"))))?;
-        let mut stack = loaded.project.clone().in_stack(name).map_err(failed)?;
+        let stack = loaded.project.clone().in_stack(name).map_err(failed)?;
+        Ok((loaded, stack))
+    }
+
+    /// As in Compose, secrets and configs that no service has are left out. The draft may have refusals, which the caller shows
+    /// together with its own.
+    pub(super) fn project(&self) -> Result<(Loaded, Stack, Draft), Failure> {
+        let (loaded, mut stack) = self.named()?;
         let shoal_compose::Project { services, secrets, configs, .. } = &mut stack.project;
         secrets.retain(|name, _| services.values().any(|service| service.uses_secret(name)));
         configs.retain(|name, _| services.values().flat_map(|it| &it.configs).any(|it| it.source.value == *name));

@@ -11,6 +11,7 @@ mod layout;
 mod loaded;
 mod mounts;
 mod names;
+mod selection;
 mod together;
 mod verify;
 
@@ -45,6 +46,7 @@ use hosts::Hosts;
 use layout::Deployed;
 use mounts::Packed;
 use names::Names;
+use selection::Selection;
 use verify::Answered;
 
 /// All that is known before anything is built.
@@ -58,13 +60,15 @@ struct Prepared {
     present: Vec<pb::Service>,
     /// The services whose file says that a failed update pauses or continues.
     staying: BTreeSet<String>,
+    selection: Selection,
 }
 
 pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
     if a.dry_run {
         return dry_run(daemon, a).await.map_err(of_dry_run);
     }
-    let Prepared { client, hosts, mut request, builds, packed, present, staying } = prepare(daemon, a).await?;
+    let Prepared { client, hosts, mut request, builds, packed, present, staying, selection } =
+        prepare(daemon, a).await?;
     let trial = pb::DeployStackRequest { dry_run: true, ..request.clone() };
     match client.control().deploy_stack(trial.clone()).await {
         // Until this stack has sent its files, equal ones of another stack count as that stack's.
@@ -92,7 +96,10 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     }
     let stack = request.name.clone();
     let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request).await };
-    let mut accepted = Accepted::announce(&client, deploy::send(&client, request).await?).await?;
+    let mut reply = deploy::send(&client, request).await?;
+    selection.amend(&mut reply.changes);
+    let mut accepted = Accepted::announce(&client, reply).await?;
+    accepted.services.retain(|(name, _)| selection.deployed.contains(name));
     ended::start_again(&client, &mut accepted, &present).await?;
     loaded::renew(&client, &mut accepted, &present).await?;
     let goes_back = |name: &str, why: &Unconverged| {
@@ -156,11 +163,16 @@ async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
 }
 
 async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
-    let files = find::project(&a.project)?;
-    let (loaded, stack, mut draft) = files.project()?;
+    let mut files = find::project(&a.project)?;
+    files.activate(&a.services);
+    let (loaded, stack) = files.named()?;
+    let selection = Selection::of(&loaded, &stack, a)?;
     let client = match daemon.client().await {
-        Err(_) if !draft.wrong.is_empty() => return Err(failed(draft.wrong)),
-        connected => connected?,
+        Ok(client) => client,
+        Err(unreached) => {
+            let (_, _, draft) = files.project()?;
+            return Err(if draft.wrong.is_empty() { unreached } else { failed(draft.wrong) });
+        }
     };
     let (hosts, present, claims, uploaded) = tokio::join!(
         Hosts::list(&client),
@@ -169,6 +181,17 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
         uploads::list(&client, "")
     );
     let (hosts, present, claims) = (hosts?, present?, claims?);
+    if a.prune {
+        // The request must have what these services use, or it would be pruned.
+        let exists = |key: &&String| {
+            present
+                .iter()
+                .flat_map(|it| &it.spec)
+                .any(|spec| spec.name == shoal_compose::service_name(&stack.name, key))
+        };
+        files.activate(&Vec::from_iter(loaded.inactive.iter().filter(exists).cloned()));
+    }
+    let (loaded, stack, mut draft) = files.project()?;
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
     let packed = match mounts::settle(&mut draft.specs, &stack, &names, &deployed).await {
         Ok(packed) => packed,
@@ -182,11 +205,13 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     };
     together::label(&mut draft.specs, &deployed);
     out::warnings(&together::copies(&draft.specs, &deployed));
-    let needed_volumes = mounts::external(&draft.specs, &stack);
+    let needed_volumes =
+        mounts::external(draft.specs.iter().filter(|it| selection.deployed.contains(it.name.as_str())), &stack);
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
+    selection.restrict(&mut request, &stack, &present);
     hosts.encrypt(&client, &mut request).await?;
-    let builds = Build::all(&stack, &loaded, &request, &hosts)?;
+    let builds = Build::all(&stack, &loaded, (&request, &selection.deployed), &hosts)?;
     let of_flag = Resolve::of_flag(&a.resolve_image);
     if of_flag != Resolve::Never {
         // The managers pin an upload to its newest digest.
@@ -196,7 +221,7 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
         let resolve = |spec: &pb::ServiceSpec| {
             let is_own = spec.container.iter().flat_map(|it| it.image.parse()).any(|image| own.contains(&image));
             match &stack.project.services[&spec.name].up {
-                _ if is_own => Resolve::Never,
+                _ if is_own || !selection.deployed.contains(&spec.name) => Resolve::Never,
                 choices if choices.always_pulls => Resolve::Always,
                 choices if choices.never_pulls => Resolve::Keep,
                 _ => of_flag,
@@ -209,5 +234,5 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
         it.up.has_failure_action && action != Some(FailureAction::Rollback)
     });
     let staying = staying.map(|(name, _)| name.clone()).collect();
-    Ok(Prepared { client, hosts, request, builds, packed, present, staying })
+    Ok(Prepared { client, hosts, request, builds, packed, present, staying, selection })
 }

@@ -52,11 +52,14 @@ impl Build {
     pub(super) fn all(
         stack: &Stack,
         loaded: &compose::Loaded,
-        request: &pb::DeployStackRequest,
+        (request, deployed): (&pb::DeployStackRequest, &BTreeSet<String>),
         hosts: &Hosts,
     ) -> Result<Vec<Self>, Failure> {
         let (mut all, services): (Vec<Self>, _) = (Vec::new(), &stack.project.services);
-        let ordered = in_order(services.keys().cloned().collect(), &request.dependencies);
+        // A service may run the image that another one builds.
+        let is_needed =
+            |name: &&String| deployed.iter().any(|it| services[it].image.value == services[*name].image.value);
+        let ordered = in_order(services.keys().filter(is_needed).cloned().collect(), &request.dependencies);
         for (service, build) in
             ordered.iter().filter_map(|name| Some((&services[name], services[name].build.as_ref()?)))
         {

@@ -89,8 +89,8 @@ pub(super) fn locals(
 }
 
 /// The volumes with `external: true` that the services mount. Compose refuses to create them.
-pub(super) fn external(specs: &[Spec], stack: &Stack) -> Vec<String> {
-    let named = specs.iter().flat_map(Spec::mounts).filter_map(|mount| match &mount.source {
+pub(super) fn external<'a>(specs: impl Iterator<Item = &'a Spec>, stack: &Stack) -> Vec<String> {
+    let named = specs.flat_map(Spec::mounts).filter_map(|mount| match &mount.source {
         MountSource::Volume(name) => stack.project.volumes.get(name.as_str()).filter(|it| it.external).map(|_| name),
         MountSource::Bind(_)
         | MountSource::Template(_)

@@ -1,0 +1,67 @@
+//! The services of a file that one `up` deploys. The others stay as they are: those of inactive profiles, and those that the
+//! command does not name.
+
+use shoal_client::state::Outcome;
+use shoal_compose::{Loaded, Stack, service_name};
+use shoal_flags::args::stack::Up;
+use shoal_proto::pb;
+use std::collections::BTreeSet;
+
+use crate::failure::{Exit, Failure};
+
+#[derive(Debug)]
+pub(super) struct Selection {
+    pub(super) deployed: BTreeSet<String>,
+    /// The other services of the file.
+    others: BTreeSet<String>,
+}
+
+impl Selection {
+    pub(super) fn of(loaded: &Loaded, stack: &Stack, a: &Up) -> Result<Self, Failure> {
+        let (services, name) = (&stack.project.services, |key: &String| service_name(&stack.name, key));
+        if let Some(key) = a.services.iter().find(|key| !services.contains_key(&name(key))) {
+            return Err(Failure::new(Exit::NotFound, format!("the project {} has no service {key}", stack.name)));
+        }
+        let mut open: Vec<String> = if a.services.is_empty() {
+            services.keys().cloned().collect()
+        } else {
+            a.services.iter().map(name).collect()
+        };
+        let mut deployed = BTreeSet::new();
+        while let Some(next) = open.pop() {
+            if let Some(service) = services.get(&next).filter(|_| deployed.insert(next.clone()) && !a.no_deps) {
+                open.extend(service.depends_on.keys().cloned());
+            }
+        }
+        let all = services.keys().cloned().chain(loaded.inactive.iter().map(name));
+        Ok(Self { others: all.filter(|it| !deployed.contains(it)).collect(), deployed })
+    }
+
+    /// Takes the other services out of a request, with the secrets, configs and networks that only they have. A request that prunes
+    /// gets those that exist with their `present` specs instead, so that they stay.
+    pub(super) fn restrict(&self, request: &mut pb::DeployStackRequest, stack: &Stack, present: &[pb::Service]) {
+        if self.others.is_empty() {
+            return;
+        }
+        request.services.retain(|spec| self.deployed.contains(&spec.name));
+        request.dependencies.retain(|it| self.deployed.contains(&it.service) && self.deployed.contains(&it.on));
+        if request.prune {
+            let specs = present.iter().filter_map(|service| service.spec.as_ref());
+            request.services.extend(specs.filter(|spec| self.others.contains(&spec.name)).cloned());
+        }
+        let users = || request.services.iter().filter_map(|spec| stack.project.services.get(&spec.name));
+        request.networks.retain(|network| users().any(|it| it.networks.contains_key(&network.name)));
+        request.policies.retain(|network, _| users().any(|it| it.networks.contains_key(network)));
+        request.files.retain(|file| {
+            users().any(|it| {
+                it.uses_secret(&file.name) || it.configs.iter().any(|config| config.source.value == file.name)
+            })
+        });
+    }
+
+    /// Drops the advice to prune what the file still has.
+    pub(super) fn amend(&self, changes: &mut Vec<pb::StackChange>) {
+        let is_of_others = |change: &pb::StackChange| change.kind != "service" || self.others.contains(&change.name);
+        changes.retain(|it| self.others.is_empty() || Outcome::of(it) != Some(Outcome::Left) || !is_of_others(it));
+    }
+}
