@@ -115,6 +115,11 @@ impl Loaded {
         emit::yaml(&self.tree, emit::Dollars::Doubled)
     }
 
+    /// Like [`Self::to_yaml`], for the dialect of `shoal up`: with `build`, and without what Shoal has concluded.
+    pub fn to_compose_yaml(&self) -> String {
+        emit::yaml(&up::without_conclusions(self.tree.clone()), emit::Dollars::Doubled)
+    }
+
     /// Turns the error for a service's spec into a diagnostic. It points to the refused value if the file contains it.
     pub fn refusal(&self, service: &Spanned<Service>, invalid: Invalid) -> Diagnostic {
         let services = self.tree.get("services").and_then(Node::as_map).into_iter().flatten();

@@ -80,6 +80,18 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
     }
 }
 
+/// Gives the keys that [`translate`] has added the names of a file, or drops them.
+pub(crate) fn without_conclusions(mut tree: Node) -> Node {
+    for service in tree.slot("services").keys().values_mut() {
+        let keys = service.keys();
+        keys.retain(|key, _| ![LOCAL_TARGETS, HOME_TARGETS, CHOICES].contains(&key.as_str()));
+        if let Some(build) = keys.remove(BUILD) {
+            keys.insert("build".to_owned(), build);
+        }
+    }
+    tree
+}
+
 fn choose(service: &mut Node, key: &str, is: bool) {
     *service.slot(CHOICES).slot(key) = Node::text(is.to_string(), &service.at.clone());
 }

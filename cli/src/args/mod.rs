@@ -14,8 +14,8 @@ use clap::{Args, Parser, Subcommand};
 use shoal_client::endpoint::Endpoint;
 use shoal_common::Name;
 use shoal_flags::args::{
-    Format, address, cluster, container, context, diagnosis, events, image, import, ipam, login, network, node, pod,
-    policy, registry, route, secret, service, snapshot, stack, system, user, volume,
+    Format, address, cluster, compose, container, context, diagnosis, events, image, import, ipam, login, network,
+    node, pod, policy, registry, route, secret, service, snapshot, stack, system, user, volume,
 };
 use std::{any::TypeId, time::Duration};
 
@@ -136,6 +136,10 @@ pub(crate) enum Command {
     Registry(registry::Registry),
     /// Build, upload and deploy the Compose project of this directory
     Up(stack::Up),
+    /// Remove the Compose project of this directory; same as 'compose down'
+    Down(compose::ProjectDown),
+    /// Manage the Compose project of this directory, with Compose's commands
+    Compose(compose::Compose),
     /// Deploy stacks: services, networks, secrets and configs that a Compose file describes
     #[command(subcommand)]
     Stack(stack::Stack),

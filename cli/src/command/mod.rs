@@ -50,6 +50,7 @@ use shoal_client::Client;
 use shoal_flags::args::{
     Form,
     cluster::{Cluster, Swarm},
+    compose,
     container::Container,
     image::Image,
     import::{Import, Other},
@@ -130,6 +131,11 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Logout(a) => login::logout(&client().await?, &a).await,
         Command::Registry(verb) => registry::run(&client().await?, &verb).await,
         Command::Up(a) => return stack::up(daemon, &a).await,
+        Command::Down(a) => {
+            return stack::compose(daemon, compose::Compose { project: a.project, verb: compose::Verb::Down(a.down) })
+                .await;
+        }
+        Command::Compose(a) => return stack::compose(daemon, a).await,
         Command::Stack(verb) => return stack::run(daemon, &verb).await,
         Command::Inspect(a) => container::inspect_any(daemon, &a).await,
         Command::Container(a) => return container::run(daemon, &a).await,

@@ -1,5 +1,6 @@
 //! `stack …`.
 
+mod compose;
 mod converge;
 mod data;
 mod deploy;
@@ -7,23 +8,23 @@ mod files;
 mod find;
 mod plan;
 mod quota;
+mod remove;
 mod request;
 mod up;
 
+pub(super) use compose::run as compose;
 pub(super) use files::findings;
-use shoal_client::{Client, request_id, wait::tasks_ended};
-use shoal_common::Name;
+use shoal_client::{Client, projects::services, request_id};
 use shoal_flags::args::{
     service::Logs,
     stack::{Deploy, One, Ps, Stack, Wanted},
 };
 use shoal_proto::pb;
-use std::{collections::BTreeSet, process::ExitCode};
+use std::process::ExitCode;
 pub(super) use up::up;
 
 use super::{service, show, tasks};
 use crate::{connection::Connection, failure::Failure, out, table::stack::Row};
-use converge::said;
 use deploy::{Resolve, carry_out, diff, of_dry_run, pin};
 use files::StackFiles;
 
@@ -76,32 +77,9 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
             let logs: Vec<Logs> = logs.collect();
             futures::future::try_join_all(logs.iter().map(|logs| super::logs::run(daemon, logs))).await.map(drop)
         }
-        Stack::Rm(a) => {
-            let mut removed = BTreeSet::new();
-            for stack in &a.stacks {
-                let names = services(client, stack).await.unwrap_or_default();
-                let is_its = |it: &pb::Service| it.spec.as_ref().is_some_and(|spec| names.contains(&spec.name));
-                super::snapshot::last::before_removal(client, is_its).await;
-                let request = pb::RemoveStackRequest { name: stack.to_string(), request_id: request_id() };
-                let reply = client.control().remove_stack(request).await?.into_inner();
-                said(&reply.changes)?;
-                let services = reply.changes.into_iter().filter(|change| change.kind == "service");
-                removed.extend(services.map(|change| change.name));
-            }
-            let unknown = if a.detach { Vec::new() } else { tasks_ended(client, &removed).await? };
-            for task in unknown {
-                out::note(format!("{} may still run on {}, which is silent", task.name, task.node_name));
-            }
-            Ok(())
-        }
+        Stack::Rm(a) => remove::stacks(client, &a.stacks, a.detach).await,
     }
     .map(|()| ExitCode::SUCCESS)
-}
-
-async fn services(client: &Client, stack: &Name) -> Result<Vec<String>, Failure> {
-    let request = pb::ListStacksRequest { stacks: vec![stack.to_string()] };
-    let stacks = client.control().list_stacks(request).await?.into_inner().stacks;
-    Ok(stacks.into_iter().flat_map(|stack| stack.services).collect())
 }
 
 async fn deploy(client: &Client, a: &Deploy) -> Result<ExitCode, Failure> {

@@ -14,6 +14,7 @@ pub mod logins;
 pub mod networks;
 pub mod nodes;
 pub mod pin;
+pub mod projects;
 pub mod prune;
 pub mod recovery;
 pub mod servers;

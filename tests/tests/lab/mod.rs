@@ -3,6 +3,7 @@
 mod api_cluster;
 mod api_host;
 mod bare;
+mod compose;
 mod corpus;
 mod counts;
 mod diagnosis;

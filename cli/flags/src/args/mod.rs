@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod cluster;
+pub mod compose;
 pub mod container;
 pub mod context;
 pub mod diagnosis;

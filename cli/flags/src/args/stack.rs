@@ -205,6 +205,16 @@ pub struct Project {
     pub profile: Vec<String>,
 }
 
+impl Project {
+    /// Adds the flags that stand before the command's verb.
+    pub fn after(&mut self, outer: Self) {
+        self.file.splice(..0, outer.file);
+        self.env_file.splice(..0, outer.env_file);
+        self.profile.extend(outer.profile);
+        self.project_name = self.project_name.take().or(outer.project_name);
+    }
+}
+
 #[derive(Debug, Args)]
 pub struct Up {
     #[command(flatten)]

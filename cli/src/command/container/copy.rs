@@ -31,7 +31,7 @@ pub(super) async fn run(daemon: &Connection, a: &Cp) -> Result<(), Failure> {
 }
 
 /// Splits `CONTAINER:PATH`. A local path that contains a colon needs a slash before it: `./a:b`.
-fn in_container(text: &str) -> Option<(&str, &str)> {
+pub(in crate::command) fn in_container(text: &str) -> Option<(&str, &str)> {
     text.split_once(':').filter(|(name, _)| !name.is_empty() && !name.contains('/') && !name.starts_with('.'))
 }
 

@@ -31,6 +31,7 @@ use crate::{
     out,
 };
 
+pub(super) use copy::in_container;
 pub(super) use inspect::run as inspect_any;
 
 /// Time between two measurements of `stats`.

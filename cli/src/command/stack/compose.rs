@@ -1,0 +1,114 @@
+//! `compose …`: the commands of Docker Compose, for the stack that `up` has made of a project.
+
+mod life;
+mod project;
+mod ps;
+
+use futures::future::try_join_all;
+use shoal_flags::args::{
+    compose::{Compose, Config, Cp, Exec, Verb},
+    container::{self, Container, On},
+    service::Logs,
+    stack,
+};
+use std::{
+    io::{IsTerminal as _, stdin, stdout},
+    process::ExitCode,
+};
+
+use super::{files::failed, find, up::up};
+use crate::{
+    command::{
+        container::{in_container, run as run_in_container},
+        logs,
+    },
+    connection::Connection,
+    failure::Failure,
+    out,
+};
+use project::Project;
+
+pub(in crate::command) async fn run(
+    daemon: &Connection,
+    Compose { project: flags, verb }: Compose,
+) -> Result<ExitCode, Failure> {
+    let project = || Project::open(daemon, &flags);
+    match verb {
+        Verb::Up(mut a) => {
+            a.project.after(flags);
+            // In Compose, the flag only hides the logs. Scripts use the containers in their next line.
+            a.wait.detach = false;
+            return up(daemon, &a).await;
+        }
+        Verb::Exec(a) => return exec(daemon, &project().await?, a).await,
+        Verb::Config(a) => config(&flags, &a),
+        Verb::Down(a) => life::down(&project().await?, a.volumes).await,
+        Verb::Stop(a) => life::stop(&project().await?, &a.keys).await,
+        Verb::Start(a) => life::start(&project().await?, &a.keys, false).await,
+        Verb::Restart(a) => life::start(&project().await?, &a.keys, true).await,
+        Verb::Ps(a) => ps::print(&project().await?, &a).await,
+        Verb::Cp(a) => copy(daemon, &project().await?, &a).await,
+        Verb::Logs(mut a) => {
+            a.lines.raw |= a.no_log_prefix;
+            let names = project().await?.services(&a.services.keys)?.into_iter();
+            let all =
+                Vec::from_iter(names.map(|service| Logs { lines: a.lines.clone(), sidecar: String::new(), service }));
+            try_join_all(all.iter().map(|it| logs::run(daemon, it))).await.map(drop)
+        }
+    }
+    .map(|()| ExitCode::SUCCESS)
+}
+
+fn config(flags: &stack::Project, a: &Config) -> Result<(), Failure> {
+    let (loaded, _, draft) = find::project(flags)?.project()?;
+    match a {
+        _ if !draft.wrong.is_empty() => Err(failed(draft.wrong)),
+        Config { quiet: true, .. } => Ok(()),
+        Config { services: true, .. } => loaded.project.services.keys().try_for_each(out::line),
+        Config { volumes: true, .. } => loaded.project.volumes.keys().try_for_each(out::line),
+        Config { .. } => out::line(loaded.to_compose_yaml().trim_end()),
+    }
+}
+
+async fn exec(daemon: &Connection, project: &Project, a: Exec) -> Result<ExitCode, Failure> {
+    let (key, command) = a.words.split_first().ok_or_else(|| Failure::usage("expected SERVICE COMMAND"))?;
+    let exec = container::Exec {
+        container: project.containers(key, a.index).await?.remove(0),
+        command: command.to_vec(),
+        detach: a.detach,
+        interactive: !a.detach,
+        tty: !a.no_tty && stdin().is_terminal() && stdout().is_terminal(),
+        env: a.env,
+        env_file: Vec::new(),
+        user: a.user,
+        workdir: a.workdir,
+        privileged: a.privileged,
+        detach_keys: "ctrl-p,ctrl-q".to_owned(),
+        sidecar: None,
+        all: false,
+        on: On::default(),
+    };
+    run_in_container(daemon, &Container::Exec(exec)).await
+}
+
+async fn copy(daemon: &Connection, project: &Project, a: &Cp) -> Result<(), Failure> {
+    let ((key, path), is_source) = match (in_container(&a.source), in_container(&a.destination)) {
+        (Some(source), None) => (source, true),
+        (None, Some(destination)) => (destination, false),
+        _ => return Err(Failure::usage("exactly one of SOURCE and DESTINATION has to be SERVICE:PATH")),
+    };
+    let containers = project.containers(key, a.index).await?;
+    if a.source == "-" && containers.len() > 1 {
+        return Err(Failure::usage(format!(
+            "{key} has several tasks, and stdin reaches only one: choose it with --index"
+        )));
+    }
+    for container in &containers[..if is_source { 1 } else { containers.len() }] {
+        let there = format!("{container}:{path}");
+        let (source, destination) = if is_source { (there, a.destination.clone()) } else { (a.source.clone(), there) };
+        let (archive, follow_link) = (a.archive, a.follow_link);
+        let copy = container::Cp { archive, follow_link, quiet: true, on: On::default(), source, destination };
+        run_in_container(daemon, &Container::Cp(copy)).await?;
+    }
+    Ok(())
+}

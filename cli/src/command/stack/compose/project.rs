@@ -1,0 +1,89 @@
+//! A project's file together with what the cluster has of it.
+
+use shoal_client::{Client, projects, state::TaskExt as _, wait::tasks};
+use shoal_common::{Name, task::TaskState};
+use shoal_compose::{Stack, service_name};
+use shoal_docker::task::row;
+use shoal_flags::args::stack;
+use shoal_proto::pb;
+use std::collections::BTreeSet;
+use tonic::Code;
+
+use crate::{
+    command::stack::{converge::in_order, find},
+    connection::Connection,
+    failure::{Exit, Failure},
+};
+
+pub(super) struct Project {
+    pub(super) client: Client,
+    pub(super) name: Name,
+    /// `None` if the command has only the project's name.
+    pub(super) file: Option<Stack>,
+    /// The keys of the file's services, in all profiles.
+    pub(super) keys: Vec<String>,
+    /// The services of the stack. `None` if the cluster has no such stack.
+    pub(super) deployed: Option<BTreeSet<String>>,
+}
+
+impl Project {
+    pub(super) async fn open(daemon: &Connection, flags: &stack::Project) -> Result<Self, Failure> {
+        let (name, file, keys) = match (find::project(flags), &flags.project_name) {
+            (Err(_), Some(name)) if flags.file.is_empty() => (name.clone(), None, Vec::new()),
+            (files, _) => {
+                let (loaded, stack) = files?.named()?;
+                let keys = loaded.project.services.into_keys().chain(loaded.inactive).collect();
+                (stack.name.parse()?, Some(stack), keys)
+            }
+        };
+        let client = daemon.client().await?;
+        let deployed = match projects::services(&client, &name).await {
+            Err(status) if status.code() == Code::NotFound => None,
+            found => Some(found?.into_iter().collect()),
+        };
+        Ok(Self { client, name, file, keys, deployed })
+    }
+
+    /// The key of a service in the file.
+    pub(super) fn key<'a>(&'a self, service: &'a str) -> &'a str {
+        let key = self.keys.iter().find(|key| service_name(self.name.as_str(), key) == service).map(String::as_str);
+        key.or_else(|| service.strip_prefix(self.name.as_str())?.strip_prefix('_')).unwrap_or(service)
+    }
+
+    /// The deployed services with these keys, or all if there are no keys. Each comes after those that it depends on.
+    pub(super) fn services(&self, keys: &[String]) -> Result<Vec<String>, Failure> {
+        let mut names = self.deployed.clone().unwrap_or_default();
+        let name = |key: &String| service_name(self.name.as_str(), key);
+        if let Some(key) = keys.iter().find(|key| !names.contains(&name(key)) && !self.keys.contains(key)) {
+            return Err(Failure::new(Exit::NotFound, format!("the project {} has no service {key}", self.name)));
+        }
+        names.retain(|it| keys.is_empty() || keys.iter().any(|key| name(key) == *it));
+        let services = self.file.iter().flat_map(|stack| &stack.project.services);
+        let dependencies = services.flat_map(|(name, service)| {
+            service.depends_on.keys().map(|on| pb::Dependency {
+                service: name.clone(),
+                on: on.clone(),
+                until: String::new(),
+            })
+        });
+        Ok(in_order(names, &Vec::from_iter(dependencies)))
+    }
+
+    /// The ids of the service's containers, or that of one replica. There is at least one, and those that serve come first.
+    pub(super) async fn containers(&self, key: &str, index: Option<u32>) -> Result<Vec<String>, Failure> {
+        let mut all = Vec::new();
+        for service in self.services(&[key.to_owned()])? {
+            all.extend(tasks(&self.client, &service, "").await?);
+        }
+        all.retain(|task| {
+            let runs = matches!(task.state(), Some(TaskState::Starting | TaskState::Running | TaskState::Unhealthy));
+            runs && task.is_wanted() && !task.is_unknown && index.is_none_or(|it| row(task, 0).slot == it.to_string())
+        });
+        all.sort_by_cached_key(|task| (task.state() != Some(TaskState::Running), row(task, 0).order));
+        if all.is_empty() {
+            let which = index.map_or_else(|| "no task".to_owned(), |index| format!("no replica {index}"));
+            return Err(Failure::new(Exit::Conflict, format!("{which} of {key} runs: see 'shoal compose ps --all'")));
+        }
+        Ok(all.iter().map(|task| task.id().to_string()).collect())
+    }
+}

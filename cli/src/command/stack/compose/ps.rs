@@ -1,0 +1,80 @@
+//! `compose ps`.
+
+use serde::Serialize;
+use shoal_client::{services, state::TaskExt as _, wait::tasks};
+use shoal_common::task::TaskState;
+use shoal_flags::args::compose::Ps;
+use shoal_rt::clock::now;
+use std::{cmp::Reverse, collections::BTreeSet};
+
+use super::project::Project;
+use crate::{command::show, failure::Failure, out, table::ports::folded};
+
+/// All fields but `Node` have Compose's names.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row {
+    #[serde(rename = "ID")]
+    id: String,
+    name: String,
+    project: String,
+    service: String,
+    image: String,
+    node: String,
+    /// created, running or exited. A task of a silent host is unknown.
+    state: &'static str,
+    status: String,
+    exit_code: i32,
+    ports: String,
+}
+
+pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
+    let (names, mut rows) = (project.services(&a.services.keys)?, Vec::new());
+    let found = if names.is_empty() { Vec::new() } else { services::list(&project.client, &names).await? };
+    for (name, service) in names.iter().zip(&found) {
+        let (mut tasks, mut slots) = (tasks(&project.client, name, "").await?, BTreeSet::new());
+        tasks.sort_by_key(|task| Reverse(task.id));
+        for task in tasks {
+            let row = shoal_docker::task::row(&task, now().0);
+            let state = match task.state() {
+                _ if task.is_unknown => "unknown",
+                Some(state) if state.is_terminal() => "exited",
+                Some(state) if state >= TaskState::Starting => "running",
+                Some(_) | None => "created",
+            };
+            let (is_newest, has_ended) =
+                (slots.insert(row.slot.clone()), task.state().is_some_and(TaskState::is_terminal));
+            if has_ended && !(a.all && is_newest) {
+                continue;
+            }
+            rows.push(Row {
+                id: row.id,
+                name: row.name,
+                project: project.name.to_string(),
+                service: project.key(name).to_owned(),
+                image: row.image,
+                node: row.node,
+                state,
+                status: if row.error.is_empty() {
+                    row.current_state
+                } else {
+                    format!("{}: {}", row.current_state, row.error)
+                },
+                exit_code: row.exit_code.unwrap_or_default(),
+                ports: if row.ports.is_empty() { shoal_docker::service::row(service).ports } else { row.ports },
+            });
+        }
+    }
+    rows.sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
+    if a.only_keys {
+        return BTreeSet::from_iter(rows.iter().map(|row| &row.service)).into_iter().try_for_each(out::line);
+    }
+    if a.listing.quiet {
+        return rows.iter().try_for_each(|row| out::line(&row.id));
+    }
+    show::rows(a.listing.format.as_ref(), "ID", &rows, || {
+        let cells =
+            |it: &Row| vec![it.name.clone(), it.service.clone(), it.node.clone(), it.status.clone(), folded(&it.ports)];
+        out::table(&["NAME", "SERVICE", "NODE", "STATUS", "PORTS"], rows.iter().map(cells).collect())
+    })
+}

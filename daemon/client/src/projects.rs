@@ -1,0 +1,139 @@
+//! What Compose does with a whole project: it stops and starts services, and deletes their volumes.
+
+use futures::future::join_all;
+use shoal_common::{Name, NodeId, label};
+use shoal_proto::pb::{self, service_spec::Mode};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status};
+
+use crate::{Client, volumes, wait::tasks};
+
+/// The label of a stopped service. Its value is the number of replicas that a start brings back.
+const STOPPED: &str = "shoal.stopped";
+/// A global service has no number of replicas, so it stops by a constraint that no host meets.
+const NO_HOST: &str = "node.labels.shoal-stopped==true";
+const HOST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a host may take to delete the containers of ended tasks, and to learn that their volumes are free.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
+const RELEASE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The names of a stack's services.
+pub async fn services(client: &Client, stack: &Name) -> Result<Vec<String>, Status> {
+    let request = pb::ListStacksRequest { stacks: vec![stack.to_string()] };
+    let stacks = client.control().list_stacks(request).await?.into_inner().stacks;
+    Ok(stacks.into_iter().flat_map(|stack| stack.services).collect())
+}
+
+pub fn is_stopped(spec: &pb::ServiceSpec) -> bool {
+    spec.labels.contains_key(STOPPED)
+}
+
+/// Changes the spec so that the service has no tasks. Its slots keep their data.
+pub fn stop(spec: &mut pb::ServiceSpec) {
+    match &mut spec.mode {
+        Some(Mode::Replicas(0)) => {}
+        Some(Mode::Replicas(replicas)) => {
+            _ = spec.labels.insert(STOPPED.to_owned(), std::mem::take(replicas).to_string())
+        }
+        Some(Mode::Global(_)) | None => {
+            if spec.labels.insert(STOPPED.to_owned(), "global".to_owned()).is_none() {
+                spec.placement.get_or_insert_default().constraints.push(NO_HOST.to_owned());
+            }
+        }
+    }
+}
+
+/// Undoes [`stop`]. A service that was scaled since keeps its replicas.
+pub fn start(spec: &mut pb::ServiceSpec) {
+    let before = spec.labels.remove(STOPPED).and_then(|replicas| replicas.parse().ok());
+    if let (Some(Mode::Replicas(replicas @ 0)), Some(before)) = (&mut spec.mode, before) {
+        *replicas = before;
+    }
+    spec.placement.iter_mut().for_each(|placement| placement.constraints.retain(|it| it != NO_HOST));
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostVolume {
+    pub node: NodeId,
+    pub host: String,
+    pub name: String,
+}
+
+/// The volumes that `down -v` deletes: those that the file has `declared`, and those without a name of its `services`. It fails if
+/// a host that may have one does not answer.
+pub async fn volumes(
+    client: &Client,
+    stack: &Name,
+    services: &BTreeSet<String>,
+    declared: &BTreeSet<String>,
+) -> Result<Vec<HostVolume>, Status> {
+    let is_unnamed = |claim: &pb::Claim| {
+        claim.slot.rsplit_once('.').is_some_and(|(service, _)| services.contains(service))
+            && claim.volume.starts_with(&format!("{}-", claim.slot))
+    };
+    let mut claims = volumes::claims(client, "").await?;
+    claims.retain(|claim| declared.contains(&claim.volume) || is_unnamed(claim));
+    // A volume that no task has written to has no claim.
+    let mut tasks = tasks(client, "", "").await?;
+    tasks.retain(|task| services.contains(&task.service_name) && !task.is_unknown);
+    let of_tasks = tasks.into_iter().map(|task| (task.node, task.node_name));
+    let mut hosts = BTreeMap::from_iter(claims.iter().map(|it| (it.node, it.host.clone())).chain(of_tasks));
+    let members = crate::nodes::list(client, &[]).await?;
+    hosts.retain(|node, _| members.iter().any(|it| it.id == *node));
+    let is_meant = |volume: &&pb::HostVolume| {
+        (declared.contains(&volume.name) || claims.iter().any(|claim| claim.volume == volume.name))
+            && volume.labels.get(label::STACK).is_none_or(|owner| owner == stack.as_str())
+    };
+    let listed = hosts.keys().map(|node| timeout(HOST_TIMEOUT, volumes::list(client, Some(NodeId(*node)), &[])));
+    let mut all = Vec::new();
+    for ((node, host), answer) in hosts.iter().zip(join_all(Vec::from_iter(listed)).await) {
+        let found = answer.unwrap_or_else(|_| Err(Status::unavailable("it does not answer"))).map_err(|status| {
+            Status::new(status.code(), format!("cannot list the volumes of {host}: {}", status.message()))
+        })?;
+        let volume =
+            |it: &pb::HostVolume| HostVolume { node: NodeId(*node), host: host.clone(), name: it.name.clone() };
+        all.extend(found.iter().filter(is_meant).map(volume));
+    }
+    Ok(all)
+}
+
+/// Deletes a volume whose services have just been removed. Its host refuses that if anything else uses it.
+pub async fn remove_volume(client: &Client, volume: &HostVolume) -> Result<(), Status> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    loop {
+        match volumes::remove(client, Some(volume.node), &volume.name).await {
+            Err(status) if status.code() == Code::FailedPrecondition && Instant::now() < deadline => {
+                sleep(RELEASE_PAUSE).await;
+            }
+            Err(status) if status.code() == Code::NotFound => return Ok(()),
+            removed => return removed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_undoes_any_number_of_stops_but_no_scaling() {
+        let spec =
+            |mode| pb::ServiceSpec { mode: Some(mode), placement: Some(Default::default()), ..Default::default() };
+        for running in [Mode::Replicas(3), Mode::Global(Default::default())].map(spec) {
+            let mut changed = running.clone();
+            (0..2).for_each(|_| stop(&mut changed));
+            assert!(is_stopped(&changed) && changed.mode != Some(Mode::Replicas(3)));
+            start(&mut changed);
+            assert_eq!(changed, running);
+        }
+        let mut scaled = spec(Mode::Replicas(3));
+        stop(&mut scaled);
+        scaled.mode = Some(Mode::Replicas(1));
+        start(&mut scaled);
+        assert_eq!(scaled, spec(Mode::Replicas(1)));
+    }
+}

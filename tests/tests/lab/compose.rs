@@ -1,0 +1,89 @@
+//! `shoal compose`, from a project's directory. The judges are a client, and marks in the project's volumes.
+
+use anyhow::ensure;
+use shoal_tests::{Shape, eventually, in_lab};
+use std::{fs, time::Duration};
+
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+const COMPOSE: &str = r#"
+x-usual: &usual {image: page, pull_policy: never, stop_grace_period: 1s, command: idle, restart: always}
+services:
+  web:
+    <<: *usual
+    command: [sh, -c, 'echo started; echo $$MODE $$BRACES $$(cat /run/secrets/word /scripts/a) >/www/said; exec serve']
+    environment: {BRACES: "{{x"}
+    secrets: [word]
+    ports: ["8080:80"]
+    volumes: ["./scripts:/scripts"]
+    depends_on: [db]
+    deploy: {replicas: 2, update_config: {monitor: 0s}}
+  db:
+    <<: *usual
+    volumes: ["rows:/rows", "./files:/files", /unnamed]
+    deploy: {update_config: {monitor: 0s}}
+  agent:
+    <<: *usual
+    profiles: [ops]
+    secrets: [own]
+    deploy: {mode: global, update_config: {monitor: 0s}}
+volumes: {rows: }
+secrets: {word: {environment: WORD}, own: {environment: WORD}}
+"#;
+
+#[test]
+fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        lab.import("page")?;
+        let dir = lab.dir("m1")?.join("shop");
+        fs::create_dir_all(dir.join("scripts"))?;
+        for (file, text) in [
+            ("compose.yaml", COMPOSE),
+            ("compose.override.yaml", "services: {web: {environment: {MODE: debug}}}"),
+            ("live.yaml", "services: {web: {environment: {MODE: '${COMPOSE_PROJECT_NAME}'}}}"),
+            (".env", "COMPOSE_FILE=compose.yaml:live.yaml\nWORD=hidden-"),
+            ("scripts/a", "sent"),
+        ] {
+            fs::write(dir.join(file), text)?;
+        }
+        let run = |line: &str| lab.exec("m1", ["sh", "-c", &format!("cd '{}' && {line}", dir.display())]);
+        let says = |line: &str, expected: &str| {
+            let said = Vec::from_iter(run(line)?.success()?.split_whitespace().map(str::to_owned)).join(" ");
+            ensure!(said == expected, "{line}: {said}");
+            Ok(())
+        };
+        let (client, marks) =
+            ("curl -fsS -m2 172.31.0.11:8080/said", "shoal compose exec -T db find /rows /files /unnamed -type f");
+
+        says("shoal compose config --services", "db web")?;
+        says("shoal compose up -d agent >&2 && shoal compose ps --services", "agent")?;
+        says(&format!("shoal compose up -d --remove-orphans >&2 && {client}"), "shop {{x hidden-sent")?;
+        says("shoal compose ps --format '{{.Service}}'", "agent agent db web web")?;
+        says("shoal compose logs --no-log-prefix web", "started started")?;
+        says("echo row | shoal compose exec -T db tee /rows/a /files/a /unnamed/a", "row")?;
+        says("shoal compose cp live.yaml web:/tmp/c && shoal compose exec --index 2 web grep -c MODE /tmp/c", "1")?;
+        says("shoal compose cp db:/rows/a ../copied && cat ../copied", "row")?;
+        run("shoal compose exec db sh -c 'exit 7'")?.failure(7)?;
+
+        says("shoal compose stop >&2 && shoal compose ps -q", "")?;
+        ensure!(run(client)?.success().is_err());
+        for host in lab.hosts() {
+            ensure!(lab.exec(host, ["pgrep", "httpd"])?.stdout.is_empty());
+        }
+        says(
+            "cd / && shoal compose -p shop start >&2 && shoal compose -p shop ps --format '{{.Service}}'",
+            "agent agent db web web",
+        )?;
+        says(
+            &format!("shoal compose exec db touch /old && shoal compose restart db >&2 && {marks}"),
+            "/rows/a /files/a /unnamed/a",
+        )?;
+        run("shoal compose exec db test -e /old")?.failure(1)?;
+
+        says(&format!("shoal down >&2 && shoal up db >&2 && {marks}"), "/rows/a /files/a /unnamed/a")?;
+        let said = run("shoal down -v")?.success()?;
+        ensure!(said.starts_with("volume ") && said.contains("shop_rows on"), "{said}");
+        says(&format!("shoal down >&2 && shoal up >&2 && {marks}"), "/files/a")?;
+        eventually("the site is back", SETTLE_TIMEOUT, || says(client, "shop {{x hidden-sent"))
+    })
+}
