@@ -9,7 +9,7 @@ use crate::ClusterSnapshot;
 pub(crate) fn findings(it: &ClusterSnapshot) -> Vec<pb::Finding> {
     let mut all = Vec::from_iter(it.state.nodes.values().filter(|node| !node.left).flat_map(|node| of_node(it, node)));
     all.extend(it.lost_hosts.iter().map(|address| {
-        let message = "it has joined in a history that the managers do not have".to_owned();
+        let message = "it has joined or acted in a history that the managers do not have".to_owned();
         pb::Finding::new(Code::HistoryLost.as_str(), &address.to_string(), "", message)
     }));
     let takes_part = |node: &NodeId| it.voters.contains(node) && !it.missing.contains_key(node);

@@ -56,9 +56,8 @@ impl Machines {
     ) -> Result<Option<OfLostHistory>, Status> {
         let state = manager.consensus.state().borrow().clone();
         // The answer to `Identify` decides this check, and so cannot wait for it.
-        let is_checked = state.level >= Level::KNOWS_MACHINES && call != Call::NodePeersIdentify;
-        let Some(known) = state.nodes.get(&node).filter(|_| is_checked) else { return Ok(None) };
-        match (known.recognise(caller, clock::now()), caller.machine) {
+        let Some(known) = state.nodes.get(&node).filter(|_| call != Call::NodePeersIdentify) else { return Ok(None) };
+        match (known.recognise(caller, clock::now()), caller.machine.filter(|_| state.level >= Level::KNOWS_MACHINES)) {
             (Recognition::Node, _) | (_, None) => {}
             (Recognition::Moved, Some(machine)) if !self.is_other_alive(manager, known, machine).await => {}
             (found, Some(machine)) => return Err(refuse_copy(manager, call, known, (found, machine), caller).await),
@@ -170,11 +169,13 @@ async fn check_history(
 ) -> Result<(), Status> {
     let begins = matches!(call, Call::DispatcherAssignments | Call::DispatcherReportStatus);
     // A host that is ahead of this manager proves a loss only if it is ahead of the leader too.
-    let newest = if begins && position.index > state.applied { newest(manager).await } else { None };
+    let may_be_lost = state.level >= Level::HAS_TIMELINES || position.timeline.is_some();
+    let newest = if begins && may_be_lost && position.index > state.applied { newest(manager).await } else { None };
     let is_lost = newest.as_deref().unwrap_or(state).has_lost(node.id, position, newest.is_some());
     let generation = is_lost.then_some(position.index);
     let is_known = is_lost || position.index <= state.applied;
-    if call == Call::DispatcherAssignments && is_known && node.machines.lost_generation != generation {
+    let is_recorded = state.level >= Level::KNOWS_MACHINES && call == Call::DispatcherAssignments;
+    if is_recorded && is_known && node.machines.lost_generation != generation {
         record(manager, node.id, MachineChange::LostHistory { generation }).await;
     }
     match is_lost {

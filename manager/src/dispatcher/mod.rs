@@ -142,6 +142,9 @@ impl Dispatcher for Dispatch {
         // retries.
         self.heartbeats.alive(&manager, node)?;
         if let Some(OfLostHistory(refusal)) = lost {
+            if manager.consensus.state().borrow().level < Level::KNOWS_MACHINES {
+                self.handle.lost_hosts().note(node, description.control_addr.ip());
+            }
             return Err(refusal);
         }
         let state = manager.consensus.state().borrow().clone();

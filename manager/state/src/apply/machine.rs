@@ -17,7 +17,9 @@ use crate::{
 impl State {
     /// Whether the position is not in this log. `is_newest` says that the state has all that was committed when a host named it.
     pub fn lacks(&self, position: Position, is_newest: bool) -> bool {
-        let Some(cluster) = self.cluster.as_ref().filter(|_| self.level >= Level::HAS_TIMELINES) else { return false };
+        // A log that was reverted to before an upgrade has no timelines, but its hosts have.
+        let has_timelines = self.level >= Level::HAS_TIMELINES || position.timeline.is_some();
+        let Some(cluster) = self.cluster.as_ref().filter(|_| has_timelines) else { return false };
         cluster.timelines.contradict(self.applied, position) || (is_newest && position.index > self.applied)
     }
 

@@ -244,3 +244,21 @@ fn new_settings_need_their_level_in_every_command_with_a_spec() {
         }
     }
 }
+
+#[test]
+fn a_log_from_before_the_timelines_lacks_what_a_host_has_seen_after_them() {
+    use shoal_common::{
+        LogIndex,
+        timeline::{Position, Timeline},
+    };
+    let mut state = World::three_nodes().state;
+    state.level = Level(6);
+    let at = |from: u64, timeline: bool| {
+        let from = LogIndex(from);
+        Position { index: from, timeline: timeline.then_some(Timeline { id: 1, from }) }
+    };
+    let (passed, ahead) = (state.applied.0, state.applied.0 + 9);
+    assert!(state.lacks(at(passed, true), false) && state.lacks(at(ahead, true), true));
+    // This manager may lag, and a host of level 6 proves nothing.
+    assert!(!state.lacks(at(ahead, true), false) && !state.lacks(at(ahead, false), true));
+}
