@@ -40,13 +40,15 @@ impl State {
     /// stay. Services replace the tasks of removed nodes.
     pub fn in_next_epoch(mut self, at: Timestamp, founder: &Founder) -> Result<(Self, NodeId), Rejection> {
         self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.timelines = Default::default();
-        let epoch = self.applied.epoch().after(at);
+        // The lost history may have begun an epoch too.
+        let seen = self.witnesses_of_loss().filter_map(|node| node.machines.lost_generation);
+        let epoch = seen.fold(self.applied, LogIndex::max).epoch().after(at);
         let entry = Entry { index: epoch.start(), at };
         self.last_id = epoch.last_id_before(self.last_id);
         if self.witnesses_of_loss().next().is_some() {
             // A host may have another container under the id of a task that it has not started yet.
             let unstarted =
-                self.tasks.values().filter(|task| task.is_live() && task.status.state == TaskState::Assigned);
+                self.tasks.values().filter(|task| task.is_live() && task.status.state <= TaskState::Assigned);
             for id in Vec::from_iter(unstarted.map(|task| task.id)) {
                 self.shut_down(entry, id, "its id may have been used in the history that the managers have lost");
             }

@@ -24,7 +24,7 @@ fn a_host_keeps_what_the_only_manager_has_lost_until_the_cluster_is_continued() 
 
         // The new history grows past the lost one before w1 sees it.
         control(lab, "partition w1")?;
-        revert(lab, "m1", disk)?;
+        revert(lab, "m1", disk.clone())?;
         writes(lab, "m1")?;
         create(lab, "m1", BETA, "w1")?;
         for nth in 0..40 {
@@ -41,7 +41,13 @@ fn a_host_keeps_what_the_only_manager_has_lost_until_the_cluster_is_continued() 
         answers(lab, W1, BETA)?;
         answers(lab, M1, BETA)?;
         ensure!(get(lab, W1, ALPHA.1, "").is_err() && !run(lab, "m1", "doctor")?.stdout.contains("HistoryLost"));
-        Ok(())
+
+        // The same snapshot is restored once more, within the same minute.
+        revert(lab, "m1", disk)?;
+        says(lab, "m1", "doctor", "HistoryLost")?;
+        shoal(lab, "m1", "init --force-new-cluster")?;
+        create(lab, "m1", ALPHA, "w1")?;
+        answers(lab, W1, ALPHA)
     })
 }
 
