@@ -99,7 +99,7 @@ impl Agent {
         host.standing().begin(machine);
         membership
             .credentials
-            .introduce(|it| *it = Introduction { machine, copied_in, position: remembered.position() });
+            .introduce(|it| *it = Introduction { machine, copied_in, position: remembered.position(), ..*it });
         let (node, node_rx) = watch::channel(remembered.node.clone());
         let (assignment, assignment_rx) = watch::channel(Arc::new(remembered));
         host.follow(assignment_rx.clone());

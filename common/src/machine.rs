@@ -27,6 +27,15 @@ pub struct Introduction {
     pub machine: Option<Machine>,
     /// The boot in which the managers have found this machine to be a copy. The host remembers it on its disk.
     pub copied_in: Option<u64>,
+    /// See [`join_key`]. `None` for a host that has begun its cluster, or has joined under an earlier release.
+    #[serde(default)]
+    pub join_key: Option<u64>,
     /// The position of its assignment.
     pub position: Position,
+}
+
+/// The beginning of the digest of the key with which a host has joined. It tells two hosts apart that have got one id in two
+/// histories. Certificates cannot, because each renewal has a new key.
+pub fn join_key(public_key_sha256: &str) -> Option<u64> {
+    u64::from_str_radix(public_key_sha256.get(..16)?, 16).ok()
 }

@@ -23,6 +23,7 @@ impl Cluster {
         self.handle.set_member(true);
         let local = joined.origin.and_then(|origin| origin.local);
         credentials.reach_itself_at(local.map(|ip| (ip, self.config.listen_addr.port()).into()));
+        credentials.introduce(|it| it.join_key = joined.join_key);
         let tasks = Tasks::new(self.fatal.clone());
         let hostname = description.hostname.clone();
         let membership =

@@ -1,7 +1,10 @@
 //! Joins a cluster, for `shoal join`.
 
-use shoal_common::node::{Availability, NodeDescription, Role};
-use shoal_manager::Leadership;
+use shoal_common::{
+    machine::join_key,
+    node::{Availability, NodeDescription, Role},
+};
+use shoal_manager::{Leadership, ca};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
 use shoal_rt::{Credentials, Identity, JoinToken, connect::root_cause, tls::WrongPeer, token::CaDigest};
 use std::{net::IpAddr, time::Duration};
@@ -36,6 +39,7 @@ impl Cluster {
         let listener = self.listen()?;
         let description = self.describe(control_addr, origin).await.map_err(failed)?;
         let (key, signing_request_der) = joining::key(&self.config.joining(), token, control_addr).map_err(failed)?;
+        let join_key = join_key(&ca::public_key_sha256(&signing_request_der).map_err(failed)?);
         let request = pb::JoinRequest {
             secret: token.secret.clone(),
             signing_request_der,
@@ -72,7 +76,14 @@ impl Cluster {
         if !earlier.chain([&identity.ca[..]]).any(|ca| CaDigest::of(ca) == token.ca) {
             return Err(Status::unavailable(format!("{remote} answers with the certificate of another CA")));
         }
-        let joined = Joined { control_addr, managers, incarnation: None, stage: Stage::Entering, origin: Some(origin) };
+        let joined = Joined {
+            control_addr,
+            managers,
+            incarnation: None,
+            stage: Stage::Entering,
+            origin: Some(origin),
+            join_key,
+        };
         self.host.delete_stored_assignment().map_err(failed)?;
         remove_dir(&self.config.raft_dir()).map_err(failed)?;
         joined.store(&self.config.joined()).map_err(failed)?;

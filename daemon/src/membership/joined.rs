@@ -26,6 +26,9 @@ pub(crate) struct Joined {
     /// It is `None` in the files of earlier releases.
     #[serde(default, rename = "place")]
     pub(crate) origin: Option<AddressOrigin>,
+    /// See [`shoal_common::machine::join_key`].
+    #[serde(default)]
+    pub(crate) join_key: Option<u64>,
 }
 
 /// Where this host's advertised address came from.

@@ -264,6 +264,7 @@ impl Cluster {
         remove_dir(&self.config.raft_dir()).map_err(failed)?;
         self.host.delete_stored_assignment().map_err(failed)?;
         let joined = Joined {
+            join_key: None,
             control_addr,
             managers: BTreeMap::from([(first, control_addr)]),
             incarnation: Some(incarnation),

@@ -4,7 +4,7 @@
 use shoal_common::{
     Level, NodeId,
     finding::Code,
-    machine::{Introduction, Machine},
+    machine::{Introduction, Machine, join_key},
     node::Liveness,
     timeline::Position,
 };
@@ -203,6 +203,15 @@ pub(super) async fn refuse_lost_host(
     let (Ok(manager), Some(Machine { address, .. })) = (handle.manager(), caller.machine) else { return Ok(()) };
     let is_known = |state: &State| state.nodes.get(&node).is_some_and(|it| it.description.control_addr == address);
     let mut state = manager.consensus.state().borrow().clone();
+    let own_key = state.nodes.get(&node).and_then(|it| join_key(&it.public_key_sha256));
+    if own_key.zip(caller.join_key).is_some_and(|(own, callers)| own != callers) {
+        handle.lost_hosts().note(node, address.ip());
+        return Err(Status::unavailable(format!(
+            "{}: this host has joined in a history that the managers do not have, and {node} is another host now; run 'shoal leave \
+             --force' here, and join again",
+            Code::HistoryLost
+        )));
+    }
     if is_known(&state) {
         return Ok(());
     }

@@ -290,7 +290,7 @@ impl Scenario {
         let state = member.state().borrow().clone();
         let Some(known) = state.nodes.get(&node) else { return Ok(()) };
         let position = shoal_state::assignment(&seen, node).map_or_else(Position::default, |it| it.position());
-        let caller = Introduction { machine: Some(machine), copied_in: None, position };
+        let caller = Introduction { machine: Some(machine), position, ..Introduction::default() };
         let proposal = self.proposal(Command::SetLiveness { nodes: Vec::new() });
         let command = match (known.recognise(&caller, proposal.at), known.machine()) {
             (Recognition::Copy(_), _) if !mutant!(CopiesAdmitted) => {

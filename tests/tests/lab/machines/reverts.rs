@@ -179,3 +179,26 @@ fn slow_doctor_names_a_split_in_which_no_manager_stops_and_a_host_with_a_newer_c
         says(lab, "w1", "doctor", "trusts another CA")
     })
 }
+
+#[test]
+fn slow_a_host_of_a_lost_history_never_becomes_the_node_that_has_got_its_id() -> anyhow::Result<()> {
+    in_lab_without_cluster(Shape { managers: 1, workers: 2 }, |lab| {
+        shoal(lab, "m1", "init")?;
+        lab.import("page")?;
+        let disk = snapshot(lab, "m1")?;
+        join(lab, "w1", "worker", ("m1", M1))?.success()?;
+        create(lab, "m1", ALPHA, "w1")?;
+        answers(lab, W1, ALPHA)?;
+        revert(lab, "m1", disk)?;
+        join(lab, "w2", "worker", ("m1", M1))?.success()?;
+        create(lab, "m1", BETA, "w2")?;
+        answers(lab, W2, BETA)?;
+        says(lab, "m1", "doctor", "HistoryLost")?;
+        control(lab, "power-off w2")?;
+        shoal(lab, "m1", "init --force-new-cluster")?;
+        says(lab, "m1", "doctor", &format!("HistoryLost {W1}"))?;
+        control(lab, "start w2")?;
+        answers(lab, M1, BETA)?;
+        says(lab, "w1", "info", "is another host now")
+    })
+}
