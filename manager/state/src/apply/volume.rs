@@ -1,7 +1,7 @@
 //! The volumes and directories of hosts. They belong to their hosts; the state only knows where they are.
 
 use shoal_common::{
-    NodeId,
+    Level, NodeId,
     data::{Storage, VolumeInstances},
     node::Liveness,
     task::Slot,
@@ -45,12 +45,17 @@ impl State {
         let mut found: Vec<_> =
             without_id.filter_map(|(claim, data)| Some((claim.id, *now.get(data.storage.volume()?)?))).collect();
         let is_down = |id: NodeId| self.nodes.get(&id).is_none_or(|node| node.liveness == Liveness::Down);
-        let host = self.nodes.get(&node).map(|node| &node.description.hostname);
+        // Clones have the same hostname, so only the address shows that a host has joined again before its old node is down.
+        let place = |id: NodeId| self.nodes.get(&id).map(|it| (&it.description.hostname, it.description.control_addr));
+        let is_same_host = |data: &Data| match self.level >= Level::KNOWS_MACHINES {
+            true => place(data.node) == place(node),
+            false => place(node).is_some_and(|(name, _)| *name == data.host),
+        };
         for (volume, instance) in now.iter().filter(|(volume, instance)| before.get(*volume) != Some(*instance)) {
             // A cloned machine reports the same ids. The original keeps the claim for as long as it reports the volume.
             let follows = |data: &Data| {
                 data.storage.volume() == Some(volume)
-                    && (!self.is_present(data) || is_down(data.node) || Some(&data.host) == host)
+                    && (!self.is_present(data) || is_down(data.node) || is_same_host(data))
             };
             let claims = self
                 .claims

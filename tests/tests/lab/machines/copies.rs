@@ -154,3 +154,23 @@ fn slow_a_copy_is_refused_while_only_the_daemon_of_the_original_is_stopped() -> 
         has_row(lab, "new")
     })
 }
+
+#[test]
+fn slow_a_copy_that_leaves_unplugged_and_joins_under_the_same_name_gets_no_slot() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        copy_database_host(lab)?;
+        // In a lab, the record of a copied container names the cgroup of the original.
+        fs::remove_dir_all(lab.data("w2")?.join("containers"))?;
+        control(lab, "partition w2")?;
+        boot_copy(lab, "w2", W2)?;
+        lab.exec("w2", ["hostname", "w1"])?.success()?;
+        shoal(lab, "w2", "leave --force")?;
+        control(lab, "heal")?;
+        eventually("the copy joins", SETTLE_TIMEOUT, || join(lab, "w2", "worker", ("m1", M1))?.success())?;
+        for _ in 0..2 {
+            shoal(lab, "m1", "service update --force db")?;
+            has_row(lab, "new")?;
+        }
+        Ok(())
+    })
+}
