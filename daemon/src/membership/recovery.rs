@@ -61,10 +61,13 @@ impl Cluster {
             self.control_addr(advertise_addr, None).await.map(|(addr, origin)| (addr, Some(origin)))?
         };
         let mut others = present.agent.managers();
-        others.remove(&node);
+        let original = others.remove(&node).filter(|it| *it != present.control_addr);
         let (survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
-        if self.host.standing().copied_in().is_some() && !survey.answering.is_empty() {
-            return refused(super::copy_message());
+        if self.host.standing().copied_in().is_some() {
+            let of_original = epoch::survey(&credentials, original.map(|at| (node, at)).into_iter().collect()).await;
+            if !survey.answering.is_empty() || !of_original.answering.is_empty() {
+                return refused(super::copy_message());
+            }
         }
         let present_epoch = LogIndex(present.agent.status().generation.0).epoch();
         let manager = self.handle.manager().ok();

@@ -344,7 +344,8 @@ impl RoleController {
 pub(crate) fn copy_message() -> String {
     format!(
         "{}: this machine is a copy of another, which is the node. It has stopped its containers. 'shoal leave' here drops the \
-         identity that it has copied, and changes nothing for the original",
+         identity that it has copied, and changes nothing for the original. If this machine is the right one, run on a manager: \
+         shoal node update --machine THIS_IP HOST",
         Code::HostCopied
     )
 }

@@ -6,6 +6,7 @@ use shoal_common::{
     finding::Code,
     machine::{Introduction, Machine, join_key},
     node::Liveness,
+    task::TaskState,
     timeline::Position,
 };
 use shoal_proto::{
@@ -13,7 +14,7 @@ use shoal_proto::{
     pb::{HeartbeatRequest, dispatcher_client::DispatcherClient},
 };
 use shoal_rt::{clock, connect::connect_at, introduction};
-use shoal_state::{Command, MachineChange, Node, Recognition, State};
+use shoal_state::{Command, MachineChange, Node, Recognition, State, Task};
 use std::{
     collections::BTreeMap,
     io::ErrorKind,
@@ -81,7 +82,7 @@ impl Machines {
         let reply = identify::ask(&manager.credentials, (node.id, address), limit).await;
         let is_alive = match reply {
             Ok(reply) => identify::machine(&reply).is_some_and(|other| other != caller),
-            Err(_) => node.id != manager.node && runs_without_daemon(node, caller).await,
+            Err(_) => node.id != manager.node && runs_without_daemon(manager, node, caller).await,
         };
         if !is_alive {
             let mut unanswered = self.unanswered();
@@ -103,11 +104,14 @@ impl Machines {
     }
 }
 
-/// Whether the node's daemon was stopped in another boot than the caller's, and that machine is still on. Its containers run on, so
-/// it is alive. A machine that has shut down says so first, and whoever refuses connections at its address then is another.
-async fn runs_without_daemon(node: &Node, caller: Machine) -> bool {
+/// Whether the node's daemon was stopped in another boot than the caller's, and a task with data runs on there. A refused connection
+/// proves little, because another machine may have the address by now. So it counts only if old data would be served otherwise,
+/// and not after a shutdown, which ends the tasks first.
+async fn runs_without_daemon(manager: &Manager, node: &Node, caller: Machine) -> bool {
     let has_shut_down = node.description.conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
-    if node.restarts.is_none() || has_shut_down || node.description.boot_id == Some(caller.boot) {
+    let serves_data = |task: &Task| task.has_claimed && task.status.state == TaskState::Running;
+    let has_data = manager.consensus.state().borrow().tasks_of_node(node.id).any(serves_data);
+    if node.restarts.is_none() || has_shut_down || !has_data || node.description.boot_id == Some(caller.boot) {
         return false;
     }
     let connected = timeout(ANSWER_TIMEOUT_IF_DOWN, TcpStream::connect(node.description.control_addr)).await;

@@ -8,7 +8,7 @@ use shoal_common::{
 use shoal_proto::{Call, convert::enumerated_unless_unspecified, pb};
 use shoal_rt::clock;
 use shoal_state::{Command, MachineChange, Node, State, Task};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use super::{
     caller::Caller,
@@ -18,7 +18,7 @@ use super::{
 use crate::{
     Manager,
     drain::{self, Stops},
-    membership::quorum,
+    membership::{identify, quorum},
     refusal::Refusal,
 };
 
@@ -64,6 +64,7 @@ pub(super) async fn update(
         if availability.is_some() || role.is_some() || !asked.labels_add.is_empty() || !asked.labels_remove.is_empty() {
             return Err(Invalid::because("machine", address, "choose it without any other change").into());
         }
+        check_copy_answers(manager, &state, node, address).await?;
         write(manager, caller, request, Command::ChangeMachine { node, change: MachineChange::Choose { address } })
             .await?;
         return Ok(pb::UpdateNodeReply::default());
@@ -132,4 +133,15 @@ pub(super) async fn remove(
         )
     });
     Ok(pb::RemoveNodeReply { warnings: warning.into_iter().collect() })
+}
+
+/// The present machine stops its containers when a copy is chosen, so the copy has to be able to take over.
+async fn check_copy_answers(manager: &Manager, state: &State, node: NodeId, address: IpAddr) -> Result<(), Invalid> {
+    const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+    let others = state.nodes.get(&node).filter(|it| it.description.control_addr.ip() != address);
+    let mut copies = others.into_iter().flat_map(|it| &it.machines.copies);
+    let Some(copy) = copies.rfind(|it| it.machine.address.ip() == address) else { return Ok(()) };
+    identify::ask(&manager.credentials, (node, copy.machine.address), ANSWER_TIMEOUT).await.map(drop).map_err(|why| {
+        Invalid::because("machine", address, format!("it does not answer as this node, so it cannot take over: {why}"))
+    })
 }

@@ -151,7 +151,23 @@ fn slow_a_copy_is_refused_while_only_the_daemon_of_the_original_is_stopped() -> 
         has_row(lab, "new")?;
         control(lab, "start w1")?;
         says(lab, "w1", "info", W2)?;
+        control(lab, "power-off w2")?;
+        ensure!(shoal(lab, "m1", &format!("node update --machine {W2} w1")).is_err());
         has_row(lab, "new")
+    })
+}
+
+#[test]
+fn slow_a_host_without_data_moves_at_once_although_a_stranger_has_its_old_address() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        lab.import("page")?;
+        shoal(lab, "w2", "leave")?;
+        eventually("w2 is removed", SETTLE_TIMEOUT, || shoal(lab, "m1", "node rm w2"))?;
+        control(lab, "stop w1")?;
+        replace_disk(lab, "w2", Some(lab.data("w1")?.to_owned()))?;
+        boot_copy(lab, "w2", W2)?;
+        create(lab, "m1", ("web", 8080), "w2")?;
+        answers(lab, W2, ("web", 8080))
     })
 }
 
