@@ -6,6 +6,7 @@ mod data;
 mod deploy;
 mod files;
 mod find;
+mod history;
 mod plan;
 mod quota;
 mod remove;
@@ -14,7 +15,7 @@ mod up;
 
 pub(super) use compose::run as compose;
 pub(super) use files::findings;
-use shoal_client::{Client, projects::services, request_id};
+use shoal_client::{Client, projects::services};
 use shoal_flags::args::{
     service::Logs,
     stack::{Deploy, One, Ps, Stack, Wanted},
@@ -41,11 +42,8 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
         Stack::Deploy(a) => return deploy(client, a).await,
         Stack::Diff(a) => return dry_run(client, a).await,
         Stack::Apply(a) => carry_out(client, plan::read(&a.plan)?, &a.wait).await,
-        Stack::Rollback(a) => {
-            let request = pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id() };
-            let reply = client.control().roll_back_stack(request).await?.into_inner();
-            converge::converge(client, a.stack.as_str(), reply, &a.wait).await
-        }
+        Stack::Rollback(a) => history::roll_back(client, a).await,
+        Stack::History(a) => history::print(client, a).await,
         Stack::Quota(a) => quota::run(client, a).await,
         Stack::Ls(listing) => {
             let stacks = client.control().list_stacks(pb::ListStacksRequest::default()).await?.into_inner().stacks;
@@ -103,7 +101,8 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
     if client.is_remote() {
         out::warnings(&files.local_binds(&request));
     }
-    let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(false), ..request };
+    let commit = history::commit(files.directory());
+    let mut request = pb::DeployStackRequest { commit, prune: a.prune, keeps_unnamed: Some(false), ..request };
     if a.resolve_image != "never" {
         let present = shoal_client::services::list(client, &[]).await?;
         pin(client, &mut request, &present, &|_| Resolve::of_flag(&a.resolve_image)).await?;

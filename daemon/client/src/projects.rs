@@ -23,9 +23,16 @@ const RELEASE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The names of a stack's services.
 pub async fn services(client: &Client, stack: &Name) -> Result<Vec<String>, Status> {
-    let request = pb::ListStacksRequest { stacks: vec![stack.to_string()] };
+    let request = pb::ListStacksRequest { stacks: vec![stack.to_string()], with_releases: false };
     let stacks = client.control().list_stacks(request).await?.into_inner().stacks;
     Ok(stacks.into_iter().flat_map(|stack| stack.services).collect())
+}
+
+/// The releases of a stack, oldest first. Below feature level 7 there are none.
+pub async fn releases(client: &Client, stack: &Name) -> Result<Vec<pb::Release>, Status> {
+    let request = pb::ListStacksRequest { stacks: vec![stack.to_string()], with_releases: true };
+    let stacks = client.control().list_stacks(request).await?.into_inner().stacks;
+    Ok(stacks.into_iter().flat_map(|stack| stack.releases).collect())
 }
 
 pub fn is_stopped(spec: &pb::ServiceSpec) -> bool {

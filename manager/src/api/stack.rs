@@ -4,6 +4,7 @@ use shoal_common::{
     Invalid, Name, NetworkId, NodeId,
     docker_socket::DockerSocket,
     file::{Content, FileKind},
+    text::cut,
     user::Right,
 };
 use shoal_proto::{
@@ -13,9 +14,10 @@ use shoal_proto::{
 };
 use shoal_rt::clock;
 use shoal_state::{
-    Command, FileSpec, Object, Proposal, Rejection, Stack, StackNetwork, StackService, StackSpec, State,
+    Command, FileSpec, Object, Proposal, Rejection, Reply, Stack, StackNetwork, StackService, StackSpec, State,
+    state::Release,
 };
-use std::cell::RefCell;
+use std::{cell::RefCell, sync::Arc};
 
 use super::{
     caller::{Caller, CallerState},
@@ -37,6 +39,7 @@ pub(super) async fn deploy(
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
     // Below this level, all stacks keep their volumes without a name.
     let unnamed = asked.unnamed_volumes().filter(|_| state.level >= shoal_common::Level::KNOWS_MOUNTS);
+    let commit = commit(&asked.commit)?.filter(|_| state.level >= shoal_common::Level::LISTS_RELEASES);
     let needed = asked.needed_volumes.clone();
     let opened = Vec::from_iter(asked.services.iter().filter_map(|it| super::service::opened_for_both(&state, it)));
     let zeros = Vec::from_iter(asked.services.iter_mut().filter_map(|it| {
@@ -60,7 +63,7 @@ pub(super) async fn deploy(
         .chain(opened)
         .chain(zeros)
         .collect();
-    let command = Command::DeployStack { name, spec, prune, unnamed };
+    let command = Command::DeployStack { name, spec, prune, unnamed, commit };
     consequences::need_volumes(manager, caller, &command, &needed).await?;
     warnings.extend(consequences::check(&state, caller, &command)?);
     if dry_run || !expected.is_empty() {
@@ -77,6 +80,13 @@ pub(super) async fn deploy(
     Ok(pb::StackReply { warnings, ..reply })
 }
 
+fn commit(text: &str) -> Result<Option<String>, Invalid> {
+    match text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        true => Ok(Some(text.to_owned()).filter(|it| !it.is_empty())),
+        false => Err(Invalid::new("commit", cut(text.to_owned(), 100), "up to 64 letters, digits and dashes")),
+    }
+}
+
 pub(super) async fn roll_back(
     manager: &Manager,
     caller: Caller,
@@ -84,12 +94,13 @@ pub(super) async fn roll_back(
 ) -> Result<pb::StackReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRollBackStack, &asked)?;
     let (name, state) = (asked.name.parse::<Name>()?, caller.read(manager).await?);
-    let (whole, command) = (state.whole(), Command::RollBackStack { name: name.clone() });
+    let to = Some(asked.to).filter(|to| *to != 0);
+    let (whole, command) = (state.whole(), Command::RollBackStack { name: name.clone(), to });
     state
         .rights()
         .need(Right::Deploy, Object::Stack(name.as_str()), &format_args!("stack {name}"))
         .map_err(|why| Refusal::denied(whole, &command, why))?;
-    let services = &state.deploy_before(&name)?.spec.services;
+    let services = &state.deploy_before(&name, to)?.spec.services;
     limits::check_count(&state, services.iter().map(|service| &service.spec))?;
     let mut dependencies = Vec::new();
     for StackService { spec, after, .. } in services {
@@ -123,13 +134,17 @@ pub(super) async fn list(
     asked: pb::ListStacksRequest,
 ) -> Result<pb::ListStacksReply, Refusal> {
     let state = caller.read(manager).await?;
+    let shown = |name: &Name, stack: &Stack| {
+        let releases = if asked.with_releases { releases(&state, name, stack) } else { Vec::new() };
+        pb::Stack { releases, ..shown(&state, name, stack) }
+    };
     let find = |name: &String| -> Result<pb::Stack, Refusal> {
         let name: Name = name.parse()?;
         let stack = state.stacks.get(&name).ok_or_else(|| find::unknown("stack", name.as_str()))?;
-        Ok(shown(&state, &name, stack))
+        Ok(shown(&name, stack))
     };
     let stacks = match asked.stacks.is_empty() {
-        true => state.stacks.iter().map(|(name, stack)| shown(&state, name, stack)).collect(),
+        true => state.stacks.iter().map(|(name, stack)| shown(name, stack)).collect(),
         false => asked.stacks.iter().map(find).collect::<Result<_, _>>()?,
     };
     Ok(pb::ListStacksReply { stacks })
@@ -153,7 +168,33 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
         networks: stack.networks.iter().filter_map(|id| state.networks.get(id)).map(|n| n.name().to_string()).collect(),
         secrets: files(FileKind::Secret),
         configs: files(FileKind::Config),
+        releases: Vec::new(),
     }
+}
+
+fn releases(state: &State, name: &Name, stack: &Stack) -> Vec<pb::Release> {
+    let all = state.deploys.get(name).map_or(&[][..], |deploys| &deploys.releases);
+    let release = |it: &Arc<Release>| {
+        let outcome = match all.last().is_some_and(|last| last.number == it.number) {
+            false if it.has_failed => "failed",
+            false => "replaced",
+            true if state.deploy_has_failed(name) => "failed",
+            true if state.runs(stack) => "up",
+            true => "not ready",
+        };
+        pb::Release {
+            number: it.number,
+            at_ms: it.at.0,
+            user: it.user.clone(),
+            commit: it.commit.clone().unwrap_or_default(),
+            restores: it.restores.unwrap_or_default(),
+            changes: changes(Reply::Stack(it.changes.clone())).unwrap_or_default().changes,
+            more_changes: it.more_changes,
+            outcome: outcome.to_owned(),
+            is_restorable: it.deploy.is_some(),
+        }
+    };
+    all.iter().map(release).collect()
 }
 
 fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<StackSpec, Refusal> {

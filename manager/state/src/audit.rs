@@ -133,7 +133,7 @@ impl State {
             }
             Command::RemoveService { service: id } => service(id),
             Command::RebalanceServices { services } => listed(services.iter().map(service)),
-            Command::DeployStack { name, .. } | Command::RollBackStack { name } | Command::RemoveStack { name } => {
+            Command::DeployStack { name, .. } | Command::RollBackStack { name, .. } | Command::RemoveStack { name } => {
                 name.to_string()
             }
             Command::CreateNetwork { spec } => spec.name.to_string(),

@@ -327,10 +327,16 @@ pub enum Command {
         /// `None`: each service stays as it is, and a new one keeps its volumes without a name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         unnamed: Option<shoal_common::unnamed::UnnamedVolumes>,
+        /// See [`crate::state::Release::commit`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        commit: Option<String>,
     },
     /// `shoal stack rollback`.
     RollBackStack {
         name: Name,
+        /// The number of a release.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        to: Option<u64>,
     },
     RemoveStack {
         name: Name,

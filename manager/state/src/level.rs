@@ -38,6 +38,9 @@ impl Command {
                 Level::PULLS_FIRST
             }
             Command::DeployStack { unnamed: Some(_), .. } => Level::KNOWS_MOUNTS,
+            Command::DeployStack { commit: Some(_), .. } | Command::RollBackStack { to: Some(_), .. } => {
+                Level::LISTS_RELEASES
+            }
             Command::ChangeMachine { .. } => Level::KNOWS_MACHINES,
             Command::BeginTimeline { .. } => Level::HAS_TIMELINES,
             Command::ReportLan { .. } => Level::KNOWS_LANS,

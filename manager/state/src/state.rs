@@ -69,7 +69,7 @@ use crate::{
 
 pub use claim::{Claim, ClaimKey, Data, MoveLease};
 pub use container::Container;
-pub use deploy::{Deploy, Deploys};
+pub use deploy::{Deploy, Deploys, Release};
 use derived::{Boundary, Changes, LazyVisible};
 pub use file::{File, FileVersion};
 use history::History;

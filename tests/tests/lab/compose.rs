@@ -1,10 +1,8 @@
 //! `shoal compose`, from a project's directory. The judges are a client, and marks in the project's volumes.
 
 use anyhow::ensure;
-use shoal_tests::{Shape, eventually, in_lab};
-use std::{fs, time::Duration};
-
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+use shoal_tests::{Shape, in_lab};
+use std::fs;
 
 const COMPOSE: &str = r#"
 x-usual: &usual {image: page, pull_policy: never, stop_grace_period: 1s, command: idle, restart: always}
@@ -84,6 +82,14 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
         let said = run("shoal down -v")?.success()?;
         ensure!(said.starts_with("volume ") && said.contains("shop_rows on"), "{said}");
         says(&format!("shoal down >&2 && shoal up >&2 && {marks}"), "/files/a")?;
-        eventually("the site is back", SETTLE_TIMEOUT, || says(client, "shop {{x hidden-sent"))
+        says(client, "shop {{x hidden-sent")?;
+
+        let commit = "git init -q && git add . && git -c user.name=ana -c user.email=ana@example.com commit -qm one";
+        says(&format!("echo second >scripts/a && {commit} && shoal up >&2 && {client}"), "shop {{x hidden-second")?;
+        says(&format!("WORD=third shoal up >&2 && {client}"), "shop {{x thirdsecond")?;
+        let head = run("git rev-parse --short=12 HEAD")?.success()?;
+        let (history, head) = ("shoal stack history --format '{{.Number}} {{.Outcome}} {{.Commit}}' shop", head.trim());
+        says(history, &format!("3 up {head} 2 replaced {head} 1 replaced"))?;
+        says(&format!("shoal stack rollback --to 1 shop >&2 && {client}"), "shop {{x hidden-sent")
     })
 }

@@ -16,6 +16,8 @@ pub enum Stack {
     Apply(Apply),
     /// Roll back services, networks, secrets and configs at once, to the last earlier deploy that did not fail
     Rollback(Rollback),
+    /// List the releases of a stack: who has deployed what, and how it went
+    History(Data),
     /// List stacks
     #[command(visible_alias = "list")]
     Ls(Listing),
@@ -103,6 +105,9 @@ pub struct Apply {
 
 #[derive(Debug, Args)]
 pub struct Rollback {
+    /// Go to this release of 'stack history' instead, also if it has failed
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub to: Option<u64>,
     #[command(flatten)]
     pub wait: service::Wait,
     pub stack: Name,

@@ -32,7 +32,7 @@ use super::{
     converge::{Accepted, remedy},
     deploy::{self, Resolve, diff, of_dry_run, pin},
     files::failed,
-    find,
+    find, history,
 };
 use crate::{
     command::{report_all, route, upload::send},
@@ -209,6 +209,7 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
         mounts::external(draft.specs.iter().filter(|it| selection.deployed.contains(it.name.as_str())), &stack);
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
+    request.commit = history::commit(files.directory());
     selection.restrict(&mut request, &stack, &present);
     hosts.encrypt(&client, &mut request).await?;
     let builds = Build::all(&stack, &loaded, (&request, &selection.deployed), &hosts)?;

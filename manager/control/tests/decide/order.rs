@@ -17,7 +17,14 @@ fn deploy<const N: usize>(lab: &mut Lab, services: [(ServiceSpec, &[(&str, Miles
         StackService { spec, networks: vec![], after }
     });
     let spec = Box::new(StackSpec { services: services.into(), ..StackSpec::default() });
-    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed: None }).unwrap();
+    lab.propose(Command::DeployStack {
+        name: "shop".parse().unwrap(),
+        spec,
+        prune: false,
+        unnamed: None,
+        commit: None,
+    })
+    .unwrap();
     names.map(|name| lab.state.find_service(&name).unwrap().id)
 }
 

@@ -192,7 +192,7 @@ fn happen(lab: &mut Lab, event: Event, n: usize) {
                 // Only a stack orders services, and only its own.
                 let services = ids.iter().copied().collect();
                 lab.state.stacks.insert(Name::clone(&name), Stack { services, ..Stack::default() }.into());
-                lab.propose(Command::DeployStack { name, spec, prune: false, unnamed: None }).unwrap();
+                lab.propose(Command::DeployStack { commit: None, name, spec, prune: false, unnamed: None }).unwrap();
             }
         }
         Event::Constrain { service, on_ssd } => {

@@ -31,11 +31,11 @@ fn service(name: &str, replicas: u32, mounts: Vec<Mount>) -> ServiceSpec {
 fn deploy(services: &[&ServiceSpec], prune: bool) -> Command {
     let services = services.iter().map(|&spec| StackService { spec: spec.clone(), networks: vec![], after: vec![] });
     let spec = Box::new(StackSpec { services: services.collect(), ..StackSpec::default() });
-    Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None }
+    Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None, commit: None }
 }
 
 fn rollback() -> Command {
-    Command::RollBackStack { name: "shop".parse().unwrap() }
+    Command::RollBackStack { name: "shop".parse().unwrap(), to: None }
 }
 
 /// Proposes the command as the API does. Returns the warnings, or the refusal.

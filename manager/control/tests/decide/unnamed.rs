@@ -26,7 +26,8 @@ fn deploy(lab: &mut Lab, unnamed: Option<UnnamedVolumes>, change: impl FnOnce(&m
     change(&mut spec);
     let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
     let spec = Box::new(StackSpec { services, ..StackSpec::default() });
-    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed }).unwrap();
+    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed, commit: None })
+        .unwrap();
     lab.state.services.named("shop_db").unwrap().id
 }
 
@@ -113,7 +114,14 @@ fn a_renamed_service_gets_the_volume_also_if_the_old_task_first_writes_as_it_end
         let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
         let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
         let spec = Box::new(StackSpec { services, ..StackSpec::default() });
-        lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None }).unwrap();
+        lab.propose(Command::DeployStack {
+            name: "shop".parse().unwrap(),
+            spec,
+            prune: true,
+            unnamed: None,
+            commit: None,
+        })
+        .unwrap();
         lab.lead_on();
         let volume = early.unwrap_or_else(|| writes(&mut lab, old.id));
         lab.settle_in_time();
@@ -133,7 +141,8 @@ fn a_rename_that_would_leave_the_volume_behind_needs_a_prune() {
         let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
         let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
         let (before, spec) = (lab.state.clone(), Box::new(StackSpec { services, ..StackSpec::default() }));
-        lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None }).unwrap();
+        lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None, commit: None })
+            .unwrap();
         let refusals = Consequences::of(&before, &lab.state).refusals;
         assert_eq!(refusals.iter().any(|it| it.reason.contains("deploy with --prune")), is_written && !prune);
     }
@@ -151,7 +160,8 @@ fn a_rename_below_level_7_names_the_volume_that_it_leaves_behind() {
     let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
     let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
     let (before, spec) = (lab.state.clone(), Box::new(StackSpec { services, ..StackSpec::default() }));
-    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None }).unwrap();
+    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None, commit: None })
+        .unwrap();
     let said = Consequences::of(&before, &lab.state).warnings.concat();
     assert!(said.contains(&format!("no new service gets its volume {volume}")), "{said}");
 }
@@ -167,7 +177,8 @@ fn a_new_service_with_another_command_gets_no_data_of_a_pruned_one() {
     spec.container.args = vec!["scratch".to_owned()];
     let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
     let spec = Box::new(StackSpec { services, ..StackSpec::default() });
-    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None }).unwrap();
+    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None, commit: None })
+        .unwrap();
     lab.settle_in_time();
     assert!(only(&lab, lab.state.find_service("shop_scratch").unwrap().id).data.unnamed.is_empty());
 }

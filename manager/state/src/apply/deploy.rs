@@ -1,17 +1,18 @@
-//! Rolls a stack back by deploying the spec that it had before.
+//! Records the deploys of a stack, and rolls it back by deploying a spec that it had before.
 
-use shoal_common::{Level, Name};
+use shoal_common::{Invalid, Level, Name};
 use std::sync::Arc;
 
 use super::{Entry, not_found};
 use crate::{
-    reply::{Outcome, Rejection},
-    state::{Deploy, Deploys, Service, State},
+    command::{Command, Proposal},
+    reply::{Did, Outcome, Rejection, Reply},
+    state::{Deploy, Deploys, Release, Service, State},
 };
 
 impl State {
-    pub(super) fn roll_back_stack(&mut self, entry: Entry, name: &Name) -> Outcome {
-        let before = Arc::clone(self.deploy_before(name)?);
+    pub(super) fn roll_back_stack(&mut self, entry: Entry, name: &Name, to: Option<u64>) -> Outcome {
+        let before = Arc::clone(self.deploy_before(name, to)?);
         let reply = self.deploy(entry, name, &before.spec, Some(&before.left), true)?;
         let services = before.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
         for id in services.filter(|it| it.spec_version == entry.index).map(|it| it.id).collect::<Vec<_>>() {
@@ -20,15 +21,60 @@ impl State {
         Ok(reply)
     }
 
-    /// The deploy that a rollback of the stack brings back.
-    pub fn deploy_before(&self, name: &Name) -> Result<&Arc<Deploy>, Rejection> {
+    /// The deploy that a rollback of the stack brings back: that of the release `to`, or else the last one that has not failed.
+    pub fn deploy_before(&self, name: &Name, to: Option<u64>) -> Result<&Arc<Deploy>, Rejection> {
         self.stacks.get(name).ok_or_else(|| not_found("stack", name))?;
-        let before = self.deploys.get(name).and_then(|deploys| deploys.before.as_ref());
-        before.ok_or_else(|| Rejection::NoEarlierDeploy { stack: name.clone() })
+        let deploys = self.deploys.get(name);
+        let Some(to) = to else {
+            return deploys
+                .and_then(|it| it.before.as_ref())
+                .ok_or_else(|| Rejection::NoEarlierDeploy { stack: name.clone() });
+        };
+        let release = deploys.into_iter().flat_map(|it| &it.releases).find(|release| release.number == to);
+        let expected =
+            format!("the number of one of the last {} releases in 'shoal stack history'", Release::RESTORABLE);
+        Ok(release.and_then(|it| it.deploy.as_ref()).ok_or_else(|| Invalid::new("to", to, expected))?)
+    }
+
+    /// Lists the command as a release, if it is a deploy or a rollback that has changed something.
+    pub(super) fn list_release(&mut self, before: &State, proposal: &Proposal, reply: &Reply) {
+        let (name, commit, restored) = match &proposal.command {
+            Command::DeployStack { name, commit, .. } => (name, commit.clone(), None),
+            Command::RollBackStack { name, to } => (name, None, before.deploy_before(name, *to).ok()),
+            _ => return,
+        };
+        let (Reply::Stack(changes), true) = (reply, self.level >= Level::LISTS_RELEASES) else { return };
+        let mut changes = Vec::from_iter(changes.iter().filter(|it| !matches!(it.did, Did::Kept | Did::Left)).cloned());
+        let Some(Deploys { present, releases, .. }) = self.deploys.get_mut(name).filter(|_| !changes.is_empty()) else {
+            return;
+        };
+        let has_spec =
+            |it: &&Arc<Release>| it.deploy.as_ref().zip(restored).is_some_and(|(own, other)| own.spec == other.spec);
+        let asked = if let Command::RollBackStack { to, .. } = proposal.command { to } else { None };
+        let restored = releases.iter().rev().filter(has_spec).find(|it| asked.is_none_or(|to| to == it.number));
+        let release = Release {
+            number: releases.last().map_or(1, |last| last.number + 1),
+            at: present.since,
+            user: proposal.by.map(|by| before.name_of(by.principal)).unwrap_or_default(),
+            commit: commit.or_else(|| restored?.commit.clone()),
+            restores: restored.map(|it| it.number),
+            more_changes: changes.drain(changes.len().min(Release::CHANGES_LISTED)..).count() as u64,
+            changes,
+            has_failed: false,
+            deploy: Some(Arc::clone(present)),
+        };
+        if let Some(last) = releases.last_mut() {
+            Arc::make_mut(last).has_failed = before.deploy_has_failed(name);
+        }
+        releases.push(release.into());
+        if let Some(old) = releases.iter_mut().rev().nth(Release::RESTORABLE) {
+            Arc::make_mut(old).deploy = None;
+        }
+        releases.drain(..releases.len().saturating_sub(Release::LISTED));
     }
 
     /// Whether a service of the present deploy has failed, or was rolled back since.
-    pub(super) fn deploy_has_failed(&self, name: &Name) -> bool {
+    pub fn deploy_has_failed(&self, name: &Name) -> bool {
         let Some(Deploys { present, .. }) = self.deploys.get(name) else { return false };
         let went_back = |service: &Service| {
             service.update.as_ref().is_some_and(|update| update.state.is_rollback() && update.started >= present.since)
@@ -42,10 +88,12 @@ impl State {
         if self.level < Level::KNOWS_FAILURES {
             return;
         }
+        let mut releases = Vec::new();
         let before = self.deploys.remove(name).and_then(|old| {
+            releases = old.releases;
             let is_kept = !replaced_has_failed && old.present.spec != present.spec;
             if is_kept { Some(old.present) } else { old.before.filter(|before| before.spec != present.spec) }
         });
-        self.deploys.insert(name.clone(), Deploys { present: Arc::new(present), before });
+        self.deploys.insert(name.clone(), Deploys { present: Arc::new(present), before, releases });
     }
 }

@@ -100,6 +100,7 @@ impl State {
         rights.map_or(Ok(()), |rights| rights.permit(&proposal.command))?;
         let reply = self.execute(entry, &before.with_uploads(&proposal.command))?;
         self.follow_stack_labels(entry, &proposal.command, &reply);
+        self.list_release(before, proposal, &reply);
         self.pass_names(before)?;
         if self.level >= Level::CONFINES_TEAMS {
             rights.map_or(Ok(()), |rights| rights.permit_effect(self, entry.at))?;
@@ -195,12 +196,12 @@ impl State {
             Command::BeginTimeline { id } => self.begin_timeline(*id),
             Command::AnnounceRestart { node } => self.announce_restart(entry, *node),
             Command::ConfirmSilence { node, since, lasted } => self.confirm_silence(*node, *since, *lasted),
-            Command::DeployStack { name, spec, prune, unnamed } => {
+            Command::DeployStack { name, spec, prune, unnamed, commit: _ } => {
                 let mut reply = self.deploy_stack(entry, name, spec, *prune)?;
                 unnamed.inspect(|decision| self.decide_unnamed_of(spec, *decision, &mut reply));
                 Ok(reply)
             }
-            Command::RollBackStack { name } => self.roll_back_stack(entry, name),
+            Command::RollBackStack { name, to } => self.roll_back_stack(entry, name, *to),
             Command::RemoveStack { name } => self.remove_stack(entry, name),
             Command::PublishGuest { guest, ports } => self.publish_guest(*guest, ports),
             Command::TakeGuest { node, spec } => self.take_guest(entry, *node, spec),

@@ -163,7 +163,7 @@ impl State {
 
     /// Whether the stack has converged: each service has all of its tasks at its newest version, and no update since
     /// the last deploy is unfinished or has failed. Jobs are ignored.
-    fn runs(&self, stack: &Stack) -> bool {
+    pub fn runs(&self, stack: &Stack) -> bool {
         let services = stack.services.iter().filter_map(|id| self.services.get(id));
         services.filter(|service| service.spec.job.is_none()).all(|service| {
             let wanted = match service.spec.mode {

@@ -51,9 +51,9 @@ impl Rights<'_> {
             }),
 
             Command::DeployStack { name, spec, .. } => self.may_deploy(name.as_str(), spec),
-            Command::RollBackStack { name } => {
+            Command::RollBackStack { name, to } => {
                 self.may_change_stack(name.as_str())?;
-                self.may_deploy(name.as_str(), &self.state.deploy_before(name)?.spec)
+                self.may_deploy(name.as_str(), &self.state.deploy_before(name, *to)?.spec)
             }
             Command::RemoveStack { name } => self.may_change_stack(name.as_str()),
 

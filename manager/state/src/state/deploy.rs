@@ -5,7 +5,7 @@ use shoal_common::Timestamp;
 use std::sync::Arc;
 
 use super::Stack;
-use crate::command::StackSpec;
+use crate::{command::StackSpec, reply::StackChange};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -13,6 +13,43 @@ pub struct Deploys {
     pub present: Arc<Deploy>,
     /// The most recent earlier deploy that did not fail.
     pub before: Option<Arc<Deploy>>,
+    /// The last deploys that have changed something, oldest first. Empty before level 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<Arc<Release>>,
+}
+
+impl Deploys {
+    /// The deploys to which the stack can return, and the present one.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Deploy>> {
+        self.before.iter().chain([&self.present]).chain(self.releases.iter().flat_map(|release| &release.deploy))
+    }
+}
+
+/// One row of `stack history`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Release {
+    pub number: u64,
+    pub at: Timestamp,
+    pub user: String,
+    /// The commit of the directory that it was deployed from, as the client has named it.
+    pub commit: Option<String>,
+    /// The release that it has brought back, if it is a rollback to one that is listed.
+    pub restores: Option<u64>,
+    /// What it has changed, and how many further changes are left out.
+    pub changes: Vec<StackChange>,
+    pub more_changes: u64,
+    /// Whether it had failed when the next one replaced it.
+    pub has_failed: bool,
+    /// `None` if the release is too old to return to.
+    pub deploy: Option<Arc<Deploy>>,
+}
+
+impl Release {
+    pub const LISTED: usize = 50;
+    /// These keep their specs, their secrets and their uploads.
+    pub const RESTORABLE: usize = 5;
+    pub const CHANGES_LISTED: usize = 32;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -92,7 +92,7 @@ impl State {
         }
         let services =
             self.services.values().chain(self.removed.values().map(AsRef::as_ref)).flat_map(Service::all_specs);
-        let deploys = self.deploys.values().flat_map(|it| it.before.iter().chain([&it.present]));
+        let deploys = self.deploys.values().flat_map(super::Deploys::all);
         let specs = services.chain(deploys.flat_map(|deploy| &deploy.spec.services).map(|service| &service.spec));
         let of_tasks = self.tasks.values().flat_map(|task| task.spec.containers());
         let containers = self.containers.values().map(|container| &container.spec.container);

@@ -111,7 +111,14 @@ fn a_stack_ends_the_access_that_it_has_asked_for_and_leaves_that_of_an_admin() {
     let deploy = |w: &mut World, host_access| {
         let networks = vec![NetworkSpec { host_access, ..spec("shop_net", "10.21.0.0/24") }];
         let spec = Box::new(shoal_state::StackSpec { networks, ..Default::default() });
-        w.apply(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed: None }).unwrap();
+        w.apply(Command::DeployStack {
+            name: "shop".parse().unwrap(),
+            spec,
+            prune: false,
+            unnamed: None,
+            commit: None,
+        })
+        .unwrap();
         w.state.find_network("shop_net", None).map(|it| (it.id, it.spec.host_access)).unwrap()
     };
     assert_eq!([true, false].map(|is_on| deploy(&mut w, is_on).1), [true, false]);

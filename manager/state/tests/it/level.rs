@@ -236,7 +236,13 @@ fn new_settings_need_their_level_in_every_command_with_a_spec() {
         let services = vec![StackService { spec: (*spec).clone(), networks: vec![], after: vec![] }];
         let stack = Box::new(StackSpec { services, ..StackSpec::default() });
         for command in [
-            Command::DeployStack { name: "shop".parse().unwrap(), spec: stack, prune: false, unnamed: None },
+            Command::DeployStack {
+                name: "shop".parse().unwrap(),
+                spec: stack,
+                prune: false,
+                unnamed: None,
+                commit: None,
+            },
             Command::UpdateService { service: ServiceId(1), version: LogIndex(1), spec: spec.clone(), rollback: true },
             Command::CreateService { spec },
         ] {

@@ -37,7 +37,7 @@ pub(crate) fn deploy(stack: &str, mut spec: ServiceSpec) -> Command {
     let networks = std::mem::take(&mut spec.networks).into_iter().map(|n| (StackNetwork::Existing(n.network), vec![]));
     let services = vec![StackService { networks: networks.collect(), spec, after: vec![] }];
     let spec = Box::new(StackSpec { services, ..StackSpec::default() });
-    Command::DeployStack { name: stack.parse().unwrap(), spec, prune: false, unnamed: None }
+    Command::DeployStack { name: stack.parse().unwrap(), spec, prune: false, unnamed: None, commit: None }
 }
 
 fn secret(name: &str, content: &str) -> Command {
@@ -156,7 +156,7 @@ fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
             update(&spec, true),
             update(&in_sidecar, false),
             deploy("shop", spec.clone()),
-            Command::RollBackStack { name: "shop".parse().unwrap() },
+            Command::RollBackStack { name: "shop".parse().unwrap(), to: None },
             Command::CreateContainer { node: NodeId(1), spec: Box::new(standalone) },
         ];
         let (without, with) = (w.user("ana", &["deploy:shop"]), w.user("bo", &["deploy:shop", grant]));

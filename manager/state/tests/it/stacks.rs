@@ -42,7 +42,7 @@ fn on_own(spec: ServiceSpec) -> StackService {
 }
 
 fn deploy(w: &mut World, spec: StackSpec, prune: bool) -> Outcome {
-    w.apply(Command::DeployStack { name: name("shop"), spec: Box::new(spec), prune, unnamed: None })
+    w.apply(Command::DeployStack { name: name("shop"), spec: Box::new(spec), prune, unnamed: None, commit: None })
 }
 
 #[test]
@@ -57,8 +57,13 @@ fn a_stack_takes_over_nothing_that_it_has_not_created() {
         ("network shop_default", StackSpec { networks, ..none() }),
         ("service shop_db", StackSpec { services, ..none() }),
     ] {
-        let refused =
-            w.apply(Command::DeployStack { name: name("blog"), spec: Box::new(spec), prune: false, unnamed: None });
+        let refused = w.apply(Command::DeployStack {
+            name: name("blog"),
+            spec: Box::new(spec),
+            prune: false,
+            unnamed: None,
+            commit: None,
+        });
         let refused = refused.unwrap_err().to_string();
         assert!(
             refused.starts_with(&format!("{what} belongs to stack shop, so stack blog cannot have it")),
@@ -180,7 +185,8 @@ fn a_network_keeps_its_policy_until_the_stack_names_another() {
         ..StackSpec::default()
     };
     let spec = Box::new(of(false, Some(PolicyMode::Enforce)));
-    w.state.level = Command::DeployStack { name: name("shop"), spec, prune: false, unnamed: None }.level();
+    w.state.level =
+        Command::DeployStack { name: name("shop"), spec, prune: false, unnamed: None, commit: None }.level();
     assert_eq!(w.state.level, shoal_common::Level::HAS_POLICIES);
     for (spec, did, mode) in [
         (of(false, Some(PolicyMode::Enforce)), Did::Created, PolicyMode::Enforce),
@@ -235,7 +241,7 @@ fn a_stack_can_be_deployed_again_while_its_old_tasks_end() {
 fn a_rollback_brings_back_the_last_deploy_that_has_not_failed() {
     let mut w = World::three_nodes();
     w.state.level = shoal_common::Level::KNOWN;
-    let roll_back = |w: &mut World| w.apply(Command::RollBackStack { name: name("shop") });
+    let roll_back = |w: &mut World| w.apply(Command::RollBackStack { name: name("shop"), to: None });
     let with = |content: &str, more: &str| {
         let mut spec = shop(content);
         spec.services.push(on_own(service(more, 0, &[])));
@@ -297,7 +303,7 @@ fn a_rollback_restarts_no_task_whose_secret_is_right_and_runs_no_completed_job()
     deploy(&mut w, with("bad"), false).unwrap();
     assert_ne!(w.state.services[&db].spec_version, good);
     assert!(!w.state.services[&job].has_completed_before());
-    w.apply(Command::RollBackStack { name: name("shop") }).unwrap();
+    w.apply(Command::RollBackStack { name: name("shop"), to: None }).unwrap();
     assert_eq!(w.state.services[&db].spec_version, good);
     assert!(w.state.services[&job].has_completed_before());
 }
@@ -322,4 +328,21 @@ fn an_object_with_the_label_of_a_stack_is_a_member_and_the_stack_ends_with_the_l
     deploy(&mut w, same, false).unwrap();
     w.apply(Command::RemoveStack { name: name("shop") }).unwrap();
     assert!(w.state.services.is_empty() && w.state.files.is_empty());
+}
+
+#[test]
+fn a_rollback_to_a_listed_release_brings_back_its_secret() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::KNOWN;
+    for content in ["1", "2", "2", "3", "4", "5", "6", "7"] {
+        deploy(&mut w, shop(content), false).unwrap();
+    }
+    let mut roll_back = |to| w.apply(Command::RollBackStack { name: name("shop"), to: Some(to) });
+    assert!(roll_back(2).is_err() && roll_back(8).is_err());
+    roll_back(3).unwrap();
+    let secret = w.state.files.values().next().unwrap().versions.values().next_back().unwrap();
+    assert_eq!(secret.content.0, b"3");
+    let releases = &w.state.deploys[&name("shop")].releases;
+    let restorable = releases.iter().filter(|it| it.deploy.is_some()).map(|it| (it.number, it.restores));
+    assert_eq!(Vec::from_iter(restorable), [(4, None), (5, None), (6, None), (7, None), (8, Some(3))]);
 }

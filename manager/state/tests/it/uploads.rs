@@ -131,7 +131,7 @@ proptest! {
                 0 | 1 => w.apply(add("shop_app", version)),
                 2 | 3 if w.state.upload_names.is_empty() => continue,
                 2 | 3 => w.apply(deploy("shop", running("shop_web", "shop_app"))),
-                4 => w.apply(Command::RollBackStack { name: "shop".parse().unwrap() }),
+                4 => w.apply(Command::RollBackStack { name: "shop".parse().unwrap(), to: None }),
                 5 => w.apply(change(UploadChange::Remove { names: vec!["shop_app".parse().unwrap()] })),
                 6 if version % 4 == 0 => w.apply(Command::RemoveStack { name: "shop".parse().unwrap() }),
                 _ => {

@@ -405,6 +405,7 @@ fn a_snapshot_belongs_to_the_stack_that_had_its_service() {
                 spec,
                 prune: false,
                 unnamed: Default::default(),
+                commit: None,
             })
             .unwrap();
         world.wait(4);
@@ -438,7 +439,13 @@ fn a_renamed_service_finds_the_snapshots_of_its_earlier_name() {
         let spec = Box::new(StackSpec { services, ..StackSpec::default() });
         world
             .lab
-            .propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None })
+            .propose(Command::DeployStack {
+                commit: None,
+                name: "shop".parse().unwrap(),
+                spec,
+                prune: true,
+                unnamed: None,
+            })
             .unwrap();
         world.wait(6);
     };

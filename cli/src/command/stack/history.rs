@@ -1,0 +1,99 @@
+//! `stack history` and `stack rollback`.
+
+use serde::Serialize;
+use shoal_client::{Client, projects::releases, request_id};
+use shoal_docker::text::{ago, rfc3339};
+use shoal_flags::args::stack::{Data, Rollback};
+use shoal_proto::pb;
+use shoal_rt::clock::now;
+use std::{
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use super::converge::converge;
+use crate::{
+    command::show,
+    failure::{Exit, Failure},
+    out,
+};
+
+/// How many changes a row of the table names.
+const CHANGES_SHOWN: usize = 3;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row<'a> {
+    number: u64,
+    time: String,
+    user: &'a str,
+    commit: &'a str,
+    outcome: &'a str,
+    /// The release that this rollback has brought back.
+    restores: Option<u64>,
+    restorable: bool,
+    changes: Vec<String>,
+    more_changes: u64,
+}
+
+/// The commit of the repository that has this directory, with `-dirty` if its files have changed since. Empty without Git.
+pub(super) fn commit(directory: &Path) -> String {
+    let mut git = Command::new("git");
+    git.args(["describe", "--always", "--dirty", "--exclude=*", "--abbrev=12"]).current_dir(directory);
+    let said = git.stdin(Stdio::null()).output().ok().filter(|it| it.status.success());
+    said.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned()).unwrap_or_default()
+}
+
+fn changes(release: &pb::Release) -> Vec<String> {
+    release.changes.iter().map(|it| format!("{} {} {}", it.kind, it.name, it.did)).collect()
+}
+
+pub(super) async fn print(client: &Client, a: &Data) -> Result<(), Failure> {
+    let all = releases(client, &a.stack).await?;
+    if all.is_empty() {
+        out::note("releases are listed from the first deploy at feature level 7");
+    }
+    if a.listing.quiet {
+        return all.iter().rev().try_for_each(|it| out::line(it.number.to_string()));
+    }
+    let rows = Vec::from_iter(all.iter().rev().map(|it| Row {
+        number: it.number,
+        time: rfc3339(it.at_ms),
+        user: &it.user,
+        commit: &it.commit,
+        outcome: &it.outcome,
+        restores: Some(it.restores).filter(|number| *number != 0),
+        restorable: it.is_restorable,
+        changes: changes(it),
+        more_changes: it.more_changes,
+    }));
+    let cells = |it: &pb::Release| {
+        let mut what = changes(it);
+        let more = what.drain(what.len().min(CHANGES_SHOWN)..).count() as u64 + it.more_changes;
+        what.extend((more > 0).then(|| format!("and {more} more")));
+        let back = if it.restores == 0 { String::new() } else { format!("back to {}: ", it.restores) };
+        let time = ago(it.at_ms, now().0);
+        vec![
+            it.number.to_string(),
+            time,
+            it.user.clone(),
+            it.commit.clone(),
+            it.outcome.clone(),
+            back + &what.join(", "),
+        ]
+    };
+    show::rows(a.listing.format.as_ref(), "RELEASE", &rows, || {
+        out::table(&["RELEASE", "TIME", "USER", "COMMIT", "OUTCOME", "CHANGES"], all.iter().rev().map(cells).collect())
+    })
+}
+
+pub(super) async fn roll_back(client: &Client, a: &Rollback) -> Result<(), Failure> {
+    // A manager of an earlier release would ignore the number, and go back by one deploy.
+    if a.to.is_some() && releases(client, &a.stack).await?.is_empty() {
+        return Err(Failure::new(Exit::NotFound, format!("the stack {} has no list of releases yet", a.stack)));
+    }
+    let request =
+        pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id(), to: a.to.unwrap_or(0) };
+    let reply = client.control().roll_back_stack(request).await?.into_inner();
+    converge(client, a.stack.as_str(), reply, &a.wait).await
+}
