@@ -124,6 +124,7 @@ impl Call {
 
             Call::NodeContainersExec => (Manager, Named(Deploy)),
             Call::NodeContainersAttach => (Manager, Named(Deploy)),
+            Call::NodeContainersForwardPort => (Manager, Named(Deploy)),
             Call::NodeContainersContainerLogs => (Manager, Named(View)),
             Call::NodeContainersSignal => (Manager, Named(Deploy)),
             Call::NodeContainersPause => (Manager, Named(Deploy)),

@@ -5,7 +5,10 @@ use std::fmt::Write as _;
 
 const GROUPS: [(&str, &str); 8] = [
     ("Cluster", "init join join-token leave node cluster info events backup restore unlock unlock-key swarm"),
-    ("Service", "up down compose stack service route secret config network policy address volume snapshot ipam"),
+    (
+        "Service",
+        "up down compose stack service port-forward route secret config network policy address volume snapshot ipam",
+    ),
     (
         "Container",
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
@@ -75,10 +78,10 @@ pub(crate) fn grouped(shoal: Command) -> Command {
         let _ = writeln!(groups, "{style}{group} commands:{style:#}");
         for command in names.split(' ').filter_map(|name| shoal.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            let _ = writeln!(groups, "  {:<11} {about}", command.get_name());
+            let _ = writeln!(groups, "  {:<12} {about}", command.get_name());
         }
         if group == "Other" {
-            groups.push_str("  help        Show the help of a command\n");
+            groups.push_str("  help         Show the help of a command\n");
         }
         groups.push('\n');
     }

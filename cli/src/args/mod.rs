@@ -15,7 +15,7 @@ use shoal_client::endpoint::Endpoint;
 use shoal_common::Name;
 use shoal_flags::args::{
     Format, address, cluster, compose, container, context, diagnosis, events, image, import, ipam, login, network,
-    node, pod, policy, registry, route, secret, service, snapshot, stack, system, user, volume,
+    node, pod, policy, port_forward, registry, route, secret, service, snapshot, stack, system, user, volume,
 };
 use std::{any::TypeId, time::Duration};
 
@@ -140,6 +140,8 @@ pub(crate) enum Command {
     Down(compose::ProjectDown),
     /// Manage the Compose project of this directory, with Compose's commands
     Compose(compose::Compose),
+    /// Lead a port of this machine to a task of a service, until Ctrl-C
+    PortForward(port_forward::PortForward),
     /// Deploy stacks: services, networks, secrets and configs that a Compose file describes
     #[command(subcommand)]
     Stack(stack::Stack),

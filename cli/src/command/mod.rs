@@ -27,6 +27,7 @@ mod node;
 mod nodes;
 mod pod;
 mod policy;
+mod port_forward;
 mod prune;
 mod registry;
 mod repository;
@@ -135,6 +136,7 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
             return stack::compose(daemon, compose::Compose { project: a.project, verb: compose::Verb::Down(a.down) })
                 .await;
         }
+        Command::PortForward(a) => port_forward::run(&client().await?, &a).await,
         Command::Compose(a) => return stack::compose(daemon, a).await,
         Command::Stack(verb) => return stack::run(daemon, &verb).await,
         Command::Inspect(a) => container::inspect_any(daemon, &a).await,

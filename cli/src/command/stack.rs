@@ -15,6 +15,7 @@ mod up;
 
 pub(super) use compose::run as compose;
 pub(super) use files::findings;
+pub(super) use find::service_here;
 use shoal_client::{Client, projects::services};
 use shoal_flags::args::{
     service::Logs,

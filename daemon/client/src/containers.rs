@@ -4,6 +4,7 @@
 //! its templates have no values yet.
 
 pub mod life;
+pub mod port;
 pub mod session;
 pub mod wait;
 pub mod wiring;

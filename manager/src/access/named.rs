@@ -99,6 +99,9 @@ impl Named {
                 Self::Entered { container: start.container, detail, privileged: start.privileged }
             }
             Call::NodeContainersAttach => entered(read::<pb::AttachInput>(bytes)?.container, String::new()),
+            Call::NodeContainersForwardPort => {
+                read(bytes).map(|r: pb::PortInput| entered(r.container, format!("port {}", r.port)))?
+            }
             Call::NodeDiskCopyFromContainer => {
                 read(bytes).map(|r: pb::CopyFromContainerRequest| entered(r.container, r.path))?
             }

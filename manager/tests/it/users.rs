@@ -150,6 +150,7 @@ async fn every_call_to_a_host_reaches_only_the_containers_and_volumes_of_granted
             },
             NodeContainersExec: ExecInput { start: Some(pb::ExecStart { container, ..Default::default() }) },
             NodeContainersAttach: AttachInput { container: container },
+            NodeContainersForwardPort: PortInput { container: container },
             NodeContainersSignal: SignalRequest { container: container },
             NodeContainersPause: PauseRequest { container: container },
             NodeDiskCopyFromContainer: CopyFromContainerRequest { container: container },

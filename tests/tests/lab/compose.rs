@@ -19,7 +19,7 @@ services:
   db:
     <<: *usual
     volumes: ["rows:/rows", "./files:/files", /unnamed]
-    deploy: {update_config: {monitor: 0s}}
+    deploy: {update_config: {monitor: 0s}, placement: {constraints: [node.role==worker]}}
   agent:
     <<: *usual
     profiles: [ops]
@@ -62,6 +62,13 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
         says("shoal compose cp live.yaml web:/tmp/c && shoal compose exec --index 2 web grep -c MODE /tmp/c", "1")?;
         says("shoal compose cp db:/rows/a ../copied && cat ../copied", "row")?;
         run("shoal compose exec db sh -c 'exit 7'")?.failure(7)?;
+
+        let hidden = "head -c 3000000 /dev/urandom >/tmp/big && httpd -p 127.0.0.1:81 -h /tmp >/dev/null 2>&1 && md5sum </tmp/big";
+        let digest = run(&format!("shoal compose exec db sh -c '{hidden}'"))?.success()?;
+        let fetch = "curl -fsS --retry 30 --retry-delay 1 --retry-connrefused 127.0.0.1:7081/big | md5sum";
+        let tunnel = format!("{{ shoal port-forward db 7081:81 >&2 & {fetch}; kill $!; }}");
+        says(&tunnel, &Vec::from_iter(digest.split_whitespace()).join(" "))?;
+        run("shoal audit | grep ForwardPort | grep 'port 81'")?.success()?;
 
         says("shoal compose stop >&2 && shoal compose ps -q", "")?;
         ensure!(run(client)?.success().is_err());

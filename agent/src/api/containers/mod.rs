@@ -1,6 +1,7 @@
 //! The `NodeContainers` service of a host: exec, attach, logs, signals and statistics of its containers.
 
 mod describe;
+mod port;
 mod process;
 
 use futures::{StreamExt, stream::BoxStream};
@@ -80,6 +81,7 @@ type Output = BoxStream<'static, Result<pb::ProcessOutput, Status>>;
 impl node_containers_server::NodeContainers for Sessions {
     type ExecStream = Output;
     type AttachStream = Output;
+    type ForwardPortStream = port::Output;
     type ContainerLogsStream = BoxStream<'static, Result<pb::TaskLogsReply, Status>>;
 
     async fn exec(&self, request: Request<Streaming<pb::ExecInput>>) -> Result<Response<Output>, Status> {
@@ -136,6 +138,11 @@ impl node_containers_server::NodeContainers for Sessions {
             }
             Err(error) => Err(refused(error)),
         }
+    }
+
+    async fn forward_port(&self, request: Request<Streaming<pb::PortInput>>) -> Result<Response<port::Output>, Status> {
+        self.check(&request)?;
+        port::forward(&self.host, request.into_inner()).await.map(Response::new)
     }
 
     async fn container_logs(

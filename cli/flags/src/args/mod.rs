@@ -17,6 +17,7 @@ pub mod network;
 pub mod node;
 pub mod pod;
 pub mod policy;
+pub mod port_forward;
 pub mod registry;
 pub mod route;
 pub mod secret;

@@ -59,3 +59,9 @@ fn in_directory(directory: &Path) -> Option<Vec<PathBuf>> {
     let first = |names: [&str; 4]| names.into_iter().map(|name| directory.join(name)).find(|file| file.is_file());
     Some([first(NAMES)?].into_iter().chain(first(OVERRIDES)).collect())
 }
+
+/// The name of the service that has this key in the project of the current directory.
+pub(in crate::command) fn service_here(key: &str) -> Option<String> {
+    let (_, stack) = project(&Project::default()).ok()?.named().ok()?;
+    Some(shoal_compose::service_name(&stack.name, key))
+}

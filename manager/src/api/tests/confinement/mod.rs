@@ -39,9 +39,11 @@ async fn history(requests: &Requests, seed: u64, grants: &[&str]) -> Result<BTre
     // Calls that take a spec have the most ways to go wrong.
     let with_spec = [Call::ControlCreateService, Call::ControlUpdateService, Call::ControlDeployStack];
     let often = with_spec.into_iter().chain([Call::HostControlCreateContainer, Call::ControlCreateNetwork]);
+    // Few of its random requests are valid.
+    let often = often.chain([Call::HostControlConnectContainer; 2]);
     let open = Call::ALL.iter().copied().filter(|call| is_open(*call));
     let calls: Vec<Call> =
-        open.cycle().take(400).chain(often.cycle().take(150)).chain(Call::ALL.iter().copied()).collect();
+        open.cycle().take(400).chain(often.cycle().take(210)).chain(Call::ALL.iter().copied()).collect();
     for step in 0..CALLS {
         let call = *calls.choose(&mut rng).unwrap();
         let request = requests.random(call, &first, &mut rng);
