@@ -10,7 +10,7 @@ use shoal_client::{
 };
 use shoal_common::{Invalid, Name};
 use shoal_rt::UserKey;
-use std::env;
+use std::{env, time::Duration};
 use tokio::sync::OnceCell;
 
 use crate::{
@@ -18,6 +18,9 @@ use crate::{
     failure::Failure,
     out,
 };
+
+/// How often a context asks its cluster for the managers.
+const LEARN_EVERY: Duration = Duration::from_secs(600);
 
 /// Shows ssh's messages to the user.
 pub(crate) const ATTENDED: Attendance = Attendance::Attended(|line| out::note(line));
@@ -102,10 +105,26 @@ impl Connection {
             ),
             Choice::Context(name) => {
                 let (context, key) = stored(&name)?;
-                Ok(context.dial(self.attendance, &key).await?)
+                let client = context.dial(self.attendance, &key).await?;
+                if Store::of_user().age(&name).is_none_or(|age| age > LEARN_EVERY) {
+                    self.learn_managers(&client).await;
+                }
+                Ok(client)
             }
         };
         self.client.get_or_try_init(dial).await.cloned()
+    }
+
+    /// Adds the cluster's managers to the context. A failure is ignored, because the context works as it is.
+    pub(crate) async fn learn_managers(&self, client: &Client) {
+        let (Ok(Choice::Context(name)), store) = (self.choice(), Store::of_user()) else { return };
+        let has_ssh = |context: &Context| context.endpoints.iter().any(|at| matches!(at, Endpoint::Ssh(_)));
+        if let Some(mut context) = store.get(&name).ok().filter(has_ssh)
+            && let Ok(nodes) = shoal_client::nodes::list(client, &[]).await
+        {
+            context.learn(&nodes);
+            let _ = store.write(&name, &context);
+        }
     }
 
     /// Connects even if the managers have no quorum. The inner error says that they have none, and admit no user.

@@ -24,7 +24,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Node) -> Result<(), Failure>
     let client = &daemon.client().await?;
     match verb {
         Node::Ls(rows) => ls(client, rows).await,
-        Node::Add(a) => super::servers::add(client, a).await,
+        Node::Add(a) => super::servers::add(daemon, a).await,
         Node::Inspect(i) => {
             inspect_each(i.format.form(), &i.names.nodes, |node| async move {
                 Ok(list(client, &[node]).await?.iter().map(inspected).collect())

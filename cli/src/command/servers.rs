@@ -1,7 +1,6 @@
 //! `cluster create` and `node add`.
 
 use shoal_client::{
-    Client,
     context::store::{self, Store},
     servers::{self, Server},
 };
@@ -34,12 +33,14 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<ExitCode, 
     Ok(if verdict == ExitCode::from(Exit::Broken as u8) { verdict } else { ExitCode::SUCCESS })
 }
 
-pub(super) async fn add(client: &Client, a: &Add) -> Result<(), Failure> {
+pub(super) async fn add(daemon: &Connection, a: &Add) -> Result<(), Failure> {
+    let client = &daemon.client().await?;
     // A caller without the right to add hosts is refused before a server is touched.
     let request =
         shoal_proto::pb::GetJoinTokenRequest { role: shoal_proto::pb::Role::from(a.role).into(), rotate: false };
     client.control().get_join_token(request).await?;
     servers::add(client, examine(&a.servers).await?, a.role, ATTENDED).await?;
+    daemon.learn_managers(client).await;
     warn_of_two_managers(client).await;
     doctor::run_with(client, &Doctor { node: None, format: None }).await.map(drop)
 }

@@ -12,7 +12,10 @@ use tonic::{Code, Status};
 
 use crate::{
     Client,
-    endpoint::{self, Attendance, Endpoint},
+    endpoint::{
+        self, Attendance, Endpoint,
+        ssh::{SSH_LABEL, destination},
+    },
 };
 
 pub use key::Key;
@@ -106,6 +109,21 @@ impl Context {
         dial(last).await
     }
 
+    /// Adds the managers whose label says where ssh reaches them, if the context uses ssh. It removes no endpoint: the label may name
+    /// an address that this machine cannot reach.
+    pub fn learn(&mut self, nodes: &[pb::Node]) {
+        if !self.endpoints.iter().any(|at| matches!(at, Endpoint::Ssh(_))) {
+            return;
+        }
+        let labels =
+            nodes.iter().filter(|node| node.role() == pb::Role::Manager).filter_map(|it| it.labels.get(SSH_LABEL));
+        for endpoint in labels.filter_map(|label| destination(label).ok()).map(Endpoint::Ssh) {
+            if self.endpoints.len() < ENDPOINTS_MAX && !self.endpoints.contains(&endpoint) {
+                self.endpoints.push(endpoint);
+            }
+        }
+    }
+
     /// Like [`Self::dial`], but if no manager has a quorum, it returns one without. A user's key is checked by a quorum,
     /// so an endpoint with TLS then gives only [`Error::NoQuorum`].
     pub async fn dial_for_diagnosis(&self, attendance: Attendance, key: &Key) -> Result<Client, Error> {
@@ -175,5 +193,32 @@ async fn manager(
     match wanted.filter(|wanted| *wanted != found) {
         Some(wanted) => Err(Error::OtherCluster { endpoint: endpoint.clone(), found, wanted: wanted.to_owned() }),
         None => Ok((client, found)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_context_with_ssh_learns_each_manager_once() {
+        let node = |role: pb::Role, at: &str| pb::Node {
+            role: role.into(),
+            labels: [(SSH_LABEL.to_owned(), at.to_owned())].into(),
+            ..Default::default()
+        };
+        let nodes = [
+            node(pb::Role::Manager, "ssh://root@a"),
+            node(pb::Role::Manager, "ssh://root@b"),
+            node(pb::Role::Manager, "ssh://-oProxyCommand=x"),
+            node(pb::Role::Worker, "ssh://root@c"),
+        ];
+        for (own, learned) in
+            [("ssh://root@a", &["ssh://root@a", "ssh://root@b"][..]), ("/run/a.sock", &["/run/a.sock"])]
+        {
+            let mut context = Context { cluster: String::new(), endpoints: vec![own.parse().unwrap()] };
+            context.learn(&nodes);
+            assert_eq!(context.endpoints, Vec::from_iter(learned.iter().map(|it| it.parse().unwrap())));
+        }
     }
 }

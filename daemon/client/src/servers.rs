@@ -13,6 +13,7 @@ use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
+pub use crate::endpoint::ssh::{SSH_LABEL, destination};
 use crate::{
     Client,
     context::{
@@ -27,8 +28,6 @@ use crate::{
 pub use address::is_public;
 pub use server::Server;
 
-/// The node label with the address at which ssh reaches a host.
-pub const SSH_LABEL: &str = "shoal.ssh";
 /// How many servers install their package at a time.
 const AT_ONCE: usize = 8;
 /// How long a host may take from its join until it is ready.
@@ -51,11 +50,6 @@ pub enum Error {
     Call(#[from] Status),
     #[error(transparent)]
     Store(#[from] store::Error),
-}
-
-/// Reads `ssh://[USER@]HOST[:PORT]`.
-pub fn destination(text: &str) -> Result<Destination, String> {
-    text.strip_prefix("ssh://").ok_or("expected ssh://[USER@]HOST[:PORT]")?.parse()
 }
 
 /// Examines one server after the other, because ssh may have questions for the user. If one is unfit, the packages are

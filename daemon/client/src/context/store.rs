@@ -14,6 +14,7 @@ use std::{
     io::{self, Read as _},
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use super::Context;
@@ -71,6 +72,15 @@ impl Store {
 
     pub fn create(&self, name: &Name, context: &Context) -> Result<(), Error> {
         self.check_free(name)?;
+        self.write(name, context)
+    }
+
+    /// How long ago the context was written.
+    pub fn age(&self, name: &Name) -> Option<Duration> {
+        fs::metadata(self.directory(name).ok()?.join(CONTEXT)).ok()?.modified().ok()?.elapsed().ok()
+    }
+
+    pub fn write(&self, name: &Name, context: &Context) -> Result<(), Error> {
         let directory = self.directory(name)?;
         create_private(&directory)?;
         let path = directory.join(CONTEXT);

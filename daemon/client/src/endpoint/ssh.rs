@@ -324,6 +324,14 @@ impl fmt::Display for Destination {
     }
 }
 
+/// The node label with the address at which ssh reaches a host.
+pub const SSH_LABEL: &str = "shoal.ssh";
+
+/// Reads `ssh://[USER@]HOST[:PORT]`.
+pub fn destination(text: &str) -> Result<Destination, String> {
+    text.strip_prefix("ssh://").ok_or("expected ssh://[USER@]HOST[:PORT]")?.parse()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
