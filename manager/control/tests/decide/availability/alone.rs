@@ -80,7 +80,8 @@ impl World {
         let works = |id: &TaskId| self.works(*id);
         let assigned = Arc::new(assignment);
         let backends = backends(&self.corrected(Arc::clone(&assigned)));
-        let dead = backends.iter().find(|id| !self.answers(**id));
+        // Behind a broken path, no probe is answered.
+        let dead = backends.iter().find(|id| host.has_data_path && !self.answers(**id));
         if let Some(dead) = dead.filter(|_| backends.iter().any(|id| works(id) && self.is_reported(*id))) {
             return Err(format!("law G: host {} leads clients to {dead}, which does not answer", host.number));
         }
