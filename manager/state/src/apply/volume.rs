@@ -108,10 +108,18 @@ impl State {
                 let claimed = data.as_ref().and_then(|data| data.storage.volume().zip(data.instance.as_ref()));
                 claimed.is_some_and(|(volume, instance)| instances.get(volume) == Some(instance))
             };
+            // Another machine that has reported the id while this node had the claim is a copy, with older data.
+            let address = |state: &Self, id| state.nodes.get(&id).map(|it| it.description.control_addr);
+            let may_inherit = |state: &Self, other| {
+                state.level < Level::KNOWS_MACHINES || address(state, other) == address(state, node)
+            };
             if of.slot == Slot::Node(node) {
                 self.claims.remove(&id);
-            } else if let Some(other) =
-                self.instances.iter().find(|(_, instances)| has_it(instances)).map(|(other, _)| *other)
+            } else if let Some(other) = self
+                .instances
+                .iter()
+                .find(|(other, instances)| has_it(instances) && may_inherit(self, **other))
+                .map(|(other, _)| *other)
             {
                 self.change_claim(id, |state, data| (data.node, data.host) = (other, state.hostname(other)));
             }

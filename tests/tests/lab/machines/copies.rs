@@ -187,6 +187,8 @@ fn slow_a_copy_that_leaves_unplugged_and_joins_under_the_same_name_gets_no_slot(
             shoal(lab, "m1", "service update --force db")?;
             has_row(lab, "new")?;
         }
-        Ok(())
+        shoal(lab, "w1", "leave --force")?;
+        join(lab, "w1", "worker", ("m1", M1))?.success()?;
+        has_row(lab, "new")
     })
 }
