@@ -62,7 +62,7 @@ impl Cluster {
         };
         let mut others = present.agent.managers();
         let original = others.remove(&node).filter(|it| *it != present.control_addr);
-        let (survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
+        let (mut survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
         if self.host.standing().copied_in().is_some() {
             let of_original = epoch::survey(&credentials, original.map(|at| (node, at)).into_iter().collect()).await;
             if !survey.answering.is_empty() || !of_original.answering.is_empty() {
@@ -74,6 +74,9 @@ impl Cluster {
         let has_lost =
             manager.as_ref().is_some_and(|it| it.consensus.state().borrow().witnesses_of_loss().next().is_some())
                 || !self.handle.lost_hosts().addresses().is_empty();
+        for reverted in manager.iter().flat_map(|it| it.consensus.reverted().into_keys()) {
+            survey.managing.retain(|node, epoch| *node != reverted || *epoch > present_epoch);
+        }
         may_continue(&others, &survey, manager.is_some(), has_lost, present_epoch)
             .map_err(Status::failed_precondition)?;
         if has_quorum && !has_lost {

@@ -294,6 +294,12 @@ impl Consensus {
         faults
     }
 
+    /// The members that had lost acknowledged entries when this one last led, each with the reason. They answer, and yet count in
+    /// no quorum of this leader.
+    pub fn reverted(&self) -> BTreeMap<NodeId, String> {
+        self.0.peers.health().lost()
+    }
+
     /// The last log index that each member has. The leader knows it. Any other member repeats what the leader reported
     /// at the last [`Self::read`].
     pub fn held(&self) -> BTreeMap<NodeId, LogIndex> {

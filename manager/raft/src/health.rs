@@ -63,6 +63,10 @@ impl Health {
         self.lock().remove(&node);
     }
 
+    pub(crate) fn lost(&self) -> BTreeMap<NodeId, String> {
+        self.lock().iter().filter(|(_, fault)| fault.lost).map(|(node, fault)| (*node, fault.why.clone())).collect()
+    }
+
     pub(crate) fn faults(&self) -> BTreeMap<NodeId, String> {
         let is_reported = |fault: &MemberFault| fault.lost || fault.since.elapsed() >= REPORT_AFTER;
         self.lock()

@@ -44,7 +44,11 @@ pub(super) async fn take(
 ) -> ClusterSnapshot {
     let (state, is_confirmed) = newest(manager).await;
     // Without a quorum, the leader's last report on the managers is out of date.
-    let mut missing = if is_confirmed { manager.consensus.faults() } else { BTreeMap::new() };
+    let mut missing = if is_confirmed { manager.consensus.faults() } else { manager.consensus.reverted() };
+    missing.retain(|node, _| is_confirmed || state.is_manager(*node));
+    for why in missing.values_mut().filter(|_| !is_confirmed) {
+        *why += &format!("; without a quorum, restart the daemon of {} instead", state.hostname(manager.node));
+    }
     for down in state.managers().filter(|other| is_confirmed && other.liveness == Liveness::Down) {
         missing.entry(down.id).or_insert_with(|| "it is down".to_owned());
     }

@@ -202,3 +202,22 @@ fn slow_a_host_of_a_lost_history_never_becomes_the_node_that_has_got_its_id() ->
         says(lab, "w1", "info", "is another host now")
     })
 }
+
+#[test]
+fn slow_a_reverted_manager_that_costs_the_quorum_is_named_and_the_other_can_go_on() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 2, workers: 0 }, |lab| {
+        lab.import("page")?;
+        let nodes = run(lab, "m1", "node ls --format json")?.json::<Value>()?;
+        let m1_leads = nodes.iter().any(|node| node["Raft"] == "leader" && node["Hostname"] == "m1");
+        let (leader, other) = if m1_leads { ("m1", "m2") } else { ("m2", "m1") };
+        let disk = lab.dir(other)?.join("snapshot");
+        copy_dir(lab.data(other)?.to_owned(), disk.clone())?;
+        create(lab, leader, ALPHA, leader)?;
+        answers(lab, M1, ALPHA)?;
+        revert(lab, other, disk)?;
+        says(lab, leader, "doctor", &format!("restart the daemon of {leader}"))?;
+        shoal(lab, leader, "init --force-new-cluster")?;
+        create(lab, leader, BETA, leader)?;
+        answers(lab, M1, BETA)
+    })
+}
