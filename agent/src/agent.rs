@@ -310,6 +310,11 @@ impl Agent {
         self.managers.addresses()
     }
 
+    /// The address that the last assignment has for this node as a manager. On a copy, that is the original's.
+    pub fn assigned_address(&self) -> Option<SocketAddr> {
+        self.node.borrow().as_ref().and_then(|node| node.managers.get(&node.id).copied())
+    }
+
     /// The role and the managers, as last assigned. The daemon starts or stops its own manager accordingly.
     pub fn node(&self) -> watch::Receiver<Option<NodeAssignment>> {
         self.node.clone()

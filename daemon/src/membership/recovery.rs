@@ -61,9 +61,10 @@ impl Cluster {
             self.control_addr(advertise_addr, None).await.map(|(addr, origin)| (addr, Some(origin)))?
         };
         let mut others = present.agent.managers();
-        let original = others.remove(&node).filter(|it| *it != present.control_addr);
+        others.remove(&node);
         let (mut survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
         if self.host.standing().copied_in().is_some() {
+            let original = present.agent.assigned_address().filter(|at| *at != present.control_addr);
             let of_original = epoch::survey(&credentials, original.map(|at| (node, at)).into_iter().collect()).await;
             if !survey.answering.is_empty() || !of_original.answering.is_empty() {
                 return refused(super::copy_message());

@@ -345,7 +345,8 @@ pub(crate) fn copy_message() -> String {
     format!(
         "{}: this machine is a copy of another, which is the node. It has stopped its containers. 'shoal leave' here drops the \
          identity that it has copied, and changes nothing for the original. If this machine is the right one, run on a manager: \
-         shoal node update --machine THIS_IP HOST",
+         shoal node update --machine THIS_IP HOST. If the original was the only manager and is gone for good, run here: shoal init \
+         --force-new-cluster",
         Code::HostCopied
     )
 }

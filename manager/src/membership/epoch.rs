@@ -4,7 +4,7 @@
 use futures::future::join_all;
 use shoal_common::{Epoch, NodeId, finding};
 use shoal_proto::pb::{GetEpochReply, GetEpochRequest, dispatcher_client::DispatcherClient};
-use shoal_rt::{Credentials, Expect};
+use shoal_rt::{Credentials, connect::connect_at};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
@@ -108,7 +108,7 @@ async fn ask(
     addr: SocketAddr,
     request: GetEpochRequest,
 ) -> Option<Option<GetEpochReply>> {
-    let channel = shoal_rt::connect(addr, Expect::Node(node), credentials).await.ok()?;
+    let channel = connect_at(addr, node, credentials).await.ok()?;
     match DispatcherClient::new(channel).get_epoch(request).await {
         Ok(reply) => Some(Some(reply.into_inner())),
         // The host runs an older version, which has no epochs.

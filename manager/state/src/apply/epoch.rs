@@ -78,7 +78,8 @@ impl State {
         self.forget_derived();
         let manager = match founder {
             Founder::Survivor { node, .. } => {
-                self.change_node(*node, |node| node.role = Role::Manager);
+                // The founder is the node's machine, also if it was a copy until now.
+                self.change_node(*node, |node| (node.role, node.machines) = (Role::Manager, Default::default()));
                 self.nodes.get(node).ok_or_else(|| not_found("node", node))?.id
             }
             Founder::Newcomer { description, availability } => {

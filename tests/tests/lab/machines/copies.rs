@@ -192,3 +192,21 @@ fn slow_a_copy_that_leaves_unplugged_and_joins_under_the_same_name_gets_no_slot(
         has_row(lab, "new")
     })
 }
+
+#[test]
+fn slow_a_refused_copy_of_the_only_manager_takes_over_only_when_the_original_is_gone() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        lab.import("page")?;
+        shoal(lab, "w1", "leave")?;
+        eventually("w1 is removed", SETTLE_TIMEOUT, || shoal(lab, "m1", "node rm w1"))?;
+        replace_disk(lab, "w1", Some(snapshot(lab, "m1")?))?;
+        writes(lab, "m1")?;
+        boot_copy(lab, "w1", W1)?;
+        says(lab, "w1", "info", "is gone for good")?;
+        ensure!(shoal(lab, "w1", "init --force-new-cluster").is_err());
+        control(lab, "power-off m1")?;
+        shoal(lab, "w1", "init --force-new-cluster")?;
+        create(lab, "w1", ("web", 8080), "w1")?;
+        answers(lab, W1, ("web", 8080))
+    })
+}
