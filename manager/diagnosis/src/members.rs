@@ -8,7 +8,8 @@ use crate::ClusterSnapshot;
 
 pub(crate) fn findings(it: &ClusterSnapshot) -> Vec<pb::Finding> {
     let mut all = Vec::from_iter(it.state.nodes.values().filter(|node| !node.left).flat_map(|node| of_node(it, node)));
-    all.extend(it.lost_hosts.iter().map(|address| {
+    let is_named = |address| it.state.witnesses_of_loss().any(|node| node.description.control_addr.ip() == address);
+    all.extend(it.lost_hosts.iter().filter(|address| !is_named(**address)).map(|address| {
         let message = "it has joined or acted in a history that the managers do not have".to_owned();
         pb::Finding::new(Code::HistoryLost.as_str(), &address.to_string(), "", message)
     }));

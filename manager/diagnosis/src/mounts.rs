@@ -10,7 +10,7 @@ use shoal_common::{
     writable::{Behind, Fate, WritableMount},
 };
 use shoal_proto::pb;
-use shoal_state::{Rights, Service, State, Task};
+use shoal_state::{Node, Rights, Service, State, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NOTHING: &str = "its tasks write to no volume on their hosts' own disks";
@@ -192,13 +192,42 @@ pub fn of_schedule(state: &State, service: &Service) -> Option<String> {
 }
 
 pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
-    let seen = state.services.values().filter(|it| it.keeps_unnamed() && rights.sees(*it));
+    let witnesses = &Vec::from_iter(state.nodes.values().filter(|node| node.machines.was_witness));
+    let seen = state.services.values().filter(|it| rights.sees(*it));
     let passed = seen.flat_map(|service| {
         let finding =
             |message| pb::Finding::new(Code::DataPassedOver.as_str(), "", service.spec.name.as_str(), message);
-        passed_over(state, service).map(finding)
+        service
+            .keeps_unnamed()
+            .then(|| passed_over(state, service))
+            .into_iter()
+            .flatten()
+            .chain(of_lost_history(state, service, witnesses))
+            .map(finding)
     });
     passed.chain(uncovered(state, rights)).collect()
+}
+
+/// A volume may have moved in a history that the managers have lost. Its slot then runs with the older data that it had left.
+fn of_lost_history<'a>(
+    state: &'a State,
+    service: &'a Service,
+    witnesses: &'a [&Node],
+) -> impl Iterator<Item = String> + 'a {
+    let claimed = state.claims_of_service(&service.spec.name).filter_map(|claim| Some((claim, claim.data.as_ref()?)));
+    claimed.filter_map(|(claim, data)| Some((claim, data, data.storage.volume()?))).flat_map(move |(claim, data, volume)| {
+        let has_unclaimed = move |node: &&&Node| {
+            state.instances.get(&node.id).is_some_and(|instances| instances.contains_key(volume))
+                && !state.claims_on(node.id).any(|(_, own)| own.storage == data.storage)
+        };
+        witnesses.iter().filter(has_unclaimed).map(move |node| {
+            format!(
+                "{} runs with volume {volume} on {}, but {2} has one from the history that the managers have lost, which may be newer; to \
+                 use it, export it there before any prune, and import it",
+                claim.of, data.host, node.description.hostname
+            )
+        })
+    })
 }
 
 /// A schedule that does not cover all data which would be lost with a host. Shared storage outlives the host.

@@ -1,4 +1,4 @@
-//! Tells the hosts that are down where the leader listens. Its address may have changed, or it was promoted while they were
+//! Tells the hosts that are not ready where the leader listens. Its address may have changed, or it was promoted while they were
 //! off. They would dial the old managers for ever.
 
 use futures::{StreamExt as _, stream};
@@ -23,7 +23,7 @@ pub(super) async fn run(manager: Manager) {
         sleep(pause.delay()).await;
         let state = manager.consensus.state().borrow().clone();
         let Some(own) = state.nodes.get(&manager.credentials.current().node) else { continue };
-        let down = Vec::from_iter(state.nodes.values().filter(|node| node.liveness == Liveness::Down && !node.left));
+        let down = Vec::from_iter(state.nodes.values().filter(|node| node.liveness != Liveness::Ready && !node.left));
         let address = own.description.control_addr;
         let calls = Vec::from_iter(down.into_iter().map(|node| tell(&manager, node, address)));
         stream::iter(calls).buffer_unordered(AT_ONCE).collect::<()>().await;

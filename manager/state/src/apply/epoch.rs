@@ -67,7 +67,8 @@ impl State {
         }
         for id in stay {
             self.change_node(id, |node| {
-                (node.role, node.machines.lost_generation) = (Role::Worker, None);
+                node.role = Role::Worker;
+                node.machines.was_witness |= node.machines.lost_generation.take().is_some();
                 if !node.left {
                     // The host has not found this manager yet, so its liveness is unknown.
                     (node.liveness, node.liveness_since) = (Liveness::Unknown, at);

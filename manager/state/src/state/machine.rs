@@ -16,6 +16,9 @@ pub struct Machines {
     pub(crate) displaced: Option<Displaced>,
     /// The generation on which the host has acted, if that is not in this log. The host gets no assignments and no tasks.
     pub lost_generation: Option<LogIndex>,
+    /// Whether the host had acted on a lost history when the cluster was continued. It may have data from that history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_witness: bool,
     /// The node that answers at this one's address, for as long as this one is down.
     pub replaced_by: Option<NodeId>,
 }

@@ -221,3 +221,20 @@ fn slow_a_reverted_manager_that_costs_the_quorum_is_named_and_the_other_can_go_o
         answers(lab, M1, BETA)
     })
 }
+
+#[test]
+fn slow_a_volume_that_had_moved_in_the_lost_history_is_named() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        lab.import("page")?;
+        shoal(lab, "m1", "node update --availability pause w1")?;
+        shoal(lab, "m1", "service create --name db -p 8080:80 --mount source=rows,target=/www/data page serve")?;
+        shoal(lab, "m1", "node update --availability active w1")?;
+        let disk = snapshot(lab, "m1")?;
+        writes(lab, "m1")?;
+        shoal(lab, "m1", "volume move rows --to w1")?;
+        revert(lab, "m1", disk)?;
+        says(lab, "m1", "doctor", "HistoryLost")?;
+        shoal(lab, "m1", "init --force-new-cluster")?;
+        says(lab, "m1", "doctor", "but w1 has one from the history that the managers have lost")
+    })
+}
