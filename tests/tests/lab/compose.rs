@@ -24,6 +24,8 @@ services:
     <<: *usual
     profiles: [ops]
     secrets: [own]
+    user: "1000:1000"
+    volumes: ["./state:/state"]
     deploy: {mode: global, update_config: {monitor: 0s}}
 volumes: {rows: }
 secrets: {word: {environment: WORD}, own: {environment: WORD}}
@@ -55,6 +57,7 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
 
         says("shoal compose config --services", "db web")?;
         says("shoal compose up -d agent >&2 && shoal compose ps --services", "agent")?;
+        says("shoal compose exec agent sh -c 'touch /state/a && id -u'", "1000")?;
         says(&format!("shoal compose up -d --remove-orphans >&2 && {client}"), "shop {{x hidden-sent")?;
         says("shoal compose ps --format '{{.Service}}'", "agent agent db web web")?;
         says("shoal compose logs --no-log-prefix web", "started started")?;

@@ -11,6 +11,7 @@ mod layout;
 mod loaded;
 mod mounts;
 mod names;
+mod owner;
 mod selection;
 mod together;
 mod verify;
@@ -203,6 +204,9 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
             return Err(Failure { message, ..of_mounts });
         }
     };
+    if hosts.all_know(shoal_common::Level::TAKES_OVER) {
+        owner::label(&mut draft.specs, &stack, &deployed);
+    }
     together::label(&mut draft.specs, &deployed);
     out::warnings(&together::copies(&draft.specs, &deployed));
     let needed_volumes =

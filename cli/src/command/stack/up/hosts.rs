@@ -2,7 +2,7 @@
 
 use shoal_client::{Client, servers::is_public};
 use shoal_common::{
-    NodeId, Platform,
+    Level, NodeId, Platform,
     service::{Constraint, ConstraintKey},
 };
 use shoal_proto::pb;
@@ -20,6 +20,10 @@ impl Hosts {
     pub(super) async fn list(client: &Client) -> Result<Self, Failure> {
         let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
         Ok(Self(nodes.into_iter().filter_map(|mut node| node.description.take().map(|it| (node, it))).collect()))
+    }
+
+    pub(super) fn all_know(&self, level: Level) -> bool {
+        self.0.iter().all(|(_, host)| host.level >= level.0)
     }
 
     /// The platforms of the hosts that may run the service. If there is no such host yet, those of all hosts.
