@@ -160,9 +160,10 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::RestoreUnderWay { .. }
         | Rejection::NamesInUse { .. }
         | Rejection::LevelUnknown { .. } => Code::FailedPrecondition,
-        Rejection::NotYourTask { .. } | Rejection::Forbidden { .. } | Rejection::LoginNotGranted { .. } => {
-            Code::PermissionDenied
-        }
+        Rejection::NotYourTask { .. }
+        | Rejection::Forbidden { .. }
+        | Rejection::LoginNotGranted { .. }
+        | Rejection::NameNotGranted { .. } => Code::PermissionDenied,
         Rejection::NodeDown { .. } => Code::Unavailable,
     }
 }

@@ -205,12 +205,15 @@ pub enum Rejection {
     SnapshotsReadOnly,
     #[error("{slot} is being restored already")]
     RestoreUnderWay { slot: String },
+    /// The caller may not know which stack that is.
+    #[error("{caller} lacks the grant use:STACK for the name {host}, where STACK is the stack that has routed it")]
+    NameNotGranted { caller: String, host: String },
 }
 
 impl Rejection {
     /// Whether the caller lacks a right.
     pub fn is_denial(&self) -> bool {
-        matches!(self, Self::Forbidden { .. } | Self::LoginNotGranted { .. })
+        matches!(self, Self::Forbidden { .. } | Self::LoginNotGranted { .. } | Self::NameNotGranted { .. })
     }
 }
 

@@ -128,7 +128,13 @@ impl State {
                 if other.has_address_of(route) {
                     weights += u32::from(other.weight.unwrap_or(0));
                     if route.weight.is_none() && other.weight.is_none() {
-                        return taken("; to take a share of its requests, give this one a weight");
+                        // A refused rollback stores this text, so it is part of the digest.
+                        return taken(match self.level >= Level::KEEPS_OWNERS {
+                            true => {
+                                "; route another name or path, or give this route a weight if it should take a share of those visitors"
+                            }
+                            false => "; to take a share of its requests, give this one a weight",
+                        });
                     } else if weights > 100 {
                         return taken(", and the weights would add up to more than 100");
                     }

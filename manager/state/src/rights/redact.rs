@@ -122,6 +122,7 @@ impl HiddenNames {
             | Rejection::NoEarlierDeploy { .. }
             | Rejection::Forbidden { .. }
             | Rejection::LoginNotGranted { .. }
+            | Rejection::NameNotGranted { .. }
             | Rejection::OverQuota { .. }
             | Rejection::SnapshotsNotSetUp
             | Rejection::SnapshotsReadOnly

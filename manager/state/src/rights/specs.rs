@@ -179,8 +179,15 @@ impl Rights<'_> {
         if stacks().any(|stack| self.has(Right::Use, stack)) {
             return Ok(());
         }
-        let known = stacks().find(|stack| self.sees(*stack)).unwrap_or(Object::All);
-        self.need(Right::Use, known, &format_args!("the name {host}, which another stack has routed"))
+        let known = stacks().find(|stack| self.sees(*stack));
+        if known.is_none() && !domain.stacks.is_empty() && self.keeps_owners() {
+            return Err(Rejection::NameNotGranted { caller: self.caller(), host: host.to_string() });
+        }
+        self.need(
+            Right::Use,
+            known.unwrap_or(Object::All),
+            &format_args!("the name {host}, which another stack has routed"),
+        )
     }
 
     /// Checks the right to publish a port at one address.

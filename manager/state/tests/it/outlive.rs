@@ -24,7 +24,7 @@ use crate::{
 const UNNAMED: &str = "shop_eu_db.1-0123";
 
 impl World {
-    fn at_level(level: Level) -> Self {
+    pub(crate) fn at_level(level: Level) -> Self {
         let mut w = World::with_users();
         let description = NodeDescription { level: Level::KNOWN, ..description("h1") };
         w.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();

@@ -60,6 +60,7 @@ fn docker_socket(spec: &mut ServiceSpec, choice: &str) {
 pub(crate) fn lacking(outcome: Outcome) -> Option<String> {
     match outcome {
         Err(Rejection::Forbidden { grant, .. }) => Some(grant.to_string()),
+        Err(Rejection::NameNotGranted { .. }) => Some("use:STACK".to_owned()),
         Ok(_) | Err(_) => None,
     }
 }

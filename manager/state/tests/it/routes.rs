@@ -1,6 +1,7 @@
 //! Routes: who has a name and the ports 80 and 443, and how proxies reach tasks.
 
 use shoal_common::{
+    Level,
     service::{Publish, PublishMode, ServiceSpec},
     task::TaskState,
 };
@@ -82,4 +83,26 @@ fn the_port_of_an_ended_task_is_not_given_to_the_next_one() {
         assert!(w.state.tasks[&task].route_ports.is_empty());
     }
     assert_eq!(ports, [61_000, 61_001, 61_002, 61_003]);
+}
+
+#[test]
+fn the_refusal_of_a_hidden_stacks_name_asks_for_one_stack_and_names_none() {
+    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    w.apply(deploy("shop", routed("shop_web", &["a.test:80"]))).unwrap();
+    let (bob, viewer) = (w.user("bob", &["deploy:blog"]), w.user("cy", &["deploy:blog", "view:*"]));
+    let blog = || deploy("blog", routed("blog_web", &["a.test/blog:80"]));
+    let said = refusal(w.by(bob, None, blog()));
+    assert!(said.contains("use:STACK") && !said.contains("shop") && !said.contains('*'), "{said}");
+    assert_eq!(lacking(w.by(viewer, None, blog())).as_deref(), Some("use:shop"));
+}
+
+#[test]
+fn a_second_copy_of_a_project_is_first_advised_to_route_another_name() {
+    for (level, advice) in [(Level::CONFINES_TEAMS, "; to take a share"), (Level::KEEPS_OWNERS, "; route another name")]
+    {
+        let mut w = World::at_level(level);
+        w.apply(deploy("shop", routed("shop_web", &["a.test:80"]))).unwrap();
+        let said = refusal(w.apply(deploy("staging", routed("staging_web", &["a.test:80"]))));
+        assert!(said.contains(advice), "{said}");
+    }
 }
