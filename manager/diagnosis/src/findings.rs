@@ -34,6 +34,8 @@ const CERTIFICATE_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 const ADDRESSES_PERCENT: u128 = 90;
 /// How long a new floating address may lack a holder. A host first checks that no other machine uses the address.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a manager that has just joined may take to copy the uploads.
+const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// These stand first among the findings of their severity: they concern the whole cluster, or cost requests now.
 const URGENT: &[Code] = &[
@@ -67,7 +69,9 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     found.all.extend(crate::snapshots::room::findings(it, rights));
     found.all.extend(crate::mounts::findings(&it.state, rights));
     found.all.extend(crate::addresses::findings(&it.state, rights));
+    found.all.extend(crate::notify::findings(&it.state, rights));
     found.all.extend(drops::findings(it, rights));
+    crate::project::reword(&it.state, rights, &mut found.all);
     if !it.has_quorum {
         // These commands need a leader.
         let of_shoal = found.all.iter_mut().filter(|it| it.command.starts_with("shoal ") && !it.is(Code::NoQuorum));
@@ -196,6 +200,8 @@ impl Findings<'_> {
     fn uploads(&mut self) {
         let state = &self.it.state;
         let all = state.managers().count();
+        let is_new = |node: &&Node| self.it.is_up(node.id) && self.it.now.since(node.joined) < COPY_TIMEOUT;
+        let new = Vec::from_iter(state.managers().filter(is_new));
         for (key, upload) in state.uploads.iter().filter(|(_, upload)| upload.unused_since.is_none()) {
             let holders: Vec<&str> =
                 state.upload_holders(upload).map(|node| node.description.hostname.as_str()).collect();
@@ -213,7 +219,7 @@ impl Findings<'_> {
                 {
                     self.add(Code::UploadLost, None, &name, format!("no manager has the layers of {name}"));
                 }
-            } else {
+            } else if new.iter().all(|node| holders.contains(&node.description.hostname.as_str())) {
                 let message = format!("of {all} managers, only {} has {name}", holders.join(" and "));
                 self.add(Code::UploadAtRisk, None, &name, message);
             }

@@ -5,6 +5,7 @@
 //! - [`trace`] predicts the path of a packet, and names the hop at which it was lost.
 //! - [`floating`], [`routes`], [`snapshots`], [`policy`] and [`names`] explain the state of floating addresses, routes,
 //!   snapshots of volumes, network policies and DNS names.
+//! - [`notify`] decides which findings a webhook gets, and in which words.
 //!
 //! The inputs from hosts and the results are protobuf messages, because nothing stores them and no decision reads them. A
 //! result contains only what the caller's rights let it see.
@@ -20,9 +21,11 @@ pub mod floating;
 pub mod members;
 pub mod mounts;
 pub mod names;
+pub mod notify;
 pub mod overview;
 mod paths;
 pub mod policy;
+mod project;
 pub mod routes;
 mod show;
 mod silence;

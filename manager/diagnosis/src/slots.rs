@@ -64,7 +64,13 @@ pub(crate) fn findings(state: &State, service: &Service, now: Timestamp, are_mos
         let workload = task.filter(|_| [Code::CrashLoop, Code::TaskGivenUp].contains(code));
         let finding = pb::Finding::new(code.as_str(), host, service.spec.name.as_str(), format!("{message}{others}"));
         let slot = task.and_then(|id| state.tasks.get(&id)).map(|task| task.slot_name());
+        let is_inactive =
+            || state.find_node(host).is_some_and(|it| state.is_up(it.id) && it.availability != Availability::Active);
         let remedy = match slot.filter(|slot| *code == Code::DataUnavailable && state.may_have_snapshots(slot)) {
+            _ if *code == Code::DataUnavailable && is_inactive() => format!(
+                "let {host} take tasks again with 'shoal node update --availability active {host}'; or take a volume off \
+                 it with 'shoal volume move'"
+            ),
             Some(slot) if state.is_lost_with_cluster(&slot) && !state.is_loss_confirmed() => {
                 "join all hosts that are left, and their replacements. If the others are lost: shoal snapshot recover"
                     .to_owned()

@@ -2,14 +2,15 @@ use shoal_common::{
     NodeId, Timestamp,
     condition::Condition,
     finding::Code,
-    node::Liveness,
+    node::{Liveness, Role},
     policy::{AllowFrom, PolicyMode},
     service::{Mode, Publish, ServiceSpec},
     task::{Slot, TaskState},
+    upload::{Blob, Digest, Variant},
     user::Principal,
 };
 use shoal_proto::pb::{self, probe_result::Outcome, sighting::Place};
-use shoal_state::{Command, State};
+use shoal_state::{Command, State, UploadChange};
 
 use crate::{
     ClusterSnapshot,
@@ -295,4 +296,21 @@ fn the_former_node_of_a_host_has_another_name_in_the_overview() {
     let hosts = super::overview::without_findings(&it, it.state.rights(Principal::Root)).hosts;
     let name = |id: &str| hosts.iter().find(|host| host.id == id).unwrap().name.clone();
     assert_eq!([name("node-2"), name("node-99")], ["node-2", "w2"]);
+}
+
+#[test]
+fn a_new_manager_has_time_to_copy_the_uploads() {
+    let mut state = cluster_at(shoal_common::Level::KNOWN);
+    let config = Blob { digest: Digest([1; 32]), bytes: 1 };
+    let variants = vec![Variant { platform: Some("linux/amd64".parse().unwrap()), config, layers: vec![] }];
+    let (name, holders) = ("app".parse().unwrap(), [NodeId(1)].into());
+    let change = UploadChange::Add { name, is_unnamed: false, stack: None, variants, holders };
+    apply(&mut state, Command::ChangeUploads { change });
+    let (role, (availability, labels_add, labels_remove)) = (Some(Role::Manager), Default::default());
+    apply(&mut state, Command::UpdateNode { node: NodeId(2), availability, role, labels_add, labels_remove });
+    for (now, is_at_risk) in [(NOW, false), (Timestamp(DAY_MS), true)] {
+        let it = ClusterSnapshot { now, ..snapshot(state.clone(), healthy()) };
+        let found = findings(&it, it.state.rights(Principal::Root));
+        assert_eq!(found.iter().any(|it| it.is(Code::UploadAtRisk)), is_at_risk, "{found:#?}");
+    }
 }

@@ -153,6 +153,17 @@ fn a_slot_without_its_data_is_a_finding_until_the_data_is_back_or_abandoned() {
 }
 
 #[test]
+fn data_on_a_drained_host_needs_only_that_host_to_be_active() {
+    let mut it = Cluster::with_directory(DataKind::Local, None);
+    let task = it.state.tasks_of_service(it.service).next().unwrap().id;
+    it.set(W2, Availability::Drain);
+    report(&mut it.state, W2.0, task, TaskState::Shutdown);
+    it.settle();
+    let remedy = it.finds(&["DataUnavailable w2"]).remedy;
+    assert!(remedy.contains("--availability active w2") && !remedy.contains("abandon"), "{remedy}");
+}
+
+#[test]
 fn a_task_on_a_silent_host_is_a_finding_only_if_it_is_not_replaced() {
     let mut it = Cluster::new(1, |_| {});
     it.silence(&[W2]);

@@ -13,7 +13,7 @@ use shoal_common::{
 };
 use shoal_control::snapshots::protection::{Gap, gap};
 use shoal_proto::pb;
-use shoal_state::{Object, Repository, Rights, Service, State, Upkeep};
+use shoal_state::{Claim, Object, Repository, Rights, Service, State, Upkeep};
 use std::time::Duration;
 
 const UNCHECKED_AFTER: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -59,6 +59,15 @@ pub(crate) fn without_backup(state: &State, rights: Rights<'_>) -> Vec<String> {
     let services =
         state.services.values().filter(|it| state.snapshots.setup.is_none() && has_data(it) && rights.sees(*it));
     services.filter(|it| it.spec.snapshots.every != Some(Duration::ZERO)).map(|it| it.spec.name.to_string()).collect()
+}
+
+/// Whether the schedule of any service saves the volume of this claim.
+fn is_scheduled(state: &State, claim: &Claim) -> bool {
+    let Some(instance) = claim.data.as_ref().and_then(|data| data.instance) else { return false };
+    state.claims_of_instance(instance).any(|other| {
+        state.services.named(other.of.service.as_str()).is_some_and(|it| it.spec.snapshots.interval().is_some())
+            && state.snapshot_data(&other.of).any(|(_, data, _)| data.instance == Some(instance))
+    })
 }
 
 fn volumes(state: &State, slot: &SlotName) -> Vec<String> {
@@ -111,7 +120,9 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
     }
     for service in services {
         let (name, policy) = (service.spec.name.as_str(), &service.spec.snapshots);
-        let mut claims = state.claims_of_service(&service.spec.name).filter(|claim| claim.counts_for(&service.spec));
+        let mut claims = state
+            .claims_of_service(&service.spec.name)
+            .filter(|claim| claim.counts_for(&service.spec) && !is_scheduled(state, claim));
         if let Some((claim, data)) =
             claims.find_map(|claim| Some((claim, claim.data.as_ref()?))).filter(|_| policy.every.is_none())
         {
@@ -183,4 +194,44 @@ fn fault(repository: &Repository, is_read_only: bool, now: Timestamp) -> Option<
         let what = format!("nothing has been read back for {} days", age.as_secs() / 86_400);
         (age > UNCHECKED_AFTER && !is_read_only).then_some((Code::SnapshotUnchecked, what))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_common::{
+        Level, NodeId,
+        data::VolumeInstanceId,
+        file::Content,
+        inventory::Inventory,
+        service::{Mode, Mount, MountSource, VolumeName},
+        snapshot::{Access, PASSWORD},
+        task::Slot,
+        user::Principal,
+    };
+    use shoal_state::{Command, SnapshotChange};
+
+    use super::*;
+    use crate::fixture::{apply, cluster_at, create, spec, start};
+
+    #[test]
+    fn one_schedule_is_enough_for_a_volume_that_two_services_share() {
+        for (every, warnings) in [(None, 2), (Some(Duration::ZERO), 1), (Some(Duration::from_secs(3600)), 0)] {
+            let (mut state, volume): (_, VolumeName) = (cluster_at(Level::KNOWN), "files".parse().unwrap());
+            let access = Access::new("/backup".to_owned(), [(PASSWORD.to_owned(), "x".repeat(16))].into()).unwrap();
+            let change = Box::new(SnapshotChange::SetUp { access, seed: Content(vec![1]), location: None });
+            apply(&mut state, Command::ChangeSnapshots { change });
+            for (name, every) in [("web", every), ("worker", None)] {
+                let mut spec = spec(Mode::Replicated { replicas: 1 });
+                (spec.name, spec.snapshots.every) = (name.parse().unwrap(), every);
+                spec.container.mounts.push(Mount::new(MountSource::Volume(volume.clone()), "/data"));
+                let service = create(&mut state, spec);
+                start(&mut state, service, Slot::Replica(1), 2);
+            }
+            let (volumes, instances) = ([(volume.clone(), None)].into(), [(volume, VolumeInstanceId(7))].into());
+            let report = state.volumes_report(NodeId(2), Inventory { volumes, instances, ..Inventory::default() });
+            apply(&mut state, Command::ReportContainers { reports: Vec::new(), volumes: Vec::from_iter(report) });
+            let found = findings(&state, state.rights(Principal::Root), Timestamp(0));
+            assert_eq!(found.iter().filter(|it| it.is(Code::NoSnapshots)).count(), warnings, "{found:#?}");
+        }
+    }
 }
