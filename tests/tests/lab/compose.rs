@@ -1,8 +1,8 @@
 //! `shoal compose`, from a project's directory. The judges are a client, and marks in the project's volumes.
 
 use anyhow::ensure;
-use shoal_tests::{Shape, in_lab};
-use std::fs;
+use shoal_tests::{Shape, eventually, in_lab};
+use std::{fs, time::Duration};
 
 const COMPOSE: &str = r#"
 x-usual: &usual {image: page, pull_policy: never, stop_grace_period: 1s, command: idle, restart: always}
@@ -65,6 +65,26 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
         says("shoal compose cp live.yaml web:/tmp/c && shoal compose exec --index 2 web grep -c MODE /tmp/c", "1")?;
         says("shoal compose cp db:/rows/a ../copied && cat ../copied", "row")?;
         run("shoal compose exec db sh -c 'exit 7'")?.failure(7)?;
+        for (line, status, advice) in
+            [("logs web", 3, "compose logs web"), ("restart shop_web.1", 4, "-p shop restart web")]
+        {
+            let said = run(&format!("shoal {line}"))?.failure(status)?;
+            ensure!(said.contains(advice), "{line}: {said}");
+        }
+
+        says("echo in | shoal compose run --rm -T -e 'A={{b' db sh -c 'cat /rows/a -; echo $A'", "row in {{b")?;
+        says(
+            "WORD=other shoal compose run web sh -c 'cat /run/secrets/word; wget -qO- web/said'",
+            "hidden-shop {{x hidden-sent",
+        )?;
+        run("shoal compose run --entrypoint 'sh -c' db 'exit 7'")?.failure(7)?;
+        run("shoal compose run db no-such-program")?.failure(4)?;
+        says("shoal service ls --format '{{.Name}}'", "shop_agent shop_db shop_web")?;
+        let killed = "shoal compose run db sh -c 'echo runs; exec sleep 4321' >../runs & until [ -s ../runs ]; do sleep 0.1; done";
+        run(&format!("{{ {killed}; kill -9 $!; }}"))?.success()?;
+        eventually("the command of a killed client ends", Duration::from_secs(60), || {
+            lab.exec("w1", ["pgrep", "-xf", "sleep 4321"])?.failure(1)
+        })?;
 
         let hidden = "head -c 3000000 /dev/urandom >/tmp/big && httpd -p 127.0.0.1:81 -h /tmp >/dev/null 2>&1 && md5sum </tmp/big";
         let digest = run(&format!("shoal compose exec db sh -c '{hidden}'"))?.success()?;
