@@ -4,6 +4,7 @@ use shoal_client::{
     Client,
     findings::{by_cause, is_well, rank},
 };
+use shoal_common::finding::Code;
 use shoal_docker::text::approximately;
 use shoal_flags::args::diagnosis::Status;
 use shoal_proto::pb;
@@ -15,6 +16,8 @@ use crate::{failure::Failure, out};
 const MAX_FINDINGS: usize = 3;
 const MAX_HOSTS: usize = 5;
 const MAX_ROWS: usize = 3;
+const JOB_FAULTS: [Code; 5] =
+    [Code::TaskFailed, Code::CrashLoop, Code::TaskStuck, Code::TaskUnknown, Code::DataUnavailable];
 
 pub(super) async fn run(client: &Client, a: &Status) -> Result<(), Failure> {
     let overview = client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await?.into_inner();
@@ -39,11 +42,16 @@ fn part(header: &[&str], mut rows: Vec<Row>, most: usize, command: &str) -> Resu
         return Ok(());
     }
     rows.sort_by_key(|(well, _)| *well);
-    let more = rows.split_off(rows.len().min(most));
+    let more = rows.split_off(shown(rows.len(), most));
     out::line("")?;
     out::table(header, rows.into_iter().map(|(_, cells)| cells).collect())?;
     let well = if more.iter().all(|(well, _)| *well) { ", all well" } else { "" };
     if more.is_empty() { Ok(()) } else { out::line(format!("and {} more{well}: shoal {command}", more.len())) }
+}
+
+/// How many rows a part shows. A single further row takes no more room than the line that would count it.
+fn shown(all: usize, most: usize) -> usize {
+    if all > most + 1 { most } else { all }
 }
 
 fn findings(overview: &pb::Overview) -> Result<(), Failure> {
@@ -92,8 +100,9 @@ fn stacks(overview: &pb::Overview) -> Vec<Row> {
         let lasting = || services.iter().filter(|it| it.mode != "job");
         let (running, wanted) =
             lasting().fold((0, 0), |sum, it| (sum.0 + it.running.min(it.wanted), sum.1 + it.wanted));
-        let short =
-            Vec::from_iter(lasting().filter(|it| it.running < it.wanted).map(|it| it.name.as_str()).take(MAX_ROWS));
+        let short = Vec::from_iter(
+            services.iter().filter(|it| !is_ready(it, &overview.findings)).map(|it| it.name.as_str()).take(MAX_ROWS),
+        );
         let name = if name.is_empty() { "(none)" } else { name };
         (
             short.is_empty(),
@@ -101,6 +110,15 @@ fn stacks(overview: &pb::Overview) -> Vec<Row> {
         )
     };
     stacks.into_iter().map(row).collect()
+}
+
+/// A job that runs, or waits for its schedule, is ready.
+fn is_ready(service: &pb::ServiceSummary, findings: &[pb::Finding]) -> bool {
+    let fails = |it: &pb::Finding| it.object == service.name && JOB_FAULTS.iter().any(|code| it.is(*code));
+    match service.mode == "job" {
+        true => service.completed >= service.wanted.max(1) || !findings.iter().any(fails),
+        false => service.running >= service.wanted,
+    }
 }
 
 fn span(from_ms: u64, to_ms: u64) -> String {
@@ -132,4 +150,33 @@ fn snapshots(overview: &pb::Overview) -> Vec<Row> {
     let mut slots = Vec::from_iter(&overview.snapshots);
     slots.sort_by_key(|it| it.time_ms);
     slots.into_iter().map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_further_row_is_shown_and_two_are_counted() {
+        assert_eq!([2, 3, 4, 5].map(|all| shown(all, 3)), [2, 3, 4, 3]);
+    }
+
+    #[test]
+    fn a_job_is_not_ready_from_its_failure_until_it_completes() {
+        let job = |(name, completed): (&str, u32)| pb::ServiceSummary {
+            name: name.to_owned(),
+            mode: "job".to_owned(),
+            wanted: 1,
+            completed,
+            ..Default::default()
+        };
+        let failed = |name| pb::Finding::new(Code::TaskFailed.as_str(), "w1", name, String::new());
+        let overview = pb::Overview {
+            services: [("migrate", 0), ("nightly", 0), ("retried", 1)].map(job).into(),
+            findings: ["migrate", "retried"].map(failed).into(),
+            ..Default::default()
+        };
+        let (is_well, cells) = stacks(&overview).remove(0);
+        assert_eq!((is_well, cells[3].as_str()), (false, "migrate"));
+    }
 }

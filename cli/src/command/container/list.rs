@@ -10,6 +10,7 @@ use shoal_common::container::Phase;
 use shoal_docker::{
     container::{Row, row},
     filters::{is_match, network::has_label},
+    text::without_digest,
 };
 use shoal_flags::{
     args::{Form, container::Ps},
@@ -55,7 +56,8 @@ pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
         let cells = |row: &Row| {
             let command = shortened(&row.command, most);
             let ports = folded(&row.ports);
-            let mut cells = vec![&row.id, &row.image, &command, &row.running_for, &row.status, &ports, &row.names];
+            let image = image(&row.image, listing.no_trunc);
+            let mut cells = vec![&row.id, &image, &command, &row.running_for, &row.status, &ports, &row.names];
             if a.all_nodes {
                 cells.push(&row.node);
             }
@@ -63,6 +65,10 @@ pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
         };
         out::table(&header, shown.iter().map(cells).collect())
     })
+}
+
+fn image(reference: &str, is_whole: bool) -> String {
+    if is_whole { reference.to_owned() } else { without_digest(reference) }
 }
 
 /// The maximum length of a command in a table on a terminal, in characters.
@@ -164,6 +170,11 @@ fn mebibytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_digest_is_shown_only_on_request() {
+        assert_eq!([false, true].map(|is_whole| image("web:2@sha256:ab", is_whole)), ["web:2", "web:2@sha256:ab"]);
+    }
 
     #[test]
     fn a_long_command_is_shortened() {
