@@ -101,6 +101,7 @@ fn a_user_deploys_one_stack_and_sees_no_other(lab: &Lab, ci: &str) -> anyhow::Re
     for (line, status, why) in [
         ("service inspect bank_web", 3, "no service"),
         ("service logs bank_web", 3, "no service"),
+        ("service logs bank_web.1", 3, "no service"),
         ("exec bank_web.1 true", 3, "bank_web.1"),
         ("stack rm bank", 8, "deploy:bank"),
         ("stack deploy -c root.yml shop", 8, "mounts:shop"),
@@ -111,6 +112,8 @@ fn a_user_deploys_one_stack_and_sees_no_other(lab: &Lab, ci: &str) -> anyhow::Re
     ] {
         has(remote(lab, &format!("shoal {line}"))?.failure(status).context(line)?, why)?;
     }
+    let said = remote(lab, "shoal node update --availability drain --force w1")?.failure(8)?;
+    ensure!(said.contains("admin") && !said.contains("will stop"), "{said}");
     root(lab, "m1", "user update ana --grant-add mounts:shop")?;
     remote(lab, "shoal stack deploy -c root.yml shop")?.success()?;
     root(lab, "m1", "user update ana --grant-rm mounts:shop")?;

@@ -3,9 +3,11 @@
 use shoal_client::{
     Client,
     drain::{Drain, Event},
+    request_id,
     state::ClaimExt as _,
     volumes::{moving::groups, replica_claims},
 };
+use shoal_common::user::Right;
 use shoal_docker::task::row;
 use shoal_flags::args::node::Update;
 use shoal_proto::pb;
@@ -34,6 +36,7 @@ pub(super) struct Prepared<'a> {
 /// Names all tasks that the drain will stop. With `--move-data`, it then moves the volumes: each task runs until its own
 /// volumes move, and the host is not drained if that fails.
 pub(super) async fn prepare<'a>(client: &'a Client, node: &str, u: &Update) -> Result<Prepared<'a>, Failure> {
+    check_right(client, node).await?;
     let (drain, claims) = (Drain::plan(client, node).await?, replica_claims(client, node).await?);
     let movable: BTreeSet<String> = groups(&claims).into_iter().flatten().collect();
     let (moved, mut left): (Vec<&pb::Claim>, Vec<_>) =
@@ -60,6 +63,16 @@ pub(super) async fn prepare<'a>(client: &'a Client, node: &str, u: &Update) -> R
         moving::evacuate(client, &claims).await?;
     }
     Ok(Prepared { client, drain, staying, named: stops.iter().map(|task| task.id).collect() })
+}
+
+/// Gets the managers' refusal before anything is announced or moved. They refuse, and audit, also a request that changes nothing.
+async fn check_right(client: &Client, node: &str) -> Result<(), Failure> {
+    let caller = client.users().get_caller(pb::GetCallerRequest {}).await;
+    if caller.is_ok_and(|it| !it.get_ref().grants.contains(&Right::Admin.to_string())) {
+        let request = pb::UpdateNodeRequest { request_id: request_id(), node: node.to_owned(), ..Default::default() };
+        client.control().update_node(request).await?;
+    }
+    Ok(())
 }
 
 impl Prepared<'_> {
