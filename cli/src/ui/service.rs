@@ -1,4 +1,4 @@
-//! What the page of one service shows besides the overview: its deploys and its data.
+//! What the page of one service shows besides the overview: its deploys, its data and its schedule.
 
 use serde_json::{Value, json};
 use shoal_client::{Client, services, volumes};
@@ -15,11 +15,55 @@ pub(super) async fn details(client: &Client, name: &str) -> Result<Value, Status
     // A version begins when the one before it ends. The beginning of the oldest is known only if it is the first.
     let since_ms =
         found.earlier.iter().map(|it| it.until_ms).chain([if found.earlier.is_empty() { found.created_ms } else { 0 }]);
-    let versions = [(found.spec_version, &found.spec, false)]
+    let versions = [(found.spec_version, &found.spec, state_of_newest(&found))]
         .into_iter()
-        .chain(found.earlier.iter().map(|it| (it.version, &it.spec, it.failed)));
-    let deploy = |((version, spec, failed), since_ms): ((u64, _, bool), u64)| json!({ "Version": version.to_string(), "Image": image(spec).unwrap_or_default(), "SinceMs": since_ms, "Failed": failed });
-    Ok(
-        json!({ "Deploys": Vec::from_iter(versions.zip(since_ms).map(deploy)), "Claims": Vec::from_iter(own.map(claim)) }),
-    )
+        .chain(found.earlier.iter().map(|it| (it.version, &it.spec, state_of_earlier(&found, it))));
+    let deploy = |((version, spec, state), since_ms): ((u64, _, &str), u64)| json!({ "Version": version.to_string(), "Image": image(spec).unwrap_or_default(), "SinceMs": since_ms, "State": state });
+    let job = found.spec.as_ref().and_then(|spec| spec.job.as_ref());
+    Ok(json!({
+        "Deploys": Vec::from_iter(versions.zip(since_ms).map(deploy)),
+        "Claims": Vec::from_iter(own.map(claim)),
+        "Schedule": job.map_or("", |job| &job.schedule),
+        "NextRunMs": found.next_run_ms,
+    }))
+}
+
+fn state_of_newest(service: &pb::Service) -> &'static str {
+    match service.outdated {
+        0 => "current",
+        outdated if outdated < service.running => "serves in part",
+        _ => "does not serve",
+    }
+}
+
+fn state_of_earlier(service: &pb::Service, earlier: &pb::EarlierSpec) -> &'static str {
+    let good = service.update.as_ref().map(|it| it.good_version).filter(|version| *version > 0);
+    let serving = good.or(service.earlier.first().map(|it| it.version)).filter(|_| service.outdated > 0);
+    match earlier.failed {
+        true => "failed",
+        false if serving == Some(earlier.version) => "still serves",
+        false => "replaced",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_is_replaced_only_when_it_no_longer_serves() {
+        let earlier = [(9, true), (7, false), (5, false)].map(|(version, failed)| pb::EarlierSpec {
+            version,
+            failed,
+            ..Default::default()
+        });
+        for (outdated, newest, good) in
+            [(2, "does not serve", "still serves"), (1, "serves in part", "still serves"), (0, "current", "replaced")]
+        {
+            let update = Some(pb::UpdateStatus { good_version: 7, ..Default::default() });
+            let service = pb::Service { running: 2, outdated, update, earlier: earlier.to_vec(), ..Default::default() };
+            assert_eq!(state_of_newest(&service), newest);
+            assert_eq!(earlier.each_ref().map(|it| state_of_earlier(&service, it)), ["failed", good, "replaced"]);
+        }
+    }
 }

@@ -53,9 +53,12 @@ export function servicePage(state, overview) {
   const { route } = state;
   const service = overview.Services.find(({ Name }) => Name === route.name);
   if (!service) return [heading(route.name, 'The cluster has no such service.')];
+  const { Schedule = '', NextRunMs = 0 } = state.details.value ?? {};
   const details = terms({
     Tasks: badge(serviceStatus(service)),
     Mode: service.Mode,
+    Schedule: Schedule && h('code', {}, `${Schedule} (UTC)`),
+    'Next run': NextRunMs > 0 && (NextRunMs > overview.TimeMs ? `in ${duration(NextRunMs - overview.TimeMs)}` : 'due'),
     Image: h('code', { title: service.Image }, shortDigest(service.Image)),
     Networks: service.Networks.join(', '),
     Ports: ports(service),
@@ -133,7 +136,7 @@ function deploysCard({ details }, overview) {
     Version: (it) => h('b', {}, it.Version),
     Image: (it) => h('code', { title: it.Image }, shortDigest(it.Image)),
     Deployed: (it) => it.SinceMs > 0 && ago(overview, it.SinceMs),
-    State: (it) => (it === deploys[0] ? 'current' : it.Failed ? 'failed' : 'replaced'),
+    State: (it) => it.State,
   });
   return deploys.length > 0 && card('Deploys', rows);
 }

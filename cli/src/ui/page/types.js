@@ -125,9 +125,9 @@
 /** @typedef {{Network: string, From: string, To: string, Code: string, LossPermille: number, DelayMicros: number}} Path */
 /** @typedef {{Name: string, Service: string, Metric: string, Values: number[], Limit: number}} Series */
 /** @typedef {{StepMs: number, Series: Series[], MissingHosts: number}} Usage */
-/** @typedef {{Version: string, Image: string, SinceMs: number, Failed: boolean}} Deploy */
+/** @typedef {{Version: string, Image: string, SinceMs: number, State: string}} Deploy */
 /** @typedef {{Task: string, Volume: string, Host: string, State: string}} Claim */
-/** @typedef {{Deploys: Deploy[], Claims: Claim[]}} ServiceDetails */
+/** @typedef {{Deploys: Deploy[], Claims: Claim[], Schedule: string, NextRunMs: number}} ServiceDetails */
 /** @typedef {{Sentences: string[], Command: string, Version: string}} Plan */
 /** @typedef {{Name: string, Host: string, State: string, Should: string, Is: string, Saw: string}} Hop */
 /** @typedef {{Name: string, Host: string, Address: string, Code: string}} Backend */

@@ -256,6 +256,17 @@ def a_crash_loop_stands_on_the_map_and_its_output_stays_text(lab, page):
     lab.shoal("service", "rm", "bad")
 
 
+def a_job_shows_its_schedule(lab: Lab, page: Page) -> None:
+    job = ["--mode", "replicated-job", "--schedule", "0 3 29 2 *"]
+    lab.shoal("service", "create", "-d", "--name", "leap", *job, "--no-resolve-image", "page", "true")
+    page.press("nav a[href='#/stacks']")
+    page.wait_for_text("the job", ".list a", "leap")
+    page.press("a[href='#/service?name=leap']")
+    page.wait_for_text("the schedule", ".details dd", "0 3 29 2 * (UTC)")
+    page.wait_for_text("the next run", ".details dt", "Next run")
+    lab.shoal("service", "rm", "leap")
+
+
 def post(url, origin):
     link = urlsplit(url)
     connection = http.client.HTTPConnection(link.hostname, link.port, timeout=DEADLINE_S)
@@ -341,6 +352,7 @@ def main(program, name):
         markup_stays_text(page)
         the_policy_shows_who_may_reach_whom(lab, page)
         logs_are_merged_and_searched_and_a_service_shows_its_figures(page)
+        a_job_shows_its_schedule(lab, page)
         a_crash_loop_stands_on_the_map_and_its_output_stays_text(lab, page)
         errors = page.driver.get_log("browser")
         each_change_shows_its_command_and_needs_the_right(lab, page, url)
