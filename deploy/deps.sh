@@ -178,6 +178,8 @@ deps() {
         have docker-registry || (unpack docker-registry) || { echo "deps: cannot unpack docker-registry" >&2; return 1; }
         have sshd || (unpack openssh-server) || { echo "deps: cannot unpack openssh-server" >&2; return 1; }
         [ -d "$docker_files/usr/lib/postgresql" ] || (unpack postgresql-15) || { echo "deps: cannot unpack postgresql-15" >&2; return 1; }
+        [ -e "$docker_files/usr/lib/postgresql/15/bin/psql" ] || (unpack postgresql-client-15) ||
+            { echo "deps: cannot unpack postgresql-client-15" >&2; return 1; }
         have promtool && have prometheus || (unpack prometheus) || { echo "deps: cannot unpack prometheus" >&2; return 1; }
     fi
     [[ " $* " != *" build "* ]] || rust_is_new_enough || install_rust ||

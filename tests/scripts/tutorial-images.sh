@@ -32,8 +32,8 @@ buildah build --quiet --timestamp 0 -t docker.io/library/python:3-slim . >/dev/n
 
 programs=$(echo "$docker_files"/usr/lib/postgresql/*)
 version=$(basename "$programs")
-system postgres "$programs"/bin/{postgres,initdb,pg_ctl}
-tar -cf - -C "$docker_files" usr/lib/postgresql/"$version"/{bin/{postgres,initdb,pg_ctl},lib/{plpgsql,dict_snowball}.so} \
+system postgres "$programs"/bin/{postgres,initdb,pg_ctl,psql,pg_dump}
+tar -cf - -C "$docker_files" usr/lib/postgresql/"$version"/{bin/{postgres,initdb,pg_ctl,psql,pg_dump},lib/{plpgsql,dict_snowball}.so} \
     --exclude=man usr/share/postgresql | tar -xf - -C postgres
 mkdir -p postgres/var/lib/postgresql/data postgres/var/run/postgresql
 cp -rL --parents /usr/share/zoneinfo/UTC postgres
@@ -42,7 +42,7 @@ cat >postgres/bin/start <<'END'
 set -e
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
     echo "$POSTGRES_PASSWORD" >/tmp/password
-    initdb --no-sync --auth scram-sha-256 --pwfile /tmp/password
+    initdb --no-sync --auth-local trust --auth-host scram-sha-256 --pwfile /tmp/password
     echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
 fi
 exec postgres -c 'listen_addresses=*' -c jit=off -c shared_buffers=16MB

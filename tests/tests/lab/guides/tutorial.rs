@@ -3,12 +3,12 @@
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{Shape, Storage, eventually, in_lab};
-use std::fs;
+use std::{fs, io, path::Path};
 
 use super::{Guide, M1, SETTLE_TIMEOUT, postgres};
 
-const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts");
-const PRELUDE: &str = "export CURL_HOME=$PWD/.. COMPOSE_PROJECT_NAME=shop SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot \
+pub(super) const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts");
+pub(super) const PRELUDE: &str = "export CURL_HOME=$PWD/.. COMPOSE_PROJECT_NAME=shop SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot \
                        CONTAINERS_STORAGE_CONF=$PWD/../storage.conf";
 
 #[test]
@@ -22,14 +22,19 @@ fn the_same_with_snapshots_on_s3() -> anyhow::Result<()> {
     run(true)
 }
 
+/// Gives buildah a storage of its own, where [`PRELUDE`] expects it.
+pub(super) fn configure_buildah(home: &Path) -> io::Result<()> {
+    let (root, run) = (home.join("buildah"), home.join("buildah-run"));
+    fs::write(
+        home.join("storage.conf"),
+        format!("[storage]\ndriver = 'vfs'\ngraphroot = {root:?}\nrunroot = {run:?}\n"),
+    )
+}
+
 fn run(is_s3: bool) -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         let (mut guide, home) = (Guide::open(lab, "../tutorial")?, lab.dir("m1")?);
-        let (root, run) = (home.join("buildah"), home.join("buildah-run"));
-        fs::write(
-            home.join("storage.conf"),
-            format!("[storage]\ndriver = 'vfs'\ngraphroot = {root:?}\nrunroot = {run:?}\n"),
-        )?;
+        configure_buildah(&home)?;
         fs::write(
             home.join(".curlrc"),
             format!("cacert = {:?}\nconnect-to = \"shop.example.com::{M1}:\"\nnoproxy = *\n", home.join("issuer.pem")),

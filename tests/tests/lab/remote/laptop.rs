@@ -8,7 +8,7 @@ use shoal_tests::{Lab, Output, Terminal, built, eventually};
 
 use super::SETTLE_TIMEOUT;
 
-pub(super) const LAPTOP: &str = "w1";
+pub(in crate::lab) const LAPTOP: &str = "w1";
 /// The group of the user `ops`.
 pub(super) const GROUP: u32 = 4242;
 const HOME: &str = "/run/laptop";
@@ -44,6 +44,8 @@ mkdir -p /run/sshd bin host etc/shoal
 touch bin/shoal
 mount --bind "$1" bin/shoal
 ln -s shoal bin/docker
+printf '#!/bin/sh\ntouch /run/remote/reboots\n' >bin/reboot
+chmod +x bin/reboot
 mount --bind "$0" host
 ln -s /run/remote/host/shoal.sock /run/shoal/shoal.sock
 ln -s /run/remote/host/daemon.toml etc/shoal/daemon.toml
@@ -93,6 +95,19 @@ impl<'l> Laptop<'l> {
             ensure!(log.contains("Server listening"), "{log}");
             Ok(())
         })
+    }
+
+    /// Reboots the server in order, if a user has run `reboot` there. Returns whether it did.
+    pub(in crate::lab) fn reboot_if_asked(&self, host: &str) -> anyhow::Result<bool> {
+        if !self.on(host, "/run/remote/reboots")?.exists() {
+            return Ok(false);
+        }
+        let daemon = fs::read_to_string(format!("/proc/{}/cmdline", self.lab.daemon(host)?))?;
+        let shutdown = ["shoal"].into_iter().chain(daemon.split_terminator('\0').skip(1)).chain(["--shutdown"]);
+        self.lab.exec(host, shutdown)?.success()?;
+        self.lab.lab(["power-off", host])?.success()?;
+        self.lab.lab(["start", host])?.success()?;
+        self.start_sshd(host).map(|()| true)
     }
 
     /// A path of a host, as this process reaches it.
