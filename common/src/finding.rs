@@ -307,6 +307,9 @@ codes! {
     LogsUndelivered: Warning,
         "The log receiver of a container, journald or syslog, has not taken some lines in the last minute. The host keeps them.",
         "start the receiver, or correct syslog-address; 'shoal logs NAME' has the lines";
+    NotifyFailing: Warning,
+        "The cluster's notifications or heartbeats do not reach their receiver. The message has the reason.",
+        "let every manager reach the receiver, or set its URL again with 'shoal cluster update'; an empty URL removes it";
     PortTaken: Error,
         "Another program on a host uses a port that Shoal should publish there, or the host does not have the address \
          of that port.",

@@ -126,7 +126,11 @@ impl Level {
     pub const JUDGES_HOSTS: Self = Self(7);
     pub const HAS_TIMELINES: Self = Self(7);
     pub const KNOWS_MACHINES: Self = Self(7);
+    pub const KEEPS_LOGS: Self = Self(7);
     pub const LISTS_RELEASES: Self = Self(7);
+    pub const RUNS_ONE_OFFS: Self = Self(7);
+    pub const NOTIFIES: Self = Self(7);
+    pub const FOLLOWS_COMPOSE: Self = Self(7);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -19,6 +19,7 @@ pub mod leader;
 mod lost_hosts;
 pub mod membership;
 mod others;
+mod outbound;
 mod peer;
 mod probes;
 mod propose;
@@ -27,6 +28,7 @@ mod routes;
 mod schedule;
 pub mod snapshots;
 mod succession;
+mod webhook;
 
 pub use dispatcher::Heard;
 pub use handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};

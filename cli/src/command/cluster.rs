@@ -134,11 +134,21 @@ pub(super) async fn join_token(client: &Client, a: &JoinToken) -> Result<(), Fai
 pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
     let names = a.names.as_ref().map(ToString::to_string);
     let proxy = a.acme.change(&a.proxy_constraint, &a.proxy_trust)?;
-    let request = pb::UpdateClusterRequest { names, autolock: None, task_history_limit: a.task_history_limit, proxy };
+    let request = pb::UpdateClusterRequest {
+        names,
+        autolock: None,
+        task_history_limit: a.task_history_limit,
+        proxy,
+        notify_url: a.notify.as_deref().map(read_url).transpose()?,
+        heartbeat_url: a.heartbeat_url.as_deref().map(read_url).transpose()?,
+    };
     if request == pb::UpdateClusterRequest::default() && a.autolock.is_none() {
         return Err(Failure::usage("nothing to change: see 'shoal cluster update --help'"));
     }
     client.control().update_cluster(request).await?;
+    if a.notify.is_some() || a.heartbeat_url.is_some() {
+        confirm_urls(client, a).await?;
+    }
     match a.autolock {
         Some(true) => lock(client).await,
         Some(false) => {
@@ -148,6 +158,30 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
         }
         None => Ok(()),
     }
+}
+
+fn read_url(given: &str) -> Result<String, Failure> {
+    if given != "-" {
+        return Ok(given.to_owned());
+    }
+    let line = stdin().lines().next().transpose()?.filter(|line| !line.trim().is_empty());
+    line.ok_or_else(|| Failure::usage("standard input has no URL"))
+}
+
+/// A manager of an earlier release ignores the URLs without an error.
+async fn confirm_urls(client: &Client, a: &Update) -> Result<(), Failure> {
+    let now = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
+    for (what, given, is_set) in
+        [("Notifications", &a.notify, now.has_notify_url), ("Heartbeats", &a.heartbeat_url, now.has_heartbeat_url)]
+    {
+        match given.as_deref() {
+            None => {}
+            Some("") => out::line(format!("{what} are off."))?,
+            Some(_) if is_set => out::line(format!("{what} are on. The receiver has accepted a test."))?,
+            Some(_) => return Err(Failure::new(Exit::Conflict, "this manager cannot call URLs yet: upgrade it first")),
+        }
+    }
+    Ok(())
 }
 
 async fn lock(client: &Client) -> Result<(), Failure> {
@@ -276,6 +310,8 @@ fn words(info: &shoal_docker::cluster::Info, has_quorum: bool) -> Result<(), Fai
             ("Proxies trust", c.proxy_trusted.join(" ")),
         ];
         lines.extend(of_routes.into_iter().filter(|(_, value)| !value.is_empty()));
+        let urls = [("Notifications", c.has_notify_url), ("Heartbeat URL", c.has_heartbeat_url)];
+        lines.extend(urls.into_iter().filter(|(_, is_set)| *is_set).map(|(what, _)| (what, "on".to_owned())));
         if !c.keys_since.is_empty() {
             lines.push(("Tunnel keys since", c.keys_since.clone()));
         }

@@ -116,6 +116,8 @@ pub struct ClusterInfo {
     pub acme_directory: String,
     pub proxy_constraints: Vec<String>,
     pub proxy_trusted: Vec<String>,
+    pub has_notify_url: bool,
+    pub has_heartbeat_url: bool,
     pub auto_lock_managers: bool,
     pub task_history_retention_limit: u32,
 }
@@ -180,6 +182,8 @@ impl Cluster {
             acme_directory: self.acme_directory.clone(),
             proxy_constraints: self.proxy_constraints.clone(),
             proxy_trusted: self.proxy_trusted.clone(),
+            has_notify_url: self.has_notify_url,
+            has_heartbeat_url: self.has_heartbeat_url,
             auto_lock_managers: self.autolock,
             task_history_retention_limit: self.task_history_limit,
         }
@@ -241,6 +245,8 @@ pub struct Cluster {
     /// Whether managers need an unlock key after each start.
     pub autolock: bool,
     pub task_history_limit: u32,
+    pub has_notify_url: bool,
+    pub has_heartbeat_url: bool,
     /// Empty if no CA is contacted for the certificates of routes.
     pub acme_directory: String,
     pub proxy_constraints: Vec<String>,
@@ -269,6 +275,8 @@ impl From<pb::GetClusterReply> for Cluster {
             proxy_constraints: c.proxy_constraints,
             proxy_trusted: c.proxy_trusted,
             autolock: c.autolock,
+            has_notify_url: c.has_notify_url,
+            has_heartbeat_url: c.has_heartbeat_url,
             task_history_limit: c.task_history_limit,
             encrypted: c.encrypted,
             key_life_ms: c.key_life_ms,

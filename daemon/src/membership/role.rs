@@ -245,7 +245,8 @@ impl RoleController {
     fn start_manager(&self, manager: Manager, lost: &mpsc::Sender<Fault>) -> Tasks {
         let leading = self.tasks.part();
         let (heard, storage, raft_threads) = (self.heard.clone(), self.storage.clone(), self.raft_threads.clone());
-        leading.forever("leader", leader::run(manager.clone(), heard, storage, raft_threads, leading.clone()));
+        let duties = leader::run(manager.clone(), self.handle.clone(), heard, storage, raft_threads, leading.clone());
+        leading.forever("leader", duties);
         let (ended, queues) = (leading.shutdown(), self.host_queues.clone());
         let probing = self.heard.clone().probe(move || queues.clone().pass());
         leading.forever("probe of queues", async move { ended.run_until_cancelled(probing).await.unwrap_or(()) });

@@ -1,10 +1,13 @@
 //! The cluster as a whole, and its join tokens.
 
 use data_encoding::HEXLOWER;
-use shoal_common::{Invalid, UnlockKey, node::Role, proxy::ProxySettings};
+use shoal_common::{Invalid, Level, UnlockKey, node::Role, proxy::ProxySettings};
 use shoal_proto::{convert::enumerated, pb};
 use shoal_rt::{JoinToken, token::CaDigest};
-use shoal_state::{CaStep, ClusterSettings, Command, Node, Rejection, RouteChange, State};
+use shoal_state::{
+    CaStep, ClusterSettings, Command, Node, Rejection, RouteChange, State,
+    command::{Hook, NotifyChange},
+};
 
 use super::{
     caller::Caller,
@@ -12,7 +15,7 @@ use super::{
     view::count,
     write::{new_request, write},
 };
-use crate::{Manager, ca, refusal::Refusal, routes};
+use crate::{Manager, ca, refusal::Refusal, routes, webhook};
 
 pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusal> {
     let state = manager.consensus.read().await?;
@@ -50,6 +53,8 @@ pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusa
         acme_directory: state.proxy.settings.directory().unwrap_or_default().to_owned(),
         proxy_constraints: state.proxy.settings.constraints.iter().map(ToString::to_string).collect(),
         proxy_trusted: state.proxy.settings.trusted.iter().map(ToString::to_string).collect(),
+        has_notify_url: state.notifications.urls.contains_key(&Hook::Notify),
+        has_heartbeat_url: state.notifications.urls.contains_key(&Hook::Heartbeat),
         task_history_limit: cluster.history_limit.unwrap_or(count(shoal_control::HISTORY_PER_SLOT)),
     })
 }
@@ -59,6 +64,7 @@ pub(super) async fn update(
     caller: Caller,
     asked: pb::UpdateClusterRequest,
 ) -> Result<pb::UpdateClusterReply, Refusal> {
+    let urls = tested_urls(manager, &asked).await?;
     if let Some(change) = asked.proxy {
         let state = manager.consensus.read().await?;
         let settings = change.applied_to(ProxySettings::clone(&state.proxy.settings))?;
@@ -84,7 +90,28 @@ pub(super) async fn update(
             write(manager, caller, new_request(), Command::LockManagers { with: autolock.then(new_key) }).await?;
         }
     }
+    for change in urls {
+        write(manager, caller, new_request(), change.into()).await?;
+    }
     Ok(pb::UpdateClusterReply {})
+}
+
+async fn tested_urls(manager: &Manager, asked: &pb::UpdateClusterRequest) -> Result<Vec<NotifyChange>, Refusal> {
+    let mut urls = Vec::new();
+    // The webhook is tested last, because its test tells people that it is in use.
+    for (hook, given) in [(Hook::Heartbeat, &asked.heartbeat_url), (Hook::Notify, &asked.notify_url)] {
+        if let Some(given) = given {
+            urls.push((hook, webhook::parse(hook, given)?));
+        }
+    }
+    for (hook, url) in &urls {
+        let state = manager.consensus.read().await?;
+        // At a lower level, the proposal is refused.
+        if let Some(url) = url.as_ref().filter(|_| state.level.max(state.known_by_all()) >= Level::NOTIFIES) {
+            webhook::test(&state, manager.node, *hook, url).await?;
+        }
+    }
+    Ok(urls.into_iter().map(|(hook, url)| NotifyChange::SetUrl { hook, url }).collect())
 }
 
 pub(super) async fn get_unlock_key(

@@ -12,6 +12,7 @@ mod jobs;
 mod keys;
 mod liveness;
 mod membership;
+mod notify;
 mod orchestrate;
 mod orders;
 mod releases;
@@ -22,11 +23,11 @@ mod uploads;
 
 use shoal_control::snapshots::upkeep::Lane;
 use shoal_rt::{Backoff, Tasks, apart, clock};
-use shoal_state::{Command, Proposal};
+use shoal_state::{Command, Proposal, command::Hook};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-use crate::{Heard, Manager, snapshots::Storage};
+use crate::{Heard, Manager, ManagerHandle, api::diagnosis::Diagnosis, snapshots::Storage};
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_LIMIT: Duration = Duration::from_secs(2);
@@ -38,7 +39,14 @@ const DUTIES_END: Duration = Duration::from_secs(1);
 /// Runs the leader's duties while this member leads. Otherwise it forwards heartbeats to the leader.
 ///
 /// Each loop has its own task, so that a long decision or a proposal on a slow disk delays no heartbeat.
-pub async fn run(manager: Manager, heard: Heard, storage: Storage, raft_threads: Handle, tasks: Tasks) {
+pub async fn run(
+    manager: Manager,
+    handle: ManagerHandle,
+    heard: Heard,
+    storage: Storage,
+    raft_threads: Handle,
+    tasks: Tasks,
+) {
     let mut leadership = manager.consensus.leadership();
     let shutdown = tasks.shutdown();
     loop {
@@ -66,6 +74,10 @@ pub async fn run(manager: Manager, heard: Heard, storage: Storage, raft_threads:
             begin(&duties, "leader: orders of snapshots", snapshots::order(manager.clone(), storage.clone()));
             for lane in [Lane::Cluster, Lane::NewServices, Lane::Services] {
                 begin(&duties, "leader: repositories", snapshots::look_after(manager.clone(), storage.clone(), lane));
+            }
+            for hook in [Hook::Notify, Hook::Heartbeat] {
+                let diagnosis = Diagnosis::new(handle.clone());
+                begin(&duties, "leader: notifications", notify::run(manager.clone(), diagnosis, hook));
             }
             begin(&duties, "leader: other histories", deserted::run(manager.clone()));
             begin(&duties, "leader: replaced nodes", replaced::run(manager.clone()));

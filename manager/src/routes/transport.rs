@@ -3,16 +3,18 @@
 use http_body_util::BodyExt as _;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use prost::bytes::Bytes;
-use reqwest::{Client, StatusCode, header::RETRY_AFTER, redirect::Policy};
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use reqwest::{Client, StatusCode, header::RETRY_AFTER};
+use rustls::RootCertStore;
 use shoal_common::{Timestamp, chain};
 use shoal_rt::{clock, mutex::lock};
 use std::{
     pin::Pin,
     sync::{Arc, Mutex},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 use tonic::codegen::http::{Request, Response};
+
+use crate::outbound;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER_MAX_BYTES: usize = 256 << 10;
@@ -28,13 +30,8 @@ pub(super) struct Transport {
 impl Transport {
     /// Trusts the system's CAs, and those in `ca`. It obeys `HTTPS_PROXY` and `NO_PROXY`.
     pub(super) fn new(ca: Option<&str>) -> Result<Self, String> {
-        let mut roots = ca.map_or(Ok(RootCertStore::empty()), super::pem::roots)?;
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions();
-        let tls = tls.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth();
-        let client =
-            Client::builder().tls_backend_preconfigured(tls).https_only(true).redirect(Policy::none()).timeout(TIMEOUT);
+        let roots = ca.map_or(Ok(RootCertStore::empty()), super::pem::roots)?;
+        let client = outbound::client(roots)?.https_only(true).timeout(TIMEOUT);
         Ok(Self { client: client.build().map_err(|error| chain(&error))?, retry_after: Arc::default() })
     }
 
@@ -50,7 +47,7 @@ impl Transport {
         let mut answer = sent.await.map_err(|error| format!("cannot reach the CA: {}", chain(&error)))?;
         let (mut response, mut bytes) = (Response::new(()), Vec::new());
         (*response.status_mut(), *response.headers_mut()) = (answer.status(), answer.headers().clone());
-        let pause = answer.headers().get(RETRY_AFTER).and_then(|value| pause(value.to_str().ok()?));
+        let pause = outbound::retry_after(&answer, MAX_RETRY_AFTER);
         if matches!(answer.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             *lock(&self.retry_after) = pause.map(|pause| clock::now() + pause);
         }
@@ -67,12 +64,6 @@ impl Transport {
     }
 }
 
-/// Reads `Retry-After`: seconds, or a date (RFC 9110 §10.2.3).
-fn pause(text: &str) -> Option<Duration> {
-    let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok();
-    Some(text.trim().parse().ok().map(Duration::from_secs).or_else(until_date)?.min(MAX_RETRY_AFTER))
-}
-
 impl HttpClient for Transport {
     fn request(
         &self,
@@ -80,18 +71,5 @@ impl HttpClient for Transport {
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
         let sent = self.clone().send(request);
         Box::pin(async move { sent.await.map_err(|why| Error::Other(why.into())) })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_demanded_pause_has_a_limit() {
-        let texts =
-            ["120", "18446744073709551615", "Fri, 31 Dec 9999 23:59:59 GMT", "Fri, 31 Dec 1999 23:59:59 GMT", "-1"];
-        let most = Some(MAX_RETRY_AFTER);
-        assert_eq!(texts.map(pause), [Some(Duration::from_secs(120)), most, most, None, None]);
     }
 }

@@ -12,7 +12,8 @@ use std::{fmt::Display, sync::Arc};
 
 use crate::{
     command::{
-        CaStep, Command, DataChange, Entry, Location, RouteChange, SnapshotChange, TaskChange, UploadChange, UserChange,
+        CaStep, Command, DataChange, Entry, Location, NotifyChange, RouteChange, SnapshotChange, TaskChange,
+        UploadChange, UserChange,
     },
     reply::{Outcome, Rejection},
     state::{Record, State},
@@ -95,6 +96,10 @@ impl State {
             }
             Command::ChangeUploads { change: UploadChange::Remove { names } } => {
                 return Some(("RemoveUpload", listed(names)));
+            }
+            Command::ChangeNotifications { change } => {
+                let NotifyChange::SetUrl { hook, url } = change else { return None };
+                return Some((if url.is_some() { "SetUrl" } else { "RemoveUrl" }, hook.flag().to_owned()));
             }
             Command::ChangeRoutes { change } => {
                 let RouteChange::Configure { settings } = &**change else { return None };

@@ -9,13 +9,14 @@ use std::{
 
 use crate::{
     apply::host_access,
+    command::Hook,
     ipam::{
         addresses::{guest_holder, lease_holder},
         lan::{Holder, Lan},
         macs::has_other_mac,
     },
     pool::overlap,
-    state::{Network, State, Task, derived::Visible},
+    state::{Network, Notifications, State, Task, derived::Visible},
 };
 
 /// Describes each broken invariant in a sentence. The list is empty for every state that `apply` can reach.
@@ -35,6 +36,7 @@ pub fn violations(state: &State) -> Vec<String> {
     routes(state, &mut found);
     files(state, &mut found);
     snapshots(state, &mut found);
+    notifications(state, &mut found);
     indexes(state, &mut found);
     let indexes: Vec<_> = state.nodes.values().filter_map(|node| node.index).collect();
     if BTreeSet::from_iter(&indexes).len() != indexes.len() {
@@ -47,6 +49,19 @@ pub fn violations(state: &State) -> Vec<String> {
         found.push(format!("key {digest} belongs to {}, which does not exist", key.user));
     }
     found
+}
+
+fn notifications(state: &State, found: &mut Vec<String>) {
+    let Notifications { urls, open, queue, failed_runs, .. } = &state.notifications;
+    if queue.len() > Notifications::MAX_QUEUED || open.len() > Notifications::MAX_OPEN {
+        found.push("the notifications exceed their limits".to_owned());
+    }
+    if !urls.contains_key(&Hook::Notify) && queue.len() + open.len() > 0 {
+        found.push("there are notices, and no webhook".to_owned());
+    }
+    for service in failed_runs.keys().filter(|service| !state.services.contains_key(service)) {
+        found.push(format!("{service} has a failed run, and does not exist"));
+    }
 }
 
 fn snapshots(state: &State, found: &mut Vec<String>) {

@@ -4,6 +4,7 @@ mod authority;
 mod change;
 mod data;
 mod machine;
+mod notify;
 mod report;
 mod restore;
 mod route;
@@ -42,6 +43,7 @@ pub use authority::{CaSecrets, CaStep};
 pub use change::{Contact, TaskChange};
 pub use data::DataChange;
 pub use machine::MachineChange;
+pub use notify::{Hook, NotifyChange, SecretUrl, Topic};
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
 pub use restore::{PlannedVolume, RestorePlan, SnapshotOwner};
 pub use route::{AcmeAccount, Certificate, CertificateSource, RouteChange};
@@ -318,6 +320,9 @@ pub enum Command {
     ChangeSnapshots {
         change: Box<SnapshotChange>,
     },
+    ChangeNotifications {
+        change: NotifyChange,
+    },
     /// `shoal stack deploy`.
     DeployStack {
         name: Name,
@@ -420,6 +425,12 @@ impl From<SnapshotChange> for Command {
     }
 }
 
+impl From<NotifyChange> for Command {
+    fn from(change: NotifyChange) -> Self {
+        Self::ChangeNotifications { change }
+    }
+}
+
 impl Command {
     /// Changes only the node's availability.
     pub fn set_availability(node: NodeId, availability: Availability) -> Self {
@@ -454,6 +465,9 @@ pub struct StackSpec {
     /// The policy modes to set. Networks that are not listed keep theirs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<Name, PolicyMode>,
+    /// Whether this is only a part of the stack's file. The rest stays as it is, and belongs to this release too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -41,7 +41,9 @@ impl Command {
             Command::DeployStack { commit: Some(_), .. } | Command::RollBackStack { to: Some(_), .. } => {
                 Level::LISTS_RELEASES
             }
+            Command::DeployStack { spec, .. } if spec.is_partial => Level::LISTS_RELEASES,
             Command::ChangeMachine { .. } => Level::KNOWS_MACHINES,
+            Command::ChangeNotifications { .. } => Level::NOTIFIES,
             Command::BeginTimeline { .. } => Level::HAS_TIMELINES,
             Command::ReportLan { .. } => Level::KNOWS_LANS,
             Command::PublishGuest { .. } => Level::KNOWS_WAYS,
@@ -225,6 +227,7 @@ impl Command {
             Command::ChangeData { .. } => "ChangeData",
             Command::ChangeRoutes { .. } => "ChangeRoutes",
             Command::ChangeSnapshots { .. } => "ChangeSnapshots",
+            Command::ChangeNotifications { .. } => "ChangeNotifications",
             Command::ChangeUploads { .. } => "ChangeUploads",
             Command::ReportPreparations { .. } => "ReportPulls",
             Command::ReportLan { .. } => "ReportLan",

@@ -9,9 +9,11 @@ mod directory;
 mod file;
 mod history;
 mod lan;
+mod logs;
 mod machine;
 mod network;
 mod node;
+mod notify;
 mod owner;
 mod preparation;
 mod reach;
@@ -75,9 +77,11 @@ pub use file::{File, FileVersion};
 use history::History;
 pub use history::{Event, Happened, Subject, Workload};
 pub use lan::{GivenUp, Lans};
+pub use logs::LogHosts;
 pub use machine::{KnownCopy, Machines, Recognition};
 pub use network::{Network, NetworkKey};
 pub use node::{DataPath, Node, NodeKey};
+pub use notify::{Incident, Notice, Notifications};
 pub use owner::Shared;
 pub(crate) use owner::{FormerService, UploadOwner, labelled_stack};
 pub use preparation::Preparation;
@@ -185,6 +189,8 @@ pub struct State {
     pub domains: Table<HostName, Arc<Domain>>,
     #[serde(default, skip_serializing_if = "Snapshots::is_unused")]
     pub snapshots: Snapshots,
+    #[serde(default, skip_serializing_if = "Notifications::is_unused")]
+    pub notifications: Notifications,
     /// Where the next of [`Task::route_ports`] is searched from, on each node.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub(crate) last_route_ports: Table<NodeId, u16>,
@@ -257,6 +263,9 @@ pub struct State {
     /// Where the ended tasks of each replica slot have served and failed.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub tried: Table<(ServiceId, Slot), TriedHosts>,
+    /// Empty before level 7.
+    #[serde(default, skip_serializing_if = "LogHosts::is_empty")]
+    pub log_hosts: LogHosts,
     /// How many endpoints and VIPs each service and container holds in a network. The key is a name (`service web`),
     /// because tasks that are shutting down keep their addresses after their service is gone.
     pub(crate) holders: Table<(NetworkId, String), u64>,
@@ -425,6 +434,11 @@ impl State {
     /// Whether a task, a sidecar or a standalone container has this id.
     pub fn has_workload(&self, id: WorkloadId) -> bool {
         self.containers.contains_key(&id) || self.task_with(id).is_some()
+    }
+
+    /// Whatever is created later has a higher id than this.
+    pub fn last_id(&self) -> u64 {
+        self.last_id
     }
 
     /// How many slots have a live task.

@@ -82,6 +82,14 @@ pub struct Update {
     /// subnets, and '' leaves none
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     pub proxy_trust: Vec<String>,
+    /// Post findings and failed releases, jobs and snapshots to this webhook, such as one of Slack or Mattermost. It gets
+    /// a test at once. - reads the URL from a line of standard input, and '' removes it
+    #[arg(long, value_name = "URL")]
+    pub notify: Option<String>,
+    /// Call this URL now, and each minute while the managers have a quorum. - reads the URL from a line of standard
+    /// input, and '' removes it
+    #[arg(long, value_name = "URL")]
+    pub heartbeat_url: Option<String>,
 }
 
 #[derive(Debug, Args)]

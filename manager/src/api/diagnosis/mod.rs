@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 use super::{Answer, caller::Caller, find};
-use crate::{ManagerHandle, others::Others, refused};
+use crate::{Manager, ManagerHandle, others::Others, refused};
 
 /// Clones share their connections to other managers.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ impl Diagnosis {
     /// Returns `None` if this host is not a manager.
     pub async fn figures(&self) -> Option<Figures> {
         let manager = self.handle.manager().ok()?;
-        let it = snapshot::take(&manager, &self.handle, &self.others, &self.silent).await;
+        let it = self.examine(&manager).await;
         let rights = it.state.rights(Principal::Root);
         let failed = it.state.services.values().flat_map(|service| findings::failing_slots(&it.state, service, it.now));
         let leadership = manager.consensus.leadership().borrow().clone();
@@ -74,10 +74,14 @@ impl Diagnosis {
         })
     }
 
+    pub(crate) async fn examine(&self, manager: &Manager) -> ClusterSnapshot {
+        snapshot::take(manager, &self.handle, &self.others, &self.silent).await
+    }
+
     pub(super) async fn snapshot<T>(&self, request: &Request<T>) -> Result<(ClusterSnapshot, Caller), Status> {
         let manager = self.handle.manager_once_known().await?;
         let caller = Caller::user(&manager, request);
-        Ok((snapshot::take(&manager, &self.handle, &self.others, &self.silent).await, caller))
+        Ok((self.examine(&manager).await, caller))
     }
 }
 

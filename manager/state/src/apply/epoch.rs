@@ -86,6 +86,7 @@ impl State {
             Founder::Newcomer { description, availability } => {
                 self.admits(description)?;
                 self.stop_snapshots();
+                self.stop_notifications();
                 let id = NodeId(self.next_id());
                 self.insert_node(entry, id, Role::Manager, &description.clone().for_level(self.level), "");
                 self.change_node(id, |node| node.availability = *availability);

@@ -13,10 +13,13 @@ mod guest;
 pub(crate) mod host_access;
 mod lan;
 mod lease;
+mod logs;
 mod machine;
 pub(crate) mod member;
 mod network;
 mod node;
+mod notify;
+mod one_off;
 mod outlive;
 mod owner;
 mod ports;
@@ -78,6 +81,8 @@ impl State {
             self.keep_owners(&before, entry);
             self.settle_snapshots(&before, entry, record.as_ref().map(|_| &proposal.command));
             self.settle_host_access(&before);
+            self.queue_failures(&before, entry, &proposal.command);
+            self.settle_log_hosts(&before, entry);
             self.note_changes(&before, index);
             self.note_events(&before, entry, record.clone());
             // While `before` exists, each change to `self` has to copy a path of a shared tree.
@@ -188,6 +193,7 @@ impl State {
             Command::ChangeData { change } => self.change_data(entry, change),
             Command::ChangeRoutes { change } => self.change_routes(entry, change),
             Command::ChangeSnapshots { change } => self.change_snapshots(entry, change),
+            Command::ChangeNotifications { change } => self.change_notifications(entry, change),
             Command::ChangeUploads { change } => self.change_uploads(entry, change),
             Command::ReportPreparations { reports } => self.report_preparations(entry, reports),
             Command::ReportLan { node, report } => self.report_lan(entry, *node, report),

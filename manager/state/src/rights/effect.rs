@@ -70,6 +70,7 @@ impl<'a> Rights<'a> {
             checkpoints,
             outage,
             proxy,
+            notifications,
             // These change only with a service, a container, a task, a network, a file or a stack.
             former_stacks: _,
             domains: _,
@@ -106,6 +107,7 @@ impl<'a> Rights<'a> {
             applied: _,
             former_services: _,
             upload_owners: _,
+            log_hosts: _,
             audit: _,
             changes: _,
             visible: _,
@@ -132,6 +134,7 @@ impl<'a> Rights<'a> {
             before.checkpoints.diff(checkpoints).next().is_some(),
             *outage != before.outage,
             *proxy != before.proxy,
+            notifications.urls != before.notifications.urls,
             snapshots.setup != before.snapshots.setup,
             before.snapshots.repositories.diff(&snapshots.repositories).next().is_some(),
             before.snapshots.orders.diff(&snapshots.orders).next().is_some(),

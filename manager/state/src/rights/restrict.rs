@@ -59,6 +59,7 @@ impl Rights<'_> {
             successors,
             failures,
             tried,
+            log_hosts,
             stopping,
             publishing,
             services_by_network,
@@ -72,6 +73,7 @@ impl Rights<'_> {
             visible,
             // These are left out.
             proxy: _,
+            notifications: _,
             snapshots: _,
             domains: _,
             last_route_ports: _,
@@ -143,6 +145,7 @@ impl Rights<'_> {
         own.successors = filtered(successors, |(service, _), _| has(service));
         own.failures = filtered(failures, |(service, _), _| has(service));
         own.tried = filtered(tried, |(service, _), _| has(service));
+        own.log_hosts = log_hosts.only(own.services.keys().copied());
         own.publishing = among(publishing, has);
         own.services_by_network = among(services_by_network, |(_, service)| has(service));
         own.stopping = among(stopping, |(_, task)| own.tasks.contains_key(task));

@@ -75,15 +75,12 @@ impl Stage {
             .add_service(handles.raft_service())
             .add_service(service::service(handles.clone()))
             .add_service(api::for_hosts(handles.clone()))
-            .add_service(dispatcher::service(handles, heard.clone(), &tasks))
+            .add_service(dispatcher::service(handles.clone(), heard.clone(), &tasks))
             .serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
         tokio::spawn(server);
         let blobs = shoal_manager::blobs::Blobs::new(dir.path().join("uploads"), 0);
         let storage = shoal_manager::snapshots::Storage { restic: shoal_restic::Restic::new(dir.path()), blobs };
-        tasks.forever(
-            "leader",
-            leader::run(founded.manager.clone(), heard, storage, tokio::runtime::Handle::current(), tasks.clone()),
-        );
+        tasks.forever("leader", leader::run(founded.manager.clone(), handles, heard, storage, here(), tasks.clone()));
         Self {
             manager: founded.manager,
             addr,

@@ -17,13 +17,14 @@ use shoal_common::{
 use shoal_state::{
     Command, Contact, ContainerReport, DataChange, LeaseSpec, PathsReport, Preparation, PreparationReport, State, Task,
     TaskChange, TaskReport,
+    command::{Hook, NotifyChange, SecretUrl, Topic},
 };
 use std::{sync::Arc, time::Duration};
 
 use super::snapshots;
 use crate::world::{description, guest, network, register, run, secret, service};
 
-pub(super) const KINDS: u8 = 76;
+pub(super) const KINDS: u8 = 77;
 /// The kinds of commands that take services through their versions. Those that are named more often come more often.
 pub(super) const KINDS_OF_SERVICES: &[u8] = &[
     0, 0, 2, 3, 5, 6, 6, 8, 8, 8, 8, 8, 9, 10, 10, 10, 15, 16, 18, 46, 46, 49, 51, 52, 54, 59, 59, 59, 60, 60, 61, 62,
@@ -298,6 +299,17 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             let keys = [(Turn(b + 1), PublicKey([n as u8; 32]))].into_iter().take(n as usize % 3);
             let description = NodeDescription { keys: keys.collect(), level: Level::KNOWN, ..description("again") };
             Command::DescribeNode { node: node(a), description }
+        }
+        76 => {
+            let topic = |n: u64| Topic { code: "Paused".into(), host: String::new(), object: format!("c{}", n % 3) };
+            Command::from(match a % 4 {
+                0 | 1 => NotifyChange::SetUrl {
+                    hook: Hook::Notify,
+                    url: (b % 4 > 0).then(|| SecretUrl("http://a.test".into())),
+                },
+                2 => NotifyChange::Observe { begun: vec![(topic(a), String::new())], ended: vec![topic(b)] },
+                _ => NotifyChange::Deliver { through: b },
+            })
         }
         38 => Command::TurnKeys { turn: Turn(state.cluster.as_ref().map_or(0, |c| c.keys.turn.0) + b % 2) },
         24 | 25 => {
