@@ -165,6 +165,7 @@ impl Agent {
         let (removed_instances, mounts) = (host.runtime().removed_instances(), tasks.mounts());
         let (checked, paths) = watch::channel(HostPaths::new());
         forever(owner, "agent: paths", paths::run(assignment_rx.clone(), host.runtime().changes(), checked));
+        forever(owner, "agent: kept logs", host.kept_logs().clone().run(assignment_rx.clone()));
         forever(owner, "agent: preparations", tasks.prepare());
         forever(owner, "agent: leases", tasks.leases().clone().run(manager_rx.clone(), reports.clone()));
         let orders =

@@ -6,6 +6,7 @@
 //! - `session` gets assignments from one manager at a time, and sends it heartbeats and reports (`report`).
 //! - `network` brings the kernel's networking to what the assignment asks for, and repairs it.
 //! - `tasks` does the same for the containers, and prepares for those that will replace others.
+//! - `kept_logs` deletes the output of ended tasks when it is no longer wanted.
 //! - `leases` renews the leases of single writers on shared storage.
 //! - `paths` checks the paths that services mount.
 //! - `snapshots` takes and fetches snapshots of volumes, and renames volumes after a restore.
@@ -42,6 +43,7 @@ mod health;
 mod helper;
 mod history;
 mod host;
+mod kept_logs;
 mod learned_keys;
 mod leases;
 mod network;

@@ -136,6 +136,7 @@ pub(crate) async fn remove(host: &Host, volume: &str, is_moved: bool) -> Result<
     }
     let found = host.runtime().volumes().await?.into_iter().find(|found| found.name == volume);
     for id in found.iter().flat_map(|found| &found.used_by).filter(|id| is_left_over(host, &assignment, id)) {
+        host.kept_logs().keep(&assignment, id, false).await;
         host.runtime().remove(id).await?;
     }
     let removed = match is_moved {

@@ -159,6 +159,9 @@ pub struct NodeAssignment {
     /// The hosts whose tasks other hosts do not reach. See [`backends::correct`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub cut_off: BTreeSet<NodeId>,
+    /// The services of whose ended tasks the host keeps the output. It deletes that of all others.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub keeps_logs: BTreeSet<ServiceId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,6 +270,9 @@ pub struct ServiceAssignment {
     /// Whether the service was removed. It has no names any more, but its ending tasks keep their rights.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_removed: bool,
+    /// See [`crate::label::RESOLVE_SELF`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resolves_to_self: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
 }

@@ -6,6 +6,8 @@ pub const TASK: &str = "shoal.task";
 pub const TASK_NAME: &str = "shoal.task.name";
 pub const SERVICE: &str = "shoal.service";
 pub const SERVICE_NAME: &str = "shoal.service.name";
+/// On the container of a sidecar, beside [`SERVICE`]: the name of its task.
+pub const SIDECAR_OF: &str = "shoal.sidecar.of";
 /// The name of a standalone container.
 pub const CONTAINER_NAME: &str = "shoal.container.name";
 /// The sequence number of the user's `start` that created a standalone container.
@@ -25,6 +27,10 @@ pub const UNNAMED: &str = "shoal.volume.path";
 pub const ONE_HOST: &str = "shoal.one-host";
 /// With this label, the mount of a volume creates its subpath and the mount points below it, if they are missing.
 pub const CREATE_SUBPATH: &str = "shoal.create-subpath";
+/// On a service: in each of its tasks, its names lead to that task and not to the VIP, also before the task is healthy.
+pub const RESOLVE_SELF: &str = "shoal.resolve-self";
+/// On a service: paths that its mounts create only if no host that may run it has them, one in each line.
+pub const CREATE_ONCE: &str = "shoal.create-once";
 
 const RESERVED: [&str; 7] = [TASK, TASK_NAME, SERVICE, SERVICE_NAME, CONTAINER_NAME, START, USER];
 

@@ -141,6 +141,12 @@ impl fmt::Display for DesiredState {
 /// The message of a running task whose sidecars have recovered. An empty message would not replace the previous one.
 pub const SIDECARS_RUN_AGAIN: &str = "its sidecars run again";
 
+/// Part of the message of a container that the kernel has killed at its memory limit. Hosts of all releases send it.
+pub const OVER_MEMORY_LIMIT: &str = "it was over its memory limit";
+
+/// How long a host keeps the output of a task after its end.
+pub const LOGS_KEPT_FOR: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3600);
+
 /// Begins the message with which a host tells what it has done to a task that runs again now.
 pub const HOST_NOTE: &str = "its host has ";
 

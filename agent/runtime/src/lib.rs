@@ -62,7 +62,7 @@ pub use config::{
 };
 pub use error::{Error, SetAside};
 pub use lease::BootTime;
-pub use log::{LogLine, LogStream, reader::LogOptions};
+pub use log::{LogLine, LogStream, keep::read_kept_log, reader::LogOptions};
 pub use process::{boot_id, has_ended};
 pub use runtime::{ContainerUsage, Export, Keep, Mirror, Runtime, Socket, WritableMounts};
 pub use session::{Session, Stdin, Terminal};

@@ -6,6 +6,7 @@
 
 pub(crate) mod forward;
 mod join;
+pub(crate) mod keep;
 pub(crate) mod reader;
 pub(crate) mod writer;
 

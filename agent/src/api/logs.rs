@@ -1,6 +1,6 @@
 //! Serves the output of this host's containers to managers, for `shoal service logs`; and its access log.
 
-use futures::{StreamExt, stream, stream::BoxStream};
+use futures::{StreamExt, stream};
 use shoal_common::{
     WorkloadId,
     assignment::TaskAssignment,
@@ -10,16 +10,17 @@ use shoal_common::{
 };
 use shoal_proto::pb::{self, node_logs_server};
 use shoal_rt::{Boxed, Peer};
-use shoal_runtime::{LogOptions, LogStream};
 use std::{sync::Arc, time::Duration};
 use tonic::{Code, Request, Response, Status};
 
-use crate::{Host, containers, proxy};
+use crate::{
+    Host, containers,
+    kept_logs::{Lines, options, reply},
+    proxy,
+};
 
 /// How often to check whether a followed task has got its container.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-
-type Lines = BoxStream<'static, Result<pb::TaskLogsReply, Status>>;
 
 /// Serves `NodeLogs`, to peers whose certificate says that they are managers.
 pub fn logs_service(host: Host) -> Boxed<node_logs_server::NodeLogsServer<Logs>> {
@@ -38,10 +39,19 @@ impl node_logs_server::NodeLogs for Logs {
     async fn task_logs(&self, request: Request<pb::TaskLogsRequest>) -> Result<Response<Self::TaskLogsStream>, Status> {
         managers_only(&request)?;
         let mut asked = request.into_inner();
-        match asked.access.take() {
-            Some(filter) => Ok(Response::new(proxy::lines(self.host.access_log_dir().to_owned(), asked, filter))),
-            None => read(&self.host, asked).map(Response::new),
+        if let Some(filter) = asked.access.take() {
+            return Ok(Response::new(proxy::lines(self.host.access_log_dir().to_owned(), asked, filter)));
         }
+        let (kept, task, options) = (self.host.kept_logs(), WorkloadId(asked.task), options(&asked));
+        // This is not part of `read`, whose other callers have the right to one container only.
+        if let Some(ended) = asked.ended.take() {
+            return Ok(Response::new(kept.of_ended(ended, options)));
+        }
+        let lines = match read(&self.host, asked) {
+            Err(status) if status.code() == Code::NotFound => kept.of_task(task, options).await?.ok_or(status),
+            lines => lines,
+        };
+        lines.map(Response::new)
     }
 }
 
@@ -49,14 +59,14 @@ impl node_logs_server::NodeLogs for Logs {
 pub(crate) fn read(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Status> {
     let task = WorkloadId(asked.task);
     if !asked.follow || !is_starting(host, task) {
-        return read_now(host, asked);
+        return read_now(host, &asked);
     }
     let host = host.clone();
     let later = async move {
         while is_starting(&host, task) {
             tokio::time::sleep(CHECK_EVERY).await;
         }
-        match read_now(&host, asked) {
+        match read_now(&host, &asked) {
             Ok(lines) => lines,
             // The task has ended without ever getting a container.
             Err(status) if status.code() == Code::NotFound => stream::empty().boxed(),
@@ -73,31 +83,15 @@ fn is_starting(host: &Host, task: WorkloadId) -> bool {
     host.assignment().tasks.get(&task).is_some_and(shall_start) && host.runtime().status(&containers::id(task)).is_err()
 }
 
-fn read_now(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Status> {
+fn read_now(host: &Host, asked: &pb::TaskLogsRequest) -> Result<Lines, Status> {
     let task = WorkloadId(asked.task);
-    let options = LogOptions {
-        tail: asked.tail.map(|n| usize::try_from(n).unwrap_or(usize::MAX)),
-        follow: asked.follow,
-        since_ms: (asked.since_ms > 0).then_some(asked.since_ms),
-    };
-    let lines = match host.runtime().logs(&containers::id(task), options) {
-        Ok(lines) => lines,
+    match host.runtime().logs(&containers::id(task), options(asked)) {
+        Ok(lines) => Ok(lines.map(reply).boxed()),
         Err(shoal_runtime::Error::NoSuchContainer(_)) => {
-            return Err(Status::not_found(format!("{task} has no container on this host")));
+            Err(Status::not_found(format!("{task} has no container on this host")))
         }
-        Err(error) => return Err(Status::internal(chain(&error))),
-    };
-    let replies = lines.map(|line| match line {
-        Ok(line) => Ok(pb::TaskLogsReply {
-            time_ms: line.time_ms,
-            stderr: line.stream == LogStream::Stderr,
-            line: line.text.into_bytes(),
-            partial: line.partial,
-            missed: line.missed,
-        }),
         Err(error) => Err(Status::internal(chain(&error))),
-    });
-    Ok(replies.boxed())
+    }
 }
 
 fn managers_only<T>(request: &Request<T>) -> Result<(), Status> {

@@ -65,7 +65,7 @@ impl Disk {
         *self.0.manager.lock().unwrap_or_else(PoisonError::into_inner) = agent.manager();
     }
 
-    /// Collects unused images whenever the disk is too full. Never returns.
+    /// Collects unused images whenever the disk is too full, and then old logs. Never returns.
     pub async fn run(self) {
         let mut requests = self.0.host.runtime().images().space_requests();
         let mut last_problem = None;
@@ -82,6 +82,7 @@ impl Disk {
                 tracing::warn!("cannot collect unused images: {why}");
             }
             last_problem = problem;
+            self.0.host.kept_logs().trim(incoming).await;
         }
     }
 

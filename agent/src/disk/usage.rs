@@ -45,6 +45,7 @@ impl Disk {
             containers: containers.into_iter().map(|usage| self.container(usage)).collect(),
             volumes: volumes.collect(),
             unknown,
+            kept_log_bytes: self.0.host.kept_logs().bytes().await.map_err(failed)?,
         })
     }
 

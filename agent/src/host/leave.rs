@@ -41,6 +41,8 @@ impl Host {
             self.0.runtime.remove(&c.id).await.map_err(|e| failed(e.to_string()))
         });
         failures.extend(join_all(removals).await.into_iter().filter_map(Result::err));
+        let cleared = self.0.kept_logs.clear().await;
+        failures.extend(cleared.err().map(|error| format!("cannot delete the logs of ended tasks: {error}")));
         let mirrors = self.0.runtime.keep_mirrors(BTreeSet::new()).await;
         failures.extend(mirrors.err().map(|error| chain(&error)));
         if let Err(error) = files::clear(&self.0.run_dir) {

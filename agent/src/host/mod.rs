@@ -36,6 +36,7 @@ use crate::{
     boot::Boot,
     floating,
     health::HealthReport,
+    kept_logs::KeptLogs,
     learned_keys::{Keys, LearnedKeys},
     network_check::Checks,
     resolver::Client,
@@ -123,6 +124,7 @@ struct Inner {
     program: PathBuf,
     run_dir: PathBuf,
     access_log_dir: PathBuf,
+    kept_logs: KeptLogs,
     kernel_boot: String,
     boot: Boot,
     standing: Standing,
@@ -199,6 +201,7 @@ impl Host {
             boot: Boot::open(&config.run_dir, &kernel_boot),
             standing: Standing::open(&config.data_dir),
             kernel_boot,
+            kept_logs: KeptLogs::new(runtime.clone(), config.data_dir.join("logs")),
             runtime,
             kernel,
             resolver,
@@ -359,6 +362,10 @@ impl Host {
 
     pub(crate) fn access_log_dir(&self) -> &Path {
         &self.0.access_log_dir
+    }
+
+    pub(crate) fn kept_logs(&self) -> &KeptLogs {
+        &self.0.kept_logs
     }
 
     /// Identifies the present boot of this host.

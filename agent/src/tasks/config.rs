@@ -224,6 +224,11 @@ fn labels(id: WorkloadId, task: &TaskAssignment) -> Labels {
     labels
 }
 
+/// These labels tell under which slot the log of a sidecar is kept.
+pub(crate) fn sidecar_labels(task: &TaskAssignment) -> Labels {
+    [(label::SERVICE.to_owned(), task.service.to_string()), (label::SIDECAR_OF.to_owned(), task.name.clone())].into()
+}
+
 /// The lines of `/etc/hosts`: first the extra hosts, then the container itself with each of its addresses. Like Docker,
 /// the whole hostname comes before the short one.
 fn hosts(spec: &ContainerSpec, endpoints: &[Endpoint], gateways: &[IpAddr], hostname: &str) -> Vec<String> {

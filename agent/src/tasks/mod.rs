@@ -15,6 +15,7 @@ mod life;
 mod links;
 mod mounts;
 mod names;
+mod one_off;
 mod preparations;
 mod resume;
 mod routed;
@@ -73,7 +74,7 @@ use work::Outcome;
 
 /// The most containers that start at once. More would only slow each other down.
 const MAX_STARTS: usize = 8;
-/// How many containers of ended tasks are kept for their logs, and for how long. Only containers that ended by
+/// How many containers of ended tasks are kept for inspection, and for how long. Only containers that ended by
 /// themselves are kept, because somebody will want to know why.
 const KEPT: usize = 10;
 const KEPT_FOR: Duration = Duration::from_secs(300);
@@ -208,7 +209,7 @@ impl Tasks {
                 changed = resolver_ended.changed() => if changed.is_err() { return },
                 changed = confirmations.changed() => if changed.is_err() { return },
                 () = rested => {}
-                () = tick(vanished::PERIOD) => if !self.find_vanished() { continue },
+                () = tick(vanished::PERIOD) => if !(self.find_vanished() | self.find_abandoned()) { continue },
             }
             // Collect all finished steps, so that one pass handles them together.
             while let Some(done) = self.work.try_join_next() {

@@ -3,7 +3,7 @@
 use shoal_common::{
     container::{Phase, Wanted},
     health::Health,
-    task::{DesiredState, TaskState},
+    task::{DesiredState, OVER_MEMORY_LIMIT, TaskState},
 };
 use shoal_runtime::{ContainerState, Exit};
 
@@ -59,8 +59,8 @@ pub(super) fn cause(exit: &Exit) -> String {
     };
     let why = match (&exit.reason, exit.oom) {
         (Some(reason), false) => format!(": {reason}"),
-        (Some(reason), true) => format!(": {reason}; it was over its memory limit"),
-        (None, true) => ": it was over its memory limit (--limit-memory)".to_owned(),
+        (Some(reason), true) => format!(": {reason}; {OVER_MEMORY_LIMIT}"),
+        (None, true) => format!(": {OVER_MEMORY_LIMIT} (--limit-memory)"),
         (None, false) => String::new(),
     };
     how + &why

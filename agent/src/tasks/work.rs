@@ -4,7 +4,7 @@ use shoal_common::{
     WorkloadId,
     assignment::{Assignment, ContainerAssignment, TaskAssignment},
     chain,
-    container::Networking,
+    container::{Kind, Networking},
     service::{ContainerSpec, VolumeName},
     writable::WritableMount,
 };
@@ -156,11 +156,17 @@ impl Tasks {
         let is_hosts = container.spec.networking == Networking::Host;
         let netns = self.host.kernel().netns_path(if is_hosts { Ns::Host } else { Ns::Task(stack.0) });
         let identity = stack.1.identity();
+        let of_task = match stack.1 {
+            Assigned::Task(task) if container.spec.kind == Kind::Sidecar => Some(config::sidecar_labels(task)),
+            Assigned::Task(_) | Assigned::Container(_) => None,
+        };
         let (host, runtime, container) = (self.host_files(), self.host.runtime().clone(), container.clone());
         self.start_container(id, None, async move {
             let files = HostFiles { images: links::images(runtime.images(), &container.links), ..host.await };
             let identity = identity(&files);
-            Ok(config::standalone(id, &container, netns, &files, identity))
+            let mut config = config::standalone(id, &container, netns, &files, identity);
+            config.labels.extend(of_task.unwrap_or_default());
+            Ok(config)
         });
     }
 
@@ -199,6 +205,12 @@ impl Tasks {
                 return Outcome::Started(Err(Unstarted::other(why)));
             }
             volumes::wait_until_free(&runtime, &config, &assignment, &wanted, &activity).await;
+            if config.spec.needs_client() {
+                activity.set("waiting for its client");
+                if let Err(why) = super::one_off::wait_for_client(&waiting, id, &wanted).await {
+                    return Outcome::Started(Err(Unstarted::other(why)));
+                }
+            }
             activity.set("waiting for the managers to confirm its lease");
             leases.wait_for_start(id, &wanted).await;
             activity.set(format!("waiting to start its container: {MAX_STARTS} others are starting"));
@@ -267,7 +279,10 @@ impl Tasks {
     /// step is not repeated for ever.
     pub(super) fn remove(&mut self, id: WorkloadId, volumes: Vec<VolumeName>) {
         let runtime = self.host.runtime().clone();
+        let (logs, assignment) = (self.host.kept_logs().clone(), self.assignment.borrow().clone());
+        let by_itself = self.lives.get(&id).is_some_and(|life| life.ended_at.is_some());
         self.begin(id, Activity::new("removing its container"), async move {
+            logs.keep(&assignment, &containers::id(id), by_itself).await;
             let removed = runtime.remove(&containers::id(id)).await.map_err(|e| chain(&e));
             for volume in volumes.iter().filter(|_| removed.is_ok()) {
                 match runtime.remove_volume(volume.as_str()).await {

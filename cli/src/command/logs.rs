@@ -1,6 +1,10 @@
 //! `service logs`: each container's stdout goes to stdout and its stderr to stderr, with the task's name before each
 //! line.
 
+use futures::{
+    FutureExt as _,
+    future::{join_all, try_join_all},
+};
 use shoal_client::{Client, state::TaskExt as _};
 use shoal_common::{NodeId, WorkloadId, task::TaskState};
 use shoal_docker::{task::row, text::rfc3339};
@@ -8,6 +12,7 @@ use shoal_flags::args::{Lines, service::Logs};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::time::Duration;
+use tonic::Code;
 
 use super::log_output::{Line, LogOutput};
 use crate::{connection::Connection, failure::Failure, out};
@@ -16,17 +21,40 @@ use crate::{connection::Connection, failure::Failure, out};
 const SILENCE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {
-    let since_ms = a.lines.since.map_or(0, |since| since.first_ms(now()));
-    let request = pb::ServiceLogsRequest {
-        service: a.service.clone(),
-        follow: a.lines.follow,
-        tail: a.lines.tail.0,
-        since_ms,
-        sidecar: a.sidecar.clone(),
-    };
+    let request =
+        pb::ServiceLogsRequest { service: a.service.clone(), sidecar: a.sidecar.clone(), ..request(&a.lines) };
     let client = daemon.client().await?;
     let stream = client.control().service_logs(request).await?.into_inner();
     print(stream, &a.lines, note_waiting(&client, &a.service)).await
+}
+
+/// Prints the lines of several services in the order of time.
+pub(super) async fn of_services(daemon: &Connection, services: Vec<String>, lines: &Lines) -> Result<(), Failure> {
+    let client = daemon.client().await?;
+    match client.control().service_logs(pb::ServiceLogsRequest { services: services.clone(), ..request(lines) }).await {
+        Ok(stream) => {
+            let explain = join_all(services.iter().map(|service| note_waiting(&client, service)));
+            print(stream.into_inner(), lines, explain.map(drop)).await
+        }
+        // The manager runs an earlier release, or the services have too many tasks for one call.
+        Err(status) if matches!(status.code(), Code::NotFound | Code::ResourceExhausted) => {
+            let each = |service| Logs { lines: lines.clone(), sidecar: String::new(), service };
+            let all = Vec::from_iter(services.into_iter().map(each));
+            try_join_all(all.iter().map(|it| run(daemon, it))).await.map(drop)
+        }
+        Err(status) => Err(status.into()),
+    }
+}
+
+fn request(lines: &Lines) -> pb::ServiceLogsRequest {
+    let since_ms = lines.since.map_or(0, |since| since.first_ms(now()));
+    pb::ServiceLogsRequest {
+        follow: lines.follow,
+        tail: lines.tail.0,
+        since_ms,
+        with_history: true,
+        ..Default::default()
+    }
 }
 
 /// `explain_silence` runs if no line comes at first.
@@ -59,14 +87,25 @@ pub(super) async fn print(
         silent = false;
         // A followed host that returns sends the lines of its gap.
         output.is_incomplete |= reply.missed || !(reply.gap.is_empty() || lines.follow);
-        if !reply.gap.is_empty() {
-            out::note(format!("shoal: lines of node {} are missing: {}", reply.node, reply.gap));
+        if let Some(note) = note(&reply) {
+            out::note(note);
             continue;
         }
         let prefix = &prefix(&reply, lines, &mut width);
         let pb::ServiceLogsReply { task_id: source, stderr, partial, .. } = reply;
         output.print(Line { source, prefix, text: &reply.line, stderr, partial })?;
     }
+}
+
+/// The note for a reply that is no line of a container.
+fn note(reply: &pb::ServiceLogsReply) -> Option<String> {
+    let pb::ServiceLogsReply { task, node, gap, .. } = reply;
+    if reply.notice {
+        let about = if task.is_empty() { String::new() } else { format!("{task}@{node}: ") };
+        return Some(format!("shoal: {about}{}", String::from_utf8_lossy(&reply.line)));
+    }
+    let are = if reply.delayed { "delayed" } else { "missing" };
+    (!gap.is_empty()).then(|| format!("shoal: lines of node {node} are {are}: {gap}"))
 }
 
 /// Prints which tasks have not started and why: their service has no logs, and silence would not explain that. Errors

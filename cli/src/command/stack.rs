@@ -17,10 +17,7 @@ pub(super) use compose::run as compose;
 pub(super) use files::findings;
 pub(super) use find::service_here;
 use shoal_client::{Client, projects::services};
-use shoal_flags::args::{
-    service::Logs,
-    stack::{Deploy, One, Ps, Stack, Wanted},
-};
+use shoal_flags::args::stack::{Deploy, One, Ps, Stack, Wanted};
 use shoal_proto::pb;
 use std::process::ExitCode;
 pub(super) use up::up;
@@ -70,12 +67,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
             if names.is_empty() { Ok(()) } else { service::ls(client, &names, rows).await }
         }
         Stack::Data(a) => data::ls(client, services(client, &a.stack).await?, &a.listing).await,
-        Stack::Logs(a) => {
-            let names = services(client, &a.stack).await?;
-            let logs = names.into_iter().map(|service| Logs { lines: a.how.clone(), sidecar: String::new(), service });
-            let logs: Vec<Logs> = logs.collect();
-            futures::future::try_join_all(logs.iter().map(|logs| super::logs::run(daemon, logs))).await.map(drop)
-        }
+        Stack::Logs(a) => super::logs::of_services(daemon, services(client, &a.stack).await?, &a.how).await,
         Stack::Rm(a) => remove::stacks(client, &a.stacks, a.detach).await,
     }
     .map(|()| ExitCode::SUCCESS)

@@ -29,23 +29,23 @@ pub(crate) fn summary(usage: &pb::GetDiskUsageReply, node: &str) -> [Summary; 4]
         node: node.to_owned(),
     };
     let pb::GetDiskUsageReply { images, containers, volumes, .. } = usage;
-    let of_containers = |r#type, bytes: fn(&pb::ContainerUsage) -> u64| {
+    let of_containers = |r#type, bytes: fn(&pb::ContainerUsage) -> u64, besides: u64| {
         let counts = (containers.len(), containers.iter().filter(|c| c.running).count());
         let stopped = containers.iter().filter(|c| !c.running && !c.task);
-        row(r#type, counts, containers.iter().map(bytes).sum(), stopped.map(bytes).sum())
+        row(r#type, counts, containers.iter().map(bytes).sum::<u64>() + besides, stopped.map(bytes).sum())
     };
     let unused = || volumes.iter().filter(|volume| volume.users == 0);
     let images = (images.len(), images.iter().filter(|image| image.containers > 0).count());
     [
         row("Images", images, usage.image_bytes, usage.reclaimable_image_bytes),
-        of_containers("Containers", |container| container.written_bytes),
+        of_containers("Containers", |container| container.written_bytes, 0),
         row(
             "Local Volumes",
             (volumes.len(), volumes.len() - unused().count()),
             volumes.iter().map(|volume| volume.bytes).sum(),
             unused().map(|volume| volume.bytes).sum(),
         ),
-        of_containers("Logs", |container| container.log_bytes),
+        of_containers("Logs", |container| container.log_bytes, usage.kept_log_bytes),
     ]
 }
 

@@ -115,10 +115,20 @@ async fn follow_events(client: &Client, browser: &Browser, changed: &Notify) {
 pub(super) fn service_logs(client: Client, service: String) -> Response {
     respond(|browser| async move {
         let followed = async {
-            let request = pb::ServiceLogsRequest { service, follow: true, tail: Some(TAIL), ..Default::default() };
+            let request = pb::ServiceLogsRequest {
+                service,
+                follow: true,
+                tail: Some(TAIL),
+                with_history: true,
+                ..Default::default()
+            };
             let mut lines = client.control().service_logs(request).await?.into_inner();
             while let Some(it) = lines.message().await? {
                 match it.gap.as_str() {
+                    "" if it.notice => {
+                        let text = [b"shoal: ", &it.line[..]].concat();
+                        browser.line(&it.task, &it.node, it.time_ms, true, &text).await;
+                    }
                     "" => browser.line(&it.task, &it.node, it.time_ms, it.stderr, &it.line).await,
                     why => browser.trouble(Status::unavailable(format!("{} on {}: {why}", it.task, it.node))).await,
                 }
@@ -138,6 +148,7 @@ pub(super) fn container_logs(client: Client, container: String, node: String) ->
             let name = found.spec.map(|spec| spec.name).unwrap_or_default();
             let request = pb::TaskLogsRequest {
                 access: Default::default(),
+                ended: None,
                 task: found.id,
                 follow: true,
                 tail: Some(TAIL),

@@ -31,6 +31,7 @@ fn node() -> NodeAssignment {
         reports_mounts: false,
         out_of_reach: Default::default(),
         cut_off: Default::default(),
+        keeps_logs: Default::default(),
         timeline: None,
         given_up: Default::default(),
         views: Views::default(),

@@ -126,6 +126,7 @@ impl State {
             stale.endpoints.extend(self.endpoints_of_service(key(&row)));
         }
         touched.nodes.extend(self.with_other_claims(before));
+        touched.nodes.extend(self.log_hosts.with_other_services(&before.log_hosts));
         for row in before.networks.diff(&self.networks) {
             let [old, new] = sides(&row);
             if old.map(shown) != new.map(shown) {
@@ -164,6 +165,10 @@ impl State {
         if before.level != self.level {
             stale.endpoints.extend(self.tasks_by_network.iter().copied());
             stale.ingress.extend(&self.publishing);
+            for service in self.services.values().chain(self.removed.values().map(AsRef::as_ref)) {
+                let differs = |id: &NetworkId| on_network(before, service, *id) != on_network(self, service, *id);
+                touched.networks.extend(service.networks().into_iter().filter(differs));
+            }
             for service in self.services.keys() {
                 touched.all |= visible.update_paths(self, *service);
             }

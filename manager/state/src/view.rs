@@ -176,6 +176,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             out_of_reach: state.out_of_reach(node),
             timeline: cluster.timelines.last(),
             cut_off: visible.cut_off.iter().copied().collect(),
+            keeps_logs: state.log_hosts.services_on(node),
             views: cluster.views.clone(),
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),

@@ -61,6 +61,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             trust: super::trust(n.trust),
             timeline: (n.timeline_from != 0).then_some(Timeline { id: n.timeline, from: LogIndex(n.timeline_from) }),
             cut_off: n.cut_off.into_iter().map(NodeId).collect(),
+            keeps_logs: n.keeps_logs.into_iter().map(ServiceId).collect(),
             reports_mounts: n.reports_mounts,
             given_up: super::lan::addresses("given_up", &n.given_up)?,
             out_of_reach: n.out_of_reach.iter().map(|it| subnet("out_of_reach", it)).collect::<Result<_, _>>()?,
@@ -100,6 +101,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             given_up: super::lan::messages(&n.given_up),
             out_of_reach: n.out_of_reach.iter().map(ToString::to_string).collect(),
             cut_off: n.cut_off.iter().map(|node| node.0).collect(),
+            keeps_logs: n.keeps_logs.iter().map(|service| service.0).collect(),
             timeline: n.timeline.map_or(0, |it| it.id),
             timeline_from: n.timeline.map_or(0, |it| it.from.0),
             seat: n.mesh.map_or(0, |own| own.index.into()),
@@ -201,6 +203,7 @@ fn service(s: pb::ServiceAssignment) -> Result<((NetworkId, ServiceId), ServiceA
         ports: ports("ports", s.ports)?,
         allowed: allowed(&s.allow_from, &s.allow_to)?,
         is_removed: s.is_removed,
+        resolves_to_self: s.resolves_to_self,
         owner: s.owner.map(TryInto::try_into).transpose()?,
     };
     Ok(((id("network", s.network, NetworkId)?, id("service", s.service, ServiceId)?), value))
@@ -219,6 +222,7 @@ fn service_entry(((network, service), s): ((NetworkId, ServiceId), ServiceAssign
         allow_from: texts(s.allowed.from),
         allow_to: texts(s.allowed.to),
         is_removed: s.is_removed,
+        resolves_to_self: s.resolves_to_self,
         owner: s.owner.map(Into::into),
     }
 }

@@ -168,7 +168,7 @@ fn connections_equal_the_rules_also_after_updates_and_for_a_reused_address() -> 
         for service in ["db", "web", "db"] {
             shoal(lab, &format!("service update --force {service}"))?;
         }
-        let log = shoal(lab, "service logs --raw web")?;
+        let log = shoal(lab, "logs web.1")?;
         ensure!(log.lines().all(|line| line == "here"), "{log}");
         matrix_is(lab, &all, &allowed)?;
 

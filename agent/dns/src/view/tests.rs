@@ -45,6 +45,7 @@ pub(super) fn host() -> Assignment {
         reports_mounts: false,
         out_of_reach: Default::default(),
         cut_off: Default::default(),
+        keeps_logs: Default::default(),
         timeline: None,
         given_up: Default::default(),
         views: Default::default(),

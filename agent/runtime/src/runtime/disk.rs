@@ -1,7 +1,7 @@
 //! Measures the disk usage of images, containers and volumes, and removes unused images.
 
 use shoal_image::{StoredImage, usage};
-use std::{collections::BTreeMap, fs};
+use std::{collections::BTreeMap, fs, io, path::Path};
 
 use super::{Runtime, blocking, used};
 use crate::{ContainerStatus, Error, Volume, log};
@@ -71,6 +71,12 @@ impl Runtime {
             Ok(this.list().into_iter().map(measure).collect())
         })
         .await
+    }
+
+    /// Puts the last `max_bytes` of an ended container's log into the empty directory `to`. Returns whether that is all
+    /// of it. This blocks.
+    pub fn keep_log(&self, id: &str, to: &Path, max_bytes: u64) -> io::Result<bool> {
+        log::keep::keep(self.dir(id).path(), to, max_bytes)
     }
 
     /// The disk space of each volume, by name. A volume that is a separate file system counts as 0.

@@ -33,6 +33,11 @@ impl Runtime {
         lock(&self.0.volumes).subscribe()
     }
 
+    /// Where a volume of this name is, or will be.
+    pub fn volume_path(&self, name: &str) -> std::path::PathBuf {
+        self.volumes_dir().join(name)
+    }
+
     /// Gives the volume that has the first id of a pair the second, which makes it another instance.
     pub fn replace_volume_ids(&self, ids: &[[VolumeInstanceId; 2]]) -> Result<(), Error> {
         self.with_volumes(|known| volumes::replace_ids(&self.volumes_dir(), known, ids))

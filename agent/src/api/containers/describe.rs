@@ -1,9 +1,10 @@
 //! Describes containers and images with the details that only their host knows.
 
-use shoal_common::{WorkloadId, assignment::Assignment, health::Health, task::TaskState};
+use shoal_common::{WorkloadId, assignment::Assignment, health::Health, service::MountSource, task::TaskState};
 use shoal_image::Images;
 use shoal_proto::pb;
 use shoal_runtime::{ContainerState, Error, Image};
+use std::{collections::BTreeMap, path::Path};
 
 use crate::{Host, containers};
 
@@ -16,7 +17,10 @@ pub(super) fn container(host: &Host, assignment: &Assignment, asked: pb::Asked) 
         found => found.ok(),
     };
     let image = made_from.map(|made_from| image(runtime.images(), made_from, reference));
-    let Ok(status) = runtime.status(&id) else { return pb::Description { container, image, ..Default::default() } };
+    let volume_paths = volume_paths(host, assignment, WorkloadId(container));
+    let Ok(status) = runtime.status(&id) else {
+        return pb::Description { container, image, volume_paths, ..Default::default() };
+    };
     let running = matches!(status.state, ContainerState::Running { .. });
     let task = assignment.tasks.get(&WorkloadId(container)).filter(|_| running && status.probe.is_some());
     let state = task.map(|task| host.task_state(WorkloadId(container)).unwrap_or(task.known));
@@ -36,7 +40,29 @@ pub(super) fn container(host: &Host, assignment: &Assignment, asked: pb::Asked) 
         task_health: state.map(|state| health(state).to_string()).unwrap_or_default(),
         settings,
         wiring: None,
+        volume_paths,
     }
+}
+
+/// The paths of the volumes that the container's spec names, or that it has mounted.
+fn volume_paths(host: &Host, assignment: &Assignment, id: WorkloadId) -> BTreeMap<String, String> {
+    let of_task = assignment.tasks.get(&id).map(|task| &*task.container);
+    let spec = of_task.or_else(|| assignment.containers.get(&id).map(|container| &container.spec.container));
+    let made = host.runtime().status(&containers::id(id)).map(|status| status.options.mounts).unwrap_or_default();
+    let made = made.into_iter().filter_map(|mount| {
+        let shoal_runtime::MountSource::Volume(name) = mount.source else { return None };
+        Some((mount.target, name))
+    });
+    let made = BTreeMap::from_iter(made);
+    let named = spec.iter().flat_map(|spec| &spec.mounts).filter_map(|mount| match &mount.source {
+        MountSource::Template(text) => Some((text.clone(), made.get(Path::new(&mount.target))?.clone())),
+        // That of a task lies in its container's directory.
+        MountSource::Anonymous(_) if of_task.is_some() => None,
+        MountSource::Volume(name) | MountSource::Anonymous(name) => Some((name.to_string(), name.to_string())),
+        MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Sent(_) => None,
+    });
+    let all = named.chain(made.values().map(|name| (name.clone(), name.clone())));
+    all.map(|(source, name)| (source, host.runtime().volume_path(&name).display().to_string())).collect()
 }
 
 /// Derives a task's health from its state. A task with a health check counts as running only after its first success.

@@ -40,11 +40,11 @@ impl LogOptions {
             return Ok(stream::empty().boxed());
         }
         let request = pb::TaskLogsRequest {
-            access: Default::default(),
             task: of.id,
             follow: self.follow,
             tail: self.tail,
             since_ms: self.since_ms,
+            ..Default::default()
         };
         let is_unstarted = of.status.as_ref().is_some_and(|status| status.unstarted);
         let lines = match client.containers(Some(of.node)).container_logs(request).await {

@@ -3,12 +3,11 @@
 mod life;
 mod project;
 mod ps;
+mod run;
 
-use futures::future::try_join_all;
 use shoal_flags::args::{
     compose::{Compose, Config, Cp, Exec, Verb},
     container::{self, Container, On},
-    service::Logs,
     stack,
 };
 use std::{
@@ -41,6 +40,7 @@ pub(in crate::command) async fn run(
             return up(daemon, &a).await;
         }
         Verb::Exec(a) => return exec(daemon, &project().await?, a).await,
+        Verb::Run(a) => return run::run(daemon, flags, &a).await,
         Verb::Config(a) => config(&flags, &a),
         Verb::Down(a) => life::down(&project().await?, a.volumes).await,
         Verb::Stop(a) => life::stop(&project().await?, &a.keys).await,
@@ -50,10 +50,7 @@ pub(in crate::command) async fn run(
         Verb::Cp(a) => copy(daemon, &project().await?, &a).await,
         Verb::Logs(mut a) => {
             a.lines.raw |= a.no_log_prefix;
-            let names = project().await?.services(&a.services.keys)?.into_iter();
-            let all =
-                Vec::from_iter(names.map(|service| Logs { lines: a.lines.clone(), sidecar: String::new(), service }));
-            try_join_all(all.iter().map(|it| logs::run(daemon, it))).await.map(drop)
+            logs::of_services(daemon, project().await?.services(&a.services.keys)?, &a.lines).await
         }
     }
     .map(|()| ExitCode::SUCCESS)

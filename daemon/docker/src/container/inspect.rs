@@ -254,7 +254,7 @@ pub fn inspected(
     let mount = |m: &pb::Mount| MountPoint {
         r#type: m.r#type.clone(),
         name: if m.r#type == "volume" { m.source.clone() } else { String::new() },
-        source: m.source.clone(),
+        source: described.and_then(|d| d.volume_paths.get(&m.source)).unwrap_or(&m.source).clone(),
         propagation: match (m.r#type.as_str(), m.propagation.as_str()) {
             ("bind", "") => Propagation::default().to_string(),
             (_, given) => given.to_owned(),

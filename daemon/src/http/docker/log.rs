@@ -177,7 +177,7 @@ impl Engine {
             return Ok(wanted.reply(stream::empty().boxed(), version));
         }
         let LogOptions { follow, tail, since_ms, .. } = wanted;
-        let request = pb::TaskLogsRequest { access: Default::default(), task: found.id, follow, tail, since_ms };
+        let request = pb::TaskLogsRequest { task: found.id, follow, tail, since_ms, ..Default::default() };
         let replies = self.client.containers(Some(found.node)).container_logs(request).await?.into_inner();
         let line = |reply: pb::TaskLogsReply| Line {
             time_ms: reply.time_ms,
@@ -206,11 +206,13 @@ impl Engine {
         let tty = service.spec.as_ref().and_then(|spec| spec.container.as_ref()).is_some_and(|c| c.tty);
         let wanted = LogOptions::of(query, tty)?;
         let LogOptions { follow, tail, since_ms, .. } = wanted;
-        let request = pb::ServiceLogsRequest { service: id::own(name), follow, tail, since_ms, sidecar: String::new() };
+        // Without the history, because Docker's command fails at the line of a task that it cannot inspect.
+        let request = pb::ServiceLogsRequest { service: id::own(name), follow, tail, since_ms, ..Default::default() };
         let replies = self.client.control().service_logs(request).await?.into_inner();
         let line = move |reply: pb::ServiceLogsReply| {
             let is_gap = !reply.gap.is_empty();
-            let gap = || format!("shoal: lines of node {} are missing: {}", reply.node, reply.gap).into_bytes();
+            let are = if reply.delayed { "delayed" } else { "missing" };
+            let gap = || format!("shoal: lines of node {} are {are}: {}", reply.node, reply.gap).into_bytes();
             Line {
                 // Docker's command asks for these ids, and replaces them by names.
                 details: format!(

@@ -124,7 +124,8 @@ impl Engine {
         match self.client.control().update_service(request).await {
             Ok(reply) => {
                 let pb::UpdateServiceReply { version, warnings, .. } = reply.into_inner();
-                if self.one_service(name).await.is_ok_and(|now| now.version == version && now.spec == present.spec) {
+                let is_idle = |now: pb::Service| service::is_same(now.spec.as_ref(), present.spec.as_ref());
+                if self.one_service(name).await.is_ok_and(|now| now.version == version && is_idle(now)) {
                     self.idle_updates.note(present.id, version);
                 }
                 Ok(Written { id: String::new(), warnings: warnings.into_iter().chain(login).collect() })

@@ -41,6 +41,10 @@ impl Hosts {
     /// The lines of the task, oldest first; with `heard`, only those after that time. The host is asked when the stream
     /// is first polled. If it cannot be reached or the connection is lost, the last item says so.
     pub(super) fn lines(&mut self, source: Source, heard: Option<u64>) -> BoxStream<'static, pb::ServiceLogsReply> {
+        let is_expected = source.is_expected && source.ended.is_some_and(|at| at.0 >= self.request.since_ms);
+        if is_expected && source.addr.is_none() {
+            return stream::iter([notice(&source, "the host has left the cluster")]).boxed();
+        }
         // A merge would hold back the lines of all other hosts until the connection has timed out.
         let Some(addr) = source.addr.filter(|_| !source.is_down) else {
             let why = if source.addr.is_some() { "it is down" } else { "it has left the cluster" };
@@ -49,12 +53,14 @@ impl Hosts {
         let connecting = self.connection(source.node, addr);
         let request = pb::TaskLogsRequest {
             task: source.task.0,
+            ended: source.group.clone(),
             since_ms: heard.map_or(self.request.since_ms, |at| at.saturating_add(1)),
             ..self.request.clone()
         };
         let lines = async move {
             match open(connecting, request).await {
                 Ok(Some(lines)) => lines.map(move |line| reply(&source, line)).boxed(),
+                Ok(None) if is_expected => stream::iter([notice(&source, "the host no longer has it")]).boxed(),
                 Ok(None) => stream::empty().boxed(),
                 Err(why) => stream::iter([gap(&source, why)]).boxed(),
             }
@@ -104,18 +110,33 @@ async fn open(
 fn reply(source: &Source, line: Result<pb::TaskLogsReply, Status>) -> pb::ServiceLogsReply {
     match line {
         Ok(line) => pb::ServiceLogsReply {
-            task: source.name.clone(),
+            task: if source.group.is_some() { line.task } else { source.name.clone() },
             node: source.host_name.clone(),
             time_ms: line.time_ms,
             stderr: line.stderr,
             line: line.line,
             partial: line.partial,
             missed: line.missed,
-            gap: String::new(),
-            task_id: source.task.0,
+            notice: line.notice,
+            task_id: if source.group.is_some() { line.task_id } else { source.task.0 },
             node_id: source.node.0,
+            ..Default::default()
         },
-        Err(status) => gap(source, format!("lost the connection to it: {}", status.message())),
+        // Only an error of the transport has a source, and its text means nothing to users.
+        Err(status) if std::error::Error::source(&status).is_some() => {
+            gap(source, "lost the connection to it".to_owned())
+        }
+        Err(status) => gap(source, status.message().to_owned()),
+    }
+}
+
+fn notice(source: &Source, why: &str) -> pb::ServiceLogsReply {
+    let line = format!("the output of ended tasks is missing: {why}").into_bytes();
+    pb::ServiceLogsReply {
+        time_ms: source.ended.unwrap_or_default().0,
+        line,
+        notice: true,
+        ..gap(source, String::new())
     }
 }
 

@@ -34,30 +34,35 @@ struct Follow {
     asked: BTreeSet<TaskId>,
     /// The time of the last line of each task.
     heard: BTreeMap<TaskId, u64>,
-    /// Tasks whose host could not be reached or was lost.
-    lost: BTreeSet<TaskId>,
+    /// Tasks whose host could not be reached or was lost. The managers may forget them before it returns.
+    lost: Vec<Source>,
     retry_at: Instant,
-    lines: SelectAll<BoxStream<'static, (TaskId, ServiceLogsReply)>>,
+    lines: SelectAll<BoxStream<'static, (Arc<Source>, ServiceLogsReply)>>,
 }
 
-/// Ends when all lines have been sent and no more can come.
+/// Ends when all lines have been sent and no more can come. It begins with `first`, and leaves out `read`.
 pub(super) fn follow(
     subject: Subject,
     hosts: Hosts,
     mut states: watch::Receiver<Arc<State>>,
+    first: Vec<Source>,
+    read: BTreeSet<TaskId>,
 ) -> BoxStream<'static, ServiceLogsReply> {
     // Treat the present state as a change.
     states.mark_changed();
-    let follow = Follow {
+    let mut follow = Follow {
         subject,
         hosts,
         states,
-        asked: BTreeSet::new(),
+        asked: read,
         heard: BTreeMap::new(),
-        lost: BTreeSet::new(),
+        lost: Vec::new(),
         retry_at: Instant::now(),
         lines: SelectAll::new(),
     };
+    follow.add(first);
+    // All lines of later tasks are new, so `tail` does not apply to them.
+    follow.hosts.without_tail();
     stream::unfold(follow, |mut follow| async move { Some((follow.next().await?, follow)) }).boxed()
 }
 
@@ -74,8 +79,9 @@ impl Follow {
             }
             tokio::select! {
                 line = self.lines.next(), if !self.lines.is_empty() => {
-                    if let Some((task, line)) = line {
-                        self.note(task, &line);
+                    if let Some((source, mut line)) = line {
+                        line.delayed = !line.gap.is_empty() && may_grow && source.addr.is_some();
+                        self.note(&source, &line);
                         return Some(line);
                     }
                 }
@@ -86,11 +92,11 @@ impl Follow {
         }
     }
 
-    fn note(&mut self, task: TaskId, line: &ServiceLogsReply) {
+    fn note(&mut self, source: &Source, line: &ServiceLogsReply) {
         if line.gap.is_empty() {
-            self.heard.insert(task, line.time_ms);
-        } else {
-            self.lost.insert(task);
+            self.heard.insert(source.task, line.time_ms);
+        } else if line.delayed {
+            self.lost.push(source.clone());
             self.retry_at = Instant::now() + RETRY;
         }
     }
@@ -98,26 +104,32 @@ impl Follow {
     /// Requests the logs of new tasks.
     fn look(&mut self) {
         let state = self.states.borrow_and_update().clone();
-        for source in self.subject.sources(&state, false) {
-            let task = source.task;
-            if self.lines.len() < MAX_FOLLOWED && self.asked.insert(task) {
-                let lines = self.hosts.lines(source, self.heard.get(&task).copied());
-                self.lines.push(lines.map(move |line| (task, line)).boxed());
-            }
-        }
-        // All lines of later tasks are new, so `tail` does not apply to them.
-        self.hosts.without_tail();
+        self.add(self.subject.sources(&state, false));
     }
 
-    /// Requests the logs of lost tasks whose host has returned.
+    fn add(&mut self, sources: Vec<Source>) {
+        for source in sources {
+            if self.lines.len() < MAX_FOLLOWED && self.asked.insert(source.task) {
+                self.ask(source);
+            }
+        }
+    }
+
+    fn ask(&mut self, source: Source) {
+        let lines = self.hosts.lines(source.clone(), self.heard.get(&source.task).copied());
+        let source = Arc::new(source);
+        self.lines.push(lines.map(move |line| (source.clone(), line)).boxed());
+    }
+
+    /// Requests the logs of lost tasks whose host has returned. If it has left the cluster, the answer says so.
     fn look_again(&mut self) {
         let state = self.states.borrow().clone();
-        let is_ready = |source: &Source| state.nodes.get(&source.node).is_some_and(|n| n.liveness == Liveness::Ready);
-        let there = self.subject.sources(&state, false).into_iter().filter(is_ready).map(|source| source.task);
-        let back: BTreeSet<TaskId> = there.filter(|task| self.lost.contains(task)).collect();
-        self.lost.retain(|task| !back.contains(task));
-        self.asked.retain(|task| !back.contains(task));
+        for source in std::mem::take(&mut self.lost) {
+            match state.nodes.get(&source.node) {
+                Some(node) if node.liveness != Liveness::Ready => self.lost.push(source),
+                node => self.ask(Source { addr: node.map(|it| it.description.control_addr), is_down: false, ..source }),
+            }
+        }
         self.retry_at = Instant::now() + RETRY;
-        self.look();
     }
 }

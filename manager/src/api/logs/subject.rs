@@ -1,12 +1,16 @@
 //! The subject of a log request: the containers of a service or of one task, their sidecars, or the proxies.
 
 use shoal_common::{
-    Level, Name, NodeId, ServiceId, TaskId, WorkloadId,
+    Level, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
     node::Liveness,
-    task::{Slot, TaskState},
+    task::{LOGS_KEPT_FOR, Slot, TaskState},
 };
-use shoal_state::{Rejection, State, Task};
-use std::net::SocketAddr;
+use shoal_proto::pb;
+use shoal_state::{Rejection, Service, State, Task};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 use crate::api::{find, view};
 
@@ -19,7 +23,7 @@ pub(super) struct Subject {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Of {
-    Service(ServiceId),
+    Services(BTreeSet<ServiceId>),
     /// Every task that is or was in the slot, such as `web.1`.
     Slot {
         service: ServiceId,
@@ -31,7 +35,7 @@ enum Of {
 }
 
 /// A container that may have written something, and its host.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(super) struct Source {
     /// The container's id, which is that of the task or of a sidecar. A proxy has the number of its node.
     pub(super) task: TaskId,
@@ -41,6 +45,12 @@ pub(super) struct Source {
     /// The host's address. `None`: the node has left the cluster.
     pub(super) addr: Option<SocketAddr>,
     pub(super) is_down: bool,
+    /// When the task has ended.
+    pub(super) ended: Option<Timestamp>,
+    /// Whether the reader is told if the host has no log.
+    pub(super) is_expected: bool,
+    /// If present, the source is no single container, but all of these.
+    pub(super) group: Option<pb::EndedTasks>,
 }
 
 impl Subject {
@@ -48,10 +58,20 @@ impl Subject {
         Self { of: Of::Proxies, sidecar: String::new() }
     }
 
-    pub(super) fn find(state: &State, name: &str, sidecar: &str) -> Result<Self, Rejection> {
-        let found = Self { of: Of::find(state, name)?, sidecar: sidecar.to_owned() };
+    pub(super) fn find(state: &State, asked: &pb::ServiceLogsRequest) -> Result<Self, Rejection> {
+        let id = |name: &String| state.find_service(name).map(|it| it.id).ok_or_else(|| find::unknown("service", name));
+        let of = match asked.services.is_empty() {
+            true => Of::find(state, &asked.service)?,
+            false => Of::Services(asked.services.iter().map(id).collect::<Result<_, _>>()?),
+        };
+        let sidecar = asked.sidecar.as_str();
+        let found = Self { of, sidecar: sidecar.to_owned() };
         let has_it = |task: &&Task| task.sidecars().any(|(_, s)| s.name.as_str() == sidecar);
-        if !sidecar.is_empty() && !found.of.tasks(state).iter().any(has_it) {
+        let mut specs = found.of.services(state).into_iter().flat_map(|service| &service.spec.sidecars);
+        if !sidecar.is_empty()
+            && !found.of.tasks(state).iter().any(has_it)
+            && !specs.any(|it| it.name.as_str() == sidecar)
+        {
             return Err(find::unknown("sidecar", sidecar));
         }
         Ok(found)
@@ -84,10 +104,59 @@ impl Subject {
         self.of.tasks(state).into_iter().filter_map(of_task).collect()
     }
 
+    /// The sources of all tasks that have ended since that time, the latest first. `listed` are those that the state
+    /// still has. A host that keeps logs is one source for each service, however many tasks it has had.
+    pub(super) fn history(&self, state: &State, listed: Vec<Source>, since: Timestamp, now: Timestamp) -> Vec<Source> {
+        let mut groups = BTreeMap::new();
+        for service in self.of.services(state) {
+            let (only, name) = match &self.of {
+                Of::Slot { slot, name, .. } => (Some(*slot), format!("{name}.{slot}")),
+                Of::Services(_) | Of::Task(_) | Of::Proxies => (None, service.spec.name.to_string()),
+            };
+            let (sidecar, last_id) = (self.sidecar.clone(), state.last_id());
+            let all = pb::EndedTasks { service: service.id.0, name, sidecar, last_id, ..Default::default() };
+            for (slot, node, at) in state.log_hosts.of_service(service.id) {
+                if only.is_none_or(|only| only == slot) && now.since(at) <= LOGS_KEPT_FOR {
+                    let (last, _) = groups.entry((service.id, node)).or_insert_with(|| (at, all.clone()));
+                    *last = at.max(*last);
+                }
+            }
+        }
+        let mut listed = BTreeMap::from_iter(listed.into_iter().map(|source| (source.task, source)));
+        let mut sources = Vec::new();
+        for task in self.of.tasks(state) {
+            let mut ids = task.sidecars.iter().chain([&task.id]);
+            let group = task.node.and_then(|node| groups.get_mut(&(task.service, node)));
+            if !task.status.state.is_terminal() {
+                if let Some((_, group)) = group {
+                    group.except.extend(ids.map(|id| id.0));
+                }
+            } else if let Some(source) = ids.find_map(|id| listed.remove(id)) {
+                let (id, ended_ms) = (source.task.0, task.status.since.0);
+                match group {
+                    Some((_, group)) if task.has_run() => {
+                        group.listed.push(pb::ListedTask { id, name: source.name, ended_ms })
+                    }
+                    Some(_) => {}
+                    None => sources.push(Source { is_expected: task.has_run(), ..source }),
+                }
+            }
+        }
+        sources.extend(groups.into_iter().map(|((_, node), (last, group))| {
+            let host = on_host(state, node, WorkloadId(0), group.name.clone());
+            Source { ended: Some(last), is_expected: true, group: Some(group), ..host }
+        }));
+        // A host that answers is always asked, because a task that was given up may have run on.
+        sources.retain(|it| it.ended >= Some(since) || (it.addr.is_some() && !it.is_down));
+        sources.sort_by_key(|source| std::cmp::Reverse(source.ended));
+        sources
+    }
+
     /// Whether more tasks may come.
     pub(super) fn may_grow(&self, state: &State) -> bool {
         match &self.of {
-            Of::Service(service) | Of::Slot { service, .. } => state.services.contains_key(service),
+            Of::Services(ids) => ids.iter().any(|id| state.services.contains_key(id)),
+            Of::Slot { service, .. } => state.services.contains_key(service),
             Of::Task(id) => state.tasks.get(id).is_some_and(|t| !has_started(t) && t.is_live()),
             Of::Proxies => true,
         }
@@ -97,10 +166,16 @@ impl Subject {
 impl Of {
     fn find(state: &State, name: &str) -> Result<Self, Rejection> {
         if let Some(service) = state.find_service(name) {
-            return Ok(Self::Service(service.id));
+            return Ok(Self::Services([service.id].into()));
         }
         if let Some(task) = name.parse().ok().and_then(|id: TaskId| state.tasks.get(&id)) {
             return Ok(Self::Task(task.id));
+        }
+        if let Some((service, slot)) = name.rsplit_once('.')
+            && let Some(service) = state.services.named(service)
+            && let Some((slot, ..)) = state.log_hosts.of_service(service.id).find(|it| it.0.to_string() == slot)
+        {
+            return Ok(Self::Slot { service: service.id, name: service.spec.name.clone(), slot });
         }
         // Take the newest, because an earlier service of the same name may have been removed.
         let bearer = state.tasks.values().rfind(|t| t.name() == name);
@@ -108,9 +183,17 @@ impl Of {
         Ok(Self::Slot { service: bearer.service, name: bearer.service_name.clone(), slot: bearer.slot })
     }
 
+    fn services<'a>(&self, state: &'a State) -> Vec<&'a Service> {
+        match self {
+            Self::Services(ids) => ids.iter().filter_map(|id| state.services.get(id)).collect(),
+            Self::Slot { service, .. } => Vec::from_iter(state.services.get(service)),
+            Self::Task(_) | Self::Proxies => Vec::new(),
+        }
+    }
+
     fn tasks<'a>(&self, state: &'a State) -> Vec<&'a Task> {
         match self {
-            Self::Service(id) => state.tasks_of_service(*id).collect(),
+            Self::Services(ids) => ids.iter().flat_map(|id| state.tasks_of_service(*id)).collect(),
             Self::Slot { service, slot, .. } => state.tasks_of_service(*service).filter(|t| t.slot == *slot).collect(),
             Self::Task(id) => state.tasks.get(id).map(AsRef::as_ref).into_iter().collect(),
             Self::Proxies => Vec::new(),
@@ -119,7 +202,8 @@ impl Of {
 }
 
 fn source(state: &State, task: &Task) -> Option<Source> {
-    Some(on_host(state, task.node?, task.id, task.name()))
+    let ended = task.status.state.is_terminal().then_some(task.status.since);
+    Some(Source { ended, ..on_host(state, task.node?, task.id, task.name()) })
 }
 
 fn on_host(state: &State, node: NodeId, task: TaskId, name: String) -> Source {
@@ -130,6 +214,9 @@ fn on_host(state: &State, node: NodeId, task: TaskId, name: String) -> Source {
         host_name: view::host_name(state, Some(node)),
         addr: state.nodes.get(&node).map(|n| n.description.control_addr),
         is_down: state.nodes.get(&node).is_some_and(|n| n.liveness == Liveness::Down),
+        ended: None,
+        is_expected: false,
+        group: None,
     }
 }
 

@@ -1,8 +1,9 @@
 //! Logs of a service with tasks on several hosts.
 
 use futures::StreamExt;
-use shoal_common::{NodeId, task::TaskState};
+use shoal_common::{Level, NodeId, node::NodeDescription, task::TaskState};
 use shoal_proto::pb::{self, control_server::Control as _};
+use shoal_state::Command;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::net::TcpListener;
 use tonic::{Code, Request, Status};
@@ -16,7 +17,7 @@ fn lines(times: &[u64]) -> Vec<pb::TaskLogsReply> {
 }
 
 async fn ask(stage: &Stage, subject: &str, follow: bool, tail: Option<u32>) -> Result<Lines, Status> {
-    let request = pb::ServiceLogsRequest { service: subject.into(), follow, tail, since_ms: 0, sidecar: String::new() };
+    let request = pb::ServiceLogsRequest { service: subject.into(), follow, tail, ..Default::default() };
     stage.control.service_logs(Request::new(request)).await.map(|r| r.into_inner())
 }
 
@@ -25,6 +26,7 @@ fn short(line: Result<pb::ServiceLogsReply, Status>) -> String {
     let line = line.unwrap();
     match line.gap.is_empty() {
         true => format!("{}@{} {}", line.task, line.node, String::from_utf8(line.line).unwrap()),
+        false if line.delayed => format!("({} later)", line.node),
         false => format!("({})", line.node),
     }
 }
@@ -68,6 +70,39 @@ async fn lines_of_all_hosts_are_ordered_by_time_and_an_unreachable_host_is_repor
 }
 
 #[tokio::test]
+async fn the_history_of_a_slot_comes_first_and_only_from_its_own_hosts() {
+    let stage = Stage::set().await;
+    stage.show_own(Written::from([(8, lines(&[7]))]));
+    // The request for all ended tasks names no task.
+    let ended = lines(&[1, 2]).into_iter().map(|line| pb::TaskLogsReply { task: "web.1".into(), ..line });
+    let w2 = stage.worker_with_logs("w2", Written::from([(0, ended.collect())])).await;
+    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let away = stage.worker("w3", closed.local_addr().unwrap()).await;
+    drop(closed);
+    stage.network("blue", "").await.unwrap();
+    let web = stage.create("web", "").await.unwrap().id;
+    for node in stage.manager.consensus.read().await.unwrap().nodes.values() {
+        let description = NodeDescription { level: Level::KNOWN, ..NodeDescription::clone(&node.description) };
+        stage.propose(Command::DescribeNode { node: node.id, description }).await;
+    }
+    stage.propose(Command::RaiseLevel { level: Level::KNOWN }).await;
+    for (slot, node) in [(1, w2), (2, away)] {
+        stage.report(node, stage.start(web, slot, node).await, TaskState::Failed).await;
+    }
+    assert_eq!(stage.start(web, 1, NodeId(1)).await.0, 8);
+    for (service, follow, tail, expected) in [
+        ("web", false, None, &["(w3)", "web.1@w2 at 1", "web.1@w2 at 2", "web.1@m1 at 7"][..]),
+        ("web.1", false, Some(1), &["web.1@m1 at 7"]),
+        ("web.1", true, Some(2), &["web.1@w2 at 2", "web.1@m1 at 7"]),
+    ] {
+        let request =
+            pb::ServiceLogsRequest { service: service.into(), follow, tail, with_history: true, ..Default::default() };
+        let lines = stage.control.service_logs(Request::new(request)).await.unwrap().into_inner();
+        assert_eq!(lines.take(expected.len()).map(short).collect::<Vec<_>>().await, expected);
+    }
+}
+
+#[tokio::test]
 async fn following_includes_all_lines_of_later_tasks() {
     let stage = Stage::set().await;
     stage.show_own(Written::from([(5, lines(&[1, 2]))]));
@@ -93,7 +128,7 @@ async fn following_ends_after_the_last_line_of_a_removed_service() {
     let web = stage.create("web", "").await.unwrap().id;
     stage.start(web, 1, away).await;
     let mut following = ask(&stage, "web", true, None).await.unwrap();
-    assert_eq!(short(following.next().await.unwrap()), "(w2)");
+    assert_eq!(short(following.next().await.unwrap()), "(w2 later)");
     let request = pb::RemoveServiceRequest { service: "web".into(), ..Default::default() };
     stage.control.remove_service(Request::new(request)).await.unwrap();
     assert!(following.next().await.is_none());
@@ -111,7 +146,7 @@ async fn following_a_host_that_was_lost_resumes_at_its_last_line() {
     assert_eq!(stage.start(web, 1, NodeId(1)).await.0, 4);
 
     let mut following = ask(&stage, "web", true, None).await.unwrap();
-    for expected in ["web.1@m1 at 1", "(m1)", "web.1@m1 at 3"] {
+    for expected in ["web.1@m1 at 1", "(m1 later)", "web.1@m1 at 3"] {
         assert_eq!(short(following.next().await.unwrap()), expected);
     }
     let from_start = all(&stage, "web", None).await;

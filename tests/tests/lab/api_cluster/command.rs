@@ -157,6 +157,9 @@ fn what_docker_cannot_express_stays(docker: Docker) -> anyhow::Result<()> {
         container["Env"].take();
         [container, service["Sidecars"].take(), service["Schedule"].take()]
     };
+    // The first update through Docker's API only records how the client spells the spec.
+    docker.run("service update -d nightly")?;
+    docker.says("service inspect --format {{.PreviousSpec.Name}} nightly", "nightly")?;
     let before = docker.service("nightly")?;
     docker.run("service scale -d nightly=2")?;
     ensure!(docker.service("nightly")?["SpecVersion"] == before["SpecVersion"], "its tasks would be replaced");

@@ -86,6 +86,16 @@ fn inspect_shows_what_only_the_host_knows() {
 }
 
 #[test]
+fn the_source_of_a_volume_is_its_path_on_the_host() {
+    let mut web = web();
+    let mount = pb::Mount { r#type: "volume".into(), source: "data".into(), ..Default::default() };
+    web.spec.get_or_insert_default().container.get_or_insert_default().mounts = vec![mount];
+    let described = pb::Description { volume_paths: [("data".into(), "/v/data".into())].into(), ..Default::default() };
+    let shown = &inspected(&web, Some(&described), None)["Mounts"][0];
+    assert_eq!((&shown["Name"], &shown["Source"]), (&json!("data"), &json!("/v/data")));
+}
+
+#[test]
 fn inspect_has_every_field_also_if_its_value_is_unknown() {
     let mut other = web();
     other.networks[0].name = "blue".into();

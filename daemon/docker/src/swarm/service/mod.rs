@@ -58,6 +58,15 @@ pub fn parse_update(body: &[u8], present: &pb::ServiceSpec, minor: u16) -> Resul
     translate(&Object::new(&sent), &present.clone().try_into()?, minor)
 }
 
+/// Whether two specs differ at most in how a client has spelled them.
+pub fn is_same(one: Option<&pb::ServiceSpec>, other: Option<&pb::ServiceSpec>) -> bool {
+    let meaning = |mut spec: pb::ServiceSpec| {
+        spec.labels.remove(spelling::LABEL);
+        spec
+    };
+    one.cloned().map(meaning) == other.cloned().map(meaning)
+}
+
 fn translate(body: &Object, present: &Spec, minor: u16) -> Result<pb::ServiceSpec, Invalid> {
     let mut spec = pb::ServiceSpec::from(read::spec(body, present, minor)?);
     let shown = plain(&spec);

@@ -6,7 +6,7 @@ use shoal_common::{
     file::{FileKind, FileName},
     health::Health,
     service::Mode,
-    task::TaskState,
+    task::{OVER_MEMORY_LIMIT, TaskState},
 };
 use std::{
     fmt::{self, Display},
@@ -284,6 +284,8 @@ struct Run {
     number: (u64, u32),
     health: Option<Health>,
     exit_code: Option<i32>,
+    /// Whether the kernel has ended this run at its memory limit.
+    is_oom: bool,
     /// How a user has asked this run to end.
     ending: Option<Ending>,
 }
@@ -304,6 +306,7 @@ impl Run {
             number: (1, 0),
             health: (state == TaskState::Unhealthy).then_some(Health::Unhealthy),
             exit_code: task.status.exit_code,
+            is_oom: state.is_terminal() && task.status.message.contains(OVER_MEMORY_LIMIT),
             ending: None,
         })
     }
@@ -315,6 +318,7 @@ impl Run {
             number: (status.start, status.restarts),
             health: status.health,
             exit_code: status.exit_code,
+            is_oom: status.phase != Phase::Running && status.message.contains(OVER_MEMORY_LIMIT),
             ending: match container.wanted {
                 _ if status.phase != Phase::Running => None,
                 Wanted::Running | Wanted::Created => (container.start > status.start).then_some(Ending::Restart),
@@ -340,6 +344,8 @@ fn actions([old, new]: [Option<Run>; 2]) -> Vec<&'static str> {
     add("create", old.is_none() && new.is_some());
     let [was_ending, is_ending] = [old, new].map(|run| run.and_then(|run| run.ending));
     add(KILL, same_run && is_ending.is_some() && is_ending != was_ending);
+    let oom = |run: Option<Run>| run.filter(|run| run.is_oom).map(|run| run.number);
+    add("oom", oom(new).is_some() && oom(new) != oom(old));
     add(DIE, is_up(old).is_some() && !same_run);
     add("stop", !same_run && matches!(was_ending, Some(Ending::Stop | Ending::Restart)));
     add("start", is_up(new).is_some() && !same_run);
@@ -363,10 +369,12 @@ mod tests {
 
     #[test]
     fn a_containers_life_has_dockers_words() {
-        let run =
-            |is_up, restarts, health| Some(Run { is_up, number: (1, restarts), health, exit_code: None, ending: None });
+        let run = |is_up, restarts, health| {
+            Some(Run { is_up, number: (1, restarts), health, exit_code: None, is_oom: false, ending: None })
+        };
         let (well, sick) = (Some(Health::Healthy), Some(Health::Unhealthy));
         let (off, up) = (run(false, 0, None), run(true, 0, None));
+        let oom = off.map(|off| Run { is_oom: true, ..off });
         let [stops, is_killed, restarts] =
             [Ending::Stop, Ending::Kill, Ending::Restart].map(|ending| up.map(|up| Run { ending: Some(ending), ..up }));
         for (old, new, want) in [
@@ -374,6 +382,8 @@ mod tests {
             (None, up, &["create", "start"]),
             (off, up, &["start"]),
             (up, up, &[]),
+            (up, oom, &["oom", "die"]),
+            (oom, oom, &[]),
             (up, run(true, 1, None), &["die", "start"]),
             (up, run(true, 0, Some(Health::Starting)), &[]),
             (up, run(true, 0, well), &["health_status: healthy"]),
