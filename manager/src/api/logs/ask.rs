@@ -2,7 +2,7 @@
 
 use futures::{
     FutureExt, StreamExt,
-    future::{BoxFuture, Shared},
+    future::{BoxFuture, Shared, ready},
     stream,
     stream::BoxStream,
 };
@@ -59,7 +59,12 @@ impl Hosts {
         };
         let lines = async move {
             match open(connecting, request).await {
-                Ok(Some(lines)) => lines.map(move |line| reply(&source, line)).boxed(),
+                Ok(Some(lines)) => {
+                    // A broken stream may yield several errors, and a follower asks again after each gap.
+                    let mut is_whole = true;
+                    let lines = lines.take_while(move |line| ready(std::mem::replace(&mut is_whole, line.is_ok())));
+                    lines.map(move |line| reply(&source, line)).boxed()
+                }
                 Ok(None) if is_expected => stream::iter([notice(&source, "the host no longer has it")]).boxed(),
                 Ok(None) => stream::empty().boxed(),
                 Err(why) => stream::iter([gap(&source, why)]).boxed(),
