@@ -51,6 +51,7 @@ async fn main() {
             ["sh", "-c", "exec sleep 100000"].map(String::from).to_vec();
         let web = ServiceAssignment {
             is_removed: false,
+            resolves_to_self: false,
             owner: None,
             name: "web".parse().unwrap(),
             aliases: vec![],

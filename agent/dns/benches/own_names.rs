@@ -49,6 +49,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
         let mode = if s == 0 { EndpointMode::DnsRr } else { EndpointMode::Vip };
         let service = ServiceAssignment {
             is_removed: false,
+            resolves_to_self: false,
             owner: None,
             name: format!("svc{s}").parse().unwrap(),
             aliases: vec![],

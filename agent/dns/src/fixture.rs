@@ -41,6 +41,7 @@ fn network(name: &str, vni: u32, nets: &[&str], internal: bool) -> NetworkAssign
 fn service(name: &str, mode: EndpointMode, vips: [Option<&str>; 2]) -> ServiceAssignment {
     ServiceAssignment {
         is_removed: false,
+        resolves_to_self: false,
         owner: None,
         name: name.parse().unwrap(),
         aliases: vec![],

@@ -324,13 +324,20 @@ impl Network {
                 }
                 OwnerId::Service(id) | OwnerId::Tasks(id) => {
                     let service = self.services.get(&id)?;
-                    if owner.of == OwnerId::Service(id) && service.mode == EndpointMode::Vip {
+                    let is_plain = owner.of == OwnerId::Service(id);
+                    let asker = asks.filter(|_| is_plain && service.resolves_to_self);
+                    let own = asker.and_then(|asker| self.endpoints.get(&asker)).filter(|row| row.service == Some(id));
+                    // Without a VIP, a task that serves is among the instances.
+                    if let Some(own) = own.filter(|own| service.mode == EndpointMode::Vip || !own.is_named()) {
+                        entry.add(own.endpoint.v4, own.endpoint.v6);
+                    }
+                    if !is_plain || service.mode == EndpointMode::DnsRr {
+                        self.instances(id).for_each(|instance| entry.add(instance.v4, instance.v6));
+                    } else if own.is_none() {
                         // Tasks that have switched IPv6 off cannot answer at the VIP of that family.
                         let has_v6 =
                             |_: &Ipv6Addr| !self.runs(owner.of, None) || self.instances(id).any(|it| it.v6.is_some());
                         entry.add(service.vip4, service.vip6.filter(has_v6));
-                    } else {
-                        self.instances(id).for_each(|instance| entry.add(instance.v4, instance.v6));
                     }
                     entry.offers.push(Offer { network: self, service: id });
                 }

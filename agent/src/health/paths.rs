@@ -305,6 +305,7 @@ mod tests {
                 ports: vec![],
                 allowed,
                 is_removed: false,
+                resolves_to_self: false,
                 owner: None,
             };
             assignment.services.insert((fixture::NETWORK, fixture::SERVICE), service);

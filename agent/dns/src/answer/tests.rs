@@ -233,6 +233,26 @@ fn a_container_finds_itself_before_it_serves_and_others_do_not_find_it() {
 }
 
 #[test]
+fn a_service_may_ask_that_its_name_leads_each_of_its_tasks_to_itself() {
+    for (mode, task, expected) in [
+        (EndpointMode::Vip, Some(STARTING), "10.0.1.13"),
+        (EndpointMode::Vip, Some(WorkloadId(11)), "10.0.1.11"),
+        (EndpointMode::Vip, None, "10.0.1.2"),
+        (EndpointMode::DnsRr, Some(STARTING), "10.0.1.11 10.0.1.12 10.0.1.13"),
+        (EndpointMode::DnsRr, Some(WorkloadId(11)), "10.0.1.11 10.0.1.12"),
+    ] {
+        let mut assigned = assignment();
+        let web = assigned.services.get_mut(&(BLUE, ServiceId(1))).unwrap();
+        (web.mode, web.resolves_to_self) = (mode, true);
+        let (bytes, asker) = (query("web.", RecordType::A).to_vec().unwrap(), Scope { task, ..scope(&[BLUE]) });
+        let Outcome::Reply(reply) = answer(&bytes, Transport::Udp, &asker, &Zone::of(&assigned), 0) else { panic!() };
+        let mut found = Vec::from_iter(Message::from_vec(&reply).unwrap().answers.iter().map(|it| it.data.to_string()));
+        found.sort();
+        assert_eq!(found.join(" "), expected);
+    }
+}
+
+#[test]
 fn from_internal_networks_no_name_leaves_the_host() {
     assert_eq!(brief(&scope(&[VAULT]), "example.com.", RecordType::A), "Refused");
     assert_eq!(brief(&scope(&[VAULT]), "nope.vault.", RecordType::A), "NXDomain");
