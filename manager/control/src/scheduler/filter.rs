@@ -2,6 +2,7 @@
 
 use shoal_common::{
     Level, NetworkId,
+    label::CREATE_ONCE,
     limits::TASKS_PER_HOST_MAX,
     network::Driver,
     node::{Availability, Liveness},
@@ -129,7 +130,23 @@ pub(crate) fn check_paths(state: &State, node: &Node, spec: &ServiceSpec) -> Res
             None => return Err(Refusal::Unchecked),
             Some(_) if state.lacks_network_disk(node.id, spec, mount) => return Err(Refusal::Unmounted(index)),
             Some(path) if !path.exists && !mount.bind.create_source => return Err(Refusal::Path(index)),
+            Some(path) if !path.exists => check_creation(state, spec, index, mount)?,
             Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// With [`CREATE_ONCE`], no empty directory takes the place of what another host has, even if that host is down.
+fn check_creation(state: &State, spec: &ServiceSpec, index: usize, mount: &Mount) -> Result<(), Refusal> {
+    if !spec.labels.get(CREATE_ONCE).is_some_and(|paths| paths.lines().any(|path| Some(path) == mount.host_source())) {
+        return Ok(());
+    }
+    for other in state.nodes.values().filter(|other| unmet(other, &spec.placement).is_none()) {
+        match state.host_path(other.id, mount) {
+            Some(path) if path.exists => return Err(Refusal::Path(index)),
+            None if standing(state, other, &spec.placement).is_ok() => return Err(Refusal::Unchecked),
+            Some(_) | None => {}
         }
     }
     Ok(())

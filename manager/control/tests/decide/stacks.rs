@@ -4,7 +4,7 @@ use shoal_common::{
     Level, NodeId, ServiceId,
     data::SlotName,
     directory::DataKind,
-    label::{ONE_HOST, STACK},
+    label::{CREATE_ONCE, ONE_HOST, STACK},
     node::Liveness,
     service::{Mount, Protocol, Publish, PublishMode, ServiceSpec, UpdateOrder},
     task::{Slot, TaskState},
@@ -92,6 +92,22 @@ fn services_that_share_nothing_are_spread() {
     let mut lab = Lab::new(2);
     up(&mut lab, &[&service("shop_a", 1, vec![mount("a")]), &service("shop_b", 1, vec![mount("b")])]);
     assert_ne!(hosts(&lab, "shop_a"), hosts(&lab, "shop_b"));
+}
+
+#[test]
+fn a_path_is_created_only_once_all_hosts_have_said_that_they_lack_it() {
+    for on_last in [None, Some(DataKind::None), Some(DataKind::Shared)] {
+        let (mut lab, mut app) = (Lab::new(2), service("shop_app", 1, vec![bind("/srv/app", None)]));
+        app.container.mounts[0].bind.create_source = true;
+        app.labels.insert(CREATE_ONCE.to_owned(), "/srv/app".to_owned());
+        lab.propose(deploy(&[&app], false)).unwrap();
+        lab.has_path(1, "/srv/app", None);
+        lab.settle();
+        assert_eq!(hosts(&lab, "shop_app"), [0]);
+        lab.has_path(2, "/srv/app", on_last);
+        lab.settle();
+        assert!(matches!((hosts(&lab, "shop_app")[0], on_last), (2, _) | (1, None)), "{on_last:?}");
+    }
 }
 
 #[test]
@@ -341,4 +357,45 @@ fn a_schedule_is_kept_or_its_loss_is_named() {
     up(&mut lab, &[&long]);
     lab.state.level = Level::HAS_SNAPSHOTS;
     has(&change(&mut lab, deploy(&[&db(None, None)], true)).unwrap(), "no longer gets a snapshot");
+}
+
+fn run(lab: &mut Lab, base: &ServiceSpec) -> ServiceId {
+    let id = lab.create(&shoal_common::one_off::name(base.name.as_str(), 1), 1, |spec| {
+        (spec.container, spec.job) = (base.container.clone(), Some(Default::default()));
+        spec.restart.condition = shoal_common::service::RestartCondition::None;
+        spec.container.labels.insert(shoal_common::one_off::LABEL.to_owned(), base.name.to_string());
+    });
+    lab.settle();
+    id
+}
+
+#[test]
+fn a_one_off_waits_for_the_data_of_its_base_and_leaves_no_claim() {
+    let (mut lab, db) = (Lab::new(3), on(3, service("shop_db", 1, vec![mount("tables")])));
+    up(&mut lab, &[&db]);
+    lab.has_volumes(1, [("tables".parse().unwrap(), None)].into());
+    lab.liveness(3, Liveness::Down);
+    let one_off = run(&mut lab, &db);
+    let expires = |lab: &Lab| shoal_control::one_off::expires(lab.service(one_off), &lab.state);
+    assert!(lab.in_slot(one_off, 1).node.is_none() && expires(&lab).is_some());
+    lab.liveness(3, Liveness::Ready);
+    lab.settle_in_time();
+    assert_eq!((lab.in_slot(one_off, 1).node, expires(&lab)), (Some(NodeId(3)), None));
+    lab.report(lab.in_slot(one_off, 1).id, TaskState::Complete);
+    assert!(expires(&lab).is_some());
+    lab.propose(Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
+    assert_eq!((lab.state.services.values().count(), lab.state.claims.values().count()), (0, 1));
+}
+
+#[test]
+fn a_one_off_writes_to_shared_storage_beside_its_base_with_a_lease_and_only_once() {
+    let mut lab = Lab::new(3);
+    (1..=3).for_each(|node| lab.has_path(node, "/nas", Some(DataKind::Shared)));
+    let db = service("shop_db", 1, vec![bind("/nas", None)]);
+    up(&mut lab, &[&db]);
+    let (one_off, host) = (run(&mut lab, &db), hosts(&lab, "shop_db")[0]);
+    assert!(lab.in_slot(one_off, 1).node == Some(NodeId(host)) && lab.in_slot(one_off, 1).lease.is_some());
+    lab.drain(host, true);
+    lab.settle_in_time();
+    assert_eq!(lab.tasks(one_off).iter().filter(|task| task.node.is_some()).count(), 1);
 }
