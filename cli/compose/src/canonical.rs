@@ -1,6 +1,7 @@
 //! Expands short forms to long forms, and makes relative paths absolute. The later passes know only the long forms.
 
 use shoal_common::Invalid;
+use std::collections::BTreeSet;
 
 use crate::{
     Position,
@@ -15,6 +16,24 @@ use crate::{
 pub(crate) const LOCAL: &str = "x-shoal local";
 /// The value of [`LOCAL`] for a path that starts at the home directory.
 pub(crate) const HOME: &str = "~";
+/// The value of [`LOCAL`] for a path that starts with this variable.
+pub(crate) const PWD: &str = "$PWD";
+/// Marks a bind mount of an absolute path in the short form, whose directory Compose creates.
+pub(crate) const CREATED: &str = "x-shoal created";
+
+/// Where texts begin with `$PWD`, in a tree whose variables are not replaced yet.
+pub(crate) fn places_of_pwd(node: &Node) -> BTreeSet<Position> {
+    match &node.value {
+        Value::Null => BTreeSet::new(),
+        Value::List(items) => items.iter().flat_map(places_of_pwd).collect(),
+        Value::Map(map) => map.values().flat_map(places_of_pwd).collect(),
+        Value::Text { text, .. } => {
+            let rest = text.strip_prefix(PWD).or_else(|| text.strip_prefix("${PWD"));
+            let rest = rest.filter(|rest| !rest.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_'));
+            rest.map(|_| node.at.clone()).into_iter().collect()
+        }
+    }
+}
 
 /// The directory against which a file's relative paths are resolved.
 #[derive(Debug, Clone)]
@@ -51,6 +70,7 @@ pub(crate) struct Canonical<'a> {
     pub(crate) interpolated: bool,
     /// Whether the dialect is that of `shoal up`.
     pub(crate) is_up: bool,
+    pub(crate) from_pwd: &'a BTreeSet<Position>,
     pub(crate) budget: &'a mut Budget,
     pub(crate) report: &'a mut Report,
 }
@@ -212,6 +232,8 @@ impl Canonical<'_> {
             return vec![item];
         }
         let at = item.at.clone();
+        let is_from_pwd = self.from_pwd.contains(&item.get("source").unwrap_or(&item).at);
+        let is_short = item.as_text().is_some();
         let nodes = match long(item, self.report) {
             Ok(nodes) => nodes,
             Err(invalid) => {
@@ -237,6 +259,10 @@ impl Canonical<'_> {
                 let (is_local, source) = (!source.starts_with('/'), self.directory.resolve(source));
                 if self.is_up && is_local {
                     *node.slot(LOCAL) = Node::text(start, &at);
+                } else if self.is_up && is_from_pwd {
+                    *node.slot(LOCAL) = Node::text(PWD, &at);
+                } else if self.is_up && is_short {
+                    *node.slot(CREATED) = Node::text("true", &at);
                 }
                 *node.slot("source") = Node::text(source, &at);
             }

@@ -58,6 +58,10 @@ keys! {
         pub local_targets: Vec<String> as "x-shoal local targets",
         /// Those of them whose source begins with `~`.
         pub home_targets: Vec<String> as "x-shoal home targets",
+        /// Those of them whose source begins with `$PWD`.
+        pub pwd_targets: Vec<String> as "x-shoal pwd targets",
+        /// The targets of the other bind mounts in the short form. Compose creates their sources.
+        pub created_targets: Vec<String> as "x-shoal created targets",
         pub up: UpChoices as "x-shoal up",
         /// Replaces the image's command, also if it is empty.
         pub command: Option<Vec<String>>,

@@ -178,6 +178,8 @@ fn environment(service: &mut Node, loader: &mut Loader<'_>) {
             node.value = Value::Text { text: value.clone(), plain: false };
             true
         }
+        // Projects list their optional settings this way, by the hundred.
+        (Value::Null, None) if loader.is_up() => false,
         (Value::Null, None) => {
             let advice = format!("containers get it only if their image sets it; write {name}=VALUE");
             loader.report.note(&node.at, format!("the variable {name} is not set"), advice);
@@ -228,7 +230,8 @@ fn copy_of_file(
 
 fn variables_in(source: &Source, format: Format, loader: &mut Loader<'_>) -> Map {
     let entries = dotenv::entries(source, format, &loader.variables, &mut loader.budget, &mut loader.report);
-    for entry in entries.iter().filter(|entry| entry.depends_on_format && format == Format::Compose) {
+    let may_surprise = format == Format::Compose && !loader.is_up();
+    for entry in entries.iter().filter(|entry| entry.depends_on_format && may_surprise) {
         let advice =
             "'docker stack deploy' keeps quotation marks, comments and dollar signs; for that, add `format: raw`";
         loader.report.note(&entry.at, format!("{} is read as Docker Compose does", entry.name), advice);

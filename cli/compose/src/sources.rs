@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, rc::Rc};
 
 use crate::{
     Diagnostic, Dialect, Position, ReadFile, Source, Surroundings,
-    canonical::{Canonical, Directory},
+    canonical::{Canonical, Directory, places_of_pwd},
     check::check,
     diagnostic::{Report, error},
     dotenv::{self, Format},
@@ -48,6 +48,10 @@ impl<'a> Loader<'a> {
         let env_files = loader.admitted(&around.env_files);
         loader.variables = loader.with_files(around.environment.clone(), env_files);
         loader
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        self.around.dialect != Dialect::Swarm
     }
 
     /// Counts files that the caller has read against the size limits. Returns an empty list if a limit is exceeded.
@@ -118,13 +122,14 @@ impl<'a> Loader<'a> {
         };
         let mut out = Vec::new();
         for mut node in documents {
+            let from_pwd = &places_of_pwd(&node);
             if self.interpolated {
                 interpolate(&mut node, &scope.variables, &mut self.budget, &mut self.report);
             }
             let (directory, interpolated) = (&scope.directory, self.interpolated);
-            let (budget, report) = (&mut self.budget, &mut self.report);
-            let is_up = self.around.dialect != Dialect::Swarm;
-            out.push(Canonical { directory, interpolated, is_up, budget, report }.node(keys::root(), "the file", node));
+            let (is_up, budget, report) = (self.is_up(), &mut self.budget, &mut self.report);
+            let mut canonical = Canonical { directory, interpolated, is_up, from_pwd, budget, report };
+            out.push(canonical.node(keys::root(), "the file", node));
         }
         out
     }

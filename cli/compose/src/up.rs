@@ -1,10 +1,11 @@
 //! The dialect of `shoal up`: what a file means to `docker compose up`, said with the keys of a stack file.
 
 use shoal_common::Invalid;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Source, Surroundings,
-    canonical::{HOME, LOCAL},
+    canonical::{CREATED, HOME, LOCAL, PWD},
     normal,
     sources::Loader,
     tree::{Map, Node, Value},
@@ -15,6 +16,8 @@ const BUILD: &str = "x-shoal build";
 const LOCAL_TARGETS: &str = "x-shoal local targets";
 const CHOICES: &str = "x-shoal up";
 const HOME_TARGETS: &str = "x-shoal home targets";
+const PWD_TARGETS: &str = "x-shoal pwd targets";
+const CREATED_TARGETS: &str = "x-shoal created targets";
 
 const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
 
@@ -40,10 +43,11 @@ pub(crate) fn project_name(
 pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) {
     let name = loader.variables.get(PROJECT_NAME).cloned().unwrap_or_default();
     *tree.slot("name") = Node::text(&name, &tree.at.clone());
+    depend_on_links(tree.slot("services").keys());
     let awaited = normal::awaited_jobs(tree.slot("services").keys());
     for (key, service) in tree.slot("services").keys() {
         build(service, &format!("{name}_{key}").to_lowercase(), &around.directory, loader);
-        local_targets(service);
+        list_targets(service);
         // Compose restarts nothing unless the file says so. A cluster has to replace what fails, but a failed migration
         // may have done half of its work.
         let mode = service.get("deploy.mode").and_then(Node::as_text);
@@ -61,6 +65,14 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
         normal::restart(service, loader);
         service.take("expose");
         start_first(service);
+        // Swarm refuses these. In a project they come from an override, or from the settings that all services share.
+        if service.get("healthcheck.disable").and_then(Node::as_text) == Some("true") {
+            service.slot("healthcheck").take("test");
+        }
+        if let Some(deploy) = service.keys().get_mut("deploy").filter(|_| is_job) {
+            deploy.take("update_config");
+            deploy.take("rollback_config");
+        }
     }
     for network in tree.keys().get_mut("networks").into_iter().flat_map(|networks| networks.keys().values_mut()) {
         let has_ipv6_option =
@@ -84,12 +96,48 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
 pub(crate) fn without_conclusions(mut tree: Node) -> Node {
     for service in tree.slot("services").keys().values_mut() {
         let keys = service.keys();
-        keys.retain(|key, _| ![LOCAL_TARGETS, HOME_TARGETS, CHOICES].contains(&key.as_str()));
+        keys.retain(|key, _| {
+            ![LOCAL_TARGETS, HOME_TARGETS, PWD_TARGETS, CREATED_TARGETS, CHOICES].contains(&key.as_str())
+        });
         if let Some(build) = keys.remove(BUILD) {
             keys.insert("build".to_owned(), build);
         }
     }
     tree
+}
+
+/// A link is a dependency too. One that would close a circle stays only a name, because earlier releases deployed such files.
+fn depend_on_links(services: &mut Map) {
+    let links = Vec::from_iter(services.iter().filter_map(|(key, it)| Some((key.clone(), it.get("links")?.clone()))));
+    for (key, mut list) in links {
+        let dependents = with_dependents(services, &key);
+        for link in list.items() {
+            let other = link.as_text().and_then(|text| text.split(':').next()).unwrap_or_default();
+            if services.contains_key(other)
+                && !dependents.contains(other)
+                && let Some(service) = services.get_mut(&key)
+            {
+                let started = Node::map([("condition", "service_started".to_owned())], &link.at);
+                service.slot("depends_on").keys().entry(other.to_owned()).or_insert(started);
+            }
+        }
+    }
+}
+
+/// The service, and all that wait for it, directly or through others.
+fn with_dependents(services: &Map, key: &str) -> BTreeSet<String> {
+    let mut waiting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (key, service) in services {
+        for on in service.get("depends_on").and_then(Node::as_map).into_iter().flat_map(Map::keys) {
+            waiting.entry(on).or_default().push(key);
+        }
+    }
+    let (mut found, mut open) = (BTreeSet::new(), vec![key]);
+    while let Some(key) = open.pop() {
+        open.extend(waiting.remove(key).unwrap_or_default());
+        found.insert(key.to_owned());
+    }
+    found
 }
 
 fn choose(service: &mut Node, key: &str, is: bool) {
@@ -171,14 +219,21 @@ fn build(service: &mut Node, image: &str, directory: &str, loader: &mut Loader<'
     *service.slot(BUILD) = build;
 }
 
-fn local_targets(service: &mut Node) {
-    let mounts = service.keys().get_mut("volumes").into_iter().flat_map(Node::items);
-    let local = Vec::from_iter(mounts.filter_map(|mount| mount.take(LOCAL).zip(mount.get("target").cloned())));
-    for (start, target) in local {
-        if start.as_text() == Some(HOME) {
-            service.slot(HOME_TARGETS).items().push(target.clone());
-        }
-        service.slot(LOCAL_TARGETS).items().push(target);
+/// Turns the marks of mounts into lists of their targets.
+fn list_targets(service: &mut Node) {
+    let mut listed = Vec::new();
+    for mount in service.keys().get_mut("volumes").into_iter().flat_map(Node::items) {
+        let lists: &[&str] = match (mount.take(LOCAL).as_ref().and_then(Node::as_text), mount.take(CREATED)) {
+            (Some(HOME), _) => &[LOCAL_TARGETS, HOME_TARGETS],
+            (Some(PWD), _) => &[LOCAL_TARGETS, PWD_TARGETS],
+            (Some(_), _) => &[LOCAL_TARGETS],
+            (None, Some(_)) => &[CREATED_TARGETS],
+            (None, None) => &[],
+        };
+        listed.extend(lists.iter().filter_map(|list| Some((*list, mount.get("target")?.clone()))));
+    }
+    for (list, target) in listed {
+        service.slot(list).items().push(target);
     }
 }
 
@@ -289,6 +344,26 @@ mod tests {
             );
             let policy = up(&[&file], UP).unwrap().project.services["a"].deploy.restart_policy.clone();
             assert_eq!(policy.and_then(|it| it.condition), Some(expected), "{file}");
+        }
+    }
+
+    #[test]
+    fn a_link_is_a_dependency_unless_that_closes_a_circle() {
+        let file =
+            "services: {a: {image: i, links: ['b:x']}, b: {image: i, depends_on: [c]}, c: {image: i, links: [a]}}";
+        for (dialect, expected) in [(UP, [1, 1, 0]), (Dialect::Swarm, [0, 1, 0])] {
+            let services = up(&[file], dialect).unwrap().project.services;
+            assert_eq!(Vec::from_iter(services.values().map(|it| it.depends_on.len())), expected);
+        }
+    }
+
+    #[test]
+    fn a_disabled_check_and_a_one_off_may_inherit_keys_that_swarm_refuses() {
+        for keys in
+            ["healthcheck: {test: x, disable: true}", "deploy: {mode: replicated-job, update_config: {delay: 1s}}"]
+        {
+            let file = format!("services: {{a: {{image: i, {keys}}}}}");
+            assert_eq!([UP, Dialect::Swarm].map(|dialect| up(&[&file], dialect).is_ok()), [true, false], "{keys}");
         }
     }
 

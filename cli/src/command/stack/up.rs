@@ -2,15 +2,18 @@
 //!
 //! Nothing in the cluster changes before the deploy has been tried and every image has been built.
 
+mod absolute;
 mod back;
 mod build;
 mod ended;
+mod executable;
 mod found;
 mod hosts;
 mod layout;
 mod loaded;
 mod mounts;
 mod names;
+pub(super) mod one_off;
 mod owner;
 mod selection;
 mod together;
@@ -23,7 +26,7 @@ use shoal_client::{
     services,
     uploads::{self, Target},
 };
-use shoal_common::{Reference, service::FailureAction};
+use shoal_common::{Level, Reference, label::RESOLVE_SELF, service::FailureAction};
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 use std::{collections::BTreeSet, iter, process::ExitCode};
@@ -79,22 +82,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         }
         tried => tried?,
     };
-    let built = Build::run_all(&builds, &client, a).await?;
-    send_mounts(&client, &packed, a.wait.quiet).await?;
-    // Images travel one after the other, because they may share layers.
-    for (name, image) in builds.iter().zip(&built).flat_map(|(it, image)| it.names.iter().zip(iter::repeat(image))) {
-        let target = Target { name: name.clone(), is_unnamed: false, stack: request.name.clone() };
-        let pinned = match image {
-            Image::Held(digests) => format!("{name}@{}", digests[name]),
-            Image::New(image) => {
-                format!("{name}@{}", send(&client, &target, name, image, a.wait.quiet).await?.digest())
-            }
-        };
-        let containers = request.services.iter_mut().filter_map(|service| service.container.as_mut());
-        containers
-            .filter(|container| container.image == *name)
-            .for_each(|container| container.image.clone_from(&pinned));
-    }
+    ship(&client, &mut request, &builds, &packed, a).await?;
     let stack = request.name.clone();
     let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request).await };
     let mut reply = deploy::send(&client, request).await?;
@@ -140,6 +128,33 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     hosts.published(&deployed).iter().try_for_each(out::line)?;
     route::print_urls(&routes)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Builds the images, sends them and the mounted files, and gives the request the images' digests.
+async fn ship(
+    client: &Client,
+    request: &mut pb::DeployStackRequest,
+    builds: &[Build],
+    packed: &[Packed],
+    a: &Up,
+) -> Result<(), Failure> {
+    let built = Build::run_all(builds, client, a).await?;
+    send_mounts(client, packed, a.wait.quiet).await?;
+    // Images travel one after the other, because they may share layers.
+    for (name, image) in builds.iter().zip(&built).flat_map(|(it, image)| it.names.iter().zip(iter::repeat(image))) {
+        let target = Target { name: name.clone(), is_unnamed: false, stack: request.name.clone() };
+        let pinned = match image {
+            Image::Held(digests) => format!("{name}@{}", digests[name]),
+            Image::New(image) => {
+                format!("{name}@{}", send(client, &target, name, image, a.wait.quiet).await?.digest())
+            }
+        };
+        let containers = request.services.iter_mut().filter_map(|service| service.container.as_mut());
+        containers
+            .filter(|container| container.image == *name)
+            .for_each(|container| container.image.clone_from(&pinned));
+    }
+    Ok(())
 }
 
 async fn send_mounts(client: &Client, packed: &[Packed], is_quiet: bool) -> Result<(), Failure> {
@@ -192,8 +207,9 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
         };
         files.activate(&Vec::from_iter(loaded.inactive.iter().filter(exists).cloned()));
     }
-    let (loaded, stack, mut draft) = files.project()?;
+    let (loaded, mut stack, mut draft) = files.project()?;
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
+    absolute::keep_deployed(&draft.specs, &mut stack, &deployed).iter().for_each(out::note);
     let packed = match mounts::settle(&mut draft.specs, &stack, &names, &deployed).await {
         Ok(packed) => packed,
         Err(of_mounts) => {
@@ -204,15 +220,24 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
             return Err(Failure { message, ..of_mounts });
         }
     };
-    if hosts.all_know(shoal_common::Level::TAKES_OVER) {
+    if hosts.all_know(Level::TAKES_OVER) {
         owner::label(&mut draft.specs, &stack, &deployed);
     }
+    if hosts.all_know(Level::FOLLOWS_COMPOSE) {
+        absolute::create_missing(&mut draft.specs, &stack, &deployed);
+        for spec in &mut draft.specs {
+            spec.labels.insert(RESOLVE_SELF.to_owned(), "true".to_owned());
+        }
+    }
+    out::warnings(&hosts.partial_views(&draft.specs));
+    executable::mark(&mut draft.specs, &stack, &deployed);
     together::label(&mut draft.specs, &deployed);
     out::warnings(&together::copies(&draft.specs, &deployed));
     let needed_volumes =
         mounts::external(draft.specs.iter().filter(|it| selection.deployed.contains(it.name.as_str())), &stack);
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
+    request.is_partial = !a.services.is_empty() && !a.prune;
     request.commit = history::commit(files.directory());
     selection.restrict(&mut request, &stack, &present);
     hosts.encrypt(&client, &mut request).await?;

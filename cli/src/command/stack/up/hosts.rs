@@ -3,8 +3,10 @@
 use shoal_client::{Client, servers::is_public};
 use shoal_common::{
     Level, NodeId, Platform,
-    service::{Constraint, ConstraintKey},
+    docker_socket::DockerSocket,
+    service::{Constraint, ConstraintKey, Mode},
 };
+use shoal_flags::service::Spec;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
 
@@ -35,6 +37,25 @@ impl Hosts {
             fitting.flat_map(|(_, host)| Platform::new(&host.os, &host.arch, "")).collect()
         };
         Some(of(&constraints)).filter(|found| !found.is_empty()).unwrap_or_else(|| of(&[]))
+    }
+
+    /// Warns of each service that reads Docker's socket, and will miss the project's containers on other hosts.
+    pub(super) fn partial_views(&self, specs: &[Spec]) -> Vec<String> {
+        let is_used = |(node, host): &&(pb::Node, pb::NodeDescription)| {
+            specs.iter().any(|spec| spec.placement.constraints.iter().all(|it| is_met(it, node, host)))
+        };
+        let is_spread = self.0.iter().filter(is_used).count() > 1;
+        let reads =
+            |spec: &&Spec| is_spread && spec.mode != Mode::Global && DockerSocket::of(&spec.container).is_some();
+        let warning = |spec: &Spec| {
+            format!(
+                "Docker's socket shows {} only the containers of its own host, and the project may run on several. If it \
+                 is a proxy that looks for containers there, give those services x-shoal-routes instead, or give all \
+                 services the constraint node.hostname==HOST",
+                spec.name
+            )
+        };
+        specs.iter().filter(reads).map(warning).collect()
     }
 
     /// Encrypts the new overlays of a cluster whose hosts talk over the internet. An existing one stays as it is.
@@ -128,6 +149,21 @@ mod tests {
             let placement = Some(pb::Placement { constraints: vec![constraint.into()], ..Default::default() });
             let found = hosts.platforms(&pb::ServiceSpec { placement, ..Default::default() });
             assert_eq!(Vec::from_iter(found.iter().map(Platform::architecture)), platforms, "{constraint}");
+        }
+    }
+
+    #[test]
+    fn a_reader_of_the_socket_gets_a_warning_unless_the_project_has_one_host() {
+        use shoal_common::service::{Mount, MountSource};
+        let host =
+            |name: &str| (pb::Node::default(), pb::NodeDescription { hostname: name.into(), ..Default::default() });
+        let spec = |name: &str| Spec::new(name.parse().unwrap(), "i".into(), Mode::Replicated { replicas: 1 }, false);
+        let (two, mut specs) = (Hosts(vec![host("a"), host("b")]), ["proxy", "web"].map(spec));
+        specs[0].container.mounts.push(Mount::new(MountSource::Bind("/var/run/docker.sock".into()), "/s"));
+        assert!(Hosts(vec![host("a")]).partial_views(&specs).is_empty());
+        for (pinned, warnings) in [(0, 1), (1, 0)] {
+            specs[pinned].placement.constraints.push("node.hostname==a".parse().unwrap());
+            assert_eq!(two.partial_views(&specs).len(), warnings);
         }
     }
 

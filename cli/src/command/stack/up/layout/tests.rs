@@ -2,7 +2,7 @@ use shoal_common::label::ONE_HOST;
 use shoal_compose::{Dialect, Source, Surroundings};
 
 use super::{
-    super::{mounts::locals, together},
+    super::{absolute, mounts::locals, together},
     *,
 };
 use crate::command::stack::request::draft;
@@ -27,20 +27,23 @@ impl Project {
         let text = format!("volumes: {{a: , b: }}\nservices:\n{}", String::from_iter(lines));
         let around = Surroundings {
             directory: self.directory.to_owned(),
-            environment: [("HOME".to_owned(), "/home/ana".to_owned())].into(),
+            environment: [("HOME".to_owned(), "/home/ana".to_owned()), ("PWD".to_owned(), self.directory.to_owned())]
+                .into(),
             dialect: Dialect::Up { name: None },
             ..Default::default()
         };
         let read = |_: &str| Err(std::io::ErrorKind::NotFound.into());
         let loaded = shoal_compose::load(&[Source { name: "f".to_owned(), text }], &around, &read).unwrap();
-        let stack = loaded.project.clone().in_stack("shop").unwrap();
+        let mut stack = loaded.project.clone().in_stack("shop").unwrap();
         let mut draft = draft(&stack, &|_| Ok(Vec::new()));
         let names = Names::new("shop", Path::new(self.directory), Some(Path::new("/home/ana")));
         let find = |path: &Path| Ok(self.has.iter().find(|it| path.ends_with(it.0)).map_or(Found::Nothing, |it| it.1));
+        absolute::keep_deployed(&draft.specs, &mut stack, &self.cluster);
         let locals = locals(&draft.specs, &stack, &names, &find).unwrap();
         let mut layout = Layout::plan(&locals, &names, &self.cluster).map_err(|wrong| wrong.join("\n"))?;
         layout.apply(&mut draft.specs).map_err(|why| why.reason)?;
         self.notes = layout.notes.join("\n");
+        absolute::create_missing(&mut draft.specs, &stack, &self.cluster);
         together::label(&mut draft.specs, &self.cluster);
         let specs = draft.specs.clone();
         draft.checked(&loaded, &stack).map_err(|wrong| wrong[0].to_string())?;
@@ -95,7 +98,7 @@ fn no_data_is_replaced_by_files_and_no_files_are_hidden_by_a_volume() {
             let first = project.up(&[service]);
             let has_files = matches!(found, Found::Directory | Found::Data | Found::File);
             assert_eq!(first == Ok(vec!["copy /d=dir-data".to_owned()]), is_written && !has_files, "{found:?}");
-            assert_eq!(first.is_err(), found == if is_written { Found::Data } else { Found::Nothing });
+            assert_eq!(first.is_err(), found == Found::Data && is_written);
             project.deployed_earlier("other", "dir-data", 1);
             assert_eq!(project.up(&[service]).unwrap(), ["copy /d=dir-data"]);
             project.remove_services();
@@ -266,4 +269,33 @@ fn services_with_shared_files_ask_for_one_host_unless_they_are_deployed_apart() 
         warnings.len() == 1 && warnings[0].starts_with("w1 and w2 each have their own shop_dir-spread"),
         "{warnings:?}"
     );
+}
+
+#[test]
+fn a_path_from_pwd_is_relative_unless_hosts_may_have_its_data() {
+    let file = [("db", "volumes: ['${PWD}/data:/d', {type: bind, source: $PWD/logs, target: /l}]")];
+    assert_eq!(Project::new().up(&file).unwrap(), ["db /d=dir-data", "db /l=dir-logs"]);
+    let (mut running, mut removed) = (Project::new(), Project::new());
+    running.up(&[("db", "volumes: ['/home/ana/shop/data:/d']")]).unwrap();
+    let claim = pb::Claim { slot: "shop_db.1".into(), volume: "/srv/checkout/data".into(), ..Default::default() };
+    removed.cluster.claims.push(claim);
+    for mut project in [running, removed] {
+        assert_eq!(project.up(&file).unwrap()[1], "db /l=dir-logs");
+        let data = &project.cluster.specs[0].container.mounts[0];
+        assert_eq!((data.host_source(), data.bind.create_source), (Some("/home/ana/shop/data"), false));
+    }
+}
+
+#[test]
+fn only_a_new_writable_mount_in_the_short_form_creates_its_directory() {
+    let mut project = Project::new();
+    project.up(&[("db", "volumes: [{type: bind, source: /old, target: /a}]")]).unwrap();
+    let keys =
+        "volumes: ['/old:/a', '/new:/b', '/read:/c:ro', '/run/docker.sock:/d', {type: bind, source: /e, target: /e}]";
+    for _ in 0..2 {
+        project.up(&[("db", keys)]).unwrap();
+        let db = &project.cluster.specs[0];
+        assert_eq!(Vec::from_iter(db.mounts().filter(|it| it.bind.create_source).map(|it| &it.target)), ["/b"]);
+        assert_eq!(db.labels[shoal_common::label::CREATE_ONCE], "/new");
+    }
 }
