@@ -95,6 +95,39 @@ fn every_key_has_an_effect_or_is_reported() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+/// A file of the comparison with Docker Compose.
+macro_rules! compared {
+    ($file:literal) => {
+        include_str!(concat!("../../../tests/testdata/compose/", $file))
+    };
+}
+
+#[test]
+fn every_accepted_key_is_compared_with_compose_or_excused() {
+    let files = [compared!("project/compose.yaml"), compared!("project/parts/base.yaml")].map(|text| {
+        let source = Source { name: "compose.yaml".to_owned(), text: text.to_owned() };
+        parse::documents(&source, &mut Budget::default()).unwrap().remove(0)
+    });
+    let is_used = |path: &str| files.iter().any(|it| remove(&mut it.clone(), &Vec::from_iter(path.split('.'))) > 0);
+    // Compose has nothing to say about Shoal's own keys.
+    let accepted = KEYS.iter().filter(|it| !matches!(it.verdict, Verdict::Refused(_)) && !it.path.contains("x-shoal-"));
+    let unused = BTreeSet::from_iter(accepted.map(|key| key.path).filter(|path| !is_used(path)));
+    let groups = Vec::from_iter(compared!("excused.txt").split("\n\n"));
+    assert!(groups.iter().all(|group| group.starts_with("# ")), "each group begins with its reason");
+    let excused = BTreeSet::from_iter(groups.iter().flat_map(|it| it.lines()).filter(|line| !line.starts_with('#')));
+    let wrong = Vec::from_iter(unused.symmetric_difference(&excused));
+    assert!(wrong.is_empty(), "each of these must be either in the project or in excused.txt: {wrong:#?}");
+}
+
+#[test]
+fn the_manual_lists_the_differences_that_the_comparison_finds() {
+    let (_, section) = include_str!("../../../docs/up.md").split_once("\n## Differences from Compose\n").unwrap();
+    let lines = section.lines().take_while(|line| !line.starts_with('#'));
+    let listed = lines.filter_map(|line| Some(line.strip_prefix("| **")?.split_once("**")?.0));
+    let found = compared!("differences.txt").lines().filter_map(|line| line.strip_prefix("== "));
+    assert_eq!(Vec::from_iter(listed), Vec::from_iter(found));
+}
+
 #[test]
 fn the_table_has_every_key_of_both_schemas() {
     let table: BTreeMap<&str, Shape> = KEYS.iter().map(|key| (key.path, key.shape)).collect();
