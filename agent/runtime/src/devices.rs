@@ -57,10 +57,12 @@ impl Node {
     }
 }
 
-/// Lists all devices of the host. Unreadable ones are left out.
-pub(crate) fn of_host() -> Vec<Value> {
+/// Lists all devices of the host. Unreadable ones are left out, and so are the paths of the `chosen` ones: no node can be created
+/// twice.
+pub(crate) fn of_host(chosen: &[Node]) -> Vec<Value> {
     let mut found = Vec::new();
     collect(Path::new("/dev"), DEPTH, &mut found);
+    found.retain(|node| chosen.iter().all(|it| it.path != node.path));
     found.iter().map(Node::specified).collect()
 }
 
@@ -87,6 +89,8 @@ pub(crate) fn chosen(wanted: &[Device]) -> Result<Vec<Node>, Error> {
             Node { path, access: device.access.clone(), ..node }
         }));
     }
+    let mut paths = std::collections::BTreeSet::new();
+    all.retain(|node| paths.insert(node.path.clone()));
     Ok(all)
 }
 
@@ -130,12 +134,14 @@ mod tests {
 
     #[test]
     fn devices_are_found_by_their_numbers() {
-        let null = of_host().into_iter().find(|d| d["path"] == "/dev/null").unwrap();
+        let null = of_host(&[]).into_iter().find(|d| d["path"] == "/dev/null").unwrap();
         assert_eq!((&null["type"], &null["major"], &null["minor"]), (&json!("c"), &json!(1), &json!(3)));
     }
     #[test]
     fn a_chosen_device_has_another_path_or_is_missed() {
         let zero = chosen(&["/dev/zero:/dev/nothing:r".parse().unwrap()]).unwrap().remove(0);
+        let null = Vec::from_iter(node(Path::new("/dev/null")));
+        assert_eq!(of_host(&null).len() + 1, of_host(&[]).len());
         assert_eq!((zero.specified()["path"].as_str(), zero.minor), (Some("/dev/nothing"), 5));
         assert_eq!(zero.allowed(), json!({ "allow": true, "type": "c", "major": 1, "minor": 5, "access": "r" }));
         for none in ["/dev/none", "/etc/passwd"] {

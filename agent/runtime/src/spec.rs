@@ -176,7 +176,7 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, 
             linux["resources"]["devices"] = json!([{ "allow": true, "access": "rwm" }]);
         }
         let chosen = host.devices.iter().map(Node::specified);
-        linux["devices"] = devices::of_host().into_iter().chain(chosen).collect();
+        linux["devices"] = devices::of_host(&host.devices).into_iter().chain(chosen).collect();
     }
     spec
 }
