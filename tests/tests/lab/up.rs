@@ -150,12 +150,14 @@ fn a_release_sends_one_layer_and_a_failed_build_nothing(project: &Project<'_>) -
     has(&project.sh("shoal up")?.failure(1)?, "buildah cannot build shop_web")?;
     project.write(
         "compose.yaml",
-        &COMPOSE.replace("./site:/www/site:ro", "./site:/www/site").replace("./motd:/etc/motd", "./gone:/gone:ro"),
+        &COMPOSE.replace("./site:/www/site:ro", "./site:/www/site").replace("./motd:/etc/motd", "./gone.conf:/gone:ro"),
     )?;
     project.write("site/rows.sqlite", "")?;
     project.sh("echo '  odd: {image: shop_web, working_dir: here}' >>compose.yaml")?.success()?;
     let refusal = project.sh("shoal up")?.failure(2)?;
-    ["./site is a writable directory", "./gone does not exist", "here"].iter().try_for_each(|it| has(&refusal, it))?;
+    ["./site is a writable directory", "./gone.conf does not exist", "here"]
+        .iter()
+        .try_for_each(|it| has(&refusal, it))?;
     ensure!(state()? == before);
     Ok(())
 }

@@ -125,7 +125,13 @@ impl<'a> Layout<'a> {
         for (path, _) in layout.places.iter().filter(|(_, place)| **place == Place::Sent) {
             if locals[*path].found == Found::Nothing && layout.volumes_inside(path).next().is_none() {
                 let shown = layout.shown(path);
-                wrong.push(format!("{shown} does not exist, and is mounted read-only: create it, or correct the path"));
+                // Compose creates a directory, which serves no program that expects a file.
+                if path.extension().is_some_and(|it| it != "d") || shown.ends_with(".env") {
+                    wrong.push(format!(
+                        "{shown} does not exist, and is mounted read-only: create it, or correct the path"
+                    ));
+                }
+                layout.notes.push(format!("warning: {shown} does not exist, so tasks get an empty directory"));
             }
         }
         if wrong.is_empty() { Ok(layout) } else { Err(wrong) }

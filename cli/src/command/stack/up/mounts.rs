@@ -41,7 +41,7 @@ pub(super) async fn settle(
     for (path, local) in locals.iter().filter(|(path, _)| layout.places[path.as_path()] == Place::Sent) {
         let (shown, points) = (layout.shown(path), points.remove(path).unwrap_or_default());
         let (path, is_missing) = (path.clone(), local.found == Found::Nothing);
-        // A missing directory is sent only for the volumes that are mounted inside it.
+        let is_empty = is_missing && points.is_empty();
         let pack = move || {
             if is_missing { pack_files(tempfile::tempdir()?.path(), &points) } else { pack_files(&path, &points) }
         };
@@ -50,6 +50,13 @@ pub(super) async fn settle(
         let target = Target { name: format!("{}_files", stack.name), is_unnamed: true, stack: String::new() };
         let source = MountSource::Sent(format!("{}@{digest}", target.name));
         for (index, at) in &local.users {
+            let had = deployed.service(&specs[*index]).and_then(|it| it.mounts().find(|mount| mount.target == *at));
+            if is_empty && had.is_some_and(|had| had.source != source) {
+                let name = &specs[*index].name;
+                return Err(Failure::usage(format!(
+                    "{shown} does not exist, so {name} would lose its files at {at}: create it, or correct the path"
+                )));
+            }
             for mount in specs[*index].container.mounts.iter_mut().filter(|mount| mount.target == *at) {
                 *mount = Mount { read_only: true, ..Mount::new(source.clone(), at) };
             }
