@@ -54,6 +54,8 @@ pub struct ManagerHandle {
     lost_hosts: LostHosts,
     /// The other managers that this one cannot call, each with the reason.
     unreached: watch::Sender<BTreeMap<NodeId, String>>,
+    /// The manager that has last compared its history with this host's.
+    compared_by: watch::Sender<Option<NodeId>>,
 }
 
 /// Why a host that should be a manager is not one.
@@ -79,6 +81,7 @@ pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
         succession: Succession::default(),
         lost_hosts: LostHosts::default(),
         unreached: watch::Sender::default(),
+        compared_by: watch::Sender::default(),
     };
     (tx, handle)
 }
@@ -104,6 +107,17 @@ impl ManagerHandle {
 
     pub(crate) fn unreached(&self) -> &watch::Sender<BTreeMap<NodeId, String>> {
         &self.unreached
+    }
+
+    pub(crate) fn note_comparison(&self, by: NodeId) {
+        self.compared_by.send_replace(Some(by));
+    }
+
+    /// Waits for a call of a working manager that counts this host as one. A reverted log may not name that manager.
+    pub async fn next_comparison(&self) -> Option<NodeId> {
+        let mut calls = self.compared_by.subscribe();
+        calls.changed().await.ok()?;
+        *calls.borrow()
     }
 
     pub fn lost_hosts(&self) -> &LostHosts {

@@ -154,7 +154,10 @@ impl Session {
 
     async fn notice_when_alone(&self) {
         loop {
-            let is_alone = timeout(ALONE_AFTER, self.heard.notified()).await.is_err();
+            let is_unheard = timeout(ALONE_AFTER, self.heard.notified()).await.is_err();
+            // Managers of another history accept heartbeats, but replace no task.
+            let is_refused = self.lost.borrow().contains(shoal_common::finding::Code::HistoryLost.as_str());
+            let is_alone = is_unheard || (is_refused && !self.session_state.borrow().connected);
             self.session_state.send_if_modified(|state| std::mem::replace(&mut state.is_alone, is_alone) != is_alone);
         }
     }

@@ -23,6 +23,9 @@ use super::{Active, Cluster, Initialised, failed, joined::Joined};
 
 /// How long managers that have a quorum may take for a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Managers ask each other for their epochs every second.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(4);
+
 const NOTHING_TO_RECOVER: &str = "so there is nothing to recover: to remove a manager that is gone, run 'shoal node \
                                   demote NODE' and 'shoal node rm NODE'";
 
@@ -54,6 +57,14 @@ impl Cluster {
             self.config.retired().map_err(failed)?.filter(|why| !why.starts_with(Code::LogBehind.as_str()))
         {
             return refused(why);
+        }
+        if self.config.retired().map_err(failed)?.is_some()
+            && let Ok(Some(other)) = timeout(COMPARISON_TIMEOUT, self.handle.next_comparison()).await
+        {
+            return refused(format!(
+                "{other} still manages the cluster with another history, which this command would end. To keep that history, run \
+                 'shoal leave --force' here and join again. To give it up, stop the daemons of the other managers first"
+            ));
         }
         let (control_addr, origin) = if advertise_addr.is_empty() {
             (present.control_addr, None)

@@ -58,6 +58,11 @@ impl Guard {
                 peer.identity
             }
         };
+        if let Some(other) =
+            identity.filter(|it| call == Call::DispatcherGetEpoch && it.role == shoal_common::node::Role::Manager)
+        {
+            self.members.handle.note_comparison(other.node);
+        }
         let is_as_node = matches!(call.who(), Who::Holder | Who::Node | Who::Forwarder);
         if let Some((host, caller)) = identity.zip(caller).filter(|_| is_as_node) {
             super::machines::refuse_lost_host(&self.members.handle, host.node, caller).await?;

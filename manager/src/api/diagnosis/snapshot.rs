@@ -46,8 +46,15 @@ pub(super) async fn take(
     // Without a quorum, the leader's last report on the managers is out of date.
     let mut missing = if is_confirmed { manager.consensus.faults() } else { manager.consensus.reverted() };
     missing.retain(|node, _| is_confirmed || state.is_manager(*node));
+    // After a restart of this leader, a reverted majority would elect one of its own.
+    let (host, are_most) = (state.hostname(manager.node), missing.len() * 2 > state.managers().count());
     for why in missing.values_mut().filter(|_| !is_confirmed) {
-        *why += &format!("; without a quorum, restart the daemon of {} instead", state.hostname(manager.node));
+        *why += &match are_most {
+            true => format!(
+                "; most managers are behind, so do not restart {host}, but run 'shoal init --force-new-cluster' there"
+            ),
+            false => format!("; without a quorum, restart the daemon of {host} instead"),
+        };
     }
     for down in state.managers().filter(|other| is_confirmed && other.liveness == Liveness::Down) {
         missing.entry(down.id).or_insert_with(|| "it is down".to_owned());

@@ -36,6 +36,9 @@ fn a_host_keeps_what_the_only_manager_has_lost_until_the_cluster_is_continued() 
         answers(lab, W1, ALPHA)?;
         answers(lab, W1, ("kept", 8083))?;
         ensure!(get(lab, W1, BETA.1, "").is_err() && get(lab, M1, BETA.1, "").is_err());
+        control(lab, "power-off w1")?;
+        control(lab, "start w1")?;
+        answers(lab, W1, ALPHA)?;
 
         shoal(lab, "m1", "init --force-new-cluster")?;
         answers(lab, W1, BETA)?;
@@ -68,6 +71,7 @@ fn slow_a_manager_that_is_reverted_to_the_time_when_it_was_alone_stops() -> anyh
         control(lab, "heal")?;
         says(lab, "m1", "network create -d overlay late", "E-LOG-BEHIND")?;
         says(lab, "m1", "info", "only this manager has acknowledged are lost")?;
+        ensure!(run(lab, "m1", "init --force-new-cluster")?.stderr.contains("still manages the cluster"));
 
         shoal(lab, "m1", "leave --force")?;
         join(lab, "m1", "manager", ("m2", M2))?.success()?;
