@@ -3,11 +3,13 @@
 use shoal_common::{NodeId, finding::Code, node::Liveness};
 use shoal_proto::pb;
 use shoal_state::{Node, State};
+use std::time::Duration;
 
 use crate::ClusterSnapshot;
 
 pub(crate) fn findings(it: &ClusterSnapshot) -> Vec<pb::Finding> {
     let mut all = Vec::from_iter(it.state.nodes.values().filter(|node| !node.left).flat_map(|node| of_node(it, node)));
+    all.extend(it.state.nodes.values().filter_map(|node| after_leave(it, node)));
     let is_named = |address| it.state.witnesses_of_loss().any(|node| node.description.control_addr.ip() == address);
     all.extend(it.lost_hosts.iter().filter(|address| !is_named(**address)).map(|address| {
         let message = "it has joined or acted in a history that the managers do not have".to_owned();
@@ -19,6 +21,20 @@ pub(crate) fn findings(it: &ClusterSnapshot) -> Vec<pb::Finding> {
         all.push(pb::Finding::new(Code::ManagersApart.as_str(), &to, &from, format!("{from} cannot call {to}: {why}")));
     }
     all
+}
+
+/// A machine that still reports as a node that has left: it was reverted, or its copy has left in its place.
+fn after_leave(it: &ClusterSnapshot, node: &Node) -> Option<pb::Finding> {
+    /// A host's last report may arrive just after its leave.
+    const LAST_REPORT: Duration = Duration::from_secs(10);
+    let age = Duration::from_millis(it.health_reports.get(&node.id).filter(|_| node.left)?.age_ms);
+    let (host, id) = (&node.description.hostname, node.id.to_string());
+    let message = format!("a machine still acts as {id}, which has left the cluster, so it gets no tasks");
+    (it.now.since(node.liveness_since) > age + LAST_REPORT).then(|| pb::Finding {
+        remedy: format!("run 'shoal leave --force' on {host}, and join it again; its volumes stay"),
+        command: String::new(),
+        ..pb::Finding::new(Code::HostSilent.as_str(), host, &id, message)
+    })
 }
 
 fn of_node(it: &ClusterSnapshot, node: &Node) -> Vec<pb::Finding> {

@@ -1,9 +1,10 @@
 //! Where the writable paths of tasks lie, as their hosts have reported, and what users should know about that.
 
 use shoal_common::{
-    Level,
-    data::SlotName,
+    Level, NodeId,
+    data::{SlotName, VolumeInstanceId},
     finding::Code,
+    node::Liveness,
     service::{MountSource, ServiceSpec, UpdateOrder},
     task::Slot,
     unnamed::TaskPath,
@@ -193,6 +194,9 @@ pub fn of_schedule(state: &State, service: &Service) -> Option<String> {
 
 pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
     let witnesses = &Vec::from_iter(state.nodes.values().filter(|node| node.machines.was_witness));
+    let is_up = |id: &NodeId| state.nodes.get(id).is_some_and(|node| node.liveness == Liveness::Ready);
+    let holders = state.instances.iter().filter(|(node, _)| is_up(node));
+    let holders = &BTreeSet::from_iter(holders.flat_map(|(node, all)| all.values().map(|id| (*id, *node))));
     let seen = state.services.values().filter(|it| rights.sees(*it));
     let passed = seen.flat_map(|service| {
         let finding =
@@ -203,9 +207,24 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
             .into_iter()
             .flatten()
             .chain(of_lost_history(state, service, witnesses))
+            .chain(doubled(state, service, holders))
             .map(finding)
     });
     passed.chain(uncovered(state, rights)).collect()
+}
+
+/// The copy of a disk has the ids of its volumes, and nothing shows which of the two has the newer data.
+fn doubled<'a>(
+    state: &'a State,
+    service: &'a Service,
+    holders: &'a BTreeSet<(VolumeInstanceId, NodeId)>,
+) -> impl Iterator<Item = String> + 'a {
+    state.claims_of_service(&service.spec.name).filter_map(|claim| {
+        let (data, id) = claim.data.as_ref().and_then(|data| Some((data, data.instance?)))?;
+        let (_, other) = holders.range((id, NodeId(0))..=(id, NodeId(u64::MAX))).find(|it| it.1 != data.node)?;
+        let (slot, storage, host, other) = (&claim.of, data.storage.described(), &data.host, state.node_name(*other));
+        Some(format!("{slot} has {storage} on {host}, but {other} has a copy of it, which may be newer; compare them before any prune"))
+    })
 }
 
 /// A volume may have moved in a history that the managers have lost. Its slot then runs with the older data that it had left.

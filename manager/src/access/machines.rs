@@ -58,6 +58,15 @@ impl Machines {
         let state = manager.consensus.state().borrow().clone();
         // The answer to `Identify` decides this check, and so cannot wait for it.
         let Some(known) = state.nodes.get(&node).filter(|_| call != Call::NodePeersIdentify) else { return Ok(None) };
+        if let Some((_, first)) =
+            known.machine().zip(caller.machine).filter(|(own, it)| known.machines.has_displaced(*own, *it))
+        {
+            // The call may be a late message of a dead boot, but an answer is not.
+            let reply = identify::ask(&manager.credentials, (node, first.address), ANSWER_TIMEOUT).await;
+            if reply.is_ok_and(|reply| identify::machine(&reply) == Some(first)) {
+                record(manager, node, MachineChange::Returned { first }).await;
+            }
+        }
         match (known.recognise(caller, clock::now()), caller.machine.filter(|_| state.level >= Level::KNOWS_MACHINES)) {
             (Recognition::Node, _) | (_, None) => {}
             (Recognition::Moved, Some(machine)) if !self.is_other_alive(manager, known, machine).await => {}

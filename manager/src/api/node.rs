@@ -2,7 +2,8 @@
 
 use shoal_common::{
     Invalid, NodeId,
-    node::{Availability, Role},
+    machine::Machine,
+    node::{Availability, Liveness, Role},
     task::Slot,
 };
 use shoal_proto::{Call, convert::enumerated_unless_unspecified, pb};
@@ -64,9 +65,14 @@ pub(super) async fn update(
         if availability.is_some() || role.is_some() || !asked.labels_add.is_empty() || !asked.labels_remove.is_empty() {
             return Err(Invalid::because("machine", address, "choose it without any other change").into());
         }
-        check_copy_answers(manager, &state, node, address).await?;
-        write(manager, caller, request, Command::ChangeMachine { node, change: MachineChange::Choose { address } })
-            .await?;
+        let answered = answering_machine(manager, &state.nodes[&node], address).await;
+        write(
+            manager,
+            caller,
+            request,
+            Command::ChangeMachine { node, change: MachineChange::Choose { address, answered } },
+        )
+        .await?;
         return Ok(pb::UpdateNodeReply::default());
     }
     let command = Command::UpdateNode {
@@ -135,13 +141,16 @@ pub(super) async fn remove(
     Ok(pb::RemoveNodeReply { warnings: warning.into_iter().collect() })
 }
 
-/// The present machine stops its containers when a copy is chosen, so the copy has to be able to take over.
-async fn check_copy_answers(manager: &Manager, state: &State, node: NodeId, address: IpAddr) -> Result<(), Invalid> {
+/// The machine that answers as the node at this address. A copy may have rebooted or moved since the log has recorded it. While the
+/// node is up, its own address means its own machine.
+async fn answering_machine(manager: &Manager, node: &Node, address: IpAddr) -> Option<Machine> {
     const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-    let others = state.nodes.get(&node).filter(|it| it.description.control_addr.ip() != address);
-    let mut copies = others.into_iter().flat_map(|it| &it.machines.copies);
-    let Some(copy) = copies.rfind(|it| it.machine.address.ip() == address) else { return Ok(()) };
-    identify::ask(&manager.credentials, (node, copy.machine.address), ANSWER_TIMEOUT).await.map(drop).map_err(|why| {
-        Invalid::because("machine", address, format!("it does not answer as this node, so it cannot take over: {why}"))
-    })
+    let own = node.description.control_addr;
+    if own.ip() == address && node.liveness != Liveness::Down {
+        return None;
+    }
+    let known = node.machines.copies.iter().map(|it| it.machine.address).rfind(|it| it.ip() == address);
+    let to = (node.id, known.unwrap_or((address, own.port()).into()));
+    let reply = identify::ask(&manager.credentials, to, ANSWER_TIMEOUT).await.ok()?;
+    Some(Machine { boot: reply.boot, address: reply.address.parse().ok()? })
 }

@@ -2,6 +2,8 @@
 
 use shoal_common::{
     Invalid, Level, NodeId,
+    container::Wanted,
+    machine::Machine,
     node::{Liveness, Role},
     timeline::Position,
 };
@@ -44,7 +46,21 @@ impl State {
                 }
             }
             MachineChange::CopyLeft { boot } => node.machines.copies.retain(|copy| copy.machine.boot != boot),
-            MachineChange::Choose { address } => choose(&mut node, address)?,
+            MachineChange::Choose { address, answered } => {
+                let before = node.machine();
+                choose(&mut node, address, answered)?;
+                // The machine has stopped its containers as a copy. With a new start, those exits do not count.
+                let stopped = self.containers_of_node(id).filter(|it| it.wanted == Wanted::Running);
+                for container in Vec::from_iter(stopped.map(|it| it.id).filter(|_| node.machine() != before)) {
+                    self.start_one(container, true)?;
+                }
+            }
+            MachineChange::Returned { first } => {
+                if let Some(machine) = node.machine().filter(|own| node.machines.has_displaced(*own, first)) {
+                    add_copy(&mut node.machines, KnownCopy { machine, is_settled: false });
+                    node.description.boot_id = Some(first.boot);
+                }
+            }
             MachineChange::LostHistory { generation } => node.machines.lost_generation = generation,
             MachineChange::Replaced { by } => {
                 let has_its_address = |other: &&Node| other.description.control_addr == node.description.control_addr;
@@ -76,22 +92,16 @@ fn add_copy(machines: &mut Machines, copy: KnownCopy) {
     machines.displaced = None;
 }
 
-fn choose(node: &mut Node, address: IpAddr) -> Result<(), Invalid> {
-    if node.description.control_addr.ip() != address {
-        let copies = &node.machines.copies;
-        let Some(at) = copies.iter().rposition(|copy| copy.machine.address.ip() == address) else {
-            let known = copies.iter().map(|copy| copy.machine.address).chain([node.description.control_addr]);
-            let known = Vec::from_iter(known.map(|it| it.ip().to_string())).join(", ");
-            return Err(Invalid::new(
-                "machine",
-                address,
-                format!("the address of one of the node's machines: {known}"),
-            ));
-        };
+fn choose(node: &mut Node, address: IpAddr, answered: Option<Machine>) -> Result<(), Invalid> {
+    if answered.is_none() && node.description.control_addr.ip() != address {
+        return Err(Invalid::because("machine", address, "it does not answer as this node, so it cannot take over"));
+    }
+    if let Some(chosen) = answered.filter(|it| node.machine() != Some(*it)) {
         if node.role == Role::Manager {
             return Err(Invalid::because("machine", address, "a manager's copy has an old log: demote the node first"));
         }
-        let (first, chosen) = (node.machine(), node.machines.copies.remove(at).machine);
+        node.machines.copies.retain(|it| it.machine.boot != chosen.boot);
+        let first = node.machine();
         first.into_iter().for_each(|machine| add_copy(&mut node.machines, KnownCopy { machine, is_settled: true }));
         (node.description.boot_id, node.description.control_addr) = (Some(chosen.boot), chosen.address);
     }

@@ -79,6 +79,13 @@ impl Machines {
         self.copies.iter().filter(|copy| !copy.is_settled).map(|copy| copy.machine)
     }
 
+    /// Whether `own` has taken the place of `other` at the same address, while the node was not down.
+    pub fn has_displaced(&self, own: Machine, other: Machine) -> bool {
+        own != other
+            && own.address == other.address
+            && self.displaced.is_some_and(|it| it.boot == other.boot && it.returns == 0)
+    }
+
     /// Notes that the boot `new` has taken the place of `old`.
     pub(crate) fn note_boot(&mut self, [old, new]: [u64; 2], was_down: bool, at: Timestamp) {
         let returns = self.displaced.filter(|it| it.is(new, at)).map_or(0, |it| it.returns.saturating_add(1));

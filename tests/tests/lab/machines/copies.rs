@@ -73,11 +73,17 @@ fn a_copy_of_a_worker_never_answers_with_old_rows_and_leaves_without_the_origina
 fn slow_an_admin_chooses_the_copy() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         copy_database_host(lab)?;
+        shoal(lab, "w1", "run -d --name kept -p 8083:80 --hostname kept page serve")?;
         boot_copy(lab, "w2", W2)?;
         says(lab, "m1", "doctor", "HostCopied")?;
         shoal(lab, "m1", &format!("node update --machine {W2} w1"))?;
         eventually("the copy answers", SETTLE_TIMEOUT, || has_row(lab, "old"))?;
-        says(lab, "w1", "info", "is a copy of")
+        says(lab, "w1", "info", "is a copy of")?;
+        control(lab, "power-off w1")?;
+        control(lab, "start w1")?;
+        shoal(lab, "m1", &format!("node update --machine {W1} w2"))?;
+        eventually("the original answers", SETTLE_TIMEOUT, || has_row(lab, "new"))?;
+        answers(lab, W1, ("kept", 8083))
     })
 }
 
@@ -182,7 +188,11 @@ fn slow_a_copy_that_leaves_unplugged_and_joins_under_the_same_name_gets_no_slot(
         lab.exec("w2", ["hostname", "w1"])?.success()?;
         shoal(lab, "w2", "leave --force")?;
         control(lab, "heal")?;
+        control(lab, "power-off w1")?;
+        says(lab, "m1", "node inspect w1 --format {{.Status.State}}", "down")?;
         eventually("the copy joins", SETTLE_TIMEOUT, || join(lab, "w2", "worker", ("m1", M1))?.success())?;
+        control(lab, "start w1")?;
+        has_row(lab, "new")?;
         for _ in 0..2 {
             shoal(lab, "m1", "service update --force db")?;
             has_row(lab, "new")?;
