@@ -242,5 +242,6 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
         Ok((own.ok_or_else(|| Invalid::new("policies", name, "a network of the stack"))?.name.clone(), mode.parse()?))
     };
     let policies = asked.policies.into_iter().map(policy).collect::<Result<_, Invalid>>()?;
-    Ok(StackSpec { networks, files, services, policies })
+    let is_partial = asked.is_partial && !asked.prune && state.level >= shoal_common::Level::LISTS_RELEASES;
+    Ok(StackSpec { networks, files, services, policies, is_partial })
 }

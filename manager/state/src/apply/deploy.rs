@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::{Entry, not_found};
 use crate::{
-    command::{Command, Proposal},
+    command::{Command, Proposal, StackSpec},
     reply::{Did, Outcome, Rejection, Reply},
-    state::{Deploy, Deploys, Release, Service, State},
+    state::{Deploy, Deploys, Release, Service, Stack, State},
 };
 
 impl State {
@@ -83,6 +83,28 @@ impl State {
         services.any(|service| self.has_failed(service) || went_back(service))
     }
 
+    /// Adds to a partial spec what the stack still has of its last good deploy, so that a rollback to it brings all of that back.
+    pub(super) fn completed(
+        &self,
+        name: &Name,
+        part: &StackSpec,
+        stack: &Stack,
+        present_has_failed: bool,
+    ) -> StackSpec {
+        let last =
+            self.deploys.get(name).map(|it| it.before.as_ref().filter(|_| present_has_failed).unwrap_or(&it.present));
+        let mut whole = last.map(|it| it.spec.clone()).unwrap_or_default();
+        let is_kept =
+            |name: &Name| self.services.named(name.as_str()).is_some_and(|it| stack.services.contains(&it.id));
+        whole.services.retain(|it| is_kept(&it.spec.name));
+        whole.files.retain(|it| stack.files.contains(&(it.kind, it.name.clone())));
+        overlay(&mut whole.services, &part.services, |a, b| a.spec.name == b.spec.name);
+        overlay(&mut whole.networks, &part.networks, |a, b| a.name == b.name);
+        overlay(&mut whole.files, &part.files, |a, b| (a.kind, &a.name) == (b.kind, &b.name));
+        whole.policies.extend(part.policies.clone());
+        whole
+    }
+
     /// Records a deploy. If `replaced_has_failed`, no rollback returns to the deploy that this one replaces.
     pub(super) fn record_deploy(&mut self, name: &Name, present: Deploy, replaced_has_failed: bool) {
         if self.level < Level::KNOWS_FAILURES {
@@ -95,5 +117,15 @@ impl State {
             if is_kept { Some(old.present) } else { old.before.filter(|before| before.spec != present.spec) }
         });
         self.deploys.insert(name.clone(), Deploys { present: Arc::new(present), before, releases });
+    }
+}
+
+/// Replaces or adds the items of `part`. The order stays, so that a part without a change gives an equal spec.
+fn overlay<T: Clone>(whole: &mut Vec<T>, part: &[T], is_same: fn(&T, &T) -> bool) {
+    for new in part {
+        match whole.iter_mut().find(|old| is_same(old, new)) {
+            Some(old) => old.clone_from(new),
+            None => whole.push(new.clone()),
+        }
     }
 }

@@ -89,7 +89,7 @@ impl State {
         let mut left = Stack::default();
         if let Some(before) = before {
             let mut gone = before.without(&stack);
-            if self.level >= Level::HAS_OWNERS {
+            if self.level >= Level::HAS_OWNERS && !spec.is_partial {
                 gone = gone.without(&Stack::used_by(spec));
             }
             let pruned = prune.map(|spared| gone.without(spared)).unwrap_or_default();
@@ -106,7 +106,8 @@ impl State {
             stack.add(gone);
             stack.created = before.created;
         }
-        self.record_deploy(name, Deploy { spec: spec.clone(), left, since: entry.at }, has_failed);
+        let spec = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
+        self.record_deploy(name, Deploy { spec, left, since: entry.at }, has_failed);
         self.stacks.insert(name.clone(), Arc::new(stack));
         Ok(Reply::Stack(changes))
     }
@@ -180,6 +181,7 @@ impl State {
 
     pub(super) fn remove_stack(&mut self, entry: Entry, name: &Name) -> Outcome {
         let stack = self.stacks.remove(name).ok_or_else(|| not_found("stack", name))?;
+        self.remove_one_offs(entry, name)?;
         self.deploys.remove(name);
         self.remove_upload_names(name);
         let removed = |(kind, name)| StackChange { kind, name, did: Did::Removed };

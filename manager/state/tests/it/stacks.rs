@@ -34,6 +34,7 @@ fn shop(content: &str) -> StackSpec {
         files: vec![secret],
         services: vec![on_own(db)],
         policies: [].into(),
+        is_partial: false,
     }
 }
 
@@ -345,4 +346,18 @@ fn a_rollback_to_a_listed_release_brings_back_its_secret() {
     let releases = &w.state.deploys[&name("shop")].releases;
     let restorable = releases.iter().filter(|it| it.deploy.is_some()).map(|it| (it.number, it.restores));
     assert_eq!(Vec::from_iter(restorable), [(4, None), (5, None), (6, None), (7, None), (8, Some(3))]);
+}
+
+#[test]
+fn a_rollback_to_a_partial_deploy_brings_back_the_rest_of_the_stack_too() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::KNOWN;
+    deploy(&mut w, shop("good"), false).unwrap();
+    let mut tool = on_own(service("shop_tool", 0, &[]));
+    tool.spec.container.files = vec![crate::world::secret("shop_key")];
+    deploy(&mut w, StackSpec { services: vec![tool], files: vec![], is_partial: true, ..shop("") }, false).unwrap();
+    deploy(&mut w, shop("bad"), false).unwrap();
+    w.apply(Command::RollBackStack { name: name("shop"), to: None }).unwrap();
+    let secret = w.state.files.values().next().unwrap().versions.values().next_back().unwrap();
+    assert_eq!(secret.content.0, b"good");
 }
