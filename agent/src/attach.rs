@@ -4,7 +4,7 @@ use shoal_common::WorkloadId;
 use shoal_runtime::{Session, Size};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 use tokio::sync::oneshot;
 
@@ -19,7 +19,11 @@ pub(crate) struct Waiter {
 
 /// The clients that wait for a container to start. Clones share the list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct AttachWaiters(Arc<Mutex<Waiters>>);
+pub(crate) struct AttachWaiters {
+    waiters: Arc<Mutex<Waiters>>,
+    /// Each session holds the value of its container.
+    sessions: Arc<Mutex<BTreeMap<WorkloadId, Weak<()>>>>,
+}
 
 impl AttachWaiters {
     /// Resolves at the next start of the container. Fails if another client was attached, or if the container did not
@@ -35,8 +39,26 @@ impl AttachWaiters {
         self.waiters().remove(&container).into_iter().flatten().find(|waiter| !waiter.session.is_closed())
     }
 
+    /// Counts a client as attached to the container until the result is dropped.
+    pub(crate) fn enter(&self, container: WorkloadId) -> Arc<()> {
+        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        sessions.retain(|_, it| it.strong_count() > 0);
+        let held = sessions.get(&container).and_then(Weak::upgrade).unwrap_or_default();
+        sessions.insert(container, Arc::downgrade(&held));
+        held
+    }
+
+    pub(crate) fn has_client(&self, container: WorkloadId) -> bool {
+        let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        sessions.get(&container).is_some_and(|it| it.strong_count() > 0)
+    }
+
+    pub(crate) fn is_awaited(&self, container: WorkloadId) -> bool {
+        self.waiters().contains_key(&container)
+    }
+
     fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        let mut waiters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
         waiters.retain(|_, all| all.iter().any(|waiter| !waiter.session.is_closed()));
         waiters
     }

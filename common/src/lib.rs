@@ -30,6 +30,7 @@ pub mod name;
 pub mod net;
 pub mod network;
 pub mod node;
+pub mod one_off;
 pub mod owner;
 pub mod parse;
 mod platform;

@@ -18,6 +18,7 @@ use super::{
     config,
     drain::Drain,
     life::Life,
+    one_off::lacks_client,
     shared::{Group, Sharing},
     status::{self, Observation},
     step::{Goal, Restart, Step, View, next, of_pod},
@@ -83,9 +84,10 @@ impl Tasks {
         let named = scope.networks.is_empty() || life.is_served(&scope);
         let is_pod = assigned.is_some_and(Assigned::is_pod);
         let is_unwell = life.watch().is_some_and(|watch| watch.health() == Health::Unhealthy);
+        let is_abandoned = container.is_some_and(is_alive) && lacks_client(self.host.waiting(), assignment, id);
         let view = View {
             goal: match assigned.map_or(Goal::Remove, |assigned| assigned.goal(container)) {
-                Goal::Run(_) if tie.end.is_some() => Goal::Stop,
+                Goal::Run(_) if tie.end.is_some() || is_abandoned => Goal::Stop,
                 // An unhealthy sidecar is stopped, and restarts once it has ended.
                 Goal::Run(_) if is_sidecar && is_unwell => Goal::Stop,
                 goal => goal,

@@ -197,6 +197,7 @@ impl ContainerSpec {
             files,
             stop_signal,
             tuning,
+            labels,
             // Every release knows these.
             image: _,
             entrypoint: _,
@@ -205,7 +206,6 @@ impl ContainerSpec {
             hostname: _,
             workdir: _,
             user: _,
-            labels: _,
             stop_grace: _,
             ports: _,
             terminal: _,
@@ -220,6 +220,7 @@ impl ContainerSpec {
         });
         let own = Level::highest([
             (!files.is_empty(), Level::HAS_GUESTS),
+            (labels.contains_key(crate::one_off::LABEL), Level::RUNS_ONE_OFFS),
             (on_change.chain(stop_signal).any(|name| !signal::is_classic(name)), Level::PULLS_FIRST),
         ]);
         mounts.iter().map(Mount::level).fold(own.max(tuning.level()), Level::max)

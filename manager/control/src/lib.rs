@@ -28,6 +28,7 @@ pub mod keys;
 mod lab;
 mod leases;
 pub mod liveness;
+pub mod one_off;
 mod orchestrator;
 mod reaper;
 pub mod release;

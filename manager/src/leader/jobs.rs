@@ -1,4 +1,4 @@
-//! Starts jobs when their schedule says so.
+//! Starts jobs when their schedule says so, and removes the one-offs that their clients have left.
 
 use shoal_common::Timestamp;
 use shoal_rt::clock;
@@ -39,9 +39,12 @@ pub(super) async fn run(manager: Manager) {
 fn decide(state: &State, now: Timestamp) -> (Vec<Command>, Option<Timestamp>) {
     let (mut commands, mut next) = (Vec::new(), None);
     for service in state.services.values() {
-        let Some(due) = schedule::due(service, now) else { continue };
+        let expires = shoal_control::one_off::expires(service, state);
+        let Some(due) = expires.or_else(|| schedule::due(service, now)) else { continue };
         if due > now {
             next = Some(next.map_or(due, |next: Timestamp| next.min(due)));
+        } else if expires.is_some() {
+            commands.push(Command::RemoveService { service: service.id });
         } else if shoal_control::may_run_again(service, state, now) {
             commands.push(Command::RunJob { service: service.id, due: now });
         }

@@ -4,6 +4,7 @@ use ipnet::IpNet;
 use shoal_common::{
     Name, NetworkId, ServiceId, WorkloadId,
     assignment::{Endpoints, ServiceAssignment},
+    one_off,
     policy::Allowed,
     port::ExposedPort,
     task::Endpoint,
@@ -26,7 +27,11 @@ pub(super) type Chains = Cache<String, Peers, Shared<Chain>>;
 impl Rules {
     pub(super) fn of(cx: &Context<'_>, id: NetworkId) -> Self {
         let services = cx.assignment.services.range((id, ServiceId(0))..=(id, ServiceId(u64::MAX)));
-        let rules = |service: &ServiceAssignment| (service.name.clone(), service.allowed.clone());
+        let rules = |service: &ServiceAssignment| {
+            // The rules of others take a one-off for its base.
+            let base = service.owner.as_ref().and_then(|owner| one_off::base_in(&owner.stack, &service.name));
+            (base.unwrap_or_else(|| service.name.clone()), service.allowed.clone())
+        };
         Self(services.map(|((_, id), service)| (*id, rules(service))).collect())
     }
 

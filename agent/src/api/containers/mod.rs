@@ -125,7 +125,7 @@ impl node_containers_server::NodeContainers for Sessions {
         let mut inputs = request.into_inner();
         let first = inputs.message().await?.unwrap_or_default();
         let (container, size) = (WorkloadId(first.container), first.resize.map(process::as_size));
-        let inputs = inputs.map(|input| input.map(Into::into)).boxed();
+        let inputs = process::until_silent(inputs.boxed(), self.host.waiting().enter(container));
         match self.host.runtime().attach(&containers::id(container)).await {
             Ok(session) => Ok(Response::new(process::serve(async { Ok(session) }, inputs))),
             // A client attaches first and starts the container afterwards, so wait for that start.

@@ -1,10 +1,11 @@
 //! Passes the data of one session between a process and its client.
 
 use futures::{StreamExt, stream::BoxStream};
-use shoal_common::chain;
+use shoal_common::{chain, one_off::CLIENT_TIMEOUT};
 use shoal_proto::pb;
 use shoal_runtime::{Error, LogStream, Session, Size, Stdin, Terminal};
-use tokio::{io::AsyncWriteExt, sync::mpsc};
+use std::{sync::Arc, time::Duration};
+use tokio::{io::AsyncWriteExt, sync::mpsc, time::timeout};
 use tonic::Status;
 
 /// Messages that the client has not taken yet. While the queue is full, the output of the process is not read, and the
@@ -30,6 +31,21 @@ impl From<pb::AttachInput> for Input {
     fn from(i: pb::AttachInput) -> Self {
         Self { stdin: i.stdin, stdin_closed: i.stdin_closed, resize: i.resize, leave: i.leave }
     }
+}
+
+/// The input of an attached client, which leaves if its heartbeats stop. Behind ssh, nothing else shows for hours that a client has
+/// lost its network. `attached` is held as long as the input lasts.
+pub(super) fn until_silent(
+    inputs: BoxStream<'static, Result<pb::AttachInput, Status>>,
+    attached: Arc<()>,
+) -> BoxStream<'static, Result<Input, Status>> {
+    futures::stream::unfold((inputs, Duration::MAX, attached), |(mut inputs, limit, attached)| async move {
+        let leave = pb::AttachInput { leave: true, ..Default::default() };
+        let input = timeout(limit, inputs.next()).await.unwrap_or(Some(Ok(leave)))?;
+        let limit = if input.as_ref().is_ok_and(|it| it.heartbeat) { CLIENT_TIMEOUT } else { limit };
+        Some((input.map(Input::from), (inputs, limit, attached)))
+    })
+    .boxed()
 }
 
 /// Tells the client that it gets all output from now on.

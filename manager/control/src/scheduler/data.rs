@@ -113,7 +113,16 @@ impl<'v> Data<'v> {
     /// The only hosts on which the next task of the slot may run, or `None` for any host. An error says why it may run
     /// nowhere.
     pub(crate) fn hosts(&self, slot: Slot) -> Result<Option<BTreeSet<NodeId>>, String> {
-        let mut hosts = self.hosts_with_data(slot)?;
+        // A drain or a reboot would start any other job again.
+        if crate::one_off::has_begun(self.service, self.state) {
+            return Err("a one-off command is not repeated".to_owned());
+        }
+        let fits = |id| {
+            let node = self.state.nodes.get(&id);
+            node.is_some_and(|it| super::filter::standing(self.state, it, &self.service.spec.placement).is_ok())
+        };
+        let beside_base = || crate::one_off::host(self.service, self.state, fits).map(|node| [node].into());
+        let mut hosts = self.hosts_with_data(slot)?.or_else(beside_base);
         for (volume, with_it) in self.defined.iter().filter(|_| !self.has_abandoned(slot)) {
             let both = hosts.as_ref().map_or_else(|| with_it.clone(), |hosts| hosts & with_it);
             if let Some(lacking) = hosts.iter().flatten().next().filter(|_| both.is_empty()) {

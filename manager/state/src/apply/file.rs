@@ -81,7 +81,7 @@ impl State {
         let newest = self.files.get(key).map_or(0, |file| file.newest());
         let mut services = Vec::new();
         for (id, name) in self.users_of_file(key) {
-            let Some(service) = self.services.get(&id) else { continue };
+            let Some(service) = self.services.get(&id).filter(|it| it.spec.one_off_of().is_none()) else { continue };
             let (mut spec, version) = (service.spec.clone(), service.version);
             for mount in spec.files_mut().filter(|mount| (mount.kind, &mount.name) == (key.0, &key.1)) {
                 mount.version = newest;

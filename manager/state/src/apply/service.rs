@@ -54,6 +54,7 @@ impl State {
             pending_routes: None,
         };
         self.settle_service(&mut service, &BTreeSet::new())?;
+        self.borrow_claims(spec);
         self.services.insert(id, service);
         Ok(Reply::Service(id, entry.index))
     }
@@ -70,6 +71,11 @@ impl State {
         let old = service.spec.clone();
         if service.version != version {
             return Err(Rejection::VersionConflict { service: old.name, given: version, current: service.version });
+        }
+        if old.one_off_of().is_some() {
+            return Err(
+                Invalid::because("service", old.name, "it is a one-off command, which a change would repeat").into()
+            );
         }
         if old.name != spec.name {
             return Err(
@@ -157,6 +163,7 @@ impl State {
             self.services_by_network.remove(&(network, id));
         }
         self.publishing.remove(&id);
+        self.return_claims(&service.spec);
         self.trim_claims(&service.spec.name);
         self.forget_failures(id);
         self.forget_preparations(id);
