@@ -146,7 +146,6 @@ const VERBS: &[(&str, &str)] = &[
     ("search", "searching registries is not supported: name the image"),
     ("trust", "content trust is not supported: use a digest, as in web@sha256:…"),
     ("history", "image histories are not supported yet"),
-    ("compose run", "one-off containers are not supported yet: use 'shoal compose exec'"),
     ("compose build", "'shoal up' builds the images"),
     ("compose pull", "'shoal up --resolve-image always' deploys what the tags mean now"),
     #[cfg(not(feature = "host"))]

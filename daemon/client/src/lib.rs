@@ -13,6 +13,7 @@ pub mod images;
 pub mod logins;
 pub mod networks;
 pub mod nodes;
+pub mod one_off;
 pub mod pin;
 pub mod projects;
 pub mod prune;

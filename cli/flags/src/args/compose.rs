@@ -27,6 +27,8 @@ pub enum Verb {
     Logs(Logs),
     /// Run a command in a task of a service
     Exec(Exec),
+    /// Run a command in a new container with the image, secrets, networks and volumes of a service
+    Run(Run),
     /// Copy files between a service and this machine
     Cp(Cp),
     /// Give services new tasks, as an update would
@@ -124,6 +126,49 @@ pub struct Exec {
     pub index: Option<u32>,
     /// The service's key in the file, and then the command
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"])]
+    pub words: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Run {
+    /// Run in the background, also if this machine goes away; the output stays for a day after the end
+    #[arg(short, long)]
+    pub detach: bool,
+    /// Allocate no terminal; the default is one if stdin and stdout are terminals
+    #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
+    pub no_tty: bool,
+    /// Accepted for compatibility with Docker Compose: the container is always removed
+    #[arg(long)]
+    pub rm: bool,
+    /// Accepted for compatibility with Docker Compose: input is always forwarded
+    #[arg(short, long, hide = true)]
+    pub interactive: bool,
+    /// Accepted for compatibility with Docker Compose
+    #[arg(short, long, hide = true)]
+    pub tty: bool,
+    /// Build the service's image, instead of using the deployed one
+    #[arg(long)]
+    pub build: bool,
+    /// Do not start the services that it depends on
+    #[arg(long)]
+    pub no_deps: bool,
+    /// Environment variable: NAME=VALUE, or NAME to copy it from here; repeatable
+    #[arg(short, long)]
+    pub env: Vec<String>,
+    /// User of the process: UID, UID:GID, USER or USER:GROUP
+    #[arg(short, long)]
+    pub user: Option<String>,
+    /// Working directory of the process
+    #[arg(short, long)]
+    pub workdir: Option<String>,
+    /// Replace the entrypoint, and with it the default command
+    #[arg(long)]
+    pub entrypoint: Option<String>,
+    /// Whether to ask registries for the digests of images: always, changed (only of new images) or never
+    #[arg(long, default_value = "changed", value_parser = ["always", "changed", "never"])]
+    pub resolve_image: String,
+    /// The service's key in the file, and then the command (default: the service's)
+    #[arg(required = true, num_args = 1.., trailing_var_arg = true, value_name = "SERVICE [COMMAND]")]
     pub words: Vec<String>,
 }
 

@@ -220,7 +220,7 @@ impl Project {
     }
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Up {
     #[command(flatten)]
     pub project: Project,

@@ -91,6 +91,16 @@ impl Input {
 }
 
 impl Session {
+    /// Shows the host that this client is alive, for as long as the session lasts.
+    pub(super) fn send_heartbeats(&self) {
+        let to = self.typed.clone();
+        tokio::spawn(async move {
+            while to.send(pb::AttachInput { heartbeat: true, ..Default::default() }).await.is_ok() {
+                tokio::time::sleep(shoal_common::one_off::CLIENT_TIMEOUT / 6).await;
+            }
+        });
+    }
+
     /// Runs until the process ends or the user presses the detach keys.
     pub(super) async fn follow(self) -> Result<Ending, Failure> {
         let left_alone = |code| Ok(Ending { code, has_ended: false });
@@ -203,7 +213,8 @@ pub(super) async fn pass_signals(
         if refused == MAX_INTERRUPTS {
             following.abort();
             let named = of.name();
-            out::note(format!("container {named} ignores the signals and keeps running: shoal stop {named} ends it"));
+            let then = format!(" and keeps running: shoal stop {named} ends it");
+            out::note(format!("container {named} ignores the signals{}", if of.service == 0 { &then } else { "" }));
             return Ok(Ending { code: ExitCode::FAILURE, has_ended: false });
         }
         // The process may have ended in the meantime.

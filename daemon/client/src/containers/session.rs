@@ -38,12 +38,8 @@ pub async fn exec(
     input: impl Stream<Item = pb::AttachInput> + Send + 'static,
 ) -> Result<Output, Error> {
     let first = pb::ExecInput { start: Some(start), resize: size, ..Default::default() };
-    let rest = input.map(|pb::AttachInput { stdin, stdin_closed, resize, leave, container: _ }| pb::ExecInput {
-        start: None,
-        stdin,
-        stdin_closed,
-        resize,
-        leave,
+    let rest = input.map(|pb::AttachInput { stdin, stdin_closed, resize, leave, container: _, heartbeat: _ }| {
+        pb::ExecInput { start: None, stdin, stdin_closed, resize, leave }
     });
     ready(client.containers(Some(node)).exec(stream::iter([first]).chain(rest)).await?.into_inner()).await
 }

@@ -1,0 +1,33 @@
+//! Connects this terminal to the container of a one-off command.
+
+use shoal_client::{Client, one_off::OneOff, state::TaskExt as _};
+use shoal_proto::pb;
+use std::process::ExitCode;
+
+use super::{
+    one,
+    session::{self, Input, Signals},
+};
+use crate::{command::interrupt::unless_interrupted, failure::Failure, out};
+
+/// Returns the exit status, and whether the program has ended.
+pub(in crate::command) async fn attend(
+    client: &Client,
+    one_off: &OneOff<'_>,
+    task: &pb::Task,
+    tty: bool,
+) -> Result<(ExitCode, bool), Failure> {
+    let found = one(client, &task.id().to_string(), "").await?;
+    let session = session::attach(client, &found, Input { stdin: true, tty, ..Input::default() }).await?;
+    session.send_heartbeats();
+    // The first output waits meanwhile, so that Ctrl-C ends a long pull, and a failed start is told with its reason.
+    unless_interrupted(async { Ok(one_off.started(|it| out::note(it)).await?) }).await?;
+    let signals = (!tty).then(Signals::listen).transpose()?;
+    let ending = session::pass_signals(client, &found, &mut session.follow_in_background(), signals).await?;
+    if !ending.has_ended && ending.code == ExitCode::SUCCESS {
+        return Err(Failure::usage(
+            "the command ends without its terminal: start it with --detach to leave it running",
+        ));
+    }
+    Ok((ending.code, ending.has_ended))
+}

@@ -1,0 +1,74 @@
+//! Provides what a one-off container of a service needs. Unlike `up`, it changes nothing that is deployed already.
+
+use shoal_client::{Client, networks, pin::same, projects, state::Outcome};
+use shoal_compose::service_name;
+use shoal_flags::args::stack::Up;
+use shoal_proto::pb;
+
+use super::{Prepared, prepare, ship};
+use crate::{
+    command::stack::{converge::converge, deploy},
+    connection::Connection,
+    failure::{Exit, Failure},
+};
+
+/// Deploys the networks, secrets, configs and dependencies that the cluster lacks. Returns the spec that the file gives the
+/// service, and its stopped dependencies.
+pub(in crate::command::stack) async fn provide(
+    daemon: &Connection,
+    a: &Up,
+    key: &str,
+) -> Result<(pb::ServiceSpec, Vec<String>), Failure> {
+    let Prepared { client, hosts, mut request, mut builds, packed, present, selection, .. } =
+        prepare(daemon, a).await?;
+    if !hosts.all_know(shoal_common::Level::RUNS_ONE_OFFS) {
+        return Err(Failure::new(Exit::Conflict, "one-off containers need this version of Shoal on all hosts"));
+    }
+    let (stack, name) = (request.name.clone(), service_name(&request.name, key));
+    let deployed = || present.iter().flat_map(|it| &it.spec);
+    let stopped = deployed().filter(|it| projects::is_stopped(it) && selection.deployed.contains(&it.name));
+    let stopped = stopped.map(|it| it.name.clone()).filter(|it| *it != name).collect();
+    request.services.retain(|spec| spec.name == name || deployed().all(|it| it.name != spec.name));
+
+    let image = |spec: &pb::ServiceSpec| spec.container.as_ref().map(|it| it.image.clone()).unwrap_or_default();
+    // The newest upload of a name may be that of a failed release, so the deployed digest counts.
+    for spec in request.services.iter_mut().filter(|it| !a.build && builds.iter().any(|b| b.names.contains(&image(it))))
+    {
+        let of_stack = deployed().filter(|it| it.name.starts_with(&format!("{stack}_")) && it.job.is_none());
+        let mut users = deployed().filter(|it| it.name == spec.name).chain(of_stack);
+        if let Some(pinned) = users.find_map(|it| same(&image(spec), Some(image(it)))) {
+            pinned.put_into(spec);
+        }
+    }
+    builds.retain(|build| request.services.iter().any(|spec| build.names.contains(&image(spec))));
+    ship(&client, &mut request, &builds, &packed, a).await?;
+
+    let base = request.services.extract_if(.., |spec| spec.name == name).next();
+    let base = base.ok_or_else(|| Failure::new(Exit::NotFound, format!("the project {stack} has no service {key}")))?;
+    keep_missing(&client, &mut request).await?;
+    // Without anything to deploy, the call still checks the external volumes.
+    request.dry_run = request.services.is_empty() && request.networks.is_empty() && request.files.is_empty();
+    if request.dry_run {
+        client.control().deploy_stack(request).await?;
+    } else {
+        let mut reply = deploy::send(&client, request).await?;
+        reply.changes.retain(|it| Outcome::of(it) != Some(Outcome::Left));
+        converge(&client, &stack, reply, &a.wait).await?;
+    }
+    Ok((base, stopped))
+}
+
+async fn keep_missing(client: &Client, request: &mut pb::DeployStackRequest) -> Result<(), Failure> {
+    let has = |name: &String| request.services.iter().any(|spec| spec.name == *name);
+    request.dependencies.retain(|it| has(&it.service) && has(&it.on));
+    for name in networks::list(client, &[], "").await?.into_iter().filter_map(|it| Some(it.spec?.name)) {
+        request.networks.retain(|it| it.name != name);
+        request.policies.remove(&name);
+    }
+    for kind in ["secret", "config"] {
+        let asked = pb::ListFilesRequest { kind: kind.to_owned(), names: Vec::new() };
+        let files = client.control().list_files(asked).await?.into_inner().files;
+        request.files.retain(|it| it.kind != kind || files.iter().all(|file| file.name != it.name));
+    }
+    Ok(())
+}
