@@ -18,10 +18,9 @@ use crate::{
 const CONNECTIONS: usize = 32;
 
 pub(super) async fn run(client: &Client, a: &PortForward) -> Result<(), Failure> {
-    let found = match services::one(client, &a.service).await {
-        Err(missing) if missing.code() == Code::NotFound => {
-            services::one(client, &service_here(&a.service).ok_or(missing)?).await?
-        }
+    // In a project's directory, `db` is what `compose exec db` reaches, even if another service has just that name.
+    let found = match services::one(client, service_here(&a.service).as_ref().unwrap_or(&a.service)).await {
+        Err(missing) if missing.code() == Code::NotFound => services::one(client, &a.service).await?,
         found => found?,
     };
     let (service, (local, port)) = (found.spec.unwrap_or_default().name, a.ports);

@@ -101,12 +101,20 @@ impl<'c> OneOff<'c> {
         }
     }
 
-    /// Removes the one-off. If its program `has_ended`, the managers first learn where it has written.
-    pub async fn remove(self, has_ended: bool) -> Result<(), Status> {
+    /// Waits until the managers know that the program has ended, and so where it has written. Returns whether the cluster has
+    /// ended it: a program may exit with 0 at its stop signal.
+    pub async fn was_cut_short(&self) -> bool {
         let deadline = Instant::now() + CLIENT_TIMEOUT / 3;
-        while has_ended && Instant::now() < deadline && self.task().await?.is_up() {
-            pause().await;
+        loop {
+            match self.task().await {
+                Ok(task) if task.is_up() && Instant::now() < deadline => pause().await,
+                Ok(task) => return task.id == 0 || task.state() == Some(TaskState::Shutdown),
+                Err(status) => return status.code() == tonic::Code::NotFound,
+            }
         }
+    }
+
+    pub async fn remove(self) -> Result<(), Status> {
         let request = pb::RemoveServiceRequest { service: self.name, request_id: request_id() };
         self.client.control().remove_service(request).await.map(drop)
     }

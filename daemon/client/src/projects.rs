@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use crate::{Client, volumes, wait::tasks};
 
 /// The label of a stopped service. Its value is the number of replicas that a start brings back.
-const STOPPED: &str = "shoal.stopped";
+pub const STOPPED: &str = "shoal.stopped";
 /// A global service has no number of replicas, so it stops by a constraint that no host meets.
 const NO_HOST: &str = "node.labels.shoal-stopped==true";
 const HOST_TIMEOUT: Duration = Duration::from_secs(10);

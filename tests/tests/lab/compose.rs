@@ -27,7 +27,8 @@ services:
     user: "1000:1000"
     volumes: ["./state:/state"]
     deploy: {mode: global, update_config: {monitor: 0s}}
-volumes: {rows: }
+  dump: {<<: *usual, profiles: [tools], volumes: ["dumps:/dumps"]}
+volumes: {rows: , dumps: }
 secrets: {word: {environment: WORD}, own: {environment: WORD}}
 "#;
 
@@ -109,8 +110,10 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
         run("shoal compose exec db test -e /old")?.failure(1)?;
 
         says(&format!("shoal down >&2 && shoal up db >&2 && {marks}"), "/rows/a /files/a /unnamed/a")?;
+        says("shoal compose run dump touch /dumps/kept", "")?;
         let said = run("shoal down -v")?.success()?;
         ensure!(said.starts_with("volume ") && said.contains("shop_rows on"), "{said}");
+        says("shoal compose run dump ls /dumps", "kept")?;
         says(&format!("shoal down >&2 && shoal up >&2 && {marks}"), "/files/a")?;
         says(client, "shop {{x hidden-sent")?;
 

@@ -52,7 +52,7 @@ pub struct ProjectDown {
 
 #[derive(Debug, Args)]
 pub struct Down {
-    /// Also delete the volumes that the file declares, and those without a name; not external ones, and none made of a path
+    /// Also delete the volumes that the services mount, also those without a name; not external ones, and none made of a path
     #[arg(short, long)]
     pub volumes: bool,
     /// Accepted for compatibility with Docker Compose: all services of the project are removed

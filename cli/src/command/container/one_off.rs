@@ -8,15 +8,18 @@ use super::{
     one,
     session::{self, Input, Signals},
 };
-use crate::{command::interrupt::unless_interrupted, failure::Failure, out};
+use crate::{
+    command::interrupt::unless_interrupted,
+    failure::{Exit, Failure},
+    out,
+};
 
-/// Returns the exit status, and whether the program has ended.
 pub(in crate::command) async fn attend(
     client: &Client,
     one_off: &OneOff<'_>,
     task: &pb::Task,
     tty: bool,
-) -> Result<(ExitCode, bool), Failure> {
+) -> Result<ExitCode, Failure> {
     let found = one(client, &task.id().to_string(), "").await?;
     let session = session::attach(client, &found, Input { stdin: true, tty, ..Input::default() }).await?;
     session.send_heartbeats();
@@ -29,5 +32,11 @@ pub(in crate::command) async fn attend(
             "the command ends without its terminal: start it with --detach to leave it running",
         ));
     }
-    Ok((ending.code, ending.has_ended))
+    if ending.has_ended && one_off.was_cut_short().await {
+        return Err(Failure::new(
+            Exit::General,
+            "the cluster has stopped the command before its end, as for a drain or a move of its data",
+        ));
+    }
+    Ok(ending.code)
 }

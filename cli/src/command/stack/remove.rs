@@ -1,6 +1,12 @@
 //! Removes stacks, for `stack rm` and `down`.
 
-use shoal_client::{Client, projects::services, request_id, wait::tasks_ended};
+use shoal_client::{
+    Client, nodes,
+    projects::services,
+    request_id,
+    state::TaskExt as _,
+    wait::{tasks, tasks_ended},
+};
 use shoal_common::Name;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
@@ -10,6 +16,7 @@ use crate::{command::snapshot::last::before_removal, failure::Failure, out};
 
 pub(super) async fn stacks(client: &Client, stacks: &[Name], detach: bool) -> Result<(), Failure> {
     let mut removed = BTreeSet::new();
+    let before = if detach { Vec::new() } else { tasks(client, "", "").await.unwrap_or_default() };
     for stack in stacks {
         let names = services(client, stack).await.unwrap_or_default();
         before_removal(client, |it: &pb::Service| it.spec.as_ref().is_some_and(|spec| names.contains(&spec.name)))
@@ -19,13 +26,23 @@ pub(super) async fn stacks(client: &Client, stacks: &[Name], detach: bool) -> Re
         said(&reply.changes)?;
         removed.extend(reply.changes.into_iter().filter(|change| change.kind == "service").map(|change| change.name));
     }
-    if detach { Ok(()) } else { await_end(client, &removed).await }
-}
-
-/// Waits until no task of these services is known to run.
-pub(super) async fn await_end(client: &Client, services: &BTreeSet<String>) -> Result<(), Failure> {
-    for task in tasks_ended(client, services).await? {
-        out::note(format!("{} may still run on {}, which is silent", task.name, task.node_name));
+    if !detach {
+        await_end(client, &removed, before).await?.into_iter().for_each(out::note);
     }
     Ok(())
+}
+
+/// Waits until no task of these services is known to run, and returns a sentence for each that may. The managers forget the task of
+/// a silent host, so this needs the tasks from `before` the change.
+pub(super) async fn await_end(
+    client: &Client,
+    services: &BTreeSet<String>,
+    mut before: Vec<pb::Task>,
+) -> Result<BTreeSet<String>, Failure> {
+    let unknown = tasks_ended(client, services).await?;
+    let nodes = nodes::list(client, &[]).await.unwrap_or_default();
+    let silent = BTreeSet::from_iter(nodes.iter().filter(|it| it.liveness() == pb::Liveness::Down).map(|it| it.id));
+    before.retain(|task| services.contains(&task.service_name) && task.is_up() && silent.contains(&task.node));
+    let doubt = |task: &pb::Task| format!("{} may still run on {}, which is silent", task.name, task.node_name);
+    Ok(before.iter().chain(&unknown).map(doubt).collect())
 }

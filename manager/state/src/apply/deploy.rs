@@ -39,7 +39,7 @@ impl State {
     /// Lists the command as a release, if it is a deploy or a rollback that has changed something.
     pub(super) fn list_release(&mut self, before: &State, proposal: &Proposal, reply: &Reply) {
         let (name, commit, restored) = match &proposal.command {
-            Command::DeployStack { name, commit, .. } => (name, commit.clone(), None),
+            Command::DeployStack { name, commit, spec, .. } if spec.is_release() => (name, commit.clone(), None),
             Command::RollBackStack { name, to } => (name, None, before.deploy_before(name, *to).ok()),
             _ => return,
         };
@@ -117,6 +117,13 @@ impl State {
             if is_kept { Some(old.present) } else { old.before.filter(|before| before.spec != present.spec) }
         });
         self.deploys.insert(name.clone(), Deploys { present: Arc::new(present), before, releases });
+    }
+}
+
+impl StackSpec {
+    /// A part without services only provides secrets and networks for a one-off. No rollback should stop at that.
+    pub(super) fn is_release(&self) -> bool {
+        !self.is_partial || !self.services.is_empty()
     }
 }
 

@@ -59,7 +59,11 @@ impl State {
             let has_failed = old.desired == DesiredState::Running
                 && !old.status.state.is_terminal()
                 && matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-            if has_failed
+            // Unlike other jobs, a one-off does not run again after a drain or a reboot.
+            let is_cut_short = task.spec.container.labels.contains_key(shoal_common::one_off::LABEL)
+                && task.status.state.is_terminal()
+                && task.status.state != TaskState::Complete;
+            if (has_failed || is_cut_short)
                 && self.services.get(&task.service).is_some_and(|service| service.spec.job.is_some())
                 && !task.spec.container.needs_client()
                 && all.failed_runs.insert(task.service, task.spec_version) != Some(task.spec_version)

@@ -106,8 +106,10 @@ impl State {
             stack.add(gone);
             stack.created = before.created;
         }
-        let spec = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
-        self.record_deploy(name, Deploy { spec, left, since: entry.at }, has_failed);
+        if spec.is_release() {
+            let spec = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
+            self.record_deploy(name, Deploy { spec, left, since: entry.at }, has_failed);
+        }
         self.stacks.insert(name.clone(), Arc::new(stack));
         Ok(Reply::Stack(changes))
     }

@@ -357,6 +357,8 @@ fn a_rollback_to_a_partial_deploy_brings_back_the_rest_of_the_stack_too() {
     tool.spec.container.files = vec![crate::world::secret("shop_key")];
     deploy(&mut w, StackSpec { services: vec![tool], files: vec![], is_partial: true, ..shop("") }, false).unwrap();
     deploy(&mut w, shop("bad"), false).unwrap();
+    let for_one_off = StackSpec { networks: vec![network("shop_tools", &[])], is_partial: true, ..Default::default() };
+    deploy(&mut w, for_one_off, false).unwrap();
     w.apply(Command::RollBackStack { name: name("shop"), to: None }).unwrap();
     let secret = w.state.files.values().next().unwrap().versions.values().next_back().unwrap();
     assert_eq!(secret.content.0, b"good");

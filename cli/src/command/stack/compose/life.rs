@@ -1,14 +1,19 @@
 //! `compose stop`, `start`, `restart` and `down`.
 
-use shoal_client::{projects, services};
-use shoal_compose::service_name;
+use futures::future::join_all;
+use shoal_client::{Client, projects, services, wait::tasks};
+use shoal_compose::MountSource;
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
+use tokio::sync::watch;
 
 use super::project::Project;
 use crate::{
-    command::{report_all, stack::remove},
+    command::{
+        report_all,
+        stack::{remove, up::has_ended},
+    },
     failure::{Exit, Failure},
     out,
     progress::follow::follow,
@@ -32,62 +37,78 @@ async fn lasting(project: &Project, keys: &[String]) -> Result<Vec<pb::ServiceSp
 }
 
 pub(super) async fn stop(project: &Project, keys: &[String]) -> Result<(), Failure> {
+    let (client, mut failures) = (&project.client, Vec::new());
     for spec in lasting(project, keys).await?.into_iter().rev() {
         let stop = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
             projects::stop(spec);
             Ok::<_, Failure>(())
         };
-        services::change(&project.client, &spec.name, false, stop).await?;
-        remove::await_end(&project.client, &[spec.name.clone()].into()).await?;
-        out::line(format!("service {} stopped", spec.name))?;
+        let before = tasks(client, &spec.name, "").await?;
+        services::change(client, &spec.name, false, stop).await?;
+        let doubts = remove::await_end(client, &[spec.name.clone()].into(), before).await?;
+        if doubts.is_empty() {
+            out::line(format!("service {} stopped", spec.name))?;
+        }
+        failures.extend(doubts.into_iter().map(|why| Failure::new(Exit::NotConverged, why)));
     }
-    Ok(())
+    report_all(failures)
 }
 
-/// With `restarts`, the services that are not stopped get new tasks too.
+/// Starts the services that are stopped or have ended. With `restarts`, the others get new tasks too. Each waits only for those
+/// that it depends on, because a service may need another without saying so.
 pub(super) async fn start(project: &Project, keys: &[String], restarts: bool) -> Result<(), Failure> {
     if project.services(keys)?.is_empty() {
         return Err(Failure::new(Exit::NotFound, "there is nothing to start: deploy it with 'shoal up'"));
     }
-    let is_due = |spec: &pb::ServiceSpec| projects::is_stopped(spec) || (restarts && spec.job.is_none());
-    for spec in lasting(project, keys).await?.into_iter().filter(is_due) {
-        let start = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
-            spec.forced += u64::from(!projects::is_stopped(spec));
-            projects::start(spec);
-            Ok::<_, Failure>(())
-        };
-        let (name, reply) = services::change(&project.client, &spec.name, false, start).await?;
-        if spec.job.is_none() {
-            follow(
-                &project.client,
-                &name,
-                reply.id,
-                reply.version,
-                &Wait { detach: false, quiet: true, timeout: None },
-            )
-            .await?;
-        }
-        out::line(format!("service {name} {}", if projects::is_stopped(&spec) { "started" } else { "restarted" }))?;
+    let (specs, done) = (&lasting(project, keys).await?, &watch::Sender::new(BTreeSet::new()));
+    let each = specs.iter().enumerate().map(|(index, spec)| async move {
+        let own = project.file.as_ref().and_then(|file| file.project.services.get(&spec.name));
+        let needed = || (0..index).filter(|it| own.is_some_and(|own| own.depends_on.contains_key(&specs[*it].name)));
+        drop(done.subscribe().wait_for(|done| needed().all(|it| done.contains(&it))).await);
+        let started = start_one(&project.client, spec, restarts).await;
+        done.send_modify(|done| _ = done.insert(index));
+        started.err()
+    });
+    report_all(join_all(Vec::from_iter(each)).await.into_iter().flatten().collect())
+}
+
+async fn start_one(client: &Client, spec: &pb::ServiceSpec, restarts: bool) -> Result<(), Failure> {
+    let is_stopped = projects::is_stopped(spec);
+    let is_due =
+        is_stopped || (spec.job.is_none() && (restarts || has_ended(spec, &tasks(client, &spec.name, "").await?)));
+    if !is_due {
+        return Ok(());
     }
-    Ok(())
+    let start = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
+        spec.forced += u64::from(!projects::is_stopped(spec));
+        projects::start(spec);
+        Ok::<_, Failure>(())
+    };
+    let (name, reply) = services::change(client, &spec.name, false, start).await?;
+    if spec.job.is_none() {
+        follow(client, &name, reply.id, reply.version, &Wait { quiet: true, ..Wait::default() }).await?;
+    }
+    out::line(format!("service {name} {}", if restarts && !is_stopped { "restarted" } else { "started" }))
 }
 
 pub(super) async fn down(project: &Project, deletes_volumes: bool) -> Result<(), Failure> {
     let (client, mut volumes) = (&project.client, Vec::new());
     if deletes_volumes {
         let needs_file = || Failure::usage("only the project's file says which volumes to delete: name it with -f");
-        let declared =
-            project.file.as_ref().ok_or_else(needs_file)?.project.volumes.iter().filter(|(_, it)| !it.external);
-        let of_file = project.keys.iter().map(|key| service_name(project.name.as_str(), key));
-        let services = BTreeSet::from_iter(project.deployed.iter().flatten().cloned().chain(of_file));
+        let file = &project.file.as_ref().ok_or_else(needs_file)?.project;
+        // Like Compose, spare what only an inactive profile mounts, or no service at all.
+        let mounted = BTreeSet::from_iter(file.services.values().flat_map(|it| &it.volumes).filter_map(|it| {
+            if let MountSource::Volume { name: Some(name), .. } = &it.source { Some(name.as_str()) } else { None }
+        }));
+        let declared = file.volumes.iter().filter(|(name, it)| !it.external && mounted.contains(name.as_str()));
+        let services = file.services.keys().cloned().collect();
         volumes =
             projects::volumes(client, &project.name, &services, &declared.map(|(name, _)| name.clone()).collect())
                 .await?;
         volumes.iter().try_for_each(|it| out::line(format!("volume {} on {} will be deleted", it.name, it.host)))?;
     }
-    match project.deployed {
-        Some(_) => remove::stacks(client, std::slice::from_ref(&project.name), false).await?,
-        None => out::note(format!("the cluster has no stack {}", project.name)),
+    if project.deployed.is_some() {
+        remove::stacks(client, std::slice::from_ref(&project.name), false).await?;
     }
     let mut failures = Vec::new();
     for volume in volumes {

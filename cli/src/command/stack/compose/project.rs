@@ -41,6 +41,9 @@ impl Project {
             Err(status) if status.code() == Code::NotFound => None,
             found => Some(found?.into_iter().collect()),
         };
+        if deployed.is_none() {
+            crate::out::note(format!("the cluster has no stack {name}"));
+        }
         Ok(Self { client, name, file, keys, deployed })
     }
 

@@ -24,15 +24,11 @@ pub(super) async fn run(daemon: &Connection, project: stack::Project, a: &Run) -
     let entrypoint = a.entrypoint.as_deref().map(split).transpose()?;
     let (services, resolve_image) = (vec![key.clone()], a.resolve_image.clone());
     let up = stack::Up { project, services, resolve_image, no_deps: a.no_deps, build: a.build, ..Default::default() };
-    let mut base = on_stderr(async {
-        let (base, stopped) = provide(daemon, &up, key).await?;
-        if !stopped.is_empty() {
-            let project = Project::open(daemon, &up.project).await?;
-            life::start(&project, &Vec::from_iter(stopped.iter().map(|it| project.key(it).to_owned())), false).await?;
-        }
-        Ok(base)
-    })
-    .await?;
+    let start = async |names: &[String]| {
+        let project = Project::open(daemon, &up.project).await?;
+        life::start(&project, &Vec::from_iter(names.iter().map(|it| project.key(it).to_owned())), false).await
+    };
+    let mut base = on_stderr(provide(daemon, &up, key, start)).await?;
 
     let tty = !a.detach && !a.no_tty && stdin().is_terminal() && stdout().is_terminal();
     let container = base.container.get_or_insert_default();
@@ -58,8 +54,8 @@ pub(super) async fn run(daemon: &Connection, project: stack::Project, a: &Run) -
         Err(failure) => Err(failure),
     };
     // If this fails, the host stops the container, and the leader removes the rest.
-    let _ = one_off.remove(matches!(ended, Ok((_, true)))).await;
-    ended.map(|(code, _)| code)
+    let _ = one_off.remove().await;
+    ended
 }
 
 /// Keeps a text of the command line from being read as a template.

@@ -127,6 +127,9 @@ async fn take_back(
                     return Err(Failure::new(Exit::General, "somebody has changed it since"));
                 }
                 spec.mode = before.spec.as_ref().and_then(|spec| spec.mode).or(spec.mode);
+                let stopped =
+                    before.spec.iter().filter_map(|it| it.labels.get_key_value(shoal_client::projects::STOPPED));
+                spec.labels.extend(stopped.map(|(key, value)| (key.clone(), value.clone())));
                 Ok(services::roll_back(spec, &found.earlier, Some(to))?)
             };
             services::change(client, name, true, back).await?.1.version

@@ -46,7 +46,7 @@ pub(super) async fn force(client: &Client, name: &str) -> Result<pb::Service, Fa
 }
 
 /// Whether nothing runs, nothing will by itself, and something should.
-fn has_ended(spec: &pb::ServiceSpec, tasks: &[pb::Task]) -> bool {
+pub(in crate::command::stack) fn has_ended(spec: &pb::ServiceSpec, tasks: &[pb::Task]) -> bool {
     let condition = spec.restart.as_ref().map_or("", |restart| &restart.condition);
     // A database publishes no port, but a one-off has no use for a health check. `NONE` is the only test of one word.
     let is_checked = spec.job.is_none() && spec.container.iter().flat_map(|it| &it.health).any(|it| it.test.len() > 1);

@@ -1,8 +1,8 @@
 //! Provides what a one-off container of a service needs. Unlike `up`, it changes nothing that is deployed already.
 
-use shoal_client::{Client, networks, pin::same, projects, state::Outcome};
+use shoal_client::{Client, networks, pin::same, state::Outcome};
 use shoal_compose::service_name;
-use shoal_flags::args::stack::Up;
+use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 
 use super::{Prepared, prepare, ship};
@@ -13,12 +13,13 @@ use crate::{
 };
 
 /// Deploys the networks, secrets, configs and dependencies that the cluster lacks. Returns the spec that the file gives the
-/// service, and its stopped dependencies.
+/// service. `start` gets the dependencies that are deployed already.
 pub(in crate::command::stack) async fn provide(
     daemon: &Connection,
     a: &Up,
     key: &str,
-) -> Result<(pb::ServiceSpec, Vec<String>), Failure> {
+    start: impl AsyncFnOnce(&[String]) -> Result<(), Failure>,
+) -> Result<pb::ServiceSpec, Failure> {
     let Prepared { client, hosts, mut request, mut builds, packed, present, selection, .. } =
         prepare(daemon, a).await?;
     if !hosts.all_know(shoal_common::Level::RUNS_ONE_OFFS) {
@@ -26,8 +27,24 @@ pub(in crate::command::stack) async fn provide(
     }
     let (stack, name) = (request.name.clone(), service_name(&request.name, key));
     let deployed = || present.iter().flat_map(|it| &it.spec);
-    let stopped = deployed().filter(|it| projects::is_stopped(it) && selection.deployed.contains(&it.name));
-    let stopped = stopped.map(|it| it.name.clone()).filter(|it| *it != name).collect();
+    let needed = deployed().map(|it| it.name.clone()).filter(|it| *it != name && selection.deployed.contains(it));
+    let needed = Vec::from_iter(needed);
+    if !needed.is_empty() {
+        let kept = |name: &String| pb::StackChange {
+            kind: "service".to_owned(),
+            name: name.clone(),
+            did: "kept".to_owned(),
+            ..Default::default()
+        };
+        let reply = pb::StackReply { changes: needed.iter().map(kept).collect(), ..Default::default() };
+        let ready = async {
+            start(&needed).await?;
+            converge(&client, &stack, reply, &Wait { quiet: true, ..a.wait }).await
+        };
+        ready
+            .await
+            .map_err(|it| Failure { message: format!("{it}\n--no-deps runs the command all the same"), ..it })?;
+    }
     request.services.retain(|spec| spec.name == name || deployed().all(|it| it.name != spec.name));
 
     let image = |spec: &pb::ServiceSpec| spec.container.as_ref().map(|it| it.image.clone()).unwrap_or_default();
@@ -55,7 +72,7 @@ pub(in crate::command::stack) async fn provide(
         reply.changes.retain(|it| Outcome::of(it) != Some(Outcome::Left));
         converge(&client, &stack, reply, &a.wait).await?;
     }
-    Ok((base, stopped))
+    Ok(base)
 }
 
 async fn keep_missing(client: &Client, request: &mut pb::DeployStackRequest) -> Result<(), Failure> {
