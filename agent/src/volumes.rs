@@ -74,6 +74,10 @@ pub(crate) async fn list(host: &Host) -> Result<Vec<pb::HostVolume>, Error> {
     let assignment = host.assignment();
     let shown = |volume: Volume| {
         let mut users = assigned(&assignment, &volume.name);
+        let mut claimed = assignment.node.iter().flat_map(|node| &node.claimed);
+        if claimed.any(|(name, slots)| slots.is_empty() && name.as_str() == volume.name) {
+            users.extend(["a slot on a host with a copy of it".to_owned()]);
+        }
         users.extend(volume.used_by.iter().filter(|id| !is_left_over(host, &assignment, id)).map(|id| name(host, id)));
         let mut labels = volume.about.labels;
         let anonymous = labels.remove(ANONYMOUS).is_some();

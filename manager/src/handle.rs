@@ -56,6 +56,7 @@ pub struct ManagerHandle {
     unreached: watch::Sender<BTreeMap<NodeId, String>>,
     /// The manager that has last compared its history with this host's.
     compared_by: watch::Sender<Option<NodeId>>,
+    successor: watch::Sender<Option<std::net::SocketAddr>>,
 }
 
 /// Why a host that should be a manager is not one.
@@ -82,6 +83,7 @@ pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
         lost_hosts: LostHosts::default(),
         unreached: watch::Sender::default(),
         compared_by: watch::Sender::default(),
+        successor: watch::Sender::default(),
     };
     (tx, handle)
 }
@@ -118,6 +120,11 @@ impl ManagerHandle {
         let mut calls = self.compared_by.subscribe();
         calls.changed().await.ok()?;
         *calls.borrow()
+    }
+
+    /// The manager of another history that this one's hosts follow, once this one has stopped for it.
+    pub fn successor(&self) -> &watch::Sender<Option<std::net::SocketAddr>> {
+        &self.successor
     }
 
     pub fn lost_hosts(&self) -> &LostHosts {

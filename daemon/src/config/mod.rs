@@ -201,7 +201,23 @@ impl Config {
         }
     }
 
+    /// Records the manager for which this one retires. This one's log does not name it.
+    pub(crate) fn note_successor(&self, address: SocketAddr) {
+        if let Err(error) = durable::replace(&self.successor_file(), address.to_string().as_bytes()) {
+            tracing::error!(%error, "cannot record the manager that the hosts follow");
+        }
+    }
+
+    pub(crate) fn successor(&self) -> Option<SocketAddr> {
+        std::fs::read_to_string(self.successor_file()).ok()?.parse().ok()
+    }
+
+    fn successor_file(&self) -> PathBuf {
+        self.raft_dir().join("successor")
+    }
+
     pub(crate) fn end_retirement(&self) -> Result<(), durable::Error> {
+        durable::remove(&self.successor_file())?;
         durable::remove(&self.retirement()).map(drop)
     }
 

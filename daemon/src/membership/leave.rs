@@ -55,9 +55,6 @@ impl Cluster {
             (present.credentials.clone(), present.agent.clone())
         };
         let node = credentials.current().node;
-        // Without a manager, only the address shows that this may be a copy. The original must keep the claims on its data.
-        let own_address = credentials.introduction().machine.map(|machine| machine.address);
-        let has_moved = agent.assigned_address().zip(own_address).is_some_and(|(assigned, own)| assigned != own);
         let lives_on = if self.is_copy() {
             if !force && !self.host.runtime().volumes().await.map_err(failed)?.is_empty() {
                 return Err(Status::failed_precondition(COPY_HAS_VOLUMES));
@@ -79,10 +76,8 @@ impl Cluster {
             false => kept_log::set_aside(&self.config),
         };
         let kept = kept.map_err(failed)?;
-        let mut warnings = Vec::from_iter(kept.as_deref().map(kept_log::warning));
-        let may_be_copy = has_moved && !lives_on && !self.is_copy();
-        warnings.extend(may_be_copy.then(|| MAY_BE_COPY.to_owned()));
-        if self.is_copy() || may_be_copy {
+        let warnings = Vec::from_iter(kept.as_deref().map(kept_log::warning));
+        if self.is_copy() {
             kept_log::renew_volume_ids(&self.host, kept.as_deref()).map_err(failed)?;
         }
         self.clear().await.map(|()| warnings).map_err(|why| failed(anyhow::Error::msg(why)))
@@ -165,8 +160,6 @@ pub(super) const ONLY_MANAGER: &str = "this host is the only manager, so only it
     'shoal backup' saves them";
 const COPY_HAS_VOLUMES: &str = "this machine counts as a copy, and has volumes. If they have the newer data, make it the node: \
     shoal node update --machine IP HOST. Otherwise leave with --force: they stay, but no service uses them again";
-const MAY_BE_COPY: &str = "no manager knows this machine's address, so it may be a copy: its volumes stay, but a slot uses them \
-    again only after 'shoal volume abandon'";
 const KEPT: &str = "A leave sets them aside, and the other hosts are left without a manager";
 
 pub(super) fn is_only_manager(credentials: &Credentials, agent: &Agent) -> bool {

@@ -59,7 +59,7 @@ impl Cluster {
             return refused(why);
         }
         if self.config.retired().map_err(failed)?.is_some()
-            && let Ok(Some(other)) = timeout(COMPARISON_TIMEOUT, self.handle.next_comparison()).await
+            && let Some(other) = self.manager_of_other_history(&credentials).await
         {
             return refused(format!(
                 "{other} still manages the cluster with another history, which this command would end. To keep that history, run \
@@ -138,6 +138,16 @@ impl Cluster {
         tracing::warn!(%node, ?workers, ?removed, "this manager continues the cluster alone");
         let manager = Initialised { node, worker_token, manager_token, control_addr };
         Ok(Continued { manager, workers: shown(workers), removed: shown(removed) })
+    }
+
+    /// Names a manager that is at work while this one is retired.
+    async fn manager_of_other_history(&self, credentials: &Credentials) -> Option<String> {
+        if let Some(address) = self.config.successor()
+            && shoal_rt::connect(address, shoal_rt::Expect::AnyManager, credentials).await.is_ok()
+        {
+            return Some(address.ip().to_string());
+        }
+        timeout(COMPARISON_TIMEOUT, self.handle.next_comparison()).await.ok()?.map(|node| node.to_string())
     }
 
     /// Fails unless this is the only one of the answering managers that continues the cluster.

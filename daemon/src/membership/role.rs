@@ -289,12 +289,14 @@ impl RoleController {
         });
         let (ended, replaced) = (leading.shutdown(), epoch::replaced(manager.clone(), self.handle.clone()));
         let (config, lost, member) = (self.config.clone(), lost.clone(), manager.consensus.clone());
+        let successor = self.handle.successor().clone();
         leading.forever("comparison of histories", async move {
             let why = tokio::select! {
                 why = replaced => why,
                 why = member.contradicted() => why,
                 () = ended.cancelled() => return,
             };
+            successor.send_replace(None).into_iter().for_each(|address| config.note_successor(address));
             config.retire(&why);
             let _ = lost.send(Fault { why, lasting: true }).await;
             ended.cancelled().await;

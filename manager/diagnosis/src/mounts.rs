@@ -223,7 +223,7 @@ fn doubled<'a>(
         let (data, id) = claim.data.as_ref().and_then(|data| Some((data, data.instance?)))?;
         let (_, other) = holders.range((id, NodeId(0))..=(id, NodeId(u64::MAX))).find(|it| it.1 != data.node)?;
         let (slot, storage, host, other) = (&claim.of, data.storage.described(), &data.host, state.node_name(*other));
-        Some(format!("{slot} has {storage} on {host}, but {other} has a copy of it, which may be newer; compare them before any prune"))
+        Some(format!("{slot} has {storage} on {host}, but {other} has a copy of it, which may be newer; export and import it to use it"))
     })
 }
 

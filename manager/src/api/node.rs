@@ -73,7 +73,10 @@ pub(super) async fn update(
             Command::ChangeMachine { node, change: MachineChange::Choose { address, answered } },
         )
         .await?;
-        return Ok(pb::UpdateNodeReply::default());
+        let has_left = state.nodes[&node].left.then(|| {
+            format!("{node} has left the cluster, so it gets no tasks: now run 'shoal leave --force' at {address}, and join it again")
+        });
+        return Ok(pb::UpdateNodeReply { warnings: Vec::from_iter(has_left), ..Default::default() });
     }
     let command = Command::UpdateNode {
         node,

@@ -7,10 +7,10 @@ use shoal_common::{Level, node::Liveness};
 use shoal_proto::pb::{IdentifyRequest, node_peers_client::NodePeersClient};
 use shoal_rt::{Backoff, Expect};
 use shoal_state::{Node, State};
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 use tokio::time::{sleep, timeout};
 
-use crate::{Manager, membership::identify};
+use crate::{Manager, ManagerHandle, membership::identify};
 
 /// The first and the longest pause between two rounds.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -18,7 +18,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 const ASKED: usize = 4;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(manager: Manager) {
+pub(super) async fn run(manager: Manager, handle: ManagerHandle) {
     let (mut pause, mut turn) = (Backoff::new(PAUSE.0, PAUSE.1), 0);
     loop {
         sleep(pause.delay()).await;
@@ -29,9 +29,10 @@ pub(super) async fn run(manager: Manager) {
         let others = Vec::from_iter(state.nodes.values().filter(|node| node.id != manager.node && !node.left));
         for _ in 0..ASKED.min(others.len()) {
             turn = (turn + 1) % others.len();
-            if follows_another(&manager, others[turn]).await.is_some()
+            if let Some(address) = follows_another(&manager, others[turn]).await
                 && is_deserted(&manager, &manager.consensus.state().borrow())
             {
+                handle.successor().send_replace(Some(address));
                 manager.consensus.contradict();
             }
         }
@@ -44,7 +45,7 @@ fn is_deserted(manager: &Manager, state: &State) -> bool {
 }
 
 /// A worker's word is not enough, so the manager that it names has to confirm the other history.
-async fn follows_another(manager: &Manager, host: &Node) -> Option<()> {
+async fn follows_another(manager: &Manager, host: &Node) -> Option<SocketAddr> {
     let to = (host.id, host.description.control_addr);
     let reply = identify::ask(&manager.credentials, to, ANSWER_TIMEOUT).await.ok()?;
     let (_, address) = identify::other_leader(manager, &reply).await.filter(|(other, _)| *other != host.id)?;
@@ -55,5 +56,5 @@ async fn follows_another(manager: &Manager, host: &Node) -> Option<()> {
     let confirmed = timeout(ANSWER_TIMEOUT, asked).await.ok()??.into_inner();
     identify::other_leader(manager, &confirmed).await?;
     tracing::error!(host = %host.id, manager = %address, "a host follows a manager of another history");
-    Some(())
+    Some(address)
 }

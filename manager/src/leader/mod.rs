@@ -79,7 +79,7 @@ pub async fn run(
                 let diagnosis = Diagnosis::new(handle.clone());
                 begin(&duties, "leader: notifications", notify::run(manager.clone(), diagnosis, hook));
             }
-            begin(&duties, "leader: other histories", deserted::run(manager.clone()));
+            begin(&duties, "leader: other histories", deserted::run(manager.clone(), handle.clone()));
             begin(&duties, "leader: replaced nodes", replaced::run(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {

@@ -241,8 +241,15 @@ impl State {
             return nodes;
         }
         let node = |claim: &Claim| claim.data.as_ref().map(|data| data.node);
+        let mut ids = BTreeSet::new();
         for row in before.claims.diff(&self.claims) {
             nodes.extend(both(sides(&row)).filter_map(node));
+            ids.extend(both(sides(&row)).filter_map(|claim| claim.data.as_ref()?.instance));
+        }
+        if !ids.is_empty() {
+            nodes.extend(
+                self.instances.iter().filter(|(_, all)| all.values().any(|id| ids.contains(id))).map(|it| *it.0),
+            );
         }
         for row in before.services.diff(&self.services) {
             nodes.extend(both(sides(&row)).take(1).flat_map(|s| self.claims_of_service(&s.spec.name)).filter_map(node));
@@ -251,7 +258,7 @@ impl State {
             nodes.extend(self.claims.values().filter_map(node));
         }
         nodes.extend(before.snapshots.orders.diff(&self.snapshots.orders).map(|row| key(&row).0));
-        if before.snapshots.replaced.diff(&self.snapshots.replaced).next().is_some() {
+        if before.level != self.level || before.snapshots.replaced.diff(&self.snapshots.replaced).next().is_some() {
             nodes.extend(self.instances.keys());
         }
         nodes.extend(before.volumes.diff(&self.volumes).map(|row| key(&row)));

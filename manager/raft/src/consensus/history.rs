@@ -41,7 +41,7 @@ impl Consensus {
         // A process may lead before it has applied its own log, and does not know the level until then.
         if !has_replayed.load(Ordering::Relaxed) && self.state().borrow().level < Level::HAS_TIMELINES {
             let (index, mut applied) = (self.read_index_as_leader().await?, self.0.published.applied.subscribe());
-            drop(applied.wait_for(|at| at.is_some_and(|at| at >= index)).await);
+            let _ = applied.wait_for(|at| at.is_some_and(|at| at >= index)).await;
             has_replayed.store(true, Ordering::Relaxed);
         }
         if has_begun.load(Ordering::Relaxed)

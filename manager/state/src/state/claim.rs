@@ -260,6 +260,13 @@ impl State {
                 claimed.entry(volume.clone()).or_default().insert(claim.of.clone());
             }
         }
+        // The copy of a disk has the same ids, and may have the newer data. Without slots, it is safe only from a prune.
+        let is_claimed_elsewhere =
+            |id| self.claims_of_instance(id).any(|it| it.data.iter().any(|data| data.node != node));
+        let instances = self.instances.get(&node).filter(|_| self.level >= Level::KNOWS_MACHINES);
+        for (volume, _) in instances.iter().flat_map(|all| all.iter()).filter(|(_, id)| is_claimed_elsewhere(**id)) {
+            claimed.entry(volume.clone()).or_default();
+        }
         claimed
     }
 }

@@ -188,11 +188,11 @@ fn slow_a_copy_that_leaves_unplugged_and_joins_under_the_same_name_gets_no_slot(
         lab.exec("w2", ["hostname", "w1"])?.success()?;
         shoal(lab, "w2", "leave --force")?;
         control(lab, "heal")?;
-        control(lab, "power-off w1")?;
-        says(lab, "m1", "node inspect w1 --format {{.Status.State}}", "down")?;
         eventually("the copy joins", SETTLE_TIMEOUT, || join(lab, "w2", "worker", ("m1", M1))?.success())?;
-        control(lab, "start w1")?;
-        has_row(lab, "new")?;
+        says(lab, "m1", "doctor", "has a copy of it")?;
+        says(lab, "w2", "volume inspect rows", "with a copy of it")?;
+        shoal(lab, "w2", "volume prune -a -f")?;
+        ensure!(lab.data("w2")?.join("volumes/rows/row").exists());
         for _ in 0..2 {
             shoal(lab, "m1", "service update --force db")?;
             has_row(lab, "new")?;

@@ -156,6 +156,8 @@ fn slow_a_former_manager_that_is_reverted_stops_and_its_successor_goes_on() -> a
         answers(lab, W2, ALPHA)?;
         revert(lab, "m1", disk)?;
         says(lab, "m1", "node update --label-add late=yes m1", "E-LOG-BEHIND")?;
+        says(lab, "m1", "info", "E-LOG-BEHIND")?;
+        ensure!(run(lab, "m1", "init --force-new-cluster")?.stderr.contains("still manages the cluster"));
         create(lab, "w1", BETA, "w2")?;
         answers(lab, W2, BETA)
     })
