@@ -94,7 +94,8 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
         says(&tunnel, &Vec::from_iter(digest.split_whitespace()).join(" "))?;
         run("shoal audit | grep ForwardPort | grep 'port 81'")?.success()?;
 
-        says("shoal compose stop >&2 && shoal compose ps -q", "")?;
+        says("shoal compose stop >&2 && shoal compose ps --services", "agent")?;
+        says("shoal compose --profile ops stop >&2 && shoal compose ps -q", "")?;
         ensure!(run(client)?.success().is_err());
         for host in lab.hosts() {
             ensure!(lab.exec(host, ["pgrep", "httpd"])?.stdout.is_empty());

@@ -25,6 +25,7 @@ use crate::{
     failure::Failure,
     out,
 };
+use life::Also;
 use project::Project;
 
 pub(in crate::command) async fn run(
@@ -44,8 +45,9 @@ pub(in crate::command) async fn run(
         Verb::Config(a) => config(&flags, &a),
         Verb::Down(a) => life::down(&project().await?, a.volumes).await,
         Verb::Stop(a) => life::stop(&project().await?, &a.keys).await,
-        Verb::Start(a) => life::start(&project().await?, &a.keys, false).await,
-        Verb::Restart(a) => life::start(&project().await?, &a.keys, true).await,
+        Verb::Start(a) if a.keys.is_empty() => life::start(&project().await?, &[], Also::EndedServers).await,
+        Verb::Start(a) => life::start(&project().await?, &a.keys, Also::Ended).await,
+        Verb::Restart(a) => life::start(&project().await?, &a.keys, Also::All).await,
         Verb::Ps(a) => ps::print(&project().await?, &a).await,
         Verb::Cp(a) => copy(daemon, &project().await?, &a).await,
         Verb::Logs(mut a) => {

@@ -40,9 +40,13 @@ pub(super) async fn await_end(
     mut before: Vec<pb::Task>,
 ) -> Result<BTreeSet<String>, Failure> {
     let unknown = tasks_ended(client, services).await?;
-    let nodes = nodes::list(client, &[]).await.unwrap_or_default();
-    let silent = BTreeSet::from_iter(nodes.iter().filter(|it| it.liveness() == pb::Liveness::Down).map(|it| it.id));
+    let silent = silent_nodes(client).await;
     before.retain(|task| services.contains(&task.service_name) && task.is_up() && silent.contains(&task.node));
     let doubt = |task: &pb::Task| format!("{} may still run on {}, which is silent", task.name, task.node_name);
     Ok(before.iter().chain(&unknown).map(doubt).collect())
+}
+
+pub(super) async fn silent_nodes(client: &Client) -> BTreeSet<u64> {
+    let nodes = nodes::list(client, &[]).await.unwrap_or_default();
+    nodes.iter().filter(|it| it.liveness() == pb::Liveness::Down).map(|it| it.id).collect()
 }

@@ -26,7 +26,12 @@ pub(super) async fn run(daemon: &Connection, project: stack::Project, a: &Run) -
     let up = stack::Up { project, services, resolve_image, no_deps: a.no_deps, build: a.build, ..Default::default() };
     let start = async |names: &[String]| {
         let project = Project::open(daemon, &up.project).await?;
-        life::start(&project, &Vec::from_iter(names.iter().map(|it| project.key(it).to_owned())), false).await
+        life::start(
+            &project,
+            &Vec::from_iter(names.iter().map(|it| project.key(it).to_owned())),
+            life::Also::EndedServers,
+        )
+        .await
     };
     let mut base = on_stderr(provide(daemon, &up, key, start)).await?;
 
