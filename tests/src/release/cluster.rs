@@ -201,6 +201,8 @@ impl User<'_> {
 }
 
 const CHANGED: &[(&str, &str)] = &[
+    // Earlier releases gave the name of a volume, where Docker gives its path.
+    ("inspect box", "/Mounts/Source"),
     // ba15643 has changed its type, and is the later promise.
     ("inspect web.1", "/Node"),
     // A service of 65deef2 gives up its VIP on a macvlan network.

@@ -208,7 +208,7 @@ mod tests {
         task::Slot,
         user::Principal,
     };
-    use shoal_state::{Command, SnapshotChange};
+    use shoal_state::{Command, SnapshotChange, TaskChange};
 
     use super::*;
     use crate::fixture::{apply, cluster_at, create, spec, start};
@@ -230,6 +230,9 @@ mod tests {
             let (volumes, instances) = ([(volume.clone(), None)].into(), [(volume, VolumeInstanceId(7))].into());
             let report = state.volumes_report(NodeId(2), Inventory { volumes, instances, ..Inventory::default() });
             apply(&mut state, Command::ReportContainers { reports: Vec::new(), volumes: Vec::from_iter(report) });
+            let volumes = || [("files".to_owned(), "files".parse().unwrap())].into();
+            let changes = state.tasks.keys().map(|&task| TaskChange::Claim { task, volumes: volumes() }).collect();
+            apply(&mut state, Command::Orchestrate { changes });
             let found = findings(&state, state.rights(Principal::Root), Timestamp(0));
             assert_eq!(found.iter().filter(|it| it.is(Code::NoSnapshots)).count(), warnings, "{found:#?}");
         }
