@@ -31,6 +31,8 @@ pub const CREATE_SUBPATH: &str = "shoal.create-subpath";
 pub const RESOLVE_SELF: &str = "shoal.resolve-self";
 /// On a service: paths that its mounts create only if no host that may run it has them, one in each line.
 pub const CREATE_ONCE: &str = "shoal.create-once";
+/// On the container of a one-off command: the name of the service whose data it uses.
+pub const ONE_OFF: &str = "shoal.one-off";
 
 const RESERVED: [&str; 7] = [TASK, TASK_NAME, SERVICE, SERVICE_NAME, CONTAINER_NAME, START, USER];
 

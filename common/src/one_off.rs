@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use crate::{
     Name,
+    label::ONE_OFF,
     service::{ContainerSpec, ServiceSpec},
 };
 
-/// The label of a one-off's container. Its value is the name of the base.
-pub const LABEL: &str = "shoal.one-off";
 /// How long a host waits for the client of a one-off: before the start, and between two of its heartbeats.
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 const INFIX: &str = "-run-";
@@ -31,14 +30,14 @@ pub fn base_in(stack: &Name, name: &Name) -> Option<Name> {
 impl<N> ServiceSpec<N> {
     /// The name of the base, if this is a one-off.
     pub fn one_off_of(&self) -> Option<&str> {
-        self.job.as_ref().and(self.container.labels.get(LABEL)).map(String::as_str)
+        self.job.as_ref().and(self.container.labels.get(ONE_OFF)).map(String::as_str)
     }
 }
 
 impl ContainerSpec {
     /// Whether this is a one-off that runs only while a client is attached.
     pub fn needs_client(&self) -> bool {
-        self.terminal.stdin && self.labels.contains_key(LABEL)
+        self.terminal.stdin && self.labels.contains_key(ONE_OFF)
     }
 }
 

@@ -25,6 +25,7 @@ mod logs;
 mod network;
 mod node;
 mod nodes;
+mod of_service;
 mod pod;
 mod policy;
 mod port_forward;
@@ -140,26 +141,26 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Compose(a) => return stack::compose(daemon, a).await,
         Command::Stack(verb) => return stack::run(daemon, &verb).await,
         Command::Inspect(a) => container::inspect_any(daemon, &a).await,
-        Command::Container(a) => return container::run(daemon, &a).await,
-        Command::Run(a) => return container::run(daemon, &Container::Run(a)).await,
-        Command::Create(a) => return container::run(daemon, &Container::Create(a)).await,
-        Command::Ps(a) => return container::run(daemon, &Container::Ls(a)).await,
-        Command::Start(a) => return container::run(daemon, &Container::Start(a)).await,
-        Command::Stop(a) => return container::run(daemon, &Container::Stop(a)).await,
-        Command::Restart(a) => return container::run(daemon, &Container::Restart(a)).await,
-        Command::Kill(a) => return container::run(daemon, &Container::Kill(a)).await,
-        Command::Rm(a) => return container::run(daemon, &Container::Rm(a)).await,
-        Command::Exec(a) => return container::run(daemon, &Container::Exec(a)).await,
-        Command::Attach(a) => return container::run(daemon, &Container::Attach(a)).await,
-        Command::Logs(a) => return container::run(daemon, &Container::Logs(a)).await,
-        Command::Wait(a) => return container::run(daemon, &Container::Wait(a)).await,
-        Command::Port(a) => return container::run(daemon, &Container::Port(a)).await,
-        Command::Stats(a) => return container::run(daemon, &Container::Stats(a)).await,
-        Command::Top(a) => return container::run(daemon, &Container::Top(a)).await,
-        Command::Pause(a) => return container::run(daemon, &Container::Pause(a)).await,
-        Command::Unpause(a) => return container::run(daemon, &Container::Unpause(a)).await,
-        Command::Cp(a) => return container::run(daemon, &Container::Cp(a)).await,
-        Command::Rename(a) => return container::run(daemon, &Container::Rename(a)).await,
+        Command::Container(a) => return of_service::run(daemon, &a).await,
+        Command::Run(a) => return of_service::run(daemon, &Container::Run(a)).await,
+        Command::Create(a) => return of_service::run(daemon, &Container::Create(a)).await,
+        Command::Ps(a) => return of_service::run(daemon, &Container::Ls(a)).await,
+        Command::Start(a) => return of_service::run(daemon, &Container::Start(a)).await,
+        Command::Stop(a) => return of_service::run(daemon, &Container::Stop(a)).await,
+        Command::Restart(a) => return of_service::run(daemon, &Container::Restart(a)).await,
+        Command::Kill(a) => return of_service::run(daemon, &Container::Kill(a)).await,
+        Command::Rm(a) => return of_service::run(daemon, &Container::Rm(a)).await,
+        Command::Exec(a) => return of_service::run(daemon, &Container::Exec(a)).await,
+        Command::Attach(a) => return of_service::run(daemon, &Container::Attach(a)).await,
+        Command::Logs(a) => return of_service::run(daemon, &Container::Logs(a)).await,
+        Command::Wait(a) => return of_service::run(daemon, &Container::Wait(a)).await,
+        Command::Port(a) => return of_service::run(daemon, &Container::Port(a)).await,
+        Command::Stats(a) => return of_service::run(daemon, &Container::Stats(a)).await,
+        Command::Top(a) => return of_service::run(daemon, &Container::Top(a)).await,
+        Command::Pause(a) => return of_service::run(daemon, &Container::Pause(a)).await,
+        Command::Unpause(a) => return of_service::run(daemon, &Container::Unpause(a)).await,
+        Command::Cp(a) => return of_service::run(daemon, &Container::Cp(a)).await,
+        Command::Rename(a) => return of_service::run(daemon, &Container::Rename(a)).await,
     }
     .map(|()| ExitCode::SUCCESS)
 }

@@ -1,7 +1,7 @@
 //! The life of a one-off command ([`shoal_common::one_off`]).
 
 use shoal_common::{
-    label::{CREATE_ONCE, ONE_HOST},
+    label::{CREATE_ONCE, ONE_HOST, ONE_OFF},
     one_off::{self, CLIENT_TIMEOUT},
     service::{EndpointMode, RestartCondition},
     task::TaskState,
@@ -26,7 +26,7 @@ fn spec(base: pb::ServiceSpec, random: u32) -> Result<pb::ServiceSpec, Status> {
             "{source} would be another volume in a one-off container: use 'shoal compose exec'"
         )));
     }
-    container.labels.insert(one_off::LABEL.to_owned(), base.name.clone());
+    container.labels.insert(ONE_OFF.to_owned(), base.name.clone());
     container.health = Some(pb::HealthCheck { test: vec!["NONE".to_owned()], ..Default::default() });
     let mut networks = base.networks;
     networks.iter_mut().for_each(|it| it.aliases.clear());

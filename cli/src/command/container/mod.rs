@@ -5,7 +5,6 @@ mod exec;
 mod inspect;
 mod list;
 pub(super) mod logs;
-mod of_service;
 pub(super) mod one_off;
 mod run;
 mod session;
@@ -40,13 +39,6 @@ pub(super) use inspect::run as inspect_any;
 const STATS_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(daemon: &Connection, verb: &Container) -> Result<ExitCode, Failure> {
-    match dispatch(daemon, verb).await {
-        Err(failure) => Err(of_service::with_advice(daemon, verb, failure).await),
-        done => done,
-    }
-}
-
-async fn dispatch(daemon: &Connection, verb: &Container) -> Result<ExitCode, Failure> {
     let client = || daemon.client();
     match verb {
         Container::Run(a) => return run::run(daemon, a).await.map_err(Failure::of_run),

@@ -363,7 +363,7 @@ fn run(lab: &mut Lab, base: &ServiceSpec) -> ServiceId {
     let id = lab.create(&shoal_common::one_off::name(base.name.as_str(), 1), 1, |spec| {
         (spec.container, spec.job) = (base.container.clone(), Some(Default::default()));
         spec.restart.condition = shoal_common::service::RestartCondition::None;
-        spec.container.labels.insert(shoal_common::one_off::LABEL.to_owned(), base.name.to_string());
+        spec.container.labels.insert(shoal_common::label::ONE_OFF.to_owned(), base.name.to_string());
     });
     lab.settle();
     id

@@ -3,10 +3,10 @@
 use shoal_client::{Client, projects, services, state::ContainerExt as _};
 use shoal_common::label;
 use shoal_flags::args::container::Container;
-use std::time::Duration;
+use std::{process::ExitCode, time::Duration};
 use tokio::time::timeout;
 
-use super::{in_container, one};
+use super::container::{self, in_container, one};
 use crate::{
     command::stack::service_here,
     connection::Connection,
@@ -28,7 +28,15 @@ enum Service<'a> {
     Alone(&'a str),
 }
 
-pub(super) async fn with_advice(daemon: &Connection, verb: &Container, failure: Failure) -> Failure {
+/// Runs a command for containers.
+pub(super) async fn run(daemon: &Connection, verb: &Container) -> Result<ExitCode, Failure> {
+    match container::run(daemon, verb).await {
+        Err(failure) => Err(with_advice(daemon, verb, failure).await),
+        done => done,
+    }
+}
+
+async fn with_advice(daemon: &Connection, verb: &Container, failure: Failure) -> Failure {
     let Some((verb, name)) = asked(verb) else { return failure };
     let is_refused = failure.exit == Exit::Conflict && verb == "restart";
     if failure.exit != Exit::NotFound && !is_refused {
