@@ -264,7 +264,6 @@ def a_job_shows_its_schedule(lab: Lab, page: Page) -> None:
     page.press("a[href='#/service?name=leap']")
     page.wait_for_text("the schedule", ".details dd", "0 3 29 2 * (UTC)")
     page.wait_for_text("the next run", ".details dt", "Next run")
-    lab.shoal("service", "rm", "leap")
 
 
 def post(url, origin):
@@ -354,6 +353,8 @@ def main(program, name):
         logs_are_merged_and_searched_and_a_service_shows_its_figures(page)
         a_job_shows_its_schedule(lab, page)
         a_crash_loop_stands_on_the_map_and_its_output_stays_text(lab, page)
+        # While its page is open, the removal of a service makes the browser log a 404.
+        lab.shoal("service", "rm", "leap")
         errors = page.driver.get_log("browser")
         each_change_shows_its_command_and_needs_the_right(lab, page, url)
         # The browser logs each refusal.
