@@ -116,7 +116,7 @@ fn slow_a_copy_of_one_of_three_managers_takes_no_part() -> anyhow::Result<()> {
         writes(lab, "m3")?;
         create(lab, "m1", ("alpha", 8081), "m3")?;
         boot_copy(lab, "w1", W1)?;
-        says(lab, "w1", "info", "is a copy of m3")?;
+        says(lab, "w1", "info", "this machine is a copy of")?;
         for line in ["network create -d overlay copied", "init --force-new-cluster"] {
             ensure!(!run(lab, "w1", line)?.status.success(), "{line}");
         }
