@@ -23,7 +23,7 @@ pub(in crate::command) async fn attend(
     let found = one(client, &task.id().to_string(), "").await?;
     let session = session::attach(client, &found, Input { stdin: true, tty, ..Input::default() }).await?;
     session.send_heartbeats();
-    // The first output waits meanwhile, so that Ctrl-C ends a long pull, and a failed start is told with its reason.
+    // The first output waits meanwhile, so that Ctrl-C ends a long pull, and a failed start shows its reason.
     unless_interrupted(async { Ok(one_off.started(|it| out::note(it)).await?) }).await?;
     let signals = (!tty).then(Signals::listen).transpose()?;
     let ending = session::pass_signals(client, &found, &mut session.follow_in_background(), signals).await?;

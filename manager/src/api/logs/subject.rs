@@ -47,7 +47,7 @@ pub(super) struct Source {
     pub(super) is_down: bool,
     /// When the task has ended.
     pub(super) ended: Option<Timestamp>,
-    /// Whether the reader is told if the host has no log.
+    /// Whether the reader gets a notice if the host has no log.
     pub(super) is_expected: bool,
     /// If present, the source is no single container, but all of these.
     pub(super) group: Option<pb::EndedTasks>,
