@@ -1,5 +1,7 @@
 //! The daemon's side of routes. It keeps one [`crate::proxy`] of this build serving the host's assignment, and retires all others.
 
+mod launch;
+
 use shoal_common::{
     Generation,
     assignment::Assignment,
@@ -10,24 +12,18 @@ use shoal_rt::Backoff;
 use socket2::Socket;
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    os::{
-        fd::{AsFd, OwnedFd},
-        unix::net::UnixStream,
-    },
-    process::Stdio,
+    os::fd::{AsFd, OwnedFd},
     sync::Arc,
     time::Duration,
 };
 use tokio::{
-    process::Command,
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 
 use crate::proxy::{
-    self,
     certificates::{Certificates, KeyPairs},
     config,
     wire::{Peer, Reply, Request},
@@ -39,8 +35,6 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 /// How long a new table waits until the kernel leads to its tasks.
 const KERNEL_TIMEOUT: Duration = Duration::from_millis(500);
-const START_TIMEOUT: Duration = Duration::from_secs(10);
-const START_POLL: Duration = Duration::from_millis(5);
 /// The first and the longest pause after a failure.
 const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 /// The pause between two attempts to get a port that another program has. Finding that program is costly.
@@ -148,7 +142,7 @@ impl Supervisor {
             let socket = Socket::from(fd);
             Some((socket.local_addr().ok()?.as_socket()?, socket))
         };
-        for (peer, sockets) in Peer::all(self.host.run_dir()).await {
+        for (peer, sockets) in launch::running(&self.host).await {
             self.sockets.extend(sockets.into_iter().filter_map(address));
             match self.current {
                 None if peer.is_current => self.current = Some(Current::of(peer)),
@@ -187,7 +181,7 @@ impl Supervisor {
     async fn serve(&mut self, config: &Arc<Config>) -> io::Result<bool> {
         let current = match &mut self.current {
             Some(current) => current,
-            none => none.insert(Current::of(start(&self.host).await?)),
+            none => none.insert(Current::of(launch::start(&self.host).await?)),
         };
         let certificates = self.certificates.borrow_and_update().clone();
         // A process of an earlier daemon may have certificates that this one could not read.
@@ -247,36 +241,4 @@ async fn retire(peers: Vec<Peer>) {
             peer.kill().await;
         }
     }
-}
-
-/// Starts a proxy in its own process group, so that a signal to the daemon's group does not end it.
-async fn start(host: &Host) -> io::Result<Peer> {
-    let dir = proxy::sockets_dir(host.run_dir());
-    fs::create_dir_all(&dir)?;
-    // A proxy cannot delete its own socket.
-    for path in fs::read_dir(&dir)?.flatten().map(|entry| entry.path()) {
-        if UnixStream::connect(&path).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-            fs::remove_file(path)?;
-        }
-    }
-    let socket = dir.join(format!("{:08x}", rand::random::<u32>()));
-    let mut command = Command::new(host.program());
-    command.arg0("shoal").arg(proxy::VERB).arg(&socket).arg(host.access_log_dir());
-    // The daemon's environment may have the password of an HTTP proxy.
-    command
-        .env_clear()
-        .envs(std::env::vars_os().filter(|(name, _)| ["SHOAL_LOG", "JOURNAL_STREAM"].iter().any(|it| name == it)));
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).process_group(0).spawn()?;
-    let end = Instant::now() + START_TIMEOUT;
-    while Instant::now() < end {
-        if let Some((peer, _)) = Peer::at(&socket).await {
-            return Ok(peer);
-        }
-        if let Some(status) = child.try_wait()? {
-            return Err(io::Error::other(format!("it has ended with {status}; the daemon's log says why")));
-        }
-        sleep(START_POLL).await;
-    }
-    child.kill().await?;
-    Err(io::Error::other("it does not answer after its start"))
 }

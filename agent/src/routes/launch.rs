@@ -1,0 +1,57 @@
+//! Finds the proxy's processes of this host, and starts a new one.
+
+use std::{
+    fs, io,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    process::Stdio,
+    time::Duration,
+};
+use tokio::{
+    process::Command,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    Host,
+    proxy::{self, wire::Peer},
+};
+
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const START_POLL: Duration = Duration::from_millis(5);
+
+/// The processes that an earlier daemon has left, each with its listening sockets.
+pub(super) async fn running(host: &Host) -> Vec<(Peer, Vec<OwnedFd>)> {
+    Peer::all(host.run_dir()).await
+}
+
+/// Starts a proxy in its own process group, so that a signal to the daemon's group does not end it.
+pub(super) async fn start(host: &Host) -> io::Result<Peer> {
+    let dir = proxy::sockets_dir(host.run_dir());
+    fs::create_dir_all(&dir)?;
+    // A proxy cannot delete its own socket.
+    for path in fs::read_dir(&dir)?.flatten().map(|entry| entry.path()) {
+        if UnixStream::connect(&path).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+            fs::remove_file(path)?;
+        }
+    }
+    let socket = dir.join(format!("{:08x}", rand::random::<u32>()));
+    let mut command = Command::new(host.program());
+    command.arg0("shoal").arg(proxy::VERB).arg(&socket).arg(host.access_log_dir());
+    // The daemon's environment may have the password of an HTTP proxy.
+    command
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| ["SHOAL_LOG", "JOURNAL_STREAM"].iter().any(|it| name == it)));
+    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).process_group(0).spawn()?;
+    let end = Instant::now() + START_TIMEOUT;
+    while Instant::now() < end {
+        if let Some((peer, _)) = Peer::at(&socket).await {
+            return Ok(peer);
+        }
+        if let Some(status) = child.try_wait()? {
+            return Err(io::Error::other(format!("it has ended with {status}; the daemon's log says why")));
+        }
+        sleep(START_POLL).await;
+    }
+    child.kill().await?;
+    Err(io::Error::other("it does not answer after its start"))
+}
