@@ -31,6 +31,7 @@ pub(crate) fn task(id: u64) -> TaskAssignment {
         restart: None,
         lease_term: Default::default(),
         may_recover: false,
+        never_pulls: false,
         start_checks: Default::default(),
         directories: Default::default(),
         data: Default::default(),

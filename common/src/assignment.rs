@@ -330,6 +330,9 @@ pub struct TaskAssignment {
     /// The task is known to be unhealthy, and runs on until the managers end it or a check succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_recover: bool,
+    /// See [`crate::label::NEVER_PULLS`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_pulls: bool,
 }
 
 /// Whether a task's lease binds. The managers rely on it only while it is `Enforced`.

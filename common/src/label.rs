@@ -27,6 +27,10 @@ pub const UNNAMED: &str = "shoal.volume.path";
 pub const ONE_HOST: &str = "shoal.one-host";
 /// With this label, the mount of a volume creates its subpath and the mount points below it, if they are missing.
 pub const CREATE_SUBPATH: &str = "shoal.create-subpath";
+/// On the mount of a volume: an upload, whose files the host merges into the mount's subpath before the container starts.
+pub const SENT_FILES: &str = "shoal.sent-files";
+/// On a service: hosts ask no registry for its image.
+pub const NEVER_PULLS: &str = "shoal.never-pulls";
 /// On a service: in each of its tasks, its names lead to that task and not to the VIP, also before the task is healthy.
 pub const RESOLVE_SELF: &str = "shoal.resolve-self";
 /// On a service: paths that its mounts create only if no host that may run it has them, one in each line.

@@ -11,6 +11,8 @@ use crate::{
 
 /// How long a host waits for the client of a one-off: before the start, and between two of its heartbeats.
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much input a client with heartbeats may send that the host has not confirmed. The host holds that much in memory.
+pub const UNCONFIRMED_MAX_BYTES: usize = 1 << 20;
 const INFIX: &str = "-run-";
 const DIGITS: usize = 6;
 /// What the 63 bytes of a name leave for that of the base.

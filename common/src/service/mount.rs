@@ -6,7 +6,9 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use crate::{
     Invalid, Level,
     directory::{self, DataKind},
+    label::SENT_FILES,
     name::Labels,
+    upload::SENT_ENTRY,
 };
 
 /// A directory or a file that does not come from the image.
@@ -281,12 +283,18 @@ impl Mount {
                 "a path inside the volume, without a leading '/' and without '..'",
             ));
         }
+        if let Some(upload) = self.sent()
+            && upload.parse::<crate::Reference>()?.digest().is_none()
+        {
+            return Err(Invalid::new("source", upload, "the reference of an upload, with its digest"));
+        }
+        if self.merged_upload().is_some() && !self.is_of_copy() {
+            let why = format!("{SENT_FILES} needs a named volume, and a subpath that begins with {SENT_ENTRY}");
+            return Err(Invalid::because("mount", &self.target, why));
+        }
         match (&self.source, self.tmpfs.mode) {
             (MountSource::Tmpfs, Some(mode)) if mode > 0o7777 => {
                 Err(Invalid::new("tmpfs-mode", format!("{mode:o}"), "an octal mode such as 1770"))
-            }
-            (MountSource::Sent(upload), _) if upload.parse::<crate::Reference>()?.digest().is_none() => {
-                Err(Invalid::new("source", upload, "the reference of an upload, with its digest"))
             }
             (MountSource::Sent(_), _) if !self.read_only => {
                 Err(Invalid::because("mount", &self.target, "files that were sent are read-only"))
@@ -295,9 +303,20 @@ impl Mount {
         }
     }
 
-    /// The upload whose files this mount shows.
+    /// The upload whose files this mount shows: as they are, or merged into a volume.
     pub fn sent(&self) -> Option<&String> {
-        if let MountSource::Sent(upload) = &self.source { Some(upload) } else { None }
+        if let MountSource::Sent(upload) = &self.source { Some(upload) } else { self.merged_upload() }
+    }
+
+    /// The upload that the host merges into this mount's volume ([`SENT_FILES`]).
+    pub fn merged_upload(&self) -> Option<&String> {
+        self.volume.labels.get(SENT_FILES)
+    }
+
+    /// Whether the mount has the form of one of a writable copy of sent files. Such a volume has its files in a directory, so
+    /// that containers do not see the host's record beside it.
+    pub fn is_of_copy(&self) -> bool {
+        matches!(self.source, MountSource::Volume(_)) && self.volume.subpath.split('/').next() == Some(SENT_ENTRY)
     }
 
     /// The name or template of the volume, if a replacement task must find its data again. That is true of a named
@@ -368,6 +387,7 @@ impl Mount {
         of_source.max(Level::highest([
             (!(is_default(bind) && is_default(volume) && is_default(tmpfs)), Level::HAS_GUESTS),
             (bind.data.is_some(), Level::KNOWS_DIRECTORIES),
+            (self.merged_upload().is_some(), Level::FOLLOWS_COMPOSE),
         ]))
     }
 }

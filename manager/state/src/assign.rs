@@ -423,6 +423,7 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         restart: task.restart,
         lease_term: task.lease_term,
         may_recover: task.may_recover,
+        never_pulls: task.never_pulls,
         start_checks: task.start_checks.clone(),
     }
 }

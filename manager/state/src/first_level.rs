@@ -93,6 +93,7 @@ impl From<FirstState> for State {
                 may_waive_lease: false,
                 lease_term: Default::default(),
                 may_recover: false,
+                never_pulls: false,
                 start_checks: Default::default(),
                 id: old.id,
                 service: old.service,

@@ -56,6 +56,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         route_ports: super::route::route_ports(&t.route_ports)?,
         directories: t.directories.into_iter().collect(),
         may_recover: t.may_recover,
+        never_pulls: t.never_pulls,
         lease_term: match (t.lease_waived, t.lease_offer) {
             (true, _) => LeaseTerm::Waived,
             (false, 0) => LeaseTerm::Enforced,
@@ -104,6 +105,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         directories: t.directories.iter().cloned().collect(),
         data: (!t.data.is_empty()).then(|| (&t.data).into()),
         may_recover: t.may_recover,
+        never_pulls: t.never_pulls,
         lease_waived: t.lease_term == LeaseTerm::Waived,
         lease_offer: if let LeaseTerm::Offered(offer) = t.lease_term { offer.0 } else { 0 },
         restart: t.restart.map(Into::into),

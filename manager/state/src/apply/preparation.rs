@@ -28,7 +28,8 @@ impl State {
         let slot = (task.service, task.slot);
         let Some(service) = self.services.get(&task.service) else { return false };
         let Some((spec, host)) = service.spec_at(spec_version).zip(self.nodes.get(&node)) else { return false };
-        let next = (self.level >= Level::PREPARES_TASKS && spec.needs_more_than_images()).then(|| {
+        let needs_task = spec.needs_more_than_images() || self.never_pulls(service);
+        let next = (self.level >= Level::PREPARES_TASKS && needs_task).then(|| {
             let mut next = self.pending_task(entry, service, (spec_version, spec), task.slot);
             next.ports = fixed_ports(&next);
             // The old task may hold devices that the new one gets. The host cannot check those.

@@ -210,8 +210,9 @@ impl State {
         let Some(service) = self.services.named(slot.service.as_str()).filter(|_| is_free && fits) else { return };
         let labels = self.snapshot_data(slot).map(|(volume, _, claim)| (volume.clone(), self.claim_labels(claim)));
         let parts = plan.as_ref().map(|plan| plan.parts.clone()).unwrap_or_default();
-        let work =
-            Work::Fetch { snapshot, images: service.spec.images().cloned().collect(), labels: labels.collect(), parts };
+        let may_pull = |image: &&String| !self.never_pulls(service) || **image != service.spec.container.image;
+        let images = service.spec.images().filter(may_pull).cloned().collect();
+        let work = Work::Fetch { snapshot, images, labels: labels.collect(), parts };
         let replaced = plan.as_ref().map_or_else(|| claimed.clone(), RestorePlan::replaced);
         let volumes = replaced.iter().map(|(volume, old)| (volume.clone(), next_instance(entry, *old))).collect();
         let assigned = SnapshotOrder { number: entry.index, slot: slot.clone(), volumes, work };

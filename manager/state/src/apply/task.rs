@@ -203,6 +203,7 @@ impl State {
             may_waive_lease: false,
             lease_term: Default::default(),
             may_recover: false,
+            never_pulls: self.never_pulls(service),
             given: Default::default(),
             hostname: None,
             instances: VolumeInstances::new(),

@@ -2,10 +2,10 @@
 //! it once: a service may have 50,000 tasks that differ in little more than their addresses.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use shoal_common::{Level, LogIndex, ServiceId, TaskId, service::ServiceSpec};
+use shoal_common::{Level, LogIndex, ServiceId, TaskId, label::NEVER_PULLS, service::ServiceSpec};
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{State, Task, TaskSpec};
+use super::{Service, State, Task, TaskSpec};
 use crate::table::Table;
 
 impl State {
@@ -16,6 +16,11 @@ impl State {
         let newest = tasks.rev().take(if self.level >= Level::KEEPS_VERSIONS { usize::MAX } else { 1 });
         let same = newest.filter_map(|(_, task)| self.tasks.get(task)).find(|task| task.spec_version == version);
         same.map_or_else(|| Arc::new(TaskSpec::of(spec, !self.has_first_rules())), |task| Arc::clone(&task.spec))
+    }
+
+    /// The label belongs to no version, so setting it replaces no task.
+    pub(crate) fn never_pulls(&self, service: &Service) -> bool {
+        self.level >= Level::FOLLOWS_COMPOSE && service.spec.labels.contains_key(NEVER_PULLS)
     }
 }
 

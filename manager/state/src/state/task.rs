@@ -93,6 +93,9 @@ pub struct Task {
     /// successful check, unless the managers end it first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_recover: bool,
+    /// Whether its host may ask no registry for its image.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_pulls: bool,
     /// Means nothing without a lease.
     #[serde(default, skip_serializing_if = "LeaseTerm::is_enforced")]
     pub lease_term: LeaseTerm,
