@@ -23,7 +23,7 @@ pub enum Duty {
     Hold,
     /// The standby waits longer before it takes the address, and yields it at once.
     StandBy,
-    /// Like `Hold`, but the host takes the address once although another answers: that one has lost the managers.
+    /// Like `Hold`, but the host takes the address once although a failover agent announces it: that one has lost the managers.
     TakeOver,
 }
 

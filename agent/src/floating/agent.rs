@@ -59,6 +59,8 @@ struct ManagedAddress {
     election: Election,
     /// The other machines that have used the address since the last round.
     heard: BTreeSet<MacAddr>,
+    /// Whether one of them has sent the frame with which a failover agent announces it.
+    is_announced: bool,
 }
 
 impl FailoverAgent {
@@ -116,9 +118,11 @@ impl FailoverAgent {
             link,
             election: Election::default(),
             heard: BTreeSet::new(),
+            is_announced: false,
         });
         let rival = std::mem::take(&mut managed.heard).pop_first();
-        for op in managed.election.round(Facts { duty, has_it, own: link.mac, rival }) {
+        let is_announced = std::mem::take(&mut managed.is_announced);
+        for op in managed.election.round(Facts { duty, has_it, own: link.mac, rival, is_announced }) {
             match op {
                 Op::Renew => {
                     self.kernel.renew(ip, link.index).map_err(io::Error::other)?;
@@ -148,14 +152,15 @@ impl FailoverAgent {
             }
             for (&(index, _), mut socket) in &self.sockets {
                 // An error means that there is no frame, or that the link went down, which the next survey shows.
-                if let Some((ip, mac)) =
-                    socket.read(&mut bytes).ok().and_then(|length| frame::announced(&bytes[..length]))
+                if let Ok(length) = socket.read(&mut bytes)
+                    && let Some((ip, mac)) = frame::announced(&bytes[..length])
                     && let Some(managed) = self.managed.get_mut(&ip)
                     && managed.link.index == index
                     && managed.link.mac != mac
                     && managed.heard.len() < MAX_RESPONDERS
                 {
                     managed.heard.insert(mac);
+                    managed.is_announced |= bytes[..length].starts_with(&frame::announcement(mac, ip));
                 }
             }
         }

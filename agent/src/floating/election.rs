@@ -37,6 +37,8 @@ pub(super) struct Facts {
     pub(super) own: MacAddr,
     /// Another machine that has used the address since the last round.
     pub(super) rival: Option<MacAddr>,
+    /// Whether another machine has announced the address since the last round, as a failover agent does each second.
+    pub(super) is_announced: bool,
 }
 
 /// What to do in one round, in this order.
@@ -76,8 +78,10 @@ impl Election {
         }
         self.insists = self.insists.saturating_sub(1);
         self.silent = if facts.rival.is_some() { 0 } else { self.silent.saturating_add(1) };
+        // The managers only know that a silent host may have the address. A machine that merely answers is no such host.
+        let takes_over = self.insists > 0 && facts.is_announced;
         let (takes, probes) = match facts.duty {
-            Duty::Hold | Duty::TakeOver => (self.silent >= HOLDER_TAKES || self.insists > 0, true),
+            Duty::Hold | Duty::TakeOver => (self.silent >= HOLDER_TAKES || takes_over, true),
             Duty::StandBy => (self.silent >= STANDBY_TAKES, self.silent >= ANNOUNCE_EVERY),
         };
         if facts.has_it || takes { self.hold(facts) } else { Vec::from_iter(probes.then_some(Op::Probe)) }

@@ -3,7 +3,7 @@
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 use super::*;
-use Duty::{Hold, StandBy};
+use Duty::{Hold, StandBy, TakeOver};
 
 /// The kernel's lifetime of an address, in rounds.
 const LIFETIME: u32 = 2 * shoal_kernel::floating::LIFETIME_SECONDS;
@@ -17,6 +17,7 @@ struct Machine {
     /// Rounds until its kernel drops the address.
     lifetime: u32,
     rival: Option<MacAddr>,
+    is_announced: bool,
     /// Machines hear those on the same side.
     side: u8,
 }
@@ -38,6 +39,7 @@ impl Lan {
             election: Election::default(),
             lifetime: 0,
             rival: None,
+            is_announced: false,
             side: 0,
         };
         let machines = duties.iter().map(machine).collect();
@@ -60,7 +62,8 @@ impl Lan {
             let machine = &mut self.machines[nth];
             machine.lifetime = machine.lifetime.saturating_sub(1);
             let (has_it, own, rival) = (machine.lifetime > 0, machine.mac, machine.rival.take());
-            let ops = machine.duty.map(|duty| machine.election.round(Facts { duty, has_it, own, rival }));
+            let is_announced = std::mem::take(&mut machine.is_announced);
+            let ops = machine.duty.map(|duty| machine.election.round(Facts { duty, has_it, own, rival, is_announced }));
             ops.into_iter().flatten().for_each(|op| self.apply(nth, op));
         }
         self.holders()
@@ -74,6 +77,7 @@ impl Lan {
                 for other in 0..self.machines.len() {
                     if self.arrives(nth, other) {
                         self.machines[other].rival = Some(self.machines[nth].mac);
+                        self.machines[other].is_announced = true;
                     }
                 }
             }
@@ -190,5 +194,19 @@ fn a_machine_without_an_agent_keeps_its_address_and_gets_it_back_within_12_s() {
         assert_eq!(lan.run(30 + u32::try_from(seed).unwrap()), [0], "seed {seed}");
         lan.machines[2].lifetime = 1000;
         assert_eq!(lan.run(seconds(12)), [2], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_host_takes_over_from_a_failover_agent_and_from_no_other_machine() {
+    for seed in 0..SEEDS {
+        let mut lan = Lan::new(seed, &[Some(Hold), Some(StandBy)]);
+        lan.run(20 + u32::try_from(seed).unwrap());
+        lan.machines[1].duty = Some(TakeOver);
+        assert_eq!(lan.run(seconds(8)), [1], "seed {seed}");
+
+        let mut lan = Lan::new(seed, &[None, Some(TakeOver)]);
+        lan.machines[0].lifetime = 1000;
+        assert!((0..100).all(|_| lan.run(1) == [0]), "seed {seed}");
     }
 }
