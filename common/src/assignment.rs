@@ -51,7 +51,7 @@ use crate::{
 pub use crate::delta::{MapDelta, Row, Table};
 pub use ingress::{FormerIngress, IngressAssignment, IngressHost, IngressIndex};
 pub use patch::{BackendsPatch, IngressPatch};
-pub use routes::{ProxyAssignment, RouteBackend, RoutesAssignment};
+pub use routes::{ProxyAssignment, RouteBackend, RouteFile, RoutesAssignment};
 pub use tables::Store;
 
 /// The endpoints of one network. Clones share their common rows, so cloning and comparing cost only as much as they

@@ -326,6 +326,10 @@ codes! {
         "Most recent requests of a route were answered with a status of 500 or more.",
         "see 'shoal service logs NAME' and 'shoal route logs'; after a release, 'shoal stack rollback' brings the \
          previous one back";
+    BalancerUntrusted: Warning,
+        "A proxy keeps redirecting requests to HTTPS whose sender says that they have used it. Behind a load balancer, \
+         visitors then get a loop of redirects.",
+        "if the address is your load balancer's or CDN's, name its subnets with 'shoal cluster update --proxy-trust'";
     CertificateMissing: Error,
         "A routed name lacks the certificate that it should have, so clients refuse it. The message has the reason.",
         "point the name's DNS records at hosts with a proxy, and let port 80 through to them; or correct the ACME \

@@ -24,6 +24,9 @@ pub struct ProxySettings {
     pub constraints: Vec<Constraint>,
     /// The senders whose `X-Forwarded-*` headers are believed.
     pub trusted: Vec<IpNet>,
+    /// Whether those senders may begin a connection with a header of the PROXY protocol.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub proxy_protocol: bool,
 }
 
 impl ProxySettings {
@@ -46,7 +49,9 @@ impl ProxySettings {
         let is_word = |text: &str| text.len() <= Self::TEXT_MAX_BYTES && text.bytes().all(|b| b.is_ascii_graphic());
         let is_email = |text: &str| {
             let parts = text.split_once('@').filter(|_| is_word(text) && !text.contains([',', '?']));
-            parts.is_some_and(|(user, host)| !user.is_empty() && host.parse::<HostName>().is_ok())
+            parts.is_some_and(|(user, host)| {
+                !user.is_empty() && host.parse::<HostName>().is_ok_and(|it| !it.is_wildcard())
+            })
         };
         if let Some(email) = self.acme_email.as_deref().filter(|email| !is_email(email)) {
             return bad("acme-email", email, "one address, such as ops@example.com");
@@ -61,6 +66,9 @@ impl ProxySettings {
         if let Some(long) = self.constraints.iter().map(ToString::to_string).find(|it| it.len() > Self::TEXT_MAX_BYTES)
         {
             return bad("proxy-constraint", &long, "at most 1024 bytes");
+        }
+        if self.proxy_protocol && self.trusted.is_empty() {
+            return bad("proxy-protocol", "true", "also --proxy-trust, with the addresses of the load balancer");
         }
         let lists = [("proxy-constraint", self.constraints.len()), ("proxy-trust", self.trusted.len())];
         let long = lists.into_iter().find(|(_, count)| *count > Self::LIST_MAX);

@@ -1,9 +1,18 @@
 //! Routes: the names and paths under which the hosts' proxies serve services over HTTP and HTTPS.
 
+mod options;
+pub mod passwords;
+
 use serde::{Deserialize, Serialize};
 use std::{borrow::Borrow, collections::BTreeSet, fmt, ops::RangeInclusive, str::FromStr};
 
-use crate::{Invalid, file::FileName, text::cut};
+pub use options::{Guard, Options};
+
+use crate::{
+    Invalid,
+    file::{FileKind, FileName},
+    text::cut,
+};
 
 pub const HTTP_PORT: u16 = 80;
 pub const HTTPS_PORT: u16 = 443;
@@ -16,10 +25,13 @@ pub const MAX_NAMES: usize = 4096;
 pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 /// A request with the cluster's id in this header gets the name of its task in the same header of the answer.
 pub const TRACE_HEADER: &str = "shoal-trace";
+/// The size of one password file or page, and of all that the routes of a cluster name. Each proxy holds all of them.
+pub const FILE_MAX_BYTES: usize = 128 << 10;
+pub const FILES_MAX_BYTES: usize = 8 << 20;
 const PATH_MAX_BYTES: usize = 255;
 const SHOWN_BYTES: usize = 300;
 
-/// A DNS name in lower case, without a final dot.
+/// A DNS name in lower case, without a final dot. Its first label may be `*`, which stands for any one label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HostName(String);
@@ -31,6 +43,21 @@ impl HostName {
         &self.0
     }
 
+    pub fn is_wildcard(&self) -> bool {
+        self.0.starts_with('*')
+    }
+
+    /// The wildcard that covers a name.
+    pub fn wildcard_of(name: &str) -> Option<String> {
+        name.split_once('.').filter(|(first, _)| *first != "*").map(|(_, parent)| format!("*.{parent}"))
+    }
+
+    /// A name that a request can have: this one, or one that this wildcard covers.
+    #[must_use]
+    pub fn example(&self) -> Self {
+        Self(self.0.replace('*', "shoal-check"))
+    }
+
     /// Whether clients take it for their own host, without asking DNS (RFC 6761 §6.3).
     pub fn is_localhost(&self) -> bool {
         self.0.rsplit('.').next() == Some("localhost")
@@ -40,7 +67,7 @@ impl HostName {
     pub fn is_ordered(&self, from: Option<Authority>) -> bool {
         let (is_single, last) = self.0.rsplit_once('.').map_or((true, self.as_str()), |(_, last)| (false, last));
         match from {
-            _ if self.is_localhost() => false,
+            _ if self.is_localhost() || self.is_wildcard() => false,
             Some(Authority::Public) => !is_single && !["internal", "local", "test"].contains(&last),
             Some(Authority::Chosen) => true,
             None => false,
@@ -59,10 +86,13 @@ impl FromStr for HostName {
                 && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
         };
         let is_address = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|b| b.is_ascii_digit()));
-        if name.len() <= Self::MAX_BYTES && name.split('.').all(is_label) && !is_address {
+        // Clients accept no wildcard for a whole top-level domain.
+        let labels = name.strip_prefix("*.").filter(|parent| parent.contains('.')).unwrap_or(&name);
+        if name.len() <= Self::MAX_BYTES && labels.split('.').all(is_label) && !is_address {
             return Ok(Self(name));
         }
-        let expected = "a DNS name such as shop.example.com, of a-z, 0-9 and '-': no address, wildcard or scheme";
+        let expected =
+            "a DNS name such as shop.example.com or *.example.com, of a-z, 0-9 and '-': no address or scheme";
         Err(Invalid::new("host", cut(s.to_owned(), SHOWN_BYTES), expected))
     }
 }
@@ -99,7 +129,8 @@ pub struct Route {
     pub host: HostName,
     /// Whole segments, each after a slash. Empty: all paths.
     pub path: String,
-    pub port: u16,
+    /// `None` if the route redirects.
+    pub port: Option<u16>,
     /// Whether the tasks speak HTTP/2 without TLS, as for gRPC.
     pub is_h2c: bool,
     /// The secret with the certificate chain and the key of the name.
@@ -107,6 +138,7 @@ pub struct Route {
     /// The percentage of the route's requests. `None`: all that no other service takes.
     pub weight: Option<u8>,
     pub check: Check,
+    pub options: Options,
 }
 
 /// Which request a new task has to answer before it gets visitors.
@@ -151,13 +183,41 @@ impl Route {
     /// The request that proves a task of this route. `None` if its user wants none.
     pub fn request(&self) -> Option<RouteCheck> {
         let path = match &self.check {
-            Check::LikeOld if self.path.is_empty() => "/",
+            Check::LikeOld if self.path.is_empty() || self.options.strips => "/",
             Check::LikeOld => &self.path,
             Check::Path(path) => path,
             Check::Off => return None,
         };
-        let (host, path) = (self.host.clone(), path.to_owned());
-        Some(RouteCheck { host, path, port: self.port, is_h2c: self.is_h2c, old_passes: false })
+        let (host, path) = (self.host.example(), path.to_owned());
+        Some(RouteCheck { host, path, port: self.port?, is_h2c: self.is_h2c, old_passes: false })
+    }
+
+    /// That request as it is sent to a proxy.
+    pub fn request_at_proxy(&self) -> Option<RouteCheck> {
+        let (request, prefix) = (self.request()?, if self.options.strips { &self.path } else { "" });
+        Some(RouteCheck { path: format!("{prefix}{}", request.path), ..request })
+    }
+
+    /// The secrets and configs that the route names.
+    pub fn files(&self) -> impl Iterator<Item = (FileKind, &FileName)> {
+        self.certificate.iter().map(|name| (FileKind::Secret, name)).chain(self.files_of_proxy())
+    }
+
+    /// Those of them that a proxy gets as they are.
+    pub fn files_of_proxy(&self) -> impl Iterator<Item = (FileKind, &FileName)> {
+        let passwords = self.options.guard.auth.iter().map(|name| (FileKind::Secret, name));
+        passwords.chain(self.options.page.iter().map(|name| (FileKind::Config, name)))
+    }
+
+    pub fn files_mut(&mut self) -> impl Iterator<Item = (FileKind, &mut FileName)> {
+        let secrets = self.certificate.iter_mut().chain(&mut self.options.guard.auth);
+        let configs = self.options.page.iter_mut().map(|name| (FileKind::Config, name));
+        secrets.map(|name| (FileKind::Secret, name)).chain(configs)
+    }
+
+    /// Whether this route gets the requests of the other if there is none nearer.
+    pub fn covers(&self, other: &Route) -> bool {
+        self.host == other.host && is_below(other.path.as_bytes(), &self.path)
     }
 
     /// `HOST[/PATH]`.
@@ -176,21 +236,24 @@ impl Route {
         Ok(Self {
             host,
             path,
-            port: parse_port(port)?,
+            port: Some(parse_port(port)?),
             is_h2c: false,
             certificate: None,
             weight: None,
             check: Check::default(),
+            options: Options::default(),
         })
     }
 
     fn long(s: &str) -> Result<Self, String> {
         let (mut host, mut port, mut path, mut check) = (None, None, String::new(), Check::default());
         let (mut is_h2c, mut certificate, mut weight, mut seen) = (false, None, None, BTreeSet::new());
+        let mut options = Options::default();
         for field in s.split(',') {
-            let (key, value) = field.trim().split_once('=').ok_or("expected KEY=VALUE between the commas")?;
+            let expected = "expected KEY=VALUE between the commas; repeat allow= for each subnet";
+            let (key, value) = field.trim().split_once('=').ok_or(expected)?;
             match (key, value) {
-                _ if !seen.insert(key) => return Err(format!("{key} is given twice")),
+                _ if !seen.insert(key) && key != "allow" => return Err(format!("{key} is given twice")),
                 ("host", _) => host = Some(value.parse().map_err(|invalid: Invalid| invalid.reason)?),
                 ("path", _) => path = parse_path(value).map_err(|invalid| invalid.reason)?,
                 ("port", _) => port = Some(parse_port(value)?),
@@ -202,12 +265,56 @@ impl Route {
                     weight = Some(percent.ok_or("expected a weight from 0 to 100")?);
                 }
                 ("check", _) => check = value.parse()?,
-                _ => return Err("expected the keys host, path, port, protocol, cert, weight and check".to_owned()),
+                _ if options.set(key, value)? => {}
+                _ => {
+                    return Err(format!(
+                        "expected the keys host, path, port, protocol, cert, weight, check, {}",
+                        Options::KEYS
+                    ));
+                }
             }
         }
-        let (host, port) = host.zip(port).ok_or("expected at least host=NAME and port=PORT")?;
-        Ok(Self { host, path, port, is_h2c, certificate, weight, check })
+        let host = host.filter(|_| port.is_some() || options.redirect.is_some());
+        let host = host.ok_or("expected at least host=NAME, and port=PORT or redirect=NAME")?;
+        let of_redirect = ["host", "path", "cert", "redirect", "hsts", "auth", "allow"];
+        if let Some(key) = seen.iter().find(|key| options.redirect.is_some() && !of_redirect.contains(key)) {
+            return Err(format!("a redirect reaches no task, so it has no {key}"));
+        }
+        Ok(Self { host, path, port, is_h2c, certificate, weight, check, options })
     }
+
+    fn checked(self) -> Result<Self, String> {
+        let why = if self.host.is_wildcard() && self.certificate.is_none() {
+            "no certificate can be ordered for a wildcard: write host=NAME,port=PORT,cert=SECRET"
+        } else if self.options.redirect.as_ref() == Some(&self.host) {
+            "it redirects to its own name; plain HTTP is redirected to HTTPS anyway"
+        } else if self.options.strips && self.path.is_empty() {
+            "strip needs a path to remove"
+        } else {
+            return Ok(self);
+        };
+        Err(why.to_owned())
+    }
+}
+
+/// Gives a service's next routes the `auth` and `allow` that `guarding` routes have at the same addresses. A guarded route of
+/// its `own` present ones also stays if a next route would otherwise get its requests. Returns whether anything has changed.
+pub fn keep_guards(next: &mut Vec<Route>, own: &[Route], guarding: &[Route]) -> bool {
+    let before = next.clone();
+    for old in own.iter().filter(|old| !old.options.guard.is_open()) {
+        let nearest = before.iter().filter(|new| new.covers(old)).max_by_key(|new| new.path.len());
+        if let Some(nearest) = nearest.filter(|nearest| nearest.path != old.path) {
+            let port = old.port.and(nearest.port).or(old.port);
+            next.push(Route { port, certificate: nearest.certificate.clone(), ..old.clone() });
+        }
+    }
+    for route in next.iter_mut() {
+        let same = guarding.iter().filter(|old| old.has_address_of(route) && !old.options.guard.is_open());
+        if let Some(old) = same.min_by_key(|old| old.weight) {
+            route.options.guard = old.options.guard.clone();
+        }
+    }
+    *next != before
 }
 
 /// Reads `HOST[/PATH]`.
@@ -243,20 +350,21 @@ impl FromStr for Route {
     type Err = Invalid;
     fn from_str(s: &str) -> Result<Self, Invalid> {
         let read = if s.contains('=') { Self::long(s) } else { Self::short(s) };
-        read.map_err(|reason| Invalid::because("route", cut(s.to_owned(), SHOWN_BYTES), reason))
+        read.and_then(Self::checked).map_err(|reason| Invalid::because("route", cut(s.to_owned(), SHOWN_BYTES), reason))
     }
 }
 
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, path, port, is_h2c, certificate, weight, check } = self;
-        if !is_h2c && certificate.is_none() && weight.is_none() && *check == Check::LikeOld {
+        let Self { host, path, port, is_h2c, certificate, weight, check, options } = self;
+        let is_short = !is_h2c && certificate.is_none() && weight.is_none() && *check == Check::LikeOld;
+        if let Some(port) = port.filter(|_| is_short && *options == Options::default()) {
             return write!(f, "{host}{path}:{port}");
         }
         let fields = [
             Some(format!("host={host}")),
             (!path.is_empty()).then(|| format!("path={path}")),
-            Some(format!("port={port}")),
+            port.map(|port| format!("port={port}")),
             is_h2c.then(|| "protocol=h2c".to_owned()),
             certificate.as_ref().map(|secret| format!("cert={secret}")),
             weight.map(|percent| format!("weight={percent}")),
@@ -266,7 +374,7 @@ impl fmt::Display for Route {
                 Check::Off => Some("check=none".to_owned()),
             },
         ];
-        f.write_str(&Vec::from_iter(fields.into_iter().flatten()).join(","))
+        f.write_str(&Vec::from_iter(fields.into_iter().flatten().chain(options.fields())).join(","))
     }
 }
 
@@ -296,7 +404,18 @@ pub enum Authority {
 mod tests {
     use super::*;
 
-    const GOOD: [(&str, &str); 6] = [
+    const GOOD: [(&str, &str); 11] = [
+        ("redirect=A.test,host=www.a.test,hsts=0", "host=www.a.test,redirect=a.test,hsts=0s"),
+        ("host=*.A.test,port=80,cert=tls", "host=*.a.test,port=80,cert=tls"),
+        ("host=a,port=80,compress=false,buffer=on,hsts=off", "a:80"),
+        (
+            "allow=::1,allow=10.1.2.3/8,auth=users,host=a,port=80,page=sorry.html",
+            "host=a,port=80,auth=users,allow=10.0.0.0/8,allow=::1/128,page=sorry.html",
+        ),
+        (
+            "hsts=on,strip=true,sticky=true,timeout=2m,max-body=1536k,buffer=off,compress=on,host=a,path=/x,port=80",
+            "host=a,path=/x,port=80,compress=true,buffer=off,max-body=1536k,timeout=120s,sticky=true,strip=true,hsts=true",
+        ),
         ("check=/up?deep=1,port=80,host=a", "host=a,port=80,check=/up?deep=1"),
         ("check=none,port=80,host=a", "host=a,port=80,check=none"),
         ("Shop.Example.com.:8000", "shop.example.com:8000"),
@@ -315,7 +434,11 @@ mod tests {
         }
         let bad = "a a:0 a:x *.a:80 10.0.0.1:80 https://a:80 a/../b:80 a//b:80 a/%2e:80 a_b:80 host=a host=a,port=1,port=2 \
                    host=a,port=1,weight=101 host=a,port=1,path=x host=a,port=1,strip=1 :80 \
-                   host=a,port=1,check=up host=a,port=1,check=/a\r\nb";
+                   host=a,port=1,check=up host=a,port=1,check=/a\r\nb *.a.test:80 host=*.test,port=1,cert=a \
+                   host=a.*.test,port=1,cert=a host=a,redirect=a host=a,redirect=b,port=1 host=a,redirect=https://b \
+                   host=a,redirect=*.b.test host=a,port=1,strip=true host=a,port=1,allow= host=a,port=1,allow=::1,::2 \
+                   host=a,port=1,timeout=0s host=a,port=1,timeout=5ms host=a,port=1,max-body=0 host=a,port=1,hsts=1 \
+                   host=a,port=1,auth=a,auth=b";
         for text in bad.split(' ') {
             assert!(text.parse::<Route>().is_err(), "{text}");
         }
@@ -323,7 +446,7 @@ mod tests {
 
     #[test]
     fn private_names_are_ordered_only_from_a_chosen_ca() {
-        let names = ["a.example.com", "a.test", "a.internal", "shop", "a.localhost", "localhost"];
+        let names = ["a.example.com", "a.test", "a.internal", "shop", "a.localhost", "localhost", "*.example.com"];
         let ordered = |from| names.into_iter().filter(|it| it.parse::<HostName>().unwrap().is_ordered(from)).count();
         assert_eq!([None, Some(Authority::Public), Some(Authority::Chosen)].map(ordered), [0, 1, 4]);
     }

@@ -131,6 +131,7 @@ impl Level {
     pub const RUNS_ONE_OFFS: Self = Self(7);
     pub const NOTIFIES: Self = Self(7);
     pub const FOLLOWS_COMPOSE: Self = Self(7);
+    pub const HAS_ROUTE_OPTIONS: Self = Self(7);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -83,6 +83,7 @@ impl Call {
             Call::DispatcherGetEpoch => (Former, Host),
             Call::DispatcherGetFiles => (Node, Host),
             Call::DispatcherGetCertificates => (Node, Host),
+            Call::DispatcherGetRouteFile => (Node, Host),
             Call::DispatcherGetRepository => (Node, Host),
             Call::DispatcherReportOrder => (Node, Host),
             Call::DispatcherGetLogin => (Node, Host),

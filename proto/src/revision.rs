@@ -7,6 +7,7 @@ use prost::{
     Message,
     encoding::{DecodeContext, decode_key, skip_field},
 };
+use shoal_common::route::{self, Route};
 use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::pb;
@@ -108,10 +109,21 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
             }
         }
     }
+    keep_guards(&mut spec.routes, &present.routes);
     for (policy, present) in [(&mut spec.update, present.update), (&mut spec.rollback, present.rollback)] {
         if let Some((policy, present)) = policy.as_mut().zip(present) {
             complete(policy, &present, known.update);
         }
+    }
+}
+
+/// No earlier client can write `auth` or `allow`, so it must not open a route by leaving them out.
+fn keep_guards(texts: &mut Vec<String>, present: &[String]) {
+    let parsed = |texts: &[String]| texts.iter().map(|text| text.parse()).collect::<Result<Vec<Route>, _>>().ok();
+    let Some((mut routes, mut present)) = parsed(texts).zip(parsed(present)) else { return };
+    present.retain(|old| routes.iter().all(|new| !new.has_address_of(old) || new.options.guard.is_open()));
+    if route::keep_guards(&mut routes, &present, &present) {
+        *texts = routes.into_iter().map(Into::into).collect();
     }
 }
 
@@ -235,6 +247,16 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(completed(sent, 0), pb::ServiceSpec { mode: Some(Mode::Replicas(2)), ..rich() });
+    }
+
+    #[test]
+    fn an_earlier_client_does_not_open_a_route() {
+        let with = |route: &str| pb::ServiceSpec { routes: vec![route.into()], ..rich() };
+        for (revision, expected) in [(3, "host=a,port=81,auth=users"), (SPEC_REVISION, "a:81")] {
+            let request =
+                pb::UpdateServiceRequest { spec: Some(with("a:81")), version: 7, revision, ..Default::default() };
+            assert_eq!(request.completed_spec(|| with("host=a,port=80,auth=users")), Some(with(expected)));
+        }
     }
 
     #[test]

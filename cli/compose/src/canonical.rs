@@ -100,6 +100,11 @@ impl Canonical<'_> {
             (Shape::List | Shape::Paths | Shape::Command | Shape::Test, Value::List(items)) => {
                 Value::List(items.into_iter().filter_map(|item| self.item(rule, item)).collect())
             }
+            (Shape::Fields, value) => {
+                let items = if let Value::List(items) = value { items } else { vec![Node::new(value, &at)] };
+                let joined = Vec::from_iter(items.into_iter().map(|item| self.fields(rule, item)));
+                Value::List(joined.into_iter().filter_map(|item| self.item(rule, item)).collect())
+            }
             (Shape::Pairs, Value::List(items)) => Value::Map(self.pairs(rule, items)),
             (Shape::Pairs, Value::Map(map)) => {
                 Value::Map(map.into_iter().map(|(key, node)| (key, self.text_only(rule, node))).collect())
@@ -213,6 +218,29 @@ impl Canonical<'_> {
         }
     }
 
+    /// Writes a map as `KEY=VALUE,KEY=VALUE`. A list repeats its key. A key without a value is an error, because an unset
+    /// variable must not remove a restriction.
+    fn fields(&mut self, rule: &Rule, node: Node) -> Node {
+        let Value::Map(map) = node.value else { return node };
+        let mut fields = Vec::new();
+        for (key, mut value) in map {
+            let at = value.at.clone();
+            let values =
+                if matches!(value.value, Value::List(_)) { std::mem::take(value.items()) } else { vec![value] };
+            let is_plain = |text: &&str| !text.is_empty() && !text.contains(',') && !key.contains([',', '=']);
+            let texts: Option<Vec<&str>> = values.iter().map(|value| value.as_text().filter(is_plain)).collect();
+            match texts.filter(|texts| !texts.is_empty()) {
+                Some(texts) => fields.extend(texts.into_iter().map(|text| format!("{key}={text}"))),
+                None => self.report.error(
+                    &at,
+                    format!("`{key}` of {} has no usable value", rule.name),
+                    "expected text without a comma, or a list of such",
+                ),
+            }
+        }
+        Node::text(fields.join(","), &node.at)
+    }
+
     fn pairs(&mut self, rule: &Rule, items: Vec<Node>) -> Map {
         let mut map = Map::new();
         for item in items.into_iter().filter_map(|item| self.item(rule, item)) {
@@ -324,7 +352,7 @@ fn hosts(value: Value, at: &Position) -> Vec<Node> {
 fn expected(shape: Shape) -> &'static str {
     match shape {
         Shape::Text | Shape::Path | Shape::Any => "text",
-        Shape::Paths | Shape::List | Shape::Command | Shape::Test => "text or a list",
+        Shape::Paths | Shape::List | Shape::Fields | Shape::Command | Shape::Test => "text or a list",
         Shape::Pairs | Shape::Hosts | Shape::Names => "a map or a list",
         Shape::Map | Shape::Object | Shape::Driver | Shape::Named => "a map",
         Shape::Item(_) => "a map or text",

@@ -281,7 +281,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.x-shoal-disposable", List, Done),
     key("services.*.x-shoal-docker-api", Text, Done),
     key("services.*.x-shoal-resolve-early", Text, Done),
-    key("services.*.x-shoal-routes", List, Done),
+    key("services.*.x-shoal-routes", Fields, Done),
     key("services.*.x-shoal-snapshots", Map, Done),
     key("services.*.x-shoal-snapshots.before", Text, Done),
     key("services.*.x-shoal-snapshots.every", Text, Done),

@@ -9,6 +9,7 @@ mod objects;
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use shoal_common::{
+    file::FileKind,
     port::{Protocol, PublishMode},
     route::Route,
     service::HostAddress,
@@ -198,10 +199,18 @@ words! {
 }
 
 impl Service {
-    /// Whether it mounts the secret, or a route has it as its certificate.
+    /// Whether it mounts the secret, or a route names it.
     pub fn uses_secret(&self, name: &str) -> bool {
-        let mut certificates = self.routes.iter().filter_map(|route| route.parse::<Route>().ok()?.certificate);
-        self.secrets.iter().any(|it| it.source.value == name) || certificates.any(|secret| secret.as_str() == name)
+        self.secrets.iter().any(|it| it.source.value == name) || self.routes_name(FileKind::Secret, name)
+    }
+
+    pub fn uses_config(&self, name: &str) -> bool {
+        self.configs.iter().any(|it| it.source.value == name) || self.routes_name(FileKind::Config, name)
+    }
+
+    fn routes_name(&self, kind: FileKind, name: &str) -> bool {
+        let mut routes = self.routes.iter().flat_map(|route| route.parse::<Route>());
+        routes.any(|route| route.files().any(|(own, file)| (own, file.as_str()) == (kind, name)))
     }
 }
 

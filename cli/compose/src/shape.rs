@@ -44,6 +44,8 @@ pub(crate) enum Shape {
     Paths,
     /// A string, or a list of strings.
     List,
+    /// A `List` whose items may also be maps, which stand for `KEY=VALUE,KEY=VALUE`.
+    Fields,
     /// A list, or text that is split as a shell would.
     Command,
     /// A list, or text for a shell in the container.

@@ -1,6 +1,6 @@
 //! The names that a project's objects have in the cluster. They are those of `docker stack deploy`.
 
-use shoal_common::{Name, route::Route};
+use shoal_common::{Name, file::FileKind, route::Route};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
@@ -87,11 +87,14 @@ impl Project {
                 rule.value = service_name(client) + &ports.to_lowercase();
             }
             for text in &mut this.routes {
-                if let Ok(route @ Route { certificate: Some(_), .. }) = text.parse() {
-                    let certificate =
-                        route.certificate.iter().find_map(|key| final_name(&secret_names, key.as_str()).parse().ok());
-                    text.value = Route { certificate: certificate.or(route.certificate.clone()), ..route }.to_string();
+                let Some(mut route) = text.parse().ok().filter(|it: &Route| it.files().next().is_some()) else {
+                    continue;
+                };
+                for (kind, name) in route.files_mut() {
+                    let names = if kind == FileKind::Secret { &secret_names } else { &config_names };
+                    *name = final_name(names, name.as_str()).parse().unwrap_or_else(|_| name.clone());
                 }
+                text.value = route.to_string();
             }
             this.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
             this.deploy.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());

@@ -46,7 +46,11 @@ fn print(routes: &[pb::RouteSummary]) -> Result<(), Failure> {
     let header = ["ROUTE", "SERVICE", "PORT", "SHARE", "TASKS", "CERTIFICATE", "OWNER"];
     let columns = header.len() - usize::from(routes.iter().all(|it| it.owner.is_empty()));
     let cells = routes.iter().map(|it| {
-        let port = if it.protocol == "http" { it.port.to_string() } else { format!("{}/{}", it.port, it.protocol) };
+        let port = match (it.port, it.protocol.as_str()) {
+            (0, _) => "-".to_owned(),
+            (port, "http") => port.to_string(),
+            (port, protocol) => format!("{port}/{protocol}"),
+        };
         let cells = [
             it.route.clone(),
             it.service.clone(),
@@ -59,6 +63,10 @@ fn print(routes: &[pb::RouteSummary]) -> Result<(), Failure> {
         cells.into_iter().take(columns).collect()
     });
     out::table(&header[..columns], cells.collect())?;
+    for it in routes.iter().filter(|it| !it.options.is_empty()) {
+        out::line("")?;
+        out::wrapped(&format!("{} of {} has ", it.route, it.service), &it.options.join(", "))?;
+    }
     for (name, problem) in problems(routes) {
         out::line("")?;
         out::wrapped(&format!("{name}: "), &problem)?;

@@ -4,8 +4,9 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    LogIndex, Name, NodeId,
-    route::{Authority, Route},
+    LogIndex, Name, NodeId, Timestamp,
+    file::{FileKind, FileName},
+    route::{Authority, HostName, Route},
     task::Slot,
 };
 
@@ -40,6 +41,24 @@ pub struct ProxyAssignment {
     pub trusted: Vec<IpNet>,
     /// The entry that last changed a certificate.
     pub certificates: LogIndex,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub proxy_protocol: bool,
+    /// The password files and pages of all routes, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<RouteFile>,
+    /// The names below a wildcard that belong to other stacks. The wildcard gets none of their requests, even while they
+    /// have no route.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reserved: Vec<HostName>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RouteFile {
+    pub kind: FileKind,
+    pub name: FileName,
+    /// When its newest content was stored. A version's number would repeat in a file that is removed and created again.
+    pub stored: Timestamp,
 }
 
 impl RoutesAssignment {

@@ -48,7 +48,7 @@ pub fn old_tasks_to_ask<'s>(service: &'s Service, state: &'s State) -> impl Iter
 pub fn requests_for(service: &Service, old: &Task) -> Vec<(String, RouteCheck)> {
     let request = |route: &Route| {
         let Route { port, is_h2c, .. } = *service.route_for(old, route);
-        Some((route.address(), RouteCheck { port, is_h2c, ..route.request()? }))
+        Some((route.address(), RouteCheck { port: port?, is_h2c, ..route.request()? }))
     };
     service.spec.routes.iter().filter_map(request).collect()
 }
@@ -77,7 +77,11 @@ pub fn lacks_precedents(service: &Service) -> bool {
 pub fn precedents(service: &Service, state: &State) -> Vec<Precedent> {
     let precedent = |route: &Route| {
         let other = state.covering_route(service, route).filter(|other| other.is_h2c == route.is_h2c)?;
-        Some(Precedent { address: route.address(), request: route.request()?, is_below: other.path != route.path })
+        Some(Precedent {
+            address: route.address(),
+            request: route.request_at_proxy()?,
+            is_below: other.path != route.path,
+        })
     };
     service.spec.routes.iter().filter(|route| service.is_pending(route)).filter_map(precedent).collect()
 }

@@ -53,6 +53,7 @@ pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusa
         acme_directory: state.proxy.settings.directory().unwrap_or_default().to_owned(),
         proxy_constraints: state.proxy.settings.constraints.iter().map(ToString::to_string).collect(),
         proxy_trusted: state.proxy.settings.trusted.iter().map(ToString::to_string).collect(),
+        proxy_protocol: state.proxy.settings.proxy_protocol,
         has_notify_url: state.notifications.urls.contains_key(&Hook::Notify),
         has_heartbeat_url: state.notifications.urls.contains_key(&Hook::Heartbeat),
         task_history_limit: cluster.history_limit.unwrap_or(count(shoal_control::HISTORY_PER_SLOT)),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use super::{
     caller::{Caller, CallerState},
+    guards,
     plan::try_for,
 };
 use crate::{Manager, refusal::Refusal};
@@ -38,6 +39,7 @@ pub(super) fn warnings(state: &CallerState, caller: Caller, command: &Command) -
 fn of(state: &CallerState, caller: Caller, command: &Command) -> Consequences {
     let Ok((after, _)) = try_for(state, caller, command.clone(), clock::now()) else { return Consequences::default() };
     let mut found = Consequences::of(state.whole(), &after);
+    found.warnings.extend(guards::warnings(state.whole(), &after, state.rights(), command));
     state.redact(found.refusals.iter_mut().map(|it| &mut it.reason).chain(&mut found.warnings));
     found
 }

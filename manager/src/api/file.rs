@@ -73,13 +73,16 @@ pub(super) async fn list(
     Ok(pb::ListFilesReply { files: files.collect::<Result<_, Refusal>>()? })
 }
 
-/// The services that have each file in a replaced version which tasks still run, or which a slot may return to.
+/// The services that have each file in a route, or in a replaced version which tasks still run or a slot may return to.
 fn former_users(state: &State) -> BTreeMap<(FileKind, FileName), BTreeSet<Name>> {
     let mut users: BTreeMap<_, BTreeSet<Name>> = BTreeMap::new();
     for service in state.services.values() {
         let specs = state.wanted_versions(service).into_iter().filter_map(|version| service.spec_at(version));
         for file in specs.flat_map(|spec| spec.files()) {
             users.entry((file.kind, file.name.clone())).or_default().insert(service.spec.name.clone());
+        }
+        for (kind, name) in service.spec.routes.iter().flat_map(|route| route.files()) {
+            users.entry((kind, name.clone())).or_default().insert(service.spec.name.clone());
         }
     }
     users

@@ -9,6 +9,7 @@ mod data;
 pub mod diagnosis;
 mod file;
 mod find;
+mod guards;
 pub(crate) mod host;
 mod limits;
 mod logs;

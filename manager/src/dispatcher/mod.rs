@@ -17,6 +17,7 @@ mod intake;
 mod leases;
 mod pace;
 mod reports;
+mod route_files;
 mod snapshots;
 mod stale;
 mod streams;
@@ -281,6 +282,14 @@ impl Dispatcher for Dispatch {
     ) -> Result<Response<pb::GetCertificatesReply>, Status> {
         let state = self.handle.manager()?.consensus.state().borrow().clone();
         certificates::after(&state, peer::node(&request)?.node, LogIndex(request.get_ref().after)).map(Response::new)
+    }
+
+    async fn get_route_file(
+        &self,
+        request: Request<pb::GetRouteFileRequest>,
+    ) -> Result<Response<pb::GetRouteFileReply>, Status> {
+        let state = self.handle.manager()?.consensus.state().borrow().clone();
+        route_files::content(&state, peer::node(&request)?.node, request.get_ref()).map(Response::new)
     }
 
     async fn get_repository(

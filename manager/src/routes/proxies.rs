@@ -60,7 +60,10 @@ async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, Unanswer
 
 pub(crate) async fn ask(state: &State, node: &Node, url: &Url) -> Result<Answer, Unanswered> {
     let response = get(state, node, url).await?;
-    let stored = state.domains.get(&url.host).and_then(|it| super::pem::chain(it.certificate()?.chain.as_bytes()).ok());
+    let stored = state
+        .domains
+        .get(state.serving_name(&url.host))
+        .and_then(|it| super::pem::chain(it.certificate()?.chain.as_bytes()).ok());
     let shown = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);
     Ok(Answer {
         status: response.status().as_u16(),

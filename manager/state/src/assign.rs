@@ -331,7 +331,7 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
 fn routes(state: &State, service: &Service) -> Option<RoutesAssignment> {
     let backend = |task: &Task, route| {
         let ((node, serves), route) = (task.ingress_backend()?, service.route_for(task, route));
-        let port = *task.route_ports.get(&route.port)?;
+        let port = *task.route_ports.get(&route.port?)?;
         Some(RouteBackend { slot: task.slot, node, port, is_h2c: route.is_h2c, serves })
     };
     let backends = |route| state.tasks_of_service(service.id).filter_map(|task| backend(task, route)).collect();
@@ -349,6 +349,9 @@ pub(crate) fn proxy(state: &State) -> Option<ProxyAssignment> {
         thumbprint: state.proxy.present_account().map(|account| account.thumbprint.clone()),
         trusted: state.proxy.settings.trusted.clone(),
         certificates: state.proxy.certificates,
+        proxy_protocol: state.proxy.settings.proxy_protocol,
+        files: state.route_files().map(|(file, _)| file).collect(),
+        reserved: state.reserved_names(),
     })
 }
 

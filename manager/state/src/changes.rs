@@ -203,6 +203,10 @@ impl State {
         touched.all |= before.visible().key_turn(before) != visible.key_turn(self);
         // The first route and the last one have changed the ingress rows, which touches all nodes anyway.
         touched.all |= before.proxy != self.proxy && self.has_routes();
+        let has_other_rows = before.files.diff(&self.files).next().is_some()
+            || before.domains.diff(&self.domains).next().is_some()
+            || before.services.diff(&self.services).any(|row| both(sides(&row)).any(|it| !it.spec.routes.is_empty()));
+        touched.all |= has_other_rows && crate::assign::proxy(before) != crate::assign::proxy(self);
         let views = |state: &State| state.cluster.as_ref().map(|cluster| cluster.views.clone());
         touched.all |= views(before) != views(self);
         let trust = |state: &State| state.cluster.as_ref().map(|cluster| cluster.trust.step);

@@ -337,7 +337,9 @@ fn routes(state: &State, found: &mut Vec<String>) {
     for (service, route) in state.routes() {
         let placed =
             state.tasks_of_service(service.id).filter(|it| it.node.is_some() && !it.status.state.is_terminal());
-        let unreached = placed.filter(|task| !task.route_ports.contains_key(&service.route_for(task, route).port));
+        let unreached = placed.filter(|task| {
+            service.route_for(task, route).port.is_some_and(|port| !task.route_ports.contains_key(&port))
+        });
         found.extend(unreached.map(|task| format!("{} has no port for route {route}", task.id)));
     }
     let published = state.services.values().flat_map(|it| it.all_ingress()).flat_map(|port| port.on_a_host());

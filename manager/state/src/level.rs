@@ -18,12 +18,12 @@ use shoal_common::{
     Alias, Level, ServiceId,
     container::Kind,
     node::NodeDescription,
-    route::Check,
+    route::{Check, Options},
     service::{ContainerSpec, HostAddress, Placement, ServiceSpec, UpdatePolicy},
 };
 
 use crate::{
-    command::{Command, TaskChange, VolumesReport},
+    command::{Command, RouteChange, TaskChange, VolumesReport},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
@@ -54,7 +54,10 @@ impl Command {
             }
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
-            Command::ChangeRoutes { .. } => Level::HAS_ROUTES,
+            Command::ChangeRoutes { change } => match &**change {
+                RouteChange::Configure { settings } if settings.proxy_protocol => Level::HAS_ROUTE_OPTIONS,
+                _ => Level::HAS_ROUTES,
+            },
             Command::ChangeSnapshots { change } => change.level(),
             Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
@@ -290,6 +293,7 @@ fn of_service(spec: &ServiceSpec) -> Level {
         (!snapshots.is_unset(), Level::HAS_SNAPSHOTS),
         (publish.iter().any(|it| it.host_ip.is_some_and(|ip| ip.is_unspecified())), Level::KNOWS_WAYS),
         (routes.iter().any(|route| route.check != Check::LikeOld), Level::PROVES_RELEASES),
+        (routes.iter().any(|it| it.options != Options::default() || it.host.is_wildcard()), Level::HAS_ROUTE_OPTIONS),
     ]);
     let aliases = networks.iter().map(|attachment| of_aliases(&attachment.aliases));
     let parts = spec.containers().map(ContainerSpec::level).chain(aliases).chain([update, rollback].map(of_policy));

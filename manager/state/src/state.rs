@@ -21,6 +21,7 @@ mod record;
 mod route;
 mod service;
 mod silence;
+mod site;
 mod snapshot;
 mod specs;
 pub(crate) mod takeover;

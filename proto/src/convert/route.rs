@@ -2,8 +2,8 @@
 
 use crate::pb;
 use shoal_common::{
-    Invalid, LogIndex, NodeId,
-    assignment::{ProxyAssignment, RouteBackend, RoutesAssignment},
+    Invalid, LogIndex, NodeId, Timestamp,
+    assignment::{ProxyAssignment, RouteBackend, RouteFile, RoutesAssignment},
     proxy::ProxySettings,
     route::{Authority, RouteCheck},
 };
@@ -28,7 +28,23 @@ impl TryFrom<pb::ProxyAssignment> for ProxyAssignment {
             thumbprint: Some(p.thumbprint).filter(|it| !it.is_empty()),
             trusted: each("trusted", p.trusted, |field, net| subnet(field, &net))?,
             certificates: LogIndex(p.certificates),
+            proxy_protocol: p.proxy_protocol,
+            files: p.files.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            reserved: p.reserved.iter().map(|name| name.parse()).collect::<Result<_, _>>()?,
         })
+    }
+}
+
+impl TryFrom<pb::RouteFile> for RouteFile {
+    type Error = Invalid;
+    fn try_from(f: pb::RouteFile) -> Result<Self, Invalid> {
+        Ok(Self { kind: f.kind.parse()?, name: f.name.parse()?, stored: Timestamp(f.stored_ms) })
+    }
+}
+
+impl From<RouteFile> for pb::RouteFile {
+    fn from(RouteFile { kind, name, stored }: RouteFile) -> Self {
+        Self { kind: kind.to_string(), name: name.into(), stored_ms: stored.0 }
     }
 }
 
@@ -45,6 +61,9 @@ impl From<ProxyAssignment> for pb::ProxyAssignment {
             thumbprint: p.thumbprint.unwrap_or_default(),
             trusted: texts(p.trusted),
             certificates: p.certificates.0,
+            proxy_protocol: p.proxy_protocol,
+            files: p.files.into_iter().map(Into::into).collect(),
+            reserved: texts(p.reserved),
         }
     }
 }
@@ -114,6 +133,7 @@ impl pb::ProxyChange {
         if let Some(list) = &self.trusted {
             settings.trusted = list.texts.iter().map(|it| subnet("proxy-trust", it)).collect::<Result<_, _>>()?;
         }
+        settings.proxy_protocol = self.proxy_protocol.unwrap_or(settings.proxy_protocol);
         settings.check().map(|()| settings)
     }
 }

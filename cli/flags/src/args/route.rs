@@ -57,6 +57,7 @@ impl Acme {
             acme_ca: self.acme_ca.as_ref().map(read).transpose()?,
             constraints: list(constraints),
             trusted: list(trusted),
+            proxy_protocol: None,
         };
         change.applied_to(ProxySettings::default())?;
         Ok(Some(change).filter(|change| *change != pb::ProxyChange::default()))

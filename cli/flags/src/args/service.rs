@@ -237,7 +237,8 @@ pub struct Create {
     #[arg(long, value_name = "ARGUMENTS", value_parser = words, allow_hyphen_values = true)]
     pub sidecar: Vec<Words>,
     /// Serve this name and path over HTTP and HTTPS on every host, from a port of the containers; or
-    /// host=…,path=…,port=…,protocol=h2c,cert=SECRET,weight=PERCENT; repeatable
+    /// host=…,port=… with the keys path, protocol, cert, weight, check, redirect, auth, allow, compress, buffer, max-body,
+    /// timeout, sticky, strip, hsts and page; repeatable
     #[arg(long, value_name = "HOST[/PATH]:PORT")]
     pub route: Vec<shoal_common::route::Route>,
     #[command(flatten)]

@@ -31,7 +31,8 @@ impl FromStr for Url {
         let read = || {
             let (scheme, rest) = s.split_once("://").filter(|(scheme, _)| ["http", "https"].contains(scheme))?;
             let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-            Some(Self { is_tls: scheme == "https", host: host.parse().ok()?, path: format!("/{path}") })
+            let host = host.parse().ok().filter(|host: &HostName| !host.is_wildcard())?;
+            Some(Self { is_tls: scheme == "https", host, path: format!("/{path}") })
         };
         let expected =
             "a URL without a port, such as https://shop.example.com/cart; or else a source and a destination";
@@ -74,8 +75,8 @@ pub struct Routed<'s> {
 impl<'s> Routed<'s> {
     pub fn find(state: &'s State, rights: Rights<'_>, url: &'s Url) -> Result<Self, Rejection> {
         let path = url.path.split(['?', '#']).next().unwrap_or_default().as_bytes();
-        let matching =
-            state.routes().map(|(_, route)| route).filter(|it| it.host == url.host && is_below(path, &it.path));
+        let host = state.serving_name(&url.host);
+        let matching = state.routes().map(|(_, route)| route).filter(|it| it.host == *host && is_below(path, &it.path));
         let address = matching.max_by_key(|route| route.path.len()).map(|route| route.address());
         let mut shares = routes::summaries(state, rights);
         shares.retain(|it| Some(&it.route) == address.as_ref());
@@ -106,10 +107,13 @@ impl<'s> Routed<'s> {
         now: Timestamp,
     ) -> Verdict {
         let (mut verdict, host, first) = (Verdict::default(), &self.url.host, &self.shares[0]);
-        let share = |it: &pb::RouteSummary| format!("port {} of {} ({} serving)", it.port, it.service, it.tasks);
+        let share = |it: &pb::RouteSummary| match it.port {
+            0 => format!("a redirect of {}", it.service),
+            port => format!("port {port} of {} ({} serving)", it.service, it.tasks),
+        };
         let to = Vec::from_iter(self.shares.iter().map(share)).join(" and ");
-        let no_task =
-            self.task("").is_none().then(|| (Code::NoBackend, format!("no task of {} serves", first.service)));
+        let no_task = (first.port != 0 && self.task("").is_none())
+            .then(|| (Code::NoBackend, format!("no task of {} serves", first.service)));
         verdict.push(hop("route", "", format!("{} leads to {to}", first.route)), no_task);
         if answers.is_empty() {
             let why = "no host that should run a proxy is up".to_owned();
@@ -176,10 +180,11 @@ fn proxy(answer: &Result<Answer, Unanswered>) -> (String, Option<Code>) {
     match (task.as_deref(), status) {
         (None, _) => (format!("another program answers, with {status}"), Some(Code::ProxyDown)),
         _ if *has_other_certificate => ("the proxy shows an outdated certificate".to_owned(), Some(Code::ProxyDown)),
-        (Some(""), 308) => ("the proxy redirects to HTTPS".to_owned(), None),
+        (Some(""), 308) => ("the proxy redirects".to_owned(), None),
         (Some(""), 404) => ("the proxy does not know the route".to_owned(), Some(Code::ProxyDown)),
         (Some(""), 503) => ("the proxy reaches no task".to_owned(), Some(Code::RouteUnanswered)),
         (Some(""), _) => (format!("the proxy answers by itself, with {status}"), None),
+        (Some(task), 504) => (format!("{task} does not answer in time (504)"), Some(Code::RouteFailing)),
         (Some(task), 502) => (format!("{task} gives no valid answer (502)"), Some(Code::RouteUnanswered)),
         (Some(task), 500..) => (format!("{task} answers with {status}"), Some(Code::RouteFailing)),
         (Some(task), _) => (format!("{task} answers with {status}"), None),

@@ -46,7 +46,12 @@ impl State {
             let Some(service) = self.services.get(&id).filter(|_| self.level >= Level::PROVES_RELEASES) else {
                 continue;
             };
-            let covered = service.spec.routes.iter().filter(|route| self.covering_route(service, route).is_some());
+            // The other service must not answer visitors whom this route would refuse.
+            let guard = |route: &Route| Some(route.options.guard.clone()).filter(|guard| !guard.is_open());
+            let covered = service.spec.routes.iter().filter(|route| {
+                self.covering_route(service, route)
+                    .is_some_and(|other| guard(route).is_none_or(|own| own == other.options.guard))
+            });
             let addresses = BTreeSet::from_iter(covered.map(Route::address));
             if service.pending_routes.as_ref().is_none_or(|pending| pending.addresses != addresses)
                 && let Some(service) = self.services.get_mut(&id)

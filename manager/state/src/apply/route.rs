@@ -3,7 +3,6 @@
 
 use shoal_common::{
     Invalid, Level, NodeId, ServiceId, TaskId,
-    file::FileKind,
     route::{self, HostName, Route, TASK_PORTS},
     service::ServiceSpec,
     text::cut,
@@ -95,9 +94,9 @@ impl State {
             };
             return Err(Invalid::because("route", first, reason).into());
         }
-        let mut secrets = spec.routes.iter().filter_map(|route| route.certificate.as_ref());
-        let unknown = secrets.find(|name| !self.files.contains_key(&(FileKind::Secret, (*name).clone())));
-        unknown.map_or(Ok(()), |name| Err(not_found("secret", name)))
+        let mut files = spec.routes.iter().flat_map(Route::files);
+        let unknown = files.find(|(kind, name)| !self.files.contains_key(&(*kind, (*name).clone())));
+        unknown.map_or(Ok(()), |(kind, name)| Err(not_found(&kind.to_string(), name)))
     }
 
     /// Refuses routes that other services are in the way of. `before` is the state before the command.
@@ -280,7 +279,9 @@ impl State {
         let Some(node) = task.node else { return };
         let targets: BTreeSet<u16> = match self.services.get(&task.service) {
             _ if task.status.state.is_terminal() => BTreeSet::new(),
-            Some(service) => service.spec.routes.iter().map(|route| service.route_for(&task, route).port).collect(),
+            Some(service) => {
+                service.spec.routes.iter().filter_map(|route| service.route_for(&task, route).port).collect()
+            }
             // The task of a removed service finishes its requests.
             None => return,
         };

@@ -94,10 +94,8 @@ impl Rights<'_> {
         let sidecars = sidecars.iter().map(|Sidecar { container, name: _, resources: _ }| container);
         [container].into_iter().chain(sidecars).try_for_each(|container| self.may_have(object, container, true))?;
         // The effect of a command judges the names of routes.
-        for Route { certificate, host: _, path: _, port: _, is_h2c: _, weight: _, check: _ } in routes {
-            if let Some(name) = certificate {
-                self.need(Right::Use, Object::File(&(FileKind::Secret, name.clone())), &format_args!("secret {name}"))?;
-            }
+        for (kind, name) in routes.iter().flat_map(Route::files) {
+            self.need(Right::Use, Object::File(&(kind, name.clone())), &format_args!("{kind} {name}"))?;
         }
         // The effect of a command shows which aliases are new.
         networks.iter().try_for_each(|NetworkAttachment { network, aliases: _ }| self.may_join(*network))?;
@@ -173,8 +171,17 @@ impl Rights<'_> {
     }
 
     /// A name, with all its paths, belongs to the stack that has routed it first, or to which an admin has passed it.
+    /// A new name takes requests from its wildcard, and a new wildcard keeps others from names beside their own.
     pub(super) fn may_route(self, host: &HostName) -> Checked {
-        let Some(domain) = self.state.domains.get(host) else { return Ok(()) };
+        let Some(domain) =
+            self.state.domains.get(host).map(AsRef::as_ref).or(self.state.wildcard_over(host).map(|it| it.1))
+        else {
+            let mut below = self.state.names_below(host);
+            return match host.is_wildcard() && below.any(|name| self.may_route(name).is_err()) {
+                true => Err(Rejection::NameNotGranted { caller: self.caller(), host: host.to_string() }),
+                false => Ok(()),
+            };
+        };
         let stacks = || domain.stacks.iter().map(|stack| Object::Stack(stack.as_str()));
         if stacks().any(|stack| self.has(Right::Use, stack)) {
             return Ok(());

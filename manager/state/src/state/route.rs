@@ -5,7 +5,7 @@ use shoal_common::{
     LogIndex, Name, Timestamp,
     file::FileKind,
     proxy::ProxySettings,
-    route::{HostName, Route, is_below},
+    route::{HostName, Route},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -101,7 +101,7 @@ impl Service {
     /// A route as the task's version has it, because the tasks of an earlier version may listen at another port.
     pub fn route_for<'s>(&'s self, task: &Task, route: &'s Route) -> &'s Route {
         let own = self.spec_at(task.spec_version).into_iter().flat_map(|spec| &spec.routes);
-        own.into_iter().find(|own| own.has_address_of(route)).unwrap_or(route)
+        own.into_iter().find(|own| own.has_address_of(route) && own.port.and(route.port).is_some()).unwrap_or(route)
     }
 
     /// Whether proxies leave the route out, because no task has served yet and another service takes its requests.
@@ -127,8 +127,7 @@ impl State {
 
     /// The route of a running service that gets the requests of `route` while that is left out.
     pub fn covering_route(&self, of: &Service, route: &Route) -> Option<&Route> {
-        let covers = |other: &Route| other.host == route.host && is_below(route.path.as_bytes(), &other.path);
-        let others = self.routes().filter(|(service, other)| service.id != of.id && covers(other));
+        let others = self.routes().filter(|(service, other)| service.id != of.id && other.covers(route));
         let served = others.filter(|(service, _)| self.tasks_of_service(service.id).any(Task::gets_traffic));
         served.map(|(_, other)| other).max_by_key(|other| other.path.len())
     }

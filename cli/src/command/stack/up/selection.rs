@@ -52,11 +52,7 @@ impl Selection {
         let users = || request.services.iter().filter_map(|spec| stack.project.services.get(&spec.name));
         request.networks.retain(|network| users().any(|it| it.networks.contains_key(&network.name)));
         request.policies.retain(|network, _| users().any(|it| it.networks.contains_key(network)));
-        request.files.retain(|file| {
-            users().any(|it| {
-                it.uses_secret(&file.name) || it.configs.iter().any(|config| config.source.value == file.name)
-            })
-        });
+        request.files.retain(|file| users().any(|it| it.uses_secret(&file.name) || it.uses_config(&file.name)));
     }
 
     /// Drops the advice to prune what the file still has.

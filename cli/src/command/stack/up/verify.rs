@@ -102,7 +102,7 @@ pub(super) fn routes(spec: &pb::ServiceSpec) -> impl Iterator<Item = Route> {
 }
 
 fn url(route: &Route) -> Option<String> {
-    route.request().map(|request| format!("https://{}{}", request.host, request.path))
+    route.request_at_proxy().map(|request| format!("https://{}{}", request.host, request.path))
 }
 
 fn urls(spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {

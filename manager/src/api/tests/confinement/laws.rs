@@ -112,7 +112,7 @@ fn holds(first: &State, now: &State) -> Option<String> {
         let held = held.or_else(|| spec.publish.iter().find_map(|it| at_address(it.host_ip)));
         let is_foreign = |it: &&Route| {
             ["bank.localhost", "api.localhost"].contains(&it.host.as_str())
-                || it.certificate.as_ref().is_some_and(|it| !is_hers(it.as_str()))
+                || it.files().any(|(_, name)| !is_hers(name.as_str()))
         };
         let held = held.or_else(|| spec.routes.iter().find(is_foreign).map(|route| format!("the route {route}")));
         if let Some(held) = held.or_else(|| owned_by(service.owner.as_ref())) {
