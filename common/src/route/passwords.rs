@@ -45,9 +45,10 @@ fn scheme(hash: &str) -> Result<Scheme, &'static str> {
     let is_digest = |text: &str, length| {
         text.len() == length && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'/'))
     };
+    let is_salt = |text: &str, most| text.len() <= most && is_digest(text, text.len());
     let sha = |id, salt: &str, digest| match id {
-        "5" if salt.len() <= 16 && is_digest(digest, 43) => Some(Scheme::Sha256),
-        "6" if salt.len() <= 16 && is_digest(digest, 86) => Some(Scheme::Sha512),
+        "5" if is_salt(salt, 16) && is_digest(digest, 43) => Some(Scheme::Sha256),
+        "6" if is_salt(salt, 16) && is_digest(digest, 86) => Some(Scheme::Sha512),
         _ => None,
     };
     let (scheme, is_costly) = match Vec::from_iter(hash.split('$'))[..] {
@@ -55,7 +56,7 @@ fn scheme(hash: &str) -> Result<Scheme, &'static str> {
             let cost = cost.parse::<u32>().ok().filter(|cost| *cost >= 4);
             (cost.map(|_| Scheme::Bcrypt), cost > Some(BCRYPT_COST_MAX))
         }
-        ["", "apr1", salt, digest] if salt.len() <= 8 && is_digest(digest, 22) => (Some(Scheme::Apr1), false),
+        ["", "apr1", salt, digest] if is_salt(salt, 8) && is_digest(digest, 22) => (Some(Scheme::Apr1), false),
         ["", id, salt, digest] => (sha(id, salt, digest), false),
         ["", id, rounds, salt, digest] => {
             let rounds = rounds.strip_prefix("rounds=").and_then(|rounds| rounds.parse::<u32>().ok());
@@ -83,6 +84,7 @@ mod tests {
             ("hunter2".to_owned(), "line 1 is not USER:HASH"),
             ("\nann:hunter2".to_owned(), "line 2 has no hash"),
             (format!("ann:{}", &bcrypt[..59]), "has no hash"),
+            (format!("ann:{}", apr1.replace("salt", "s\x01")), "has no hash"),
             (format!("ann:{}", bcrypt.replace("$05$", "$31$")), "more than a second"),
             (format!("ann:$5$rounds=999999999$salt${}", "a".repeat(43)), "more than a second"),
             (format!("ann:{bcrypt}\nann:{apr1}"), "repeats a user"),

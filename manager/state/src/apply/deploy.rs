@@ -13,7 +13,7 @@ use crate::{
 impl State {
     pub(super) fn roll_back_stack(&mut self, entry: Entry, name: &Name, to: Option<u64>) -> Outcome {
         let before = Arc::clone(self.deploy_before(name, to)?);
-        let reply = self.deploy(entry, name, &before.spec, Some(&before.left), true)?;
+        let reply = self.deploy(entry, name, &self.stack_with_guards(name, &before.spec), Some(&before.left), true)?;
         let services = before.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
         for id in services.filter(|it| it.spec_version == entry.index).map(|it| it.id).collect::<Vec<_>>() {
             self.keep_completion(id);

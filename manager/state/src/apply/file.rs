@@ -122,9 +122,9 @@ impl State {
             let key = (kind, name.clone());
             let is_needed = |service: &&Service| {
                 let former = self.wanted_versions(service).into_iter().filter_map(|version| service.spec_at(version));
-                let mut certificates = service.spec.routes.iter().filter_map(|route| route.certificate.as_ref());
+                let mut of_routes = service.spec.routes.iter().flat_map(|route| route.files());
                 former.chain([&service.spec]).any(|spec| mounts(spec, &key))
-                    || (kind == FileKind::Secret && certificates.any(|secret| secret == name))
+                    || of_routes.any(|file| file == (kind, name))
             };
             let users: Vec<&str> = self.services.values().filter(is_needed).map(|it| it.spec.name.as_str()).collect();
             if !users.is_empty() {

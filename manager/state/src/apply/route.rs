@@ -187,6 +187,9 @@ impl State {
             self.pass_routed_names(before);
         }
         self.note_unused_names(before, entry);
+        if is_refusable {
+            self.check_options(before, &changed)?;
+        }
         self.defer_routes(changed, before);
         Ok(())
     }

@@ -94,7 +94,8 @@ impl State {
         if rollback {
             self.restore_files(spec);
         }
-        let spec = self.with_versions(spec)?;
+        let guarded = rollback.then(|| self.with_guards(spec));
+        let spec = self.with_versions(guarded.as_deref().unwrap_or(spec))?;
         let spec = &*spec;
         self.check_service(spec)?;
         if rollback && old.routes != spec.routes {

@@ -353,15 +353,14 @@ impl Stack {
     fn used_by(spec: &StackSpec) -> Self {
         let files = spec.services.iter().flat_map(|service| service.spec.files());
         let routes = spec.services.iter().flat_map(|service| &service.spec.routes);
-        let certificates =
-            routes.filter_map(|route| Some((shoal_common::file::FileKind::Secret, route.certificate.clone()?)));
+        let of_routes = routes.flat_map(|route| route.files()).map(|(kind, name)| (kind, name.clone()));
         let networks =
             spec.services.iter().flat_map(|service| &service.networks).filter_map(|(network, _)| match network {
                 StackNetwork::Existing(id) => Some(*id),
                 StackNetwork::Own(_) => None,
             });
         Self {
-            files: files.map(|file| (file.kind, file.name.clone())).chain(certificates).collect(),
+            files: files.map(|file| (file.kind, file.name.clone())).chain(of_routes).collect(),
             networks: networks.collect(),
             ..Self::default()
         }

@@ -6,6 +6,7 @@ mod containers;
 mod encryption;
 mod epoch;
 mod files;
+mod guards;
 mod guests;
 mod history;
 mod host_access;

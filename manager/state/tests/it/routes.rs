@@ -12,7 +12,7 @@ use crate::{
     world::{World, service},
 };
 
-fn routed(name: &str, routes: &[&str]) -> ServiceSpec {
+pub(crate) fn routed(name: &str, routes: &[&str]) -> ServiceSpec {
     ServiceSpec { routes: routes.iter().map(|route| route.parse().unwrap()).collect(), ..service(name, 1, &[]) }
 }
 
@@ -21,11 +21,11 @@ fn publishing(name: &str, port: u16, mode: PublishMode) -> ServiceSpec {
     ServiceSpec { publish: vec![publish], ..service(name, 1, &[]) }
 }
 
-fn refusal(outcome: Outcome) -> String {
+pub(crate) fn refusal(outcome: Outcome) -> String {
     outcome.unwrap_err().to_string()
 }
 
-fn remove(stack: &str) -> Command {
+pub(crate) fn remove(stack: &str) -> Command {
     Command::RemoveStack { name: stack.parse().unwrap() }
 }
 
