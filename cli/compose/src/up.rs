@@ -314,6 +314,20 @@ mod tests {
     }
 
     #[test]
+    fn a_route_may_be_a_map_in_which_no_value_is_empty() {
+        let routes = |allow: &str| {
+            let file = format!(
+                "services: {{web: {{image: i, x-shoal-routes: ['a:80', {{host: b, port: 80, allow: {allow}}}]}}}}"
+            );
+            up(&[&file], UP)
+                .ok()
+                .map(|it| Vec::from_iter(it.project.services["web"].routes.iter().map(|it| it.value.clone())))
+        };
+        assert_eq!(routes("[10.0.0.0/8, '::1']").unwrap(), ["a:80", "allow=10.0.0.0/8,allow=::1,host=b,port=80"]);
+        assert_eq!(["[]", "'${UNSET:-}'", "null", "'::1,auth=x'", "{a: b}"].map(routes), [const { None }; 5]);
+    }
+
+    #[test]
     fn only_relative_sources_are_local_and_only_failures_restart() {
         let file = "services:\n  a: {image: i, volumes: ['./a:/a', '/srv/My Shop/b:/b', 'c:/c']}\n  b: {image: i, restart: always}\nvolumes: {c: }";
         for (dialect, local, restart) in

@@ -119,7 +119,7 @@ impl StackFiles {
         let (loaded, mut stack) = self.named()?;
         let shoal_compose::Project { services, secrets, configs, .. } = &mut stack.project;
         secrets.retain(|name, _| services.values().any(|service| service.uses_secret(name)));
-        configs.retain(|name, _| services.values().flat_map(|it| &it.configs).any(|it| it.source.value == *name));
+        configs.retain(|name, _| services.values().any(|service| service.uses_config(name)));
         let draft = draft(&stack, &|file| file.read(&file.at, &loaded.variables, &read));
         self.note(&[&loaded.notes[..], &stack.notes, &draft.notes].concat())?;
         Ok((loaded, stack, draft))

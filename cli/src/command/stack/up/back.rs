@@ -6,7 +6,7 @@
 use futures::future::join_all;
 use shoal_client::{Client, services, state::TaskExt as _, volumes, wait::tasks};
 use shoal_common::{
-    route::{Route, is_below},
+    route::Route,
     service::{Mount, MountSource, ServiceSpec, UpdateState},
     task::TaskState,
 };
@@ -188,10 +188,10 @@ fn is_unfinished(service: &pb::Service) -> bool {
 /// Whether a new service has to give up a route: another service needs its address to go back, or has answered there
 /// before the deploy.
 fn is_in_the_way(route: &Route, earlier: &[Route], has_answered: bool) -> bool {
-    earlier.iter().filter(|it| it.weight.is_none()).any(|it| {
-        let covers = it.host == route.host && is_below(route.path.as_bytes(), &it.path);
-        (route.weight.is_none() && it.has_address_of(route)) || (has_answered && covers)
-    })
+    earlier
+        .iter()
+        .filter(|it| it.weight.is_none())
+        .any(|it| (route.weight.is_none() && it.has_address_of(route)) || (has_answered && it.covers(route)))
 }
 
 /// Takes from a new service the routes and ports that others have had.
