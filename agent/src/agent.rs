@@ -174,11 +174,14 @@ impl Agent {
         forever(owner, "agent: names of volumes", snapshots::settle(host.runtime().clone(), assignment_rx.clone()));
         host.health_report().send_replace(HealthReport::default());
         let certificates = proxy::Certificates::load(host.run_dir());
-        let supervisor = routes::Supervisor::new(host.clone(), converged_rx.clone(), &certificates);
+        let (files, files_rx) = watch::channel(proxy::files::load(host.run_dir()));
+        let supervisor = routes::Supervisor::new(host.clone(), converged_rx.clone(), &certificates, files_rx);
         let proxy = supervisor.progress();
         let asking = host.clone();
         let fetching = certificates.run(assignment_rx.clone(), manager_rx.clone(), move || asking.ask_for_secrets());
         forever(owner, "agent: certificates", fetching);
+        let following = proxy::files::follow(host.clone(), files, assignment_rx.clone(), manager_rx.clone());
+        forever(owner, "agent: files of routes", following);
         forever(owner, "agent: proxy", supervisor.run(corrected_rx));
         forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone(), proxy.clone()));
         forever(owner, "agent: history", crate::sampler::run(host.clone()));

@@ -26,6 +26,7 @@ use tokio::{
 use crate::proxy::{
     certificates::{Certificates, KeyPairs},
     config,
+    files::RouteFiles,
     wire::{Peer, Reply, Request},
 };
 use crate::{Host, network::progress::Converged, resolver::listening_socket};
@@ -63,6 +64,7 @@ struct Current {
     peer: Peer,
     config: Option<Arc<Config>>,
     certificates: Option<KeyPairs>,
+    files: Option<RouteFiles>,
     sockets: usize,
 }
 
@@ -70,6 +72,7 @@ pub(crate) struct Supervisor {
     host: Host,
     converged: watch::Receiver<Converged>,
     certificates: watch::Receiver<KeyPairs>,
+    files: watch::Receiver<RouteFiles>,
     progress: watch::Sender<Progress>,
     sockets: BTreeMap<SocketAddr, Socket>,
     /// Why a socket is missing, and when to try again.
@@ -81,11 +84,17 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(crate) fn new(host: Host, converged: watch::Receiver<Converged>, certificates: &Certificates) -> Self {
+    pub(crate) fn new(
+        host: Host,
+        converged: watch::Receiver<Converged>,
+        certificates: &Certificates,
+        files: watch::Receiver<RouteFiles>,
+    ) -> Self {
         Self {
             host,
             converged,
             certificates: certificates.subscribe(),
+            files,
             progress: watch::Sender::default(),
             sockets: BTreeMap::new(),
             unbound: None,
@@ -130,6 +139,7 @@ impl Supervisor {
             tokio::select! {
                 Ok(()) = assignments.changed() => {}
                 Ok(()) = self.certificates.changed() => {}
+                Ok(()) = self.files.changed() => {}
                 () = ends => {}
                 () = shoal_rt::clock::tick(pause) => {}
             }
@@ -189,6 +199,10 @@ impl Supervisor {
             current.peer.ask(&Request::SetCertificates(Arc::clone(&certificates)), &[]).await?;
             current.certificates = Some(certificates);
         }
+        let files = self.files.borrow_and_update().clone();
+        if current.files.replace(Arc::clone(&files)).is_none_or(|sent| !Arc::ptr_eq(&sent, &files)) {
+            current.peer.ask(&Request::SetFiles(files), &[]).await?;
+        }
         if current.config.replace(Arc::clone(config)).as_ref() != Some(config) {
             current.peer.ask(&Request::Configure(Arc::clone(config)), &[]).await?;
         }
@@ -231,7 +245,7 @@ impl Supervisor {
 
 impl Current {
     fn of(peer: Peer) -> Self {
-        Self { peer, config: None, certificates: None, sockets: 0 }
+        Self { peer, config: None, certificates: None, files: None, sockets: 0 }
     }
 }
 

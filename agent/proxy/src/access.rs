@@ -25,6 +25,7 @@ const PENDING_BYTES: usize = 4 << 20;
 /// The pause between two writes.
 pub const WRITE_EVERY: Duration = Duration::from_millis(50);
 const PATH_MAX_BYTES: usize = 1024;
+const ERROR_MAX_BYTES: usize = 300;
 const METHOD_MAX_BYTES: usize = 32;
 /// How much a reader takes at a time. It is more than the longest line.
 const READ_BYTES: usize = 256 << 10;
@@ -42,6 +43,9 @@ pub(crate) struct Line<'a> {
     pub(crate) micros: u64,
     pub(crate) service: &'a str,
     pub(crate) task: &'a str,
+    /// Why the client has not got a task's whole answer.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) error: &'a str,
 }
 
 /// The fields by which lines are selected.
@@ -89,7 +93,8 @@ impl AccessLog {
         let Some(pending) = &self.0 else { return };
         let cut = |text: &str, most| text.floor_char_boundary(most);
         let path = &line.path[..cut(line.path, PATH_MAX_BYTES)];
-        let line = Line { path, method: &line.method[..cut(line.method, METHOD_MAX_BYTES)], ..*line };
+        let error = &line.error[..cut(line.error, ERROR_MAX_BYTES)];
+        let line = Line { path, error, method: &line.method[..cut(line.method, METHOD_MAX_BYTES)], ..*line };
         let mut lines = lock(&pending.lines);
         let is_first = lines.is_empty();
         if lines.len() >= PENDING_BYTES || serde_json::to_writer(&mut *lines, &line).is_err() {

@@ -3,19 +3,15 @@
 //! Nothing limits a whole request, because a large upload or a stream of events may take any time.
 
 use std::{
-    io::{self, IoSlice},
-    pin::Pin,
     sync::{
-        Arc, LazyLock,
+        LazyLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
-    task::{Context, Poll},
     time::{Duration, Instant},
 };
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// From the first byte of a request, or from the handshake, to the end of the request's head.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a connection may pass no request, no answer and no part of a body.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often each connection checks its limits.
@@ -38,13 +34,30 @@ pub(crate) struct Activity {
     head_ms: AtomicU64,
     requests: AtomicU32,
     /// HTTP/2 has bytes that belong to no request.
-    is_h2: bool,
+    is_h2: AtomicBool,
     is_upgraded: AtomicBool,
+    idle_limit_ms: AtomicU64,
 }
 
 impl Activity {
-    pub(crate) fn new(is_h2: bool, now: u64) -> Self {
-        Self { last_ms: now.into(), head_ms: now.into(), requests: 0.into(), is_h2, is_upgraded: false.into() }
+    pub(crate) fn new(now: u64) -> Self {
+        Self {
+            last_ms: now.into(),
+            head_ms: now.into(),
+            requests: 0.into(),
+            is_h2: false.into(),
+            is_upgraded: false.into(),
+            idle_limit_ms: millis(IDLE_TIMEOUT).into(),
+        }
+    }
+
+    pub(crate) fn begin_h2(&self) {
+        self.is_h2.store(true, Relaxed);
+    }
+
+    /// Lets the connection outlast a route's timeout, so that its client learns of it.
+    pub(crate) fn allow_silence(&self, timeout: Duration) {
+        self.idle_limit_ms.fetch_max(millis(timeout + CHECK_EVERY), Relaxed);
     }
 
     pub(crate) fn progress(&self) {
@@ -66,15 +79,17 @@ impl Activity {
         self.is_upgraded.store(true, Relaxed);
     }
 
-    fn has_read(&self, now: impl FnOnce() -> u64) {
-        if self.is_upgraded.load(Relaxed) {
+    pub(crate) fn has_read(&self, now: impl FnOnce() -> u64) {
+        let (is_h2, has_requests) = (self.is_h2.load(Relaxed), self.requests.load(Relaxed) > 0);
+        // A client of gRPC keeps a quiet stream open with PING frames.
+        if self.is_upgraded.load(Relaxed) || (is_h2 && has_requests) {
             self.last_ms.store(now(), Relaxed);
-        } else if !self.is_h2 && self.requests.load(Relaxed) == 0 && self.head_ms.load(Relaxed) == 0 {
+        } else if !is_h2 && !has_requests && self.head_ms.load(Relaxed) == 0 {
             self.head_ms.store(now(), Relaxed);
         }
     }
 
-    fn has_written(&self) {
+    pub(crate) fn has_written(&self) {
         if self.is_upgraded.load(Relaxed) {
             self.progress();
         }
@@ -82,58 +97,16 @@ impl Activity {
 
     pub(crate) fn is_overdue(&self, now: u64) -> bool {
         let head = self.head_ms.load(Relaxed);
-        (head != 0 && now >= head + millis(HEAD_TIMEOUT)) || now >= self.last_ms.load(Relaxed) + millis(IDLE_TIMEOUT)
+        (head != 0 && now >= head + millis(HEAD_TIMEOUT)) || self.silent_ms(now) >= self.idle_limit_ms.load(Relaxed)
+    }
+
+    pub(crate) fn silent_ms(&self, now: u64) -> u64 {
+        now.saturating_sub(self.last_ms.load(Relaxed))
     }
 
     /// Whether the client is unlikely to be sending a request at this moment.
     pub(crate) fn is_quiet(&self, now: u64) -> bool {
         self.head_ms.load(Relaxed) == 0 && now >= self.last_ms.load(Relaxed) + millis(CHECK_EVERY)
-    }
-}
-
-/// A client's connection, which tells its [`Activity`] of its bytes. It holds the admission `A`, also after an upgrade.
-pub(crate) struct Watched<T, A> {
-    pub(crate) io: T,
-    pub(crate) activity: Arc<Activity>,
-    pub(crate) _admission: A,
-}
-
-impl<T: AsyncRead + Unpin, A: Unpin> AsyncRead for Watched<T, A> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        let read = Pin::new(&mut self.io).poll_read(cx, buf);
-        if buf.filled().len() > before {
-            self.activity.has_read(now_ms);
-        }
-        read
-    }
-}
-
-impl<T: AsyncWrite + Unpin, A: Unpin> AsyncWrite for Watched<T, A> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, buf).map(|written| written.inspect(|_| self.activity.has_written()))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io)
-            .poll_write_vectored(cx, bufs)
-            .map(|written| written.inspect(|_| self.activity.has_written()))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
     }
 }
 
@@ -144,11 +117,11 @@ mod tests {
     #[test]
     fn a_head_that_trickles_ends_after_30_s_and_silence_after_5_min() {
         for is_h2 in [false, true] {
-            let activity = Activity::new(is_h2, 1);
+            let activity = Activity::new(1);
+            activity.is_h2.store(is_h2, Relaxed);
             activity.has_read(|| 29_000);
             assert_eq!([30_000, 30_001].map(|now| activity.is_overdue(now)), [false, true]);
             activity.begin_request(29_500);
-            activity.has_read(|| 40_000);
             activity.end_request();
             assert_eq!([329_499, 329_500].map(|now| activity.is_overdue(now)), [false, true]);
             [100_000, 120_000].into_iter().for_each(|now| activity.has_read(|| now));
@@ -157,8 +130,19 @@ mod tests {
     }
 
     #[test]
+    fn a_ping_keeps_a_stream_open_and_a_long_timeout_a_request() {
+        let activity = Activity::new(1);
+        activity.begin_h2();
+        activity.begin_request(2);
+        activity.has_read(|| 290_000);
+        assert_eq!([589_000, 590_000].map(|now| activity.is_overdue(now)), [false, true]);
+        activity.allow_silence(Duration::from_secs(600));
+        assert_eq!([890_000, 895_000].map(|now| activity.is_overdue(now)), [false, true]);
+    }
+
+    #[test]
     fn the_bytes_of_a_websocket_keep_it_open() {
-        let activity = Activity::new(false, 1);
+        let activity = Activity::new(1);
         activity.begin_request(2);
         activity.upgrade();
         activity.end_request();

@@ -15,6 +15,9 @@ use std::{
     error::Error,
     sync::{Arc, Mutex},
 };
+use tokio::sync::watch;
+
+use crate::table::Table;
 
 pub(crate) const H2: &[u8] = b"h2";
 
@@ -25,17 +28,32 @@ pub struct KeyPair {
     pub key: Content,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Certificates(Mutex<HashMap<HostName, Arc<CertifiedKey>>>);
+#[derive(Debug)]
+pub(crate) struct Certificates {
+    named: Mutex<HashMap<HostName, Arc<CertifiedKey>>>,
+    /// For a handshake without a known name, as that of a load balancer. It is self-signed, and names no route.
+    fallback: Arc<CertifiedKey>,
+    table: watch::Receiver<Arc<Table>>,
+}
 
 impl Certificates {
+    pub(crate) fn new(table: watch::Receiver<Arc<Table>>) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let made = rcgen::generate_simple_self_signed(["shoal.invalid".to_owned()])?;
+        let pair = KeyPair { chain: made.cert.pem(), key: Content(made.signing_key.serialize_pem().into()) };
+        Ok(Self { named: Mutex::default(), fallback: Arc::new(load(&pair)?), table })
+    }
+
+    pub(crate) fn has_any(&self) -> bool {
+        !lock(&self.named).is_empty()
+    }
+
     pub(crate) fn replace(&self, all: &BTreeMap<HostName, KeyPair>) {
         let usable = all.iter().filter_map(|(host, pair)| {
             let key = load(pair).inspect_err(|error| tracing::warn!(%host, %error, "cannot use a certificate"));
             Some((host.clone(), Arc::new(key.ok()?)))
         });
         let usable = usable.collect();
-        *lock(&self.0) = usable;
+        *lock(&self.named) = usable;
     }
 
     pub(crate) fn server(self: Arc<Self>) -> Result<ServerConfig, rustls::Error> {
@@ -47,13 +65,18 @@ impl Certificates {
     }
 }
 
-fn load(pair: &KeyPair) -> Result<CertifiedKey, Box<dyn Error>> {
+fn load(pair: &KeyPair) -> Result<CertifiedKey, Box<dyn Error + Send + Sync>> {
     let chain = CertificateDer::pem_slice_iter(pair.chain.as_bytes()).collect::<Result<_, _>>()?;
     Ok(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(&pair.key.0)?, &ring::default_provider())?)
 }
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        lock(&self.0).get(hello.server_name()?.trim_end_matches('.')).cloned()
+        let (named, name) = (lock(&self.named), hello.server_name().unwrap_or_default().trim_end_matches('.'));
+        // A name keeps its certificate after its last route, when a wildcard may serve it.
+        let wildcard = || named.get(HostName::wildcard_of(name)?.as_str());
+        let own = if self.table.borrow().has_site(name) { named.get(name) } else { wildcard().or(named.get(name)) };
+        // Without any certificate, a failed handshake sends clients to another host.
+        own.or((!named.is_empty()).then_some(&self.fallback)).cloned()
     }
 }

@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use shoal_common::route::HostName;
+use shoal_common::route::{HostName, Options};
 use std::{collections::BTreeMap, net::SocketAddr};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +13,9 @@ pub struct Config {
     pub thumbprint: Option<String>,
     /// The senders whose `X-Forwarded-*` headers are believed.
     pub trusted: Vec<IpNet>,
+    /// Whether those senders may begin with a header of the PROXY protocol.
+    pub proxy_protocol: bool,
+    /// A name without shares is only kept from its wildcard.
     pub sites: BTreeMap<HostName, Site>,
 }
 
@@ -33,6 +36,9 @@ pub struct Share {
     pub service: String,
     /// See [`shoal_common::route::Route::weight`].
     pub weight: Option<u8>,
+    pub options: Options,
+    /// The path and query with which the managers check the route.
+    pub check: Option<String>,
     pub backends: Vec<Backend>,
 }
 
@@ -40,6 +46,8 @@ pub struct Share {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     pub name: String,
+    /// The same on all hosts, and another for each task.
+    pub id: u64,
     pub addr: SocketAddr,
     pub is_h2c: bool,
     /// Otherwise it only finishes its requests.

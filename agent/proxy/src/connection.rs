@@ -1,10 +1,8 @@
 //! Accepts the connections of clients, and serves each on one thread until it ends or exceeds a limit.
 
-use hyper::{
-    server::conn::{http1, http2},
-    service::service_fn,
-};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use socket2::SockRef;
 use std::{
     io,
     net::{IpAddr, TcpListener},
@@ -16,24 +14,28 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     runtime::Handle,
+    sync::OwnedSemaphorePermit,
     time::{Instant, sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 
 use crate::{
-    activity::{Activity, CHECK_EVERY, Watched, now_ms},
+    activity::{Activity, CHECK_EVERY, HEAD_TIMEOUT, now_ms},
+    answer::answer,
     batch::Batched,
     certificates::H2,
-    forward::{Client, answer},
-    shared::{Admission, Shared},
-    task::BUFFER_BYTES,
+    exchange::Client,
+    limits,
+    shared::Shared,
+    socket::Socket,
+    visitor::{self, Preamble},
 };
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many requests one connection of HTTP/2 may have at a time.
-const MAX_STREAMS: u32 = 100;
 /// The pause after the kernel has refused to accept, as when no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// What a connection of HTTP/2 needs beyond one of HTTP/1.1: buffers, tables of headers, and streams that were refused.
+const H2_BYTES: u64 = 64 << 10;
 
 pub(crate) async fn accept(
     shared: &Arc<Shared>,
@@ -42,6 +44,8 @@ pub(crate) async fn accept(
     is_tls: bool,
 ) -> io::Result<()> {
     listener.set_nonblocking(true)?;
+    // Accepted sockets inherit it.
+    SockRef::from(&listener).set_tcp_notsent_lowat(limits::UNSENT_BYTES)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     for (worker, handle) in workers.iter().enumerate().cycle() {
         // At the limit, further clients wait in the kernel's queue.
@@ -55,84 +59,96 @@ pub(crate) async fn accept(
                 continue;
             }
         };
-        if let Some(admission) = shared.admit(peer, permit) {
-            let accepted = Accepted { shared: Arc::clone(shared), admission, peer, worker, is_tls };
-            handle.spawn(async move {
-                // What a client does wrong is not logged, because anybody could fill the log.
-                let _: io::Result<()> = accepted.open(socket).await;
-            });
-        }
+        let accepted = Accepted { shared: Arc::clone(shared), permit, peer, worker, is_tls };
+        handle.spawn(async move {
+            // What a client does wrong is not logged, because anybody could fill the log.
+            let _: io::Result<()> = accepted.open(socket).await;
+        });
     }
     Ok(())
 }
 
 struct Accepted {
     shared: Arc<Shared>,
-    admission: Admission,
+    permit: OwnedSemaphorePermit,
     peer: IpAddr,
     worker: usize,
     is_tls: bool,
 }
 
 impl Accepted {
-    /// Each protocol gets a task of its own, so that an idle connection keeps only the memory of that protocol.
     async fn open(self, socket: std::net::TcpStream) -> io::Result<()> {
+        let Self { shared, permit, peer, worker, is_tls } = self;
         socket.set_nodelay(true)?;
-        let stream = TcpStream::from_std(socket)?;
-        if !self.is_tls {
-            return self.serve(stream, false);
+        let mut stream = TcpStream::from_std(socket)?;
+        let (preamble, unread) = match shared.table().reads_preamble_of(peer) {
+            true => timeout(HEAD_TIMEOUT, visitor::read(&mut stream)).await??,
+            false => (Preamble::Absent, Default::default()),
+        };
+        let (peer, is_anonymous) = match preamble {
+            Preamble::Absent => (peer, false),
+            Preamble::Header { source, .. } => (source.unwrap_or(peer), source.is_none()),
+        };
+        // This host and trusted senders speak for many clients.
+        let client = Some(peer).filter(|peer| !peer.is_loopback() && !shared.table().trusts(*peer));
+        let Some(admission) = shared.budget.admit(client) else { return Ok(()) };
+        let (account, address) =
+            (Arc::clone(&admission.0.account), peer.to_string().try_into().map_err(io::Error::other)?);
+        let socket = Socket::new(stream, unread, admission, permit);
+        let client = Arc::new(Client { shared, account, peer, address, is_anonymous, worker, is_tls });
+        if !is_tls {
+            serve(client, socket, false);
+            return Ok(());
         }
-        let handshake = TlsAcceptor::from(Arc::clone(&self.shared.tls)).accept(stream);
-        let stream = timeout(HANDSHAKE_TIMEOUT, handshake).await??;
-        let is_h2 = stream.get_ref().1.alpn_protocol() == Some(H2);
-        self.serve(Box::new(stream), is_h2)
-    }
-
-    fn serve(self, io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, is_h2: bool) -> io::Result<()> {
-        let Self { shared, admission, peer, worker, is_tls } = self;
-        let activity = Arc::new(Activity::new(is_h2, now_ms()));
-        let io = Watched { io, activity: Arc::clone(&activity), _admission: admission };
-        let address = peer.to_string().try_into().map_err(io::Error::other)?;
-        let client = Arc::new(Client { shared, activity, peer, address, worker, is_tls });
-        let own = Arc::clone(&client);
-        let service = service_fn(move |request| Box::pin(answer(Arc::clone(&own), request)));
-        if is_h2 {
-            let mut builder = http2::Builder::new(TokioExecutor::new());
-            builder
-                .max_concurrent_streams(MAX_STREAMS)
-                .max_header_list_size(BUFFER_BYTES as u32)
-                .max_send_buf_size(BUFFER_BYTES);
-            let connection = Box::pin(builder.serve_connection(TokioIo::new(Batched::new(io)), service));
-            tokio::spawn(watch(client, connection, |connection, _| connection.graceful_shutdown()));
-        } else {
-            let mut builder = http1::Builder::new();
-            builder.header_read_timeout(None).max_buf_size(BUFFER_BYTES);
-            let connection = Box::pin(builder.serve_connection(TokioIo::new(io), service).with_upgrades());
-            // Only idle connections are closed here. A busy one gets `Connection: close` with its next response.
-            tokio::spawn(watch(client, connection, |connection, activity| {
-                if activity.is_quiet(now_ms()) {
-                    connection.graceful_shutdown();
-                }
-            }));
+        let handshake = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::clone(&client.shared.tls)).accept(socket));
+        if let Some(stream) = client.account.evicted.run_until_cancelled(handshake).await {
+            let stream = stream??;
+            let is_h2 = stream.get_ref().1.alpn_protocol() == Some(H2);
+            serve(client, Box::new(stream), is_h2);
         }
         Ok(())
     }
 }
 
-/// Runs a connection until it ends or is overdue. While the proxy retires, `end` is called at each check.
+/// Each protocol gets a task of its own, so that an idle connection keeps only the memory of that protocol.
+fn serve(client: Arc<Client>, io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, is_h2: bool) {
+    let own = Arc::clone(&client);
+    let service = service_fn(move |request| Box::pin(answer(Arc::clone(&own), request)));
+    if is_h2 {
+        client.account.activity.begin_h2();
+        let charge = client.account.charge(H2_BYTES);
+        let connection = Box::pin(limits::of_h2_client().serve_connection(TokioIo::new(Batched::new(io)), service));
+        tokio::spawn(async move {
+            watch(client, connection, |connection, _| connection.graceful_shutdown()).await;
+            drop(charge);
+        });
+    } else {
+        let connection = Box::pin(limits::of_client().serve_connection(TokioIo::new(io), service).with_upgrades());
+        // Only idle connections are closed here. A busy one gets `Connection: close` with its next response.
+        tokio::spawn(watch(client, connection, |connection, activity| {
+            if activity.is_quiet(now_ms()) {
+                connection.graceful_shutdown();
+            }
+        }));
+    }
+}
+
+/// Runs a connection until it ends, is overdue or is evicted. While the proxy retires, `end` is called at each check.
 async fn watch<C: Future>(client: Arc<Client>, mut connection: Pin<Box<C>>, end: fn(Pin<&mut C>, &Activity)) {
-    let mut check = pin!(sleep(CHECK_EVERY));
+    let (mut check, mut evicted) = (pin!(sleep(CHECK_EVERY)), pin!(client.account.evicted.cancelled()));
+    let activity = &client.account.activity;
     loop {
         tokio::select! {
             biased;
+            () = evicted.as_mut() => return,
             _ = connection.as_mut() => return,
             () = check.as_mut() => check.as_mut().reset(Instant::now() + CHECK_EVERY),
         }
-        if client.activity.is_overdue(now_ms()) {
+        if activity.is_overdue(now_ms()) {
             return;
         }
         if client.shared.is_retiring.load(Ordering::Relaxed) {
-            end(connection.as_mut(), &client.activity);
+            end(connection.as_mut(), activity);
         }
     }
 }

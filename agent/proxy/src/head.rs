@@ -4,22 +4,21 @@
 use hyper::{
     HeaderMap, Method, StatusCode,
     header::{
-        CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE,
+        CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, Entry, HOST, HeaderName, HeaderValue, TE, TRANSFER_ENCODING,
+        UPGRADE,
     },
     http::request::Parts,
 };
 use shoal_common::route::{CHALLENGE_PATH, TRACE_HEADER};
 use std::borrow::Cow;
 
-static FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+use crate::own::Refusal;
+
+pub(crate) static FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) static TRACE: HeaderName = HeaderName::from_static(TRACE_HEADER);
 const TOKEN_MAX_BYTES: usize = 256;
-
-/// An answer of the proxy itself.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Refusal(pub(crate) StatusCode, pub(crate) &'static str);
 
 const fn bad(why: &'static str) -> Refusal {
     Refusal(StatusCode::BAD_REQUEST, why)
@@ -69,11 +68,11 @@ pub(crate) fn name(authority: &HeaderValue) -> Option<Cow<'_, str>> {
 }
 
 /// Undoes the percent-encoding of the bytes that are `wanted`.
-fn decoded(path: &str, wanted: impl Fn(u8) -> bool) -> Cow<'_, [u8]> {
-    if !path.contains('%') {
-        return path.as_bytes().into();
+pub(crate) fn decoded(path: &[u8], wanted: impl Fn(u8) -> bool) -> Cow<'_, [u8]> {
+    if !path.contains(&b'%') {
+        return path.into();
     }
-    let (mut rest, mut plain) = (path.as_bytes(), Vec::with_capacity(path.len()));
+    let (mut rest, mut plain) = (path, Vec::with_capacity(path.len()));
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     while let Some((first, after)) = rest.split_first() {
         let escaped = match rest {
@@ -93,12 +92,24 @@ fn decoded(path: &str, wanted: impl Fn(u8) -> bool) -> Cow<'_, [u8]> {
 /// segment at `;`.
 fn has_dot_segment(path: &str) -> bool {
     let is_dots = |segment: &[u8]| matches!(segment.split(|b| *b == b';').next(), Some(b"." | b".."));
-    decoded(path, |_| true).split(|b| matches!(b, b'/' | b'\\')).any(is_dots)
+    decoded(path.as_bytes(), |_| true).split(|b| matches!(b, b'/' | b'\\')).any(is_dots)
 }
 
 /// The path as routes are compared with it. Escapes of unreserved characters mean those characters (RFC 3986 §2.3).
 pub(crate) fn comparable(path: &str) -> Cow<'_, [u8]> {
-    decoded(path, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
+    decoded(path.as_bytes(), |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
+}
+
+/// A path and query without the segments of its route's path, however those are spelled.
+pub(crate) fn without_prefix(target: &str, prefix: &str) -> String {
+    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    let rest = path.match_indices('/').nth(prefix.matches('/').count()).map_or("/", |(at, _)| &path[at..]);
+    format!("{rest}{query}")
+}
+
+pub(crate) fn size(head: &Parts) -> usize {
+    let target = head.uri.path_and_query().map_or(0, |it| it.as_str().len());
+    target + head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>()
 }
 
 /// The token of a CA's challenge. It is echoed, so it may only be base64url.
@@ -107,11 +118,11 @@ pub(crate) fn challenge(path: &str) -> Option<&str> {
     path.strip_prefix(CHALLENGE_PATH).filter(|token| (1..=TOKEN_MAX_BYTES).contains(&token.len())).filter(is_token)
 }
 
-fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &[u8]> {
     headers.get_all(name).into_iter().flat_map(|value| value.as_bytes().split(|b| *b == b',')).map(<[u8]>::trim_ascii)
 }
 
-fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
+pub(crate) fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
     tokens(headers, name).any(|given| given.eq_ignore_ascii_case(token.as_bytes()))
 }
 
@@ -128,13 +139,18 @@ pub(crate) fn ask_for_websocket(headers: &mut HeaderMap) {
 
 /// Whether the last proxy before this one says that its client has used HTTPS.
 pub(crate) fn claims_https(headers: &HeaderMap) -> bool {
-    tokens(headers, PROTO.clone()).last().is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"https"))
+    tokens(headers, PROTO.clone()).next_back().is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"https"))
 }
 
 /// Removes the headers that concern one connection (RFC 9110 §7.6.1), and those that are `unwanted`.
 pub(crate) fn strip(headers: &mut HeaderMap, unwanted: impl Fn(&str) -> bool) {
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
+    } else if let Entry::Occupied(mut lengths) = headers.entry(CONTENT_LENGTH)
+        && lengths.iter().nth(1).is_some()
+    {
+        // hyper has refused lengths that differ, and clients of HTTP/2 refuse even equal ones.
+        lengths.insert(lengths.get().clone());
     }
     let is_usual = |token: &&[u8]| token.eq_ignore_ascii_case(b"keep-alive") || token.eq_ignore_ascii_case(b"close");
     let listed = tokens(headers, CONNECTION).filter(|token| !is_usual(token)).flat_map(HeaderName::from_bytes);
@@ -257,6 +273,12 @@ pub(crate) mod tests {
             "cookie: a=1; b=2|forwarded: for=b|te: trailers|x-forwarded-for: 10.0.0.1, 192.0.2.1|x-forwarded-host: b|\
              x-forwarded-proto: https"
         );
+    }
+
+    #[test]
+    fn a_prefix_is_stripped_in_any_spelling() {
+        let stripped = ["/a/b", "/a/b/", "/a/b?x=/y", "/%61/b/c%2F?x"].map(|target| without_prefix(target, "/a/b"));
+        assert_eq!(stripped, ["/", "/", "/?x=/y", "/c%2F?x"]);
     }
 
     #[test]

@@ -3,32 +3,49 @@
 //! It knows nothing of clusters or kernels. It is given listening sockets, a [`Config`] and certificates, and any of
 //! them may be replaced at any time without closing a connection.
 //!
-//! - `head` judges and rewrites the head of a request, and `table` chooses its task. Both only compute.
-//! - `connection` accepts clients, and limits what each may take and how long.
-//! - `forward` carries one request to a task and its answer back, over the connections of `task`.
-//! - [`access`], `meter` and `sample` record what has happened.
+//! - `connection` accepts clients. `activity` limits their time, and `limits` and `budget` their memory.
+//! - `answer` takes one request through its steps. `head`, `table` and `visitor` only compute what it needs.
+//! - `guard`, `passwords`, `compress` and `sticky` are the options of a route.
+//! - `forward` carries a request to a task, over the connections of `task`. Its bodies are `upload` and `download`.
+//! - [`access`], `exchange`, `meter` and `sample` record what has happened.
 //! - [`check`] sends a task the request that proves it.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod access;
 mod activity;
+mod answer;
 mod batch;
-mod body;
+mod budget;
 mod certificates;
 pub mod check;
+mod clients;
+mod compress;
 mod config;
 mod connection;
+mod download;
+mod exchange;
+mod files;
+mod flow;
 mod forward;
 #[cfg(test)]
 mod fuzz;
+mod guard;
 mod head;
+mod limits;
 mod meter;
+mod own;
+mod passwords;
 mod sample;
 mod shared;
+mod socket;
+mod sticky;
 mod table;
 mod task;
+mod tunnel;
+mod upload;
 mod upstream;
+mod visitor;
 
 use std::{
     collections::BTreeMap,
@@ -39,16 +56,24 @@ use std::{
 };
 use tokio::runtime::{Builder, Handle};
 
-use shoal_common::route::HostName;
+use shoal_common::{assignment::RouteFile, file::Content, route::HostName};
 
 pub use certificates::KeyPair;
 pub use config::{Backend, Config, Share, Site};
-pub use meter::{BUCKETS_SECONDS, Counts, RouteCounts};
+pub use meter::{BUCKETS_SECONDS, Counts, RedirectLoop, RouteCounts};
 pub use sample::{Sample, TaskAnswers};
 
 use access::AccessLog;
 use shared::Shared;
 use table::Table;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Of clients. The process needs a third as many file descriptors again.
+    pub connections: usize,
+    /// What the whole process may use, with its sockets.
+    pub memory_bytes: u64,
+}
 
 /// Clones are handles of the same proxy.
 #[derive(Debug, Clone)]
@@ -60,7 +85,7 @@ pub struct Proxy {
 impl Proxy {
     /// Starts the threads that serve connections. Each has its own connections to tasks, so a request never changes its
     /// thread. They run until the process ends.
-    pub fn start(threads: usize, max_connections: usize, log: AccessLog) -> io::Result<Self> {
+    pub fn start(threads: usize, limits: Limits, log: AccessLog) -> io::Result<Self> {
         let worker = |_| {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let handle = runtime.handle().clone();
@@ -70,7 +95,7 @@ impl Proxy {
             Ok(handle)
         };
         let workers = (0..threads.max(1)).map(worker).collect::<io::Result<_>>()?;
-        Ok(Self { shared: Arc::new(Shared::new(max_connections, log)?), workers })
+        Ok(Self { shared: Arc::new(Shared::new(limits, log)?), workers })
     }
 
     pub fn configure(&self, config: Config) {
@@ -80,6 +105,11 @@ impl Proxy {
     /// Replaces all certificates. One that cannot be used is left out, and logged.
     pub fn set_certificates(&self, all: &BTreeMap<HostName, KeyPair>) {
         self.shared.certificates.replace(all);
+    }
+
+    /// Replaces all password files and pages. A route refuses its visitors while its password file is missing.
+    pub fn set_files(&self, all: &[(RouteFile, Content)]) {
+        self.shared.files.replace(all);
     }
 
     /// Accepts connections until the future is dropped. Accepted ones go on after that.
@@ -104,7 +134,9 @@ impl Proxy {
 
     pub fn counts(&self) -> Counts {
         Counts {
-            connections: self.shared.connections(),
+            connections: self.shared.budget.connections(),
+            budget_bytes: self.shared.budget.used_bytes(),
+            redirect_loops: self.shared.table.borrow().redirect_loops(),
             dropped_lines: self.shared.log.dropped(),
             routes: self.shared.table.borrow().counts(),
         }

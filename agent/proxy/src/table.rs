@@ -1,10 +1,11 @@
 //! The routes as requests use them: finds a request's route, and chooses its task.
 
+use hyper::Uri;
 use ipnet::IpNet;
-use shoal_common::route::{HostName, is_below};
+use shoal_common::route::{Guard, HostName, Options, is_below};
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::{IpAddr, SocketAddr},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -13,8 +14,9 @@ use std::{
 use crate::{
     activity::{millis, now_ms},
     config::{self, Backend, Config},
-    meter::{Meter, RouteCounts},
+    meter::{Meter, RedirectLoop, RouteCounts},
     sample::{Sample, Tally},
+    sticky::Affinity,
     task::Task,
 };
 
@@ -31,6 +33,7 @@ pub(crate) struct Table {
     pub(crate) cluster: String,
     pub(crate) thumbprint: Option<String>,
     trusted: Vec<IpNet>,
+    proxy_protocol: bool,
     sites: HashMap<HostName, Site>,
     /// Each task, and since when it has not served. It keeps its connections and its load from one table to the next.
     tasks: HashMap<TaskKey, (Arc<Task>, Option<u64>)>,
@@ -41,20 +44,29 @@ pub(crate) struct Table {
 pub(crate) struct Site {
     pub(crate) is_ordered: bool,
     pub(crate) redirects: bool,
+    pub(crate) has_guards: bool,
     /// The longest path comes first.
-    routes: Vec<Route>,
+    pub(crate) routes: Vec<Route>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Route {
-    path: String,
+    pub(crate) path: String,
+    /// Those of its first share. `None` if they are the default.
+    pub(crate) options: Option<Arc<Options>>,
+    /// Those of all its shares.
+    pub(crate) guards: Vec<Arc<Guard>>,
+    /// Since when no task has served.
+    pub(crate) empty_since_ms: Option<u64>,
+    checks: Vec<String>,
     /// There is at least one. Those without a weight come first.
     shares: Vec<Share>,
 }
 
 #[derive(Debug)]
-struct Share {
-    meter: Arc<Meter>,
+pub(crate) struct Share {
+    pub(crate) meter: Arc<Meter>,
+    pub(crate) strips: bool,
     /// In thousandths of a percent.
     weight: u32,
     serving: Vec<Arc<Task>>,
@@ -65,15 +77,16 @@ struct Share {
 impl Table {
     /// The table that follows `before`. It tells the tasks that are no longer in it.
     pub(crate) fn after(before: &Table, config: Config, workers: usize) -> Self {
-        let Config { cluster, thumbprint, trusted, sites } = config;
-        let mut table = Self { cluster, thumbprint, trusted, ..Self::default() };
+        let Config { cluster, thumbprint, trusted, proxy_protocol, sites } = config;
+        let mut table = Self { cluster, thumbprint, trusted, proxy_protocol, ..Self::default() };
         for (host, config::Site { is_ordered, redirects, mut shares }) in sites {
             shares.sort_by(|a, b| {
                 (Reverse(a.path.len()), &a.path, a.weight).cmp(&(Reverse(b.path.len()), &b.path, b.weight))
             });
             let routes = shares.chunk_by(|a, b| a.path == b.path).map(|same| table.route(before, &host, same, workers));
-            let routes = routes.collect();
-            table.sites.insert(host, Site { is_ordered, redirects, routes });
+            let routes = Vec::from_iter(routes);
+            let has_guards = routes.iter().any(|route| !route.guards.is_empty());
+            table.sites.insert(host, Site { is_ordered, redirects, has_guards, routes });
         }
         let gone = before.tasks.iter().filter(|(key, _)| !table.tasks.contains_key(*key));
         gone.for_each(|(_, (task, _))| task.gone.cancel());
@@ -107,10 +120,21 @@ impl Table {
                 .find(is_same);
             let new = || (rand::random(), serving.iter().map(|_| Arc::default()).collect());
             let sample = had.map_or_else(new, |old| old.sample.clone());
-            Share { meter, weight: share.weight.map_or(rest, |percent| u32::from(percent) * 1000), serving, sample }
+            let weight = share.weight.map_or(rest, |percent| u32::from(percent) * 1000);
+            Share { meter, strips: share.options.strips, weight, serving, sample }
         });
-        let shares = shares.collect();
-        Route { path, shares }
+        let shares = Vec::from_iter(shares);
+        let old = before.sites.get(host).and_then(|site| site.routes.iter().find(|old| old.path == path));
+        let is_empty = shares.iter().all(|share| share.serving.is_empty());
+        let guards = BTreeSet::from_iter(same.iter().map(|share| &share.options.guard).filter(|it| !it.is_open()));
+        Route {
+            options: Some(&same[0].options).filter(|it| **it != Options::default()).cloned().map(Arc::new),
+            guards: guards.into_iter().cloned().map(Arc::new).collect(),
+            empty_since_ms: is_empty.then(|| old.and_then(|old| old.empty_since_ms).unwrap_or_else(now_ms)),
+            checks: same.iter().filter_map(|share| share.check.clone()).collect(),
+            path,
+            shares,
+        }
     }
 
     /// Adds a task, and returns it if it serves.
@@ -128,8 +152,21 @@ impl Table {
         self.trusted.iter().any(|net| net.contains(&peer))
     }
 
+    pub(crate) fn reads_preamble_of(&self, peer: IpAddr) -> bool {
+        self.proxy_protocol && self.trusts(peer)
+    }
+
+    pub(crate) fn has_site(&self, name: &str) -> bool {
+        self.sites.contains_key(name)
+    }
+
+    /// A name that has a site of its own never falls to a wildcard, whatever its paths are.
     pub(crate) fn site(&self, name: &str) -> Option<&Site> {
-        self.sites.get(name)
+        self.sites.get(name).or_else(|| self.sites.get(HostName::wildcard_of(name)?.as_str()))
+    }
+
+    pub(crate) fn redirect_loops(&self) -> Vec<RedirectLoop> {
+        self.meters.values().filter_map(|meter| meter.redirect_loop()).collect()
     }
 
     pub(crate) fn is_draining(&self) -> bool {
@@ -167,6 +204,16 @@ impl Route {
         &self.shares[0].meter
     }
 
+    pub(crate) fn is_checked_at(&self, uri: &Uri) -> bool {
+        uri.path_and_query().is_some_and(|target| self.checks.iter().any(|check| check == target.as_str()))
+    }
+
+    /// Whether small bodies are collected. A task of h2c does not wait for one client while others need it.
+    pub(crate) fn collects(&self) -> bool {
+        let mut tasks = self.shares.iter().filter_map(|share| share.serving.first());
+        !self.options.as_ref().is_some_and(|options| options.is_unbuffered) && !tasks.any(|task| task.is_h2c)
+    }
+
     /// Where the answer of a chosen task is counted. `None` unless its service is sampled.
     pub(crate) fn tally(&self, task: &Arc<Task>) -> Option<Arc<Tally>> {
         let sampled = self.shares.iter().filter(|share| share.meter.is_sampled());
@@ -175,20 +222,35 @@ impl Route {
     }
 
     /// Chooses a service by the weights, and then the less busy of two of its tasks. Only `is_usable` tasks count.
-    pub(crate) fn choose(
-        &self,
-        chance: [u32; 3],
-        is_usable: impl Fn(&Task) -> bool,
-    ) -> Option<(&Arc<Meter>, &Arc<Task>)> {
-        let able = || self.shares.iter().filter(|share| share.serving.iter().any(|task| is_usable(task)));
-        let mut point = chance[0].checked_rem(able().map(|share| share.weight).sum())?;
-        let share = able().find(|share| point.checked_sub(share.weight).map(|rest| point = rest).is_none())?;
+    pub(crate) fn choose(&self, chance: [u32; 3], is_usable: impl Fn(&Task) -> bool) -> Option<(&Share, &Arc<Task>)> {
+        let share = self.share(chance[0], &is_usable)?;
         let (tasks, count) = (&share.serving, share.serving.len());
         let first = chance[1] as usize % count;
         let step = if share.meter.is_sampled() { 0 } else { 1 + chance[2] as usize % (count - 1).max(1) };
         let second = (first + step) % count;
         let from = |start: usize| tasks[start..].iter().chain(&tasks[..start]).find(|task| is_usable(task));
-        [from(first)?, from(second)?].into_iter().min_by_key(|task| task.load()).map(|task| (&share.meter, task))
+        [from(first)?, from(second)?].into_iter().min_by_key(|task| task.load()).map(|task| (share, task))
+    }
+
+    /// Chooses the task of a sticky route's visitor.
+    pub(crate) fn choose_for(
+        &self,
+        visitor: &Affinity,
+        is_usable: &dyn Fn(&Task) -> bool,
+    ) -> Option<(&Share, &Arc<Task>)> {
+        let shares = self.shares.iter().filter(|share| share.weight > 0);
+        let mut all = shares.flat_map(|share| share.serving.iter().map(move |task| (share, task)));
+        all.find(|(_, task)| visitor.names(task.id) && is_usable(task)).or_else(|| {
+            let share = self.share(visitor.chance(), &is_usable)?;
+            let usable = share.serving.iter().filter(|task| is_usable(task));
+            usable.max_by_key(|task| visitor.score(task.id)).map(|task| (share, task))
+        })
+    }
+
+    fn share(&self, chance: u32, is_usable: &impl Fn(&Task) -> bool) -> Option<&Share> {
+        let able = || self.shares.iter().filter(|share| share.serving.iter().any(|task| is_usable(task)));
+        let mut point = chance.checked_rem(able().map(|share| share.weight).sum())?;
+        able().find(|share| point.checked_sub(share.weight).map(|rest| point = rest).is_none())
     }
 }
 
@@ -201,8 +263,9 @@ mod tests {
     /// Each share has a path, a service, a weight, and its tasks: `+` serves, `-` is ending.
     fn config(shares: &[(&str, &str, Option<u8>, &str)]) -> Config {
         let shares = shares.iter().map(|(path, service, weight, tasks)| {
-            let backends = tasks.chars().zip(1..).map(|(sign, n)| Backend {
+            let backends = tasks.chars().zip(1_u16..).map(|(sign, n)| Backend {
                 name: format!("{service}.{n}"),
+                id: n.into(),
                 addr: ([127, 0, 0, 1], n).into(),
                 is_h2c: false,
                 serves: sign == '+',
@@ -212,6 +275,7 @@ mod tests {
                 service: (*service).into(),
                 weight: *weight,
                 backends: backends.collect(),
+                ..Default::default()
             }
         });
         let site = config::Site { shares: shares.collect(), ..Default::default() };

@@ -1,11 +1,15 @@
 //! One task of a route: its load, and the connections to it.
+//!
+//! A connection has one request at a time, also with h2c. On a shared one, a client that reads slowly would use up the window,
+//! the streams or the allowance for small frames of all others.
 
 use hyper::{
     Request, Response,
     body::Incoming,
     client::conn::{TrySendError, http1, http2},
 };
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
+use shoal_common::chain;
 use shoal_rt::mutex::lock;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
@@ -25,9 +29,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     activity::{millis, now_ms},
-    body::Upload,
     config::Backend,
+    limits,
     sample::Tally,
+    upload::Upload,
     upstream::Upstream,
 };
 
@@ -40,12 +45,12 @@ const KEPT_FOR: Duration = Duration::from_secs(1);
 /// Notices a host that is gone while an answer is awaited or streamed.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5)).with_retries(3);
-/// The most that is buffered of a body, in each direction, and the largest head.
-pub(crate) const BUFFER_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Task {
     pub(crate) name: String,
+    /// See [`Backend::id`].
+    pub(crate) id: u64,
     pub(crate) is_h2c: bool,
     /// Cancelled once the task has ended, or its host counts as down.
     pub(crate) gone: CancellationToken,
@@ -73,6 +78,7 @@ impl Task {
     pub(crate) fn new(backend: &Backend, workers: usize) -> Self {
         Self {
             name: backend.name.clone(),
+            id: backend.id,
             is_h2c: backend.is_h2c,
             gone: CancellationToken::new(),
             addr: backend.addr,
@@ -94,16 +100,17 @@ impl Task {
     async fn connect(&self) -> io::Result<Connection> {
         let stream = TcpStream::connect(self.addr).await?;
         stream.set_nodelay(true)?;
-        SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
+        let socket = SockRef::from(&stream);
+        socket.set_tcp_keepalive(&KEEPALIVE)?;
+        socket.set_recv_buffer_size(limits::RECEIVE_BYTES)?;
+        socket.set_tcp_notsent_lowat(limits::UNSENT_BYTES)?;
         if self.is_h2c {
-            let mut builder = http2::Builder::new(TokioExecutor::new());
-            let handshake = builder.max_send_buf_size(BUFFER_BYTES).handshake(TokioIo::new(stream));
+            let handshake = limits::of_h2c_task().handshake(TokioIo::new(stream));
             let (sender, connection) = handshake.await.map_err(io::Error::other)?;
             tokio::spawn(connection);
             return Ok(Connection::H2(sender));
         }
-        let mut builder = http1::Builder::new();
-        let handshake = builder.max_buf_size(BUFFER_BYTES).handshake(TokioIo::new(Upstream(stream)));
+        let handshake = limits::of_task().handshake(TokioIo::new(Upstream(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection.with_upgrades());
         Ok(Connection::H1(sender))
@@ -114,10 +121,7 @@ impl Task {
         while let Some((connection, _)) = idle.pop().filter(|(_, since)| now < since + millis(KEPT_FOR)) {
             match connection {
                 Connection::H1(sender) if sender.is_ready() => return Some(Connection::H1(sender)),
-                Connection::H2(sender) if !sender.is_closed() => {
-                    idle.push((Connection::H2(sender.clone()), now));
-                    return Some(Connection::H2(sender));
-                }
+                Connection::H2(sender) if !sender.is_closed() => return Some(Connection::H2(sender)),
                 Connection::H1(_) | Connection::H2(_) => {}
             }
         }
@@ -154,39 +158,48 @@ pub(crate) struct Lease {
     pub(crate) tally: Option<Arc<Tally>>,
     worker: usize,
     connection: Option<Connection>,
+    /// Whether the whole answer has passed. Otherwise a connection of h2c may still hold its stream.
+    pub(crate) is_reusable: bool,
+}
+
+/// Why a task has not answered.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// No byte of the request was written.
+    Unsent(Box<Request<Upload>>),
+    Broken(String),
+    Late,
 }
 
 impl Lease {
     pub(crate) fn new(task: Arc<Task>, worker: usize) -> Self {
         task.load.fetch_add(1, Relaxed);
-        Self { task, tally: None, worker, connection: None }
+        Self { task, tally: None, worker, connection: None, is_reusable: false }
     }
 
-    /// Returns whether there is a connection now. If not, the task is avoided for a while.
-    pub(crate) async fn connect(&mut self, now: u64) -> bool {
+    /// After a failure, the task is avoided for a while.
+    pub(crate) async fn connect(&mut self, now: u64) -> io::Result<()> {
         self.connection = self.task.take(self.worker, now);
         if self.connection.is_none() {
             // Most requests find a connection, so this future must not make each of them larger.
-            self.connection = Box::pin(timeout(CONNECT_TIMEOUT, self.task.connect())).await.ok().and_then(Result::ok);
-            let until = if self.connection.is_some() { 0 } else { now_ms() + millis(AVOIDED_FOR) };
+            let connected = Box::pin(timeout(CONNECT_TIMEOUT, self.task.connect())).await;
+            let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            let until = if connected.is_ok() { 0 } else { now_ms() + millis(AVOIDED_FOR) };
             self.task.avoided_until_ms.store(until, Relaxed);
-            if let Some(Connection::H2(sender)) = &self.connection {
-                self.task.keep(self.worker, Connection::H2(sender.clone()));
-            }
+            self.connection = Some(connected?);
         }
-        self.connection.is_some()
+        Ok(())
     }
 
-    /// Sends a request. The error has the request if no byte of it was written.
-    pub(crate) async fn send(
-        &mut self,
-        request: Request<Upload>,
-    ) -> Result<Response<Incoming>, Option<Box<Request<Upload>>>> {
-        let unsent = |mut error: TrySendError<Request<Upload>>| error.take_message().map(Box::new);
+    pub(crate) async fn send(&mut self, request: Request<Upload>) -> Result<Response<Incoming>, Failure> {
+        let failure = |mut error: TrySendError<Request<Upload>>| match error.take_message() {
+            Some(request) => Failure::Unsent(Box::new(request)),
+            None => Failure::Broken(chain(&error.into_error())),
+        };
         match &mut self.connection {
-            Some(Connection::H1(sender)) => sender.try_send_request(request).await.map_err(unsent),
-            Some(Connection::H2(sender)) => Box::pin(sender.try_send_request(request)).await.map_err(unsent),
-            None => Err(Some(Box::new(request))),
+            Some(Connection::H1(sender)) => sender.try_send_request(request).await.map_err(failure),
+            Some(Connection::H2(sender)) => Box::pin(sender.try_send_request(request)).await.map_err(failure),
+            None => Err(Failure::Unsent(Box::new(request))),
         }
     }
 }
@@ -204,6 +217,9 @@ impl Drop for Lease {
                         task.keep(worker, Connection::H1(sender));
                     }
                 });
+            }
+            Some(Connection::H2(sender)) if self.is_reusable && !sender.is_closed() => {
+                self.task.keep(self.worker, Connection::H2(sender));
             }
             Some(Connection::H1(_) | Connection::H2(_)) | None => {}
         }

@@ -9,15 +9,17 @@ use std::{
     task::{Context, Poll},
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
+
+use crate::limits::READ_BYTES;
 
 pub(crate) struct Upstream(pub(crate) TcpStream);
 
 impl AsyncRead for Upstream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+        Pin::new(&mut (&mut self.0).take(READ_BYTES)).poll_read(cx, buf)
     }
 }
 

@@ -16,6 +16,7 @@ use shoal_dns::{Counts, OwnWay, lookup, upstream_servers};
 use shoal_kernel::NetNs;
 use shoal_plan::Publisher;
 use shoal_proto::pb::{self, probe_result::Outcome};
+use shoal_proxy::RedirectLoop;
 use shoal_runtime::ContainerState;
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 use tokio::{
@@ -120,15 +121,20 @@ pub(crate) async fn run(
 async fn failing_routes(host: &Host, assignment: &Assignment, requests: &mut Requests) -> Vec<WorkloadCondition> {
     let has_proxy = assignment.node.as_ref().is_some_and(|node| node.proxy.is_some());
     let counts = if has_proxy { crate::proxy::counts(host.run_dir()).await } else { None };
-    requests.note(counts.unwrap_or_default().routes);
-    let condition = |(name, why): (&str, String)| {
+    let shoal_proxy::Counts { routes, redirect_loops, .. } = counts.unwrap_or_default();
+    requests.note(routes);
+    let condition = |code, name: &str, why: String| {
         let mut rows = assignment.ingress.iter();
         let (id, _) =
             rows.find(|(_, row)| row.routes.as_ref().is_some_and(|routes| routes.service.as_str() == name))?;
-        let condition = Condition::warning(Code::RouteFailing, &why);
+        let condition = Condition::warning(code, &why);
         Some(WorkloadCondition { subject: Some(Publisher::Service(*id)), condition })
     };
-    requests.failing().filter_map(condition).collect()
+    let looping = redirect_loops.iter().filter_map(|RedirectLoop { route, service, sender }| {
+        let why = format!("{sender} sends requests for {route} with X-Forwarded-Proto: https, and is not trusted");
+        condition(Code::BalancerUntrusted, service, why)
+    });
+    requests.failing().filter_map(|(name, why)| condition(Code::RouteFailing, name, why)).chain(looping).collect()
 }
 
 async fn count_drops(host: &Host, assignment: &Assignment, drops: &mut Drops) {

@@ -2,17 +2,23 @@
 
 use shoal_common::assignment::{Assignment, RouteBackend};
 use shoal_plan::route_target;
-use shoal_proxy::{Backend, Config, Share};
+use shoal_proxy::{Backend, Config, Share, Site};
 
 /// `None` if this host runs no proxy.
 pub(crate) fn of(assignment: &Assignment) -> Option<Config> {
     let own = assignment.node.as_ref()?.proxy.as_ref()?;
-    let (cluster, thumbprint, trusted) = (own.cluster.clone(), own.thumbprint.clone(), own.trusted.clone());
-    let mut config = Config { cluster, thumbprint, trusted, ..Config::default() };
+    let mut config = Config {
+        cluster: own.cluster.clone(),
+        thumbprint: own.thumbprint.clone(),
+        trusted: own.trusted.clone(),
+        proxy_protocol: own.proxy_protocol,
+        sites: own.reserved.iter().map(|name| (name.clone(), Site::default())).collect(),
+    };
     for (row, routes) in assignment.ingress.values().filter_map(|row| Some((row, row.routes.as_ref()?))) {
         let backend = |it: &RouteBackend| {
             let name = format!("{}.{}", routes.service, it.slot);
-            Some(Backend { name, addr: route_target(assignment, row, it)?, is_h2c: it.is_h2c, serves: it.serves })
+            let id = (it.node.0 << 16) | u64::from(it.port);
+            Some(Backend { name, id, addr: route_target(assignment, row, it)?, is_h2c: it.is_h2c, serves: it.serves })
         };
         for (route, backends) in &routes.routes {
             let site = config.sites.entry(route.host.clone()).or_default();
@@ -22,6 +28,8 @@ pub(crate) fn of(assignment: &Assignment) -> Option<Config> {
                 path: route.path.clone(),
                 service: routes.service.to_string(),
                 weight: route.weight,
+                options: route.options.clone(),
+                check: route.request_at_proxy().map(|request| request.path),
                 backends: backends.iter().filter_map(backend).collect(),
             });
         }

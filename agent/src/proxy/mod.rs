@@ -7,6 +7,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod config;
+pub(crate) mod files;
 mod logs;
 mod server;
 pub(crate) mod wire;

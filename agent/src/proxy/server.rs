@@ -11,7 +11,7 @@ use rustix::{
 };
 use shoal_common::route::HTTPS_PORT;
 use shoal_proxy::{
-    Proxy,
+    Limits, Proxy,
     access::{self, AccessLog},
 };
 use shoal_rt::mutex::lock;
@@ -38,6 +38,7 @@ use crate::helper::wire::{BUILD, Connection, encode};
 /// The user `nobody`, and its group.
 const NOBODY: u32 = 65_534;
 const MAX_CONNECTIONS: u64 = 100_000;
+const MEMORY_BYTES: u64 = 1 << 30;
 const MAX_THREADS: usize = 16;
 /// How long a retired process keeps its connections.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -56,7 +57,8 @@ pub(super) fn run(socket: &Path, log_dir: &Path) -> io::Result<()> {
     let connections = files.map_or(MAX_CONNECTIONS, |files| MAX_CONNECTIONS.min(files / 4 * 3));
     drop_privileges(socket.parent().unwrap_or(socket))?;
     let log = log.map_or(Ok(AccessLog::default()), AccessLog::start)?;
-    let proxy = Proxy::start(threads, usize::try_from(connections).unwrap_or(usize::MAX), log)?;
+    let limits = Limits { connections: usize::try_from(connections).unwrap_or(usize::MAX), memory_bytes: MEMORY_BYTES };
+    let proxy = Proxy::start(threads, limits, log)?;
     let server = Arc::new(Server { proxy, listening: Mutex::default() });
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let control = UnixListener::from_std(control)?;
@@ -149,6 +151,10 @@ impl Server {
                 }
                 Request::SetCertificates(all) => {
                     self.proxy.set_certificates(&all);
+                    Reply::Done
+                }
+                Request::SetFiles(all) => {
+                    self.proxy.set_files(&all);
                     Reply::Done
                 }
                 Request::Listen => self.listen(frame.fds).await.map(|()| Reply::Done)?,

@@ -13,6 +13,7 @@ use std::{
 };
 use tokio::time::timeout;
 
+use super::files::RouteFiles;
 use crate::helper::{
     process::Process,
     wire::{BUILD, Connection, Frame, encode},
@@ -29,6 +30,7 @@ pub(crate) enum Request {
     Retire,
     Configure(Arc<Config>),
     SetCertificates(Arc<BTreeMap<HostName, KeyPair>>),
+    SetFiles(RouteFiles),
     /// Accepts clients at the sockets that come with this request, and at no others.
     Listen,
     /// The reply is [`Reply::Alive`].

@@ -133,7 +133,10 @@ pub(super) async fn join_token(client: &Client, a: &JoinToken) -> Result<(), Fai
 
 pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
     let names = a.names.as_ref().map(ToString::to_string);
-    let proxy = a.acme.change(&a.proxy_constraint, &a.proxy_trust)?;
+    let mut proxy = a.acme.change(&a.proxy_constraint, &a.proxy_trust)?;
+    if a.proxy_protocol.is_some() {
+        proxy.get_or_insert_default().proxy_protocol = a.proxy_protocol;
+    }
     let request = pb::UpdateClusterRequest {
         names,
         autolock: None,
@@ -308,6 +311,7 @@ fn words(info: &shoal_docker::cluster::Info, has_quorum: bool) -> Result<(), Fai
             ("Certificates from", c.acme_directory.clone()),
             ("Proxies only on", c.proxy_constraints.join(", ")),
             ("Proxies trust", c.proxy_trusted.join(" ")),
+            ("PROXY protocol", if c.proxy_protocol { "on" } else { "" }.to_owned()),
         ];
         lines.extend(of_routes.into_iter().filter(|(_, value)| !value.is_empty()));
         let urls = [("Notifications", c.has_notify_url), ("Heartbeat URL", c.has_heartbeat_url)];

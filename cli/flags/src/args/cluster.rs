@@ -82,6 +82,9 @@ pub struct Update {
     /// subnets, and '' leaves none
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     pub proxy_trust: Vec<String>,
+    /// Read the PROXY protocol, version 1 or 2, from the senders of --proxy-trust
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    pub proxy_protocol: Option<bool>,
     /// Post findings and failed releases, jobs and snapshots to this webhook, such as one of Slack or Mattermost. It gets
     /// a test at once. - reads the URL from a line of standard input, and '' removes it
     #[arg(long, value_name = "URL")]

@@ -1,0 +1,268 @@
+//! One budget of bytes for all connections and requests, so that no clients can use up the proxy's memory.
+//!
+//! Whatever holds memory, in the process or in the kernel, holds a [`Charge`] on its connection's [`Account`]. When three
+//! quarters are used, a newcomer is admitted only in place of a connection that holds much more. When all is used,
+//! connections are closed. [`crate::clients`] says which come first.
+
+use shoal_rt::mutex::lock;
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    Limits,
+    activity::{Activity, now_ms},
+    clients::{Clients, Holder},
+};
+
+/// The budget is this part of the process's memory. The rest is for what no charge counts: tables, files, the allocator's
+/// free lists, and data that arrives before its charge.
+const MEMORY_SHARE: u64 = 2;
+/// One client may have at most this part of all connections, so that it cannot shut the others out.
+const CLIENT_SHARE: usize = 4;
+/// An idle connection with TLS.
+const CONNECTION_BYTES: u64 = 24 << 10;
+/// A request that waits for its answer, with its connection to a task.
+const REQUEST_BYTES: u64 = 48 << 10;
+/// A connection that holds more than this gets no request while memory that closed connections hold is not free yet.
+const MODEST_BYTES: u64 = 512 << 10;
+
+#[derive(Debug)]
+pub(crate) struct Budget {
+    limit: u64,
+    used: AtomicU64,
+    /// The part of `used` that belongs to connections which are being closed.
+    freeing: AtomicU64,
+    /// The least charge for a socket, so that the budget also ends before the file descriptors do.
+    socket_bytes: u64,
+    per_client: usize,
+    clients: Mutex<Clients>,
+}
+
+/// What one connection holds.
+#[derive(Debug)]
+pub(crate) struct Account {
+    budget: Arc<Budget>,
+    pub(crate) holder: Holder,
+    pub(crate) activity: Activity,
+    bytes: AtomicU64,
+    /// Its part of [`Budget::freeing`].
+    freeing: AtomicU64,
+    /// Cancelled when the connection has to close.
+    pub(crate) evicted: CancellationToken,
+}
+
+/// Bytes of an account. They are given back when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    pub(crate) account: Arc<Account>,
+    bytes: u64,
+}
+
+/// The right to one connection.
+#[derive(Debug)]
+pub(crate) struct Admission(pub(crate) Charge);
+
+impl Budget {
+    pub(crate) fn new(Limits { connections, memory_bytes }: Limits) -> Self {
+        let limit = memory_bytes / MEMORY_SHARE;
+        Self {
+            limit,
+            used: 0.into(),
+            freeing: 0.into(),
+            socket_bytes: limit / (connections as u64).max(1),
+            per_client: connections.div_ceil(CLIENT_SHARE),
+            clients: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn connections(&self) -> usize {
+        lock(&self.clients).len()
+    }
+
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.used.load(Relaxed)
+    }
+
+    /// `client` is `None` for a sender that speaks for many clients. Each of its connections then stands alone.
+    pub(crate) fn admit(self: &Arc<Self>, client: Option<IpAddr>) -> Option<Admission> {
+        let account = Arc::new(Account {
+            budget: Arc::clone(self),
+            holder: Holder::of(client),
+            activity: Activity::new(now_ms()),
+            bytes: 0.into(),
+            freeing: 0.into(),
+            evicted: CancellationToken::new(),
+        });
+        let charge = account.admit(CONNECTION_BYTES.max(self.socket_bytes))?;
+        lock(&self.clients).add(&account, self.per_client).then(|| Admission(charge))
+    }
+
+    /// Closes connections that hold much more than this one does, until they have freed `bytes`.
+    fn make_room(&self, own: &Account, bytes: u64) -> bool {
+        let (mut clients, now, mut freed) = (lock(&self.clients), now_ms(), 0);
+        while freed < bytes {
+            let Some(victim) = clients.victim_for(own, now) else { return false };
+            freed += victim.evict();
+        }
+        true
+    }
+
+    /// Closes connections until the others fit.
+    fn shed(&self, own: &Account) {
+        let (mut clients, now) = (lock(&self.clients), now_ms());
+        while self.is_exceeded() && !own.evicted.is_cancelled() {
+            clients.victim_above(own.bytes(), now).as_deref().unwrap_or(own).evict();
+        }
+    }
+
+    fn is_exceeded(&self) -> bool {
+        self.used.load(Relaxed).saturating_sub(self.freeing.load(Relaxed)) > self.limit
+    }
+}
+
+impl Account {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    /// Whether half of the budget is free. Only then does a request get memory that it can do without.
+    pub(crate) fn has_plenty(&self) -> bool {
+        self.budget.used_bytes() < self.budget.limit / 2
+    }
+
+    pub(crate) fn admit_request(self: &Arc<Self>, head_bytes: usize) -> Option<Charge> {
+        // The head is held once as it was read, and once as it is written.
+        self.admit((REQUEST_BYTES + 2 * head_bytes as u64).max(self.budget.socket_bytes))
+    }
+
+    fn admit(self: &Arc<Self>, bytes: u64) -> Option<Charge> {
+        let (mut charge, budget) = (Charge { account: Arc::clone(self), bytes: 0 }, &self.budget);
+        let used = charge.grow(bytes);
+        let may_wait = || !self.evicted.is_cancelled() && (used <= budget.limit || self.bytes() <= MODEST_BYTES);
+        (used <= budget.limit / 4 * 3 || (may_wait() && budget.make_room(self, bytes))).then_some(charge)
+    }
+
+    /// Charges memory that is in use already.
+    pub(crate) fn charge(self: &Arc<Self>, bytes: u64) -> Charge {
+        let mut charge = Charge { account: Arc::clone(self), bytes: 0 };
+        charge.set(bytes);
+        charge
+    }
+
+    /// Returns the bytes that become free. The caller holds the lock of the clients.
+    fn evict(&self) -> u64 {
+        if self.evicted.is_cancelled() {
+            return 0;
+        }
+        let bytes = self.bytes();
+        self.freeing.store(bytes, Relaxed);
+        self.budget.freeing.fetch_add(bytes, Relaxed);
+        self.evicted.cancel();
+        bytes
+    }
+}
+
+impl Charge {
+    pub(crate) fn set(&mut self, bytes: u64) {
+        if bytes > self.bytes {
+            if self.grow(bytes - self.bytes) > self.account.budget.limit && self.account.budget.is_exceeded() {
+                self.account.budget.shed(&self.account);
+            }
+        } else if bytes < self.bytes {
+            let (less, account) = (std::mem::replace(&mut self.bytes, bytes) - bytes, &self.account);
+            account.bytes.fetch_sub(less, Relaxed);
+            account.budget.used.fetch_sub(less, Relaxed);
+            let freed = |freeing: u64| (freeing > 0).then(|| freeing.saturating_sub(less));
+            if let Ok(freeing) = account.freeing.fetch_update(Relaxed, Relaxed, freed) {
+                account.budget.freeing.fetch_sub(freeing.min(less), Relaxed);
+            }
+        }
+    }
+
+    /// Returns how much of the budget is used now.
+    fn grow(&mut self, more: u64) -> u64 {
+        self.bytes += more;
+        self.account.bytes.fetch_add(more, Relaxed);
+        self.account.budget.used.fetch_add(more, Relaxed) + more
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// An eviction may have counted bytes that another thread was just giving back.
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.budget.freeing.fetch_sub(*self.freeing.get_mut(), Relaxed);
+    }
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        lock(&self.0.account.budget.clients).remove(&self.0.account);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn budget(connections: usize) -> Arc<Budget> {
+        Arc::new(Budget::new(Limits { connections, memory_bytes: 32 << 20 }))
+    }
+
+    fn connect(budget: &Arc<Budget>, ip: &str) -> Option<Admission> {
+        budget.admit(ip.parse().ok())
+    }
+
+    fn is_evicted(admission: &Admission) -> bool {
+        admission.0.account.evicted.is_cancelled()
+    }
+
+    #[test]
+    fn one_client_gets_a_quarter_of_the_connections() {
+        let budget = budget(8);
+        let mut open =
+            Vec::from(["2001:db8::1", "2001:db8::2", "2001:db8::3", "2001:db8:0:1::1"].map(|ip| connect(&budget, ip)));
+        assert_eq!(Vec::from_iter(open.iter().map(Option::is_some)), [true, true, false, true]);
+        open.remove(0);
+        assert!(connect(&budget, "2001:db8::3").is_some());
+        assert!(["balancer"; 3].map(|ip| connect(&budget, ip)).iter().all(Option::is_some));
+        assert_eq!(budget.connections(), 2);
+    }
+
+    #[test]
+    fn the_client_that_holds_most_is_refused_and_gives_way_to_another() {
+        let budget = budget(10_000);
+        let request = |admission: &Admission| admission.0.account.admit_request(0);
+        let greedy = Vec::from_iter(std::iter::from_fn(|| {
+            let admission = connect(&budget, "192.0.2.1")?;
+            request(&admission).map(|charge| (admission, charge))
+        }));
+        assert!((150..180).contains(&greedy.len()) && !greedy.iter().any(|(it, _)| is_evicted(it)), "{}", greedy.len());
+        let other = connect(&budget, "192.0.2.2").unwrap();
+        let requests = [(); 10].map(|()| request(&other).unwrap());
+        assert!((5..=11).contains(&greedy.iter().filter(|(it, _)| is_evicted(it)).count()));
+        drop((greedy, other, requests));
+        assert_eq!((budget.used_bytes(), budget.freeing.load(Relaxed), budget.connections()), (0, 0, 0));
+    }
+
+    #[test]
+    fn growth_beyond_the_budget_closes_the_connection_that_holds_most() {
+        for (first, second, expected) in [(12, 5, [true, false]), (5, 12, [false, true]), (5, 5, [false, false])] {
+            let budget = budget(10_000);
+            let both = ["balancer"; 2].map(|ip| connect(&budget, ip).unwrap());
+            let _held = [both[0].0.account.charge(first << 20), both[1].0.account.charge(second << 20)];
+            assert_eq!(both.each_ref().map(is_evicted), expected);
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The password files and pages of routes.
+
+use bytes::Bytes;
+use shoal_common::{
+    assignment::RouteFile,
+    file::{Content, FileKind, FileName},
+};
+use shoal_rt::mutex::lock;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use crate::passwords::Users;
+
+#[derive(Debug, Default)]
+pub(crate) struct Files {
+    users: Mutex<BTreeMap<FileName, Arc<Users>>>,
+    pages: Mutex<BTreeMap<FileName, Bytes>>,
+}
+
+impl Files {
+    pub(crate) fn replace(&self, all: &[(RouteFile, Content)]) {
+        let (mut users, mut pages) = (BTreeMap::new(), BTreeMap::new());
+        for (RouteFile { kind, name, .. }, content) in all {
+            if *kind == FileKind::Config {
+                pages.insert(name.clone(), Bytes::copy_from_slice(&content.0));
+                continue;
+            }
+            let read =
+                Users::read(&content.0).inspect_err(|why| tracing::warn!(%name, why, "cannot use a password file"));
+            users.extend(read.map(|read| (name.clone(), Arc::new(read))));
+        }
+        *lock(&self.users) = users;
+        *lock(&self.pages) = pages;
+    }
+
+    pub(crate) fn users(&self, secret: &FileName) -> Option<Arc<Users>> {
+        lock(&self.users).get(secret).cloned()
+    }
+
+    pub(crate) fn page(&self, config: &FileName) -> Option<Bytes> {
+        lock(&self.pages).get(config).cloned()
+    }
+}

@@ -1,0 +1,81 @@
+//! Decides which `auth` and `allow` a request has to pass, and checks them.
+//!
+//! A task may read a path more loosely than routes do, and so take `//Admin;x` for `/admin`. So a request also has to pass
+//! the guard of each route that its loosest reading leads to.
+
+use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
+use shoal_common::route::{Guard, is_below};
+use std::{net::IpAddr, sync::Arc};
+
+use crate::{
+    clients::Holder,
+    head::decoded,
+    own::Refusal,
+    shared::Shared,
+    table::{Route, Site},
+};
+
+/// How many layers of percent-encoding are undone.
+const DECODINGS: usize = 4;
+
+const UNCLEAR: Refusal = Refusal(StatusCode::BAD_REQUEST, "The path can be read in several ways.\n");
+const NOT_ALLOWED: Refusal = Refusal(StatusCode::FORBIDDEN, "This route is not open to your address.\n");
+const NO_FILE: Refusal =
+    Refusal(StatusCode::SERVICE_UNAVAILABLE, "This host does not have the route's passwords yet.\n");
+
+/// The path without all that some server ignores: case, escapes, repeated slashes, parameters, and dots and spaces at the end
+/// of a segment. `None` if a segment could then mean `.` or `..`.
+pub(crate) fn loosest(path: &str) -> Option<Vec<u8>> {
+    let mut plain = path.as_bytes().to_vec();
+    for _ in 0..DECODINGS {
+        plain = decoded(&plain, |_| true).into_owned();
+    }
+    let mut loose = Vec::with_capacity(plain.len());
+    for segment in plain.split(|b| matches!(b, b'/' | b'\\')) {
+        let segment = segment.split(|b| matches!(b, b';' | b'?' | b'#' | 0)).next().unwrap_or_default().trim_ascii();
+        match segment.iter().rposition(|b| !matches!(b, b'.' | b' ')) {
+            Some(last) => loose.extend([b'/'].iter().chain(&segment[..=last]).map(u8::to_ascii_lowercase)),
+            None if matches!(segment, b"." | b"..") => return None,
+            None => {}
+        }
+    }
+    Some(loose)
+}
+
+/// The guards of a request whose route is `own`. A route below a guarded one is an exception to it, but only in its own
+/// spelling.
+pub(crate) fn of(site: &Site, own: &Route, path: &str) -> Result<Vec<Arc<Guard>>, Refusal> {
+    let loose = loosest(path).ok_or(UNCLEAR)?;
+    let is_meant = |other: &&Route| {
+        let prefix = loosest(&other.path).and_then(|prefix| String::from_utf8(prefix).ok()).unwrap_or_default();
+        !is_below(own.path.as_bytes(), &other.path) && is_below(&loose, &prefix)
+    };
+    let others = site.routes.iter().filter(|other| !other.guards.is_empty()).filter(is_meant);
+    Ok(others.chain([own]).flat_map(|route| &route.guards).cloned().collect())
+}
+
+/// Checks all addresses before any password. Removes the password, which is not meant for the task.
+pub(crate) async fn check(
+    shared: &Shared,
+    guards: &[Arc<Guard>],
+    visitor: Option<IpAddr>,
+    headers: &mut HeaderMap,
+) -> Result<(), Refusal> {
+    let allows = |guard: &Arc<Guard>| {
+        guard.allowed.is_empty() || visitor.is_some_and(|ip| guard.allowed.iter().any(|net| net.contains(&ip)))
+    };
+    if !guards.iter().all(allows) {
+        return Err(NOT_ALLOWED);
+    }
+    for secret in guards.iter().flat_map(|guard| &guard.auth) {
+        let users = shared.files.users(secret).ok_or(NO_FILE)?;
+        shared.passwords.check(&users, headers, Holder::of(visitor)).await?;
+    }
+    if guards.iter().any(|guard| guard.auth.is_some()) {
+        headers.remove(AUTHORIZATION);
+    }
+    // Some frameworks take these for the path.
+    headers.remove("x-original-url");
+    headers.remove("x-rewrite-url");
+    Ok(())
+}
