@@ -1,97 +1,17 @@
-//! Tests a proxy on the loopback link. Its clients and tasks write raw HTTP/1.1, or use hyper for HTTP/2.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
+//! Requests pass to tasks, and their answers back.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::{HeaderMap, Request, Response, body::Frame, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use shoal_common::file::Content;
-use shoal_proxy::{Backend, Config, KeyPair, Proxy, Share, Site};
-use std::{convert::Infallible, net::SocketAddr, sync::Arc};
+use shoal_proxy::Backend;
+use std::convert::Infallible;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{TcpListener, TcpSocket, TcpStream},
-    task::JoinHandle,
+    net::TcpSocket,
 };
 
-const NAME: &str = "shop.test";
-const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
-
-struct Front {
-    proxy: Proxy,
-    socket: std::net::TcpListener,
-    accepting: JoinHandle<std::io::Result<()>>,
-}
-
-impl Front {
-    fn start(is_tls: bool) -> Self {
-        Self::at(std::net::TcpListener::bind("127.0.0.1:0").unwrap(), is_tls)
-    }
-
-    fn at(socket: std::net::TcpListener, is_tls: bool) -> Self {
-        let proxy = Proxy::start(1, 100, Default::default()).unwrap();
-        Self { accepting: tokio::spawn(proxy.clone().serve(socket.try_clone().unwrap(), is_tls)), proxy, socket }
-    }
-
-    fn lead_to(&self, backends: impl IntoIterator<Item = Backend>) {
-        let shares =
-            vec![Share { service: "web".into(), backends: backends.into_iter().collect(), ..Share::default() }];
-        let sites = [(NAME.parse().unwrap(), Site { shares, ..Site::default() })].into();
-        self.proxy.configure(Config { sites, ..Config::default() });
-    }
-
-    async fn connect(&self) -> Wire {
-        Wire(TcpStream::connect(self.socket.local_addr().unwrap()).await.unwrap())
-    }
-
-    async fn ask(&self, method: &str, rest: &str) -> Wire {
-        let mut client = self.connect().await;
-        client.say(&request(method, rest)).await;
-        client
-    }
-}
-
-fn request(method: &str, rest: &str) -> String {
-    format!("{method} / HTTP/1.1\r\nhost: {NAME}\r\n{rest}")
-}
-
-fn backend(addr: SocketAddr) -> Backend {
-    Backend { name: format!("web.{}", addr.port()), addr, is_h2c: false, serves: true }
-}
-
-struct Task(TcpListener);
-
-impl Task {
-    async fn listen() -> (Self, Backend) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let backend = backend(listener.local_addr().unwrap());
-        (Self(listener), backend)
-    }
-
-    /// Accepts a connection, and reads the head of its request.
-    async fn next(&self) -> (Wire, String) {
-        let mut wire = Wire(self.0.accept().await.unwrap().0);
-        let head = wire.hear("\r\n\r\n").await;
-        (wire, head)
-    }
-}
-
-struct Wire(TcpStream);
-
-impl Wire {
-    async fn say(&mut self, text: &str) {
-        self.0.write_all(text.as_bytes()).await.unwrap();
-    }
-
-    /// Reads up to the end of this text.
-    async fn hear(&mut self, end: &str) -> String {
-        let mut text = String::new();
-        while !text.ends_with(end) {
-            text.push(self.0.read_u8().await.unwrap_or_else(|_| panic!("no {end:?} in {text:?}")).into());
-        }
-        text
-    }
-}
+use crate::fixture::{Front, NAME, OK, Task, backend, request};
 
 #[tokio::test]
 async fn bodies_stream_in_both_directions_at_once() {
@@ -211,9 +131,7 @@ async fn a_head_has_a_limit_and_an_unknown_name_no_route() {
 async fn grpc_passes_from_tls_to_h2c_with_its_trailers() {
     let (front, (task, backend)) = (Front::start(true), Task::listen().await);
     front.lead_to([Backend { is_h2c: true, ..backend }]);
-    let own = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
-    let pair = KeyPair { chain: own.cert.pem(), key: Content(own.signing_key.serialize_pem().into()) };
-    front.proxy.set_certificates(&[(NAME.parse().unwrap(), pair)].into());
+    let tls = front.certify(NAME);
     tokio::spawn(async move {
         let echo = service_fn(|request: Request<hyper::body::Incoming>| async move {
             assert_eq!((request.uri().host(), &request.headers()["te"]), (Some(NAME), &"trailers".parse().unwrap()));
@@ -226,12 +144,7 @@ async fn grpc_passes_from_tls_to_h2c_with_its_trailers() {
         hyper::server::conn::http2::Builder::new(TokioExecutor::new()).serve_connection(stream, echo).await
     });
 
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(own.cert.der().clone()).unwrap();
-    let mut tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    tls.alpn_protocols = vec![b"h2".to_vec()];
-    let stream =
-        tokio_rustls::TlsConnector::from(Arc::new(tls)).connect(NAME.try_into().unwrap(), front.connect().await.0);
+    let stream = tls.connect(NAME.try_into().unwrap(), front.connect().await.0);
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream.await.unwrap()));
     let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
@@ -241,4 +154,25 @@ async fn grpc_passes_from_tls_to_h2c_with_its_trailers() {
     let body = sender.send_request(request.unwrap()).await.unwrap().into_body().collect().await.unwrap();
     assert_eq!(body.trailers().unwrap()["grpc-status"], "5");
     assert!(body.to_bytes() == message);
+}
+
+#[tokio::test]
+async fn odd_heads_pass_in_a_form_that_every_client_accepts() {
+    let (front, (task, backend)) = (Front::start(true), Task::listen().await);
+    front.lead_to([backend]);
+    let mut client = front.h2(&front.certify(NAME)).await.unwrap();
+    let mut ask =
+        |request: hyper::http::request::Builder| client.send_request(request.body(()).unwrap(), true).unwrap().0;
+    let own = ask(Request::head("https://other.test/")).await.unwrap();
+    assert!(own.status() == 404 && own.body().is_end_stream() && own.headers()["content-length"] != "0", "{own:?}");
+
+    let answer = ask(Request::get("https://shop.test/"));
+    let many = String::from_iter((0..200).map(|n| format!("x-{n}: a\r\n")));
+    task.next()
+        .await
+        .0
+        .say(&OK.replace("content-length: 2\r\n", &format!("{many}content-length: 2\r\ncontent-length: 2\r\n")))
+        .await;
+    let answer = answer.await.unwrap();
+    assert!(answer.headers().contains_key("x-199") && answer.headers().get_all("content-length").iter().count() == 1);
 }
