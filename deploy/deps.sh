@@ -81,6 +81,12 @@ missing_for_test() {
     have pebble || echo pebble
     have wrk || echo wrk
     have h2load || echo nghttp2-client
+    /usr/bin/python3 -c 'import h2' 2>/dev/null || echo python3-h2
+    /usr/bin/python3 -c 'import socketio' 2>/dev/null || echo python3-socketio
+    /usr/bin/python3 -c 'import requests' 2>/dev/null || echo python3-requests
+    # For the HAProxy that `deps` unpacks.
+    ldconfig -p | grep -q liblua5.3.so || echo liblua5.3-0
+    ldconfig -p | grep -q libopentracing-c-wrapper.so || echo libopentracing-c-wrapper0
     # For the tutorial's images. The database's own package is only unpacked.
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || echo python3-psycopg2
     [ -e "/usr/lib/$(uname -m)-linux-gnu/libxml2.so.2" ] || echo libxml2
@@ -124,8 +130,8 @@ install_packages() {
     apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
-# The packages of Docker, of its registry, of sshd, of PostgreSQL and of Prometheus would start their services on this machine, and Docker would change
-# its firewall. The tests only need the programs.
+# The packages of Docker, of its registry, of sshd, PostgreSQL, Prometheus, nginx and HAProxy would start their services on this
+# machine, and Docker would change its firewall. The tests only need the programs.
 docker_files=$deps_repo/target/docker
 PATH=$PATH:$docker_files/usr/sbin:$docker_files/usr/bin
 unpack() {
@@ -181,6 +187,8 @@ deps() {
         [ -e "$docker_files/usr/lib/postgresql/15/bin/psql" ] || (unpack postgresql-client-15) ||
             { echo "deps: cannot unpack postgresql-client-15" >&2; return 1; }
         have promtool && have prometheus || (unpack prometheus) || { echo "deps: cannot unpack prometheus" >&2; return 1; }
+        have nginx || (unpack nginx) || { echo "deps: cannot unpack nginx" >&2; return 1; }
+        have haproxy || (unpack haproxy) || { echo "deps: cannot unpack haproxy" >&2; return 1; }
     fi
     [[ " $* " != *" build "* ]] || rust_is_new_enough || install_rust ||
         { echo "deps: no Rust toolchain of $(rust_wanted) or newer" >&2; return 1; }
