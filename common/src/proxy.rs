@@ -1,5 +1,7 @@
 //! The cluster's settings for the proxies of routes.
 
+mod binding;
+
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +11,8 @@ use crate::{
     service::Constraint,
     text::cut,
 };
+
+pub use binding::AccountBinding;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
@@ -20,6 +24,8 @@ pub struct ProxySettings {
     pub acme_directory: Option<String>,
     /// The certificates (PEM) that the managers trust for the directory, beside those of the system.
     pub acme_ca: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acme_binding: Option<AccountBinding>,
     /// The hosts that meet these run a proxy.
     pub constraints: Vec<Constraint>,
     /// The senders whose `X-Forwarded-*` headers are believed.
@@ -42,6 +48,12 @@ impl ProxySettings {
     /// The URL of the CA's directory.
     pub fn directory(&self) -> Option<&str> {
         self.acme_directory.as_deref().or(self.acme_email.as_ref().map(|_| LETS_ENCRYPT))
+    }
+
+    /// Whether both have the same settings of ACME.
+    pub fn has_acme_of(&self, other: &Self) -> bool {
+        (&self.acme_email, &self.acme_directory, &self.acme_ca, &self.acme_binding)
+            == (&other.acme_email, &other.acme_directory, &other.acme_ca, &other.acme_binding)
     }
 
     pub fn check(&self) -> Result<(), Invalid> {

@@ -130,6 +130,7 @@ impl Level {
     pub const LISTS_RELEASES: Self = Self(7);
     pub const RUNS_ONE_OFFS: Self = Self(7);
     pub const NOTIFIES: Self = Self(7);
+    pub const GUARDS_CERTIFICATES: Self = Self(7);
     pub const FOLLOWS_COMPOSE: Self = Self(7);
     pub const HAS_ROUTE_OPTIONS: Self = Self(7);
 

@@ -186,6 +186,7 @@ impl Call {
             Call::ControlListAddresses => (Local, Somewhere(View)),
             Call::ControlRemoveAddress => (Local, Everywhere(Admin)),
             Call::ControlListRoutes => (Local, Somewhere(View)),
+            Call::ControlRenewCertificate => (Local, Somewhere(Deploy)),
             Call::ControlRouteLogs => (Local, Somewhere(View)),
             Call::ControlCreateService => (Local, Somewhere(Deploy)),
             Call::ControlUpdateService => (Local, Somewhere(Deploy)),

@@ -11,7 +11,7 @@ use shoal_proto::{convert::enumerated, pb};
 use std::io::{IsTerminal as _, stdin};
 use tonic::Code;
 
-use super::show;
+use super::{certificates, show};
 use crate::{
     connection::Connection,
     failure::{Exit, Failure},
@@ -141,14 +141,15 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
         names,
         autolock: None,
         task_history_limit: a.task_history_limit,
-        proxy,
+        proxy: proxy.clone(),
         notify_url: a.notify.as_deref().map(read_url).transpose()?,
         heartbeat_url: a.heartbeat_url.as_deref().map(read_url).transpose()?,
     };
     if request == pb::UpdateClusterRequest::default() && a.autolock.is_none() {
         return Err(Failure::usage("nothing to change: see 'shoal cluster update --help'"));
     }
-    client.control().update_cluster(request).await?;
+    let reply = client.control().update_cluster(request).await?.into_inner();
+    certificates::show_answer(proxy.as_ref(), reply.ca)?;
     if a.notify.is_some() || a.heartbeat_url.is_some() {
         confirm_urls(client, a).await?;
     }

@@ -6,6 +6,7 @@ mod audit;
 mod backup;
 mod builder;
 mod ca;
+mod certificates;
 mod clear_ports;
 mod cluster;
 mod container;

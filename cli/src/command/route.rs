@@ -1,14 +1,16 @@
 //! `route …`, and the URLs that `up` prints.
 
 use shoal_client::Client;
-use shoal_docker::text::approximately;
 use shoal_flags::args::{Lines, route::Route};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 
-use super::{logs, show};
+use super::{
+    certificates::{name_of, problem, renew, until},
+    logs, show,
+};
 use crate::{failure::Failure, out};
 
 /// How long `up` waits for certificates.
@@ -24,6 +26,7 @@ pub(super) async fn run(client: &Client, verb: &Route) -> Result<(), Failure> {
             }
             show::rows(listing.format.as_ref(), "ROUTE", &routes, || print(&routes))
         }
+        Route::Renew(a) => renew(client, a).await,
         Route::Logs(a) => {
             let Lines { follow, tail, since, .. } = &a.lines;
             let since_ms = since.map_or(0, |since| since.first_ms(now()));
@@ -67,34 +70,29 @@ fn print(routes: &[pb::RouteSummary]) -> Result<(), Failure> {
         out::line("")?;
         out::wrapped(&format!("{} of {} has ", it.route, it.service), &it.options.join(", "))?;
     }
-    for (name, problem) in problems(routes) {
+    let kept = routes.iter().filter(|it| !it.kept.is_empty()).map(|it| (name_of(&it.route), it.kept.clone()));
+    for (name, problem) in problems(routes).into_iter().chain(BTreeSet::from_iter(kept)) {
         out::line("")?;
         out::wrapped(&format!("{name}: "), &problem)?;
     }
     Ok(())
 }
 
-fn until(epoch_ms: u64) -> Option<String> {
-    epoch_ms.checked_sub(now().0).map(|ms| approximately(Duration::from_millis(ms)).to_lowercase())
-}
-
 fn certificate(of: &pb::RouteSummary) -> String {
+    let has_issuer = !of.issuer.is_empty() && of.certificate != "self-signed";
+    let issuer = if has_issuer { format!(", by {}", of.issuer) } else { String::new() };
     match (of.is_pending, of.error.is_empty(), until(of.expires_ms)) {
         (true, true, _) => "being ordered".to_owned(),
         (true, false, _) => "missing".to_owned(),
         (false, _, None) => "expired".to_owned(),
-        (false, true, Some(left)) => format!("{}, valid for {left}", of.certificate),
-        (false, false, Some(left)) => format!("{}, valid for {left}, not replaced", of.certificate),
+        (false, true, Some(left)) => format!("{}, valid for {left}{issuer}", of.certificate),
+        (false, false, Some(left)) => format!("{}, valid for {left}{issuer}, not replaced", of.certificate),
     }
 }
 
 /// Each name whose last attempt to get a certificate has failed, with the reason.
 fn problems(routes: &[pb::RouteSummary]) -> BTreeSet<(&str, String)> {
-    let failed = routes.iter().filter(|it| !it.error.is_empty()).map(|it| {
-        let next = until(it.next_attempt_ms).map(|left| format!("; the next attempt is in {left}"));
-        (it.route.split('/').next().unwrap_or_default(), format!("{}{}", it.error, next.unwrap_or_default()))
-    });
-    failed.collect()
+    routes.iter().filter_map(|it| Some((name_of(&it.route), problem(it)?))).collect()
 }
 
 /// The routes of these services. With `waits`, it first gives their certificates some time.

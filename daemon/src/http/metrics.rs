@@ -225,6 +225,11 @@ impl Metrics {
         each("snapshot_checked_time_seconds", "When the slot's repository was last read back", |it| {
             (it.checked_ms > 0).then_some(it.checked_ms)
         });
+        let ends = figures.overview.routes.iter().filter(|it| it.expires_ms > 0).map(|it| {
+            let name = it.route.split('/').next().unwrap_or_default().to_owned();
+            (vec![("name", name), ("source", it.certificate.clone())], it.expires_ms as f64 / 1e3)
+        });
+        self.family(Gauge, "route_certificate_expiry_time_seconds", "When a routed name's certificate ends", ends);
         let finding = |pb::Finding { code, severity, host, object, .. }: &pb::Finding| {
             let labels = [("code", code), ("severity", severity), ("host", host), ("object", object)];
             (labels.map(|(name, value)| (name, value.clone())).into(), 1.0)

@@ -1,8 +1,9 @@
 //! The state of routes and of their certificates.
 
 use shoal_common::{Timestamp, finding::Code, route::HostName};
+use shoal_control::certificates::{Verdict, verdict};
 use shoal_proto::pb;
-use shoal_state::{Attempts, CertificateSource, Domain, Object, Rights, State};
+use shoal_state::{CertificateSource, Domain, Object, Rights, State};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -40,7 +41,10 @@ pub fn summaries(state: &State, rights: Rights<'_>) -> Vec<pb::RouteSummary> {
                 certificate: certificate.map_or("", |it| kind(&it.source)).to_owned(),
                 expires_ms: certificate.map_or(0, |it| it.not_after.0),
                 is_pending: is_pending(domain, wanted),
-                error: attempts.and_then(|it| failure(state, &route.host, it)).unwrap_or_default(),
+                error: attempts.map(|it| it.error.clone()).unwrap_or_default(),
+                is_renewing: domain.renews_from(wanted),
+                kept: String::new(),
+                issuer: String::new(),
                 next_attempt_ms: attempts.filter(|it| is_ordered && !it.error.is_empty()).map_or(0, |it| it.next().0),
             });
         }
@@ -78,12 +82,35 @@ pub fn wrong_addresses(state: &State, host: &HostName, addresses: &BTreeSet<IpAd
     Some(format!("DNS leads {host} to {foreign}, which no host has"))
 }
 
-/// Why the last attempt has failed. What the name resolved to comes first, because it is the usual cause.
-fn failure(state: &State, host: &HostName, attempts: &Attempts) -> Option<String> {
-    let error = Some(&attempts.error).filter(|error| !error.is_empty())?;
-    let is_ordered = matches!(attempts.source, CertificateSource::Acme(_));
-    let dns = wrong_addresses(state, host, &attempts.addresses).filter(|_| is_ordered);
-    Some(dns.map_or_else(|| error.clone(), |dns| format!("{dns}; {error}")))
+/// What the cluster sees of the way to a name whose challenge has failed. `miss` is an address at which the probe has
+/// found no proxy, with what happened there.
+pub fn way_of_challenge(
+    state: &State,
+    host: &HostName,
+    addresses: &BTreeSet<IpAddr>,
+    miss: Option<(IpAddr, &str)>,
+) -> String {
+    match miss {
+        _ if addresses.is_empty() => format!("{host} has no address in DNS"),
+        Some((ip, why)) if is_address_of_cluster(state, ip) => format!("no proxy answers at port 80 of {ip}: {why}"),
+        Some((ip, why)) => format!("DNS leads {host} to {ip}, which no host has, and no proxy answers there: {why}"),
+        None => format!(
+            "from inside the cluster the name leads to a proxy, so check what the CA meets: public DNS, and port 80 in \
+             firewalls. Then run 'shoal route renew {host}'"
+        ),
+    }
+}
+
+/// Why the name keeps a certificate that is not from the source that it should have.
+pub fn kept(domain: &Domain, wanted: &CertificateSource, now: Timestamp) -> Option<String> {
+    domain.certificate().filter(|present| present.source != *wanted)?;
+    match verdict(domain, wanted, now) {
+        Verdict::Replace => None,
+        Verdict::AtRenewal => {
+            Some("it keeps the certificate of the former CA until its renewal, or until 'shoal route renew'".to_owned())
+        }
+        Verdict::Worse(flaw) => Some(format!("it keeps its certificate until that expires, because {flaw}")),
+    }
 }
 
 /// One finding for each name whose certificate is wrong, or soon will be.
@@ -93,7 +120,9 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
         let domain = state.domains.get(host).filter(|_| seen.contains(host))?;
         let present = domain.certificate().filter(|it| it.source != CertificateSource::SelfSigned);
         let left = present.map_or(Duration::ZERO, |it| it.not_after.since(now));
-        let why = match (domain.attempts_at(&wanted).and_then(|it| failure(state, host, it)), &wanted) {
+        let failure = domain.attempts_at(&wanted).map(|it| it.error.clone()).filter(|error| !error.is_empty());
+        let overdue = || present.filter(|it| now >= it.renewal()).and_then(|_| kept(domain, &wanted, now));
+        let why = match (failure.or_else(overdue), &wanted) {
             (Some(why), _) => why,
             (None, CertificateSource::Secret(name, _)) if !is_pending(domain, &wanted) && left < SECRET_NOTICE => {
                 format!("secret {name} needs a newer certificate")

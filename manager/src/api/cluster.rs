@@ -11,7 +11,7 @@ use shoal_state::{
 
 use super::{
     caller::Caller,
-    find,
+    certificates, find,
     view::count,
     write::{new_request, write},
 };
@@ -66,18 +66,25 @@ pub(super) async fn update(
     asked: pb::UpdateClusterRequest,
 ) -> Result<pb::UpdateClusterReply, Refusal> {
     let urls = tested_urls(manager, &asked).await?;
+    let mut reply = pb::UpdateClusterReply::default();
     if let Some(change) = asked.proxy {
         let state = manager.consensus.read().await?;
         let settings = change.applied_to(ProxySettings::clone(&state.proxy.settings))?;
         let fits = |node: &Node| !node.left && settings.constraints.iter().all(|constraint| node.meets(constraint));
-        if let Some(given) = change.constraints.filter(|_| state.has_routes() && !state.nodes.values().any(fits)) {
+        if let Some(given) =
+            change.constraints.as_ref().filter(|_| state.has_routes() && !state.nodes.values().any(fits))
+        {
             let why = "no host meets this, so no route would be served: label a host first";
             return Err(Invalid::because("proxy-constraint", given.texts.join(", "), why).into());
         }
         if let Some(pem) = &settings.acme_ca {
             routes::pem::roots(pem).map_err(|why| Invalid::because("acme-ca", "(its content)", why))?;
         }
-        write(manager, caller, new_request(), RouteChange::Configure { settings }.into()).await?;
+        let (answer, account) = certificates::register(&state, &change, &settings).await?;
+        reply.ca = answer;
+        // Another command may have changed other settings while the CA was asked.
+        let settings = change.applied_to(ProxySettings::clone(&manager.consensus.read().await?.proxy.settings))?;
+        write(manager, caller, new_request(), RouteChange::Configure { settings, account }.into()).await?;
     }
     if let Some(names) = asked.names {
         write(manager, caller, new_request(), Command::ShowNames { views: names.parse()? }).await?;
@@ -94,7 +101,7 @@ pub(super) async fn update(
     for change in urls {
         write(manager, caller, new_request(), change.into()).await?;
     }
-    Ok(pb::UpdateClusterReply {})
+    Ok(reply)
 }
 
 async fn tested_urls(manager: &Manager, asked: &pb::UpdateClusterRequest) -> Result<Vec<NotifyChange>, Refusal> {

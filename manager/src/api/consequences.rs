@@ -1,4 +1,4 @@
-//! Tries a change on a copy of the state, to refuse it or to warn of what it does to data.
+//! Tries a change on a copy of the state, to refuse it or to warn of what it does to data and certificates.
 
 use shoal_common::{
     Invalid, Level,
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::{
     caller::{Caller, CallerState},
-    guards,
+    certificates, guards,
     plan::try_for,
 };
 use crate::{Manager, refusal::Refusal};
@@ -40,6 +40,7 @@ fn of(state: &CallerState, caller: Caller, command: &Command) -> Consequences {
     let Ok((after, _)) = try_for(state, caller, command.clone(), clock::now()) else { return Consequences::default() };
     let mut found = Consequences::of(state.whole(), &after);
     found.warnings.extend(guards::warnings(state.whole(), &after, state.rights(), command));
+    found.refusals.extend(certificates::refusals(state, caller, &after));
     state.redact(found.refusals.iter_mut().map(|it| &mut it.reason).chain(&mut found.warnings));
     found
 }

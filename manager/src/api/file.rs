@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     caller::{Caller, CallerState},
-    find,
+    certificates, find,
     write::{request, reused, write, write_on},
 };
 use crate::{Manager, refusal::Refusal};
@@ -38,6 +38,9 @@ pub(super) async fn update(
     let pb::UpdateFileRequest { kind, name, labels_add, labels_remove, content, request_id: _ } = asked;
     let (kind, name) = (kind.parse()?, name.parse()?);
     let command = Command::UpdateFile { kind, name, labels_add, labels_remove, content: content.map(Content) };
+    if kind == FileKind::Secret {
+        certificates::check(&caller.read(manager).await?, caller, &command)?;
+    }
     let Reply::File { version, services } = write(manager, caller, request, command).await? else {
         return Err(reused(request));
     };

@@ -3,6 +3,7 @@
 mod address;
 mod backup;
 mod caller;
+mod certificates;
 mod cluster;
 mod consequences;
 mod data;
@@ -227,6 +228,10 @@ impl control_server::Control for Control {
 
     async fn list_routes(&self, r: Request<pb::ListRoutesRequest>) -> Answer<pb::ListRoutesReply> {
         answer!(self, route::list, for caller of r)
+    }
+
+    async fn renew_certificate(&self, r: Request<pb::RenewCertificateRequest>) -> Answer<pb::RenewCertificateReply> {
+        answer!(self, certificates::renew, for caller of r)
     }
 
     async fn route_logs(&self, r: Request<pb::RouteLogsRequest>) -> Answer<logs::Lines> {

@@ -7,12 +7,14 @@ use shoal_common::{
     route::{is_below, split_address},
     user::Right,
 };
+use shoal_diagnosis::routes::{kept, summaries};
 use shoal_proto::pb;
+use shoal_rt::clock;
 use shoal_state::{Object, State};
 use std::collections::BTreeMap;
 
 use super::{caller::Caller, find, logs};
-use crate::{Manager, refusal::Refusal};
+use crate::{Manager, refusal::Refusal, routes::pem};
 
 pub(super) async fn list(
     manager: &Manager,
@@ -20,7 +22,14 @@ pub(super) async fn list(
     _: pb::ListRoutesRequest,
 ) -> Result<pb::ListRoutesReply, Refusal> {
     let state = caller.read(manager).await?;
-    Ok(pb::ListRoutesReply { routes: shoal_diagnosis::routes::summaries(state.whole(), state.rights()) })
+    let (mut routes, sources) = (summaries(state.whole(), state.rights()), state.whole().certificate_sources());
+    for route in &mut routes {
+        let name = route.route.split('/').next().unwrap_or_default();
+        let Some((host, domain)) = state.whole().domains.get_key_value(name) else { continue };
+        route.issuer = domain.certificate().and_then(pem::issuer).unwrap_or_default();
+        route.kept = sources.get(host).and_then(|wanted| kept(domain, wanted, clock::now())).unwrap_or_default();
+    }
+    Ok(pb::ListRoutesReply { routes })
 }
 
 pub(super) async fn logs(

@@ -1,9 +1,9 @@
 //! Gives routed names the certificates that need no CA: those of secrets, and self-signed ones. It also forgets old names.
 
-use shoal_common::{file::FileKind, route::HostName};
-use shoal_control::certificates::{Duty, due};
+use shoal_common::route::HostName;
+use shoal_control::certificates::{Candidate, Duty, Flaw, Verdict, due, judge};
 use shoal_rt::{Paced, clock};
-use shoal_state::{CertificateSource, RouteChange, State};
+use shoal_state::{Certificate, CertificateSource, RouteChange, State};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
@@ -40,22 +40,41 @@ pub(super) async fn next(states: &mut Paced<Arc<State>>) -> Option<Arc<State>> {
 fn changes(state: &State, host: HostName, duty: Duty) -> Vec<RouteChange> {
     let source = match duty {
         Duty::Forget => return vec![RouteChange::Forget { host }],
-        Duty::Get(source) | Duty::GetIfMoved(source) => source,
+        Duty::Get(source) | Duty::Hasten { source, .. } => source,
     };
     let made = match &source {
         CertificateSource::Acme(_) => return Vec::new(),
         CertificateSource::SelfSigned => pem::self_signed(&host),
-        CertificateSource::Secret(name, version) => {
-            let file = state.files.get(&(FileKind::Secret, name.clone())).and_then(|file| file.versions.get(version));
-            let read = pem::read(&host, source.clone(), file.map_or(&[], |file| &file.content.0));
-            read.map_err(|why| format!("secret {name} cannot be used: {why}"))
-        }
+        CertificateSource::Secret(..) => pem::read(&host, source.clone(), state.secret_of(&source)),
     };
-    match made {
-        Ok(certificate) => vec![RouteChange::Store { host, certificate }],
-        Err(error) => vec![
-            RouteChange::Attempt { host: host.clone(), source, addresses: BTreeSet::new() },
-            RouteChange::Fail { host, error, retry_after: None },
-        ],
+    let outcome = match made {
+        Ok(certificate) => replacement(state, host.clone(), certificate),
+        Err(why) => RouteChange::Fail { host: host.clone(), error: unusable(&source, &why), retry_after: None },
+    };
+    match outcome {
+        RouteChange::Store { .. } => vec![outcome],
+        _ => vec![RouteChange::Attempt { host, source, addresses: BTreeSet::new(), is_hastened: false }, outcome],
+    }
+}
+
+/// Stores a certificate, or records that the name keeps a better one. Every certificate gets into the log this way.
+pub(super) fn replacement(state: &State, host: HostName, certificate: Certificate) -> RouteChange {
+    let (domain, source) = (state.domains.get(&host), &certificate.source);
+    let is_asked = domain.is_some_and(|domain| domain.renews_from(source));
+    let candidate = Candidate { source, validity: Some(certificate.not_before..certificate.not_after), is_asked };
+    match judge(domain.and_then(|domain| domain.certificate()), &candidate, clock::now()) {
+        // It has been issued already, and the CA counts it.
+        Verdict::Replace | Verdict::AtRenewal => RouteChange::Store { host, certificate },
+        Verdict::Worse(flaw) => {
+            let retry_after = if let Flaw::ValidFrom(time) = flaw { Some(time) } else { None };
+            RouteChange::Fail { host, error: unusable(source, &flaw.to_string()), retry_after }
+        }
+    }
+}
+
+fn unusable(source: &CertificateSource, why: &str) -> String {
+    match source {
+        CertificateSource::Secret(name, _) => format!("secret {name} cannot be used: {why}"),
+        CertificateSource::SelfSigned | CertificateSource::Acme(_) => why.to_owned(),
     }
 }

@@ -2,10 +2,10 @@
 //! it (RFC 9773).
 
 use instant_acme::{
-    Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier, NewAccount, NewOrder, Order,
-    OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, ExternalAccountKey, Identifier,
+    NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use shoal_common::{Timestamp, file::Content, proxy::ProxySettings, route::HostName};
+use shoal_common::{Timestamp, file::Content, proxy::ProxySettings, route::HostName, text::cut};
 use shoal_state::{AcmeAccount, Certificate, CertificateSource};
 use std::{ops::RangeInclusive, time::Duration};
 use time::OffsetDateTime;
@@ -14,58 +14,126 @@ use super::{pem, transport::Transport};
 
 /// How a CA is polled while it validates or signs.
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(90));
+/// How much of a CA's message is kept.
+const DETAIL_MAX_BYTES: usize = 500;
 
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) why: String,
+    pub(crate) cause: Cause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
     /// The CA does not know the account any more, as after a reset of a private CA.
-    pub(crate) lacks_account: bool,
+    NoAccount,
+    /// The account may not do this, for example because it is deactivated.
+    Unauthorized,
+    /// The CA does not take the contact address.
+    Contact,
+    /// The CA has not found the answer to its challenge under the name.
+    Challenge,
+    /// Any other refusal of the request itself.
+    Refused,
+    /// The CA is not reached, is overloaded, or gives no valid answer.
+    Other,
 }
 
 impl From<String> for Failure {
     fn from(why: String) -> Self {
-        Self { why, lacks_account: false }
+        Self { why, cause: Cause::Other }
     }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let Error::Api(problem) = error else { return error.to_string().into() };
+        let problem = match error {
+            Error::Api(problem) => problem,
+            Error::Json(_) => return "the answer is not that of an ACME CA: check --acme-directory".to_owned().into(),
+            other => return other.to_string().into(),
+        };
         let kind = problem.r#type.as_deref().and_then(|urn| urn.rsplit(':').next()).unwrap_or("error");
-        let why = format!("the CA says: {} ({kind})", problem.detail.as_deref().unwrap_or("no reason"));
-        Self { why, lacks_account: kind == "accountDoesNotExist" }
+        let cause = match kind {
+            "accountDoesNotExist" => Cause::NoAccount,
+            "unauthorized" => Cause::Unauthorized,
+            "invalidContact" | "invalidEmail" | "unsupportedContact" => Cause::Contact,
+            "rateLimited" | "serverInternal" | "badNonce" | "caa" => Cause::Other,
+            _ => Cause::Refused,
+        };
+        let said = format!("{} ({kind})", cut(problem.detail.unwrap_or("no reason".to_owned()), DETAIL_MAX_BYTES));
+        let remedy = match kind {
+            "externalAccountRequired" => "; set --acme-eab-kid and --acme-eab-key-file",
+            _ => "",
+        };
+        Self { why: format!("the CA says: {}{remedy}", said.replace(char::is_control, " ")), cause }
     }
 }
 
+/// The cluster's account at a CA.
 #[derive(Debug)]
-pub(crate) struct Ca {
-    transport: Transport,
-    directory: String,
+pub(crate) struct Registration {
+    pub(crate) account: AcmeAccount,
+    /// Why the account lacks the contact address. Certificates need none.
+    pub(crate) refused_contact: Option<String>,
 }
 
-impl Ca {
-    pub(crate) fn of(settings: &ProxySettings) -> Result<Self, Failure> {
+#[derive(Debug)]
+pub(crate) struct Ca<'s> {
+    transport: Transport,
+    directory: String,
+    settings: &'s ProxySettings,
+}
+
+impl<'s> Ca<'s> {
+    pub(crate) fn of(settings: &'s ProxySettings) -> Result<Self, Failure> {
         let directory = settings.directory().ok_or("the cluster has no CA".to_owned())?.to_owned();
-        Ok(Self { transport: Transport::new(settings.acme_ca.as_deref())?, directory })
+        Ok(Self { transport: Transport::new(settings.acme_ca.as_deref())?, directory, settings })
     }
 
     pub(crate) fn retry_after(&self) -> Option<Timestamp> {
         self.transport.retry_after()
     }
 
-    pub(crate) async fn register(&self, email: Option<&str>) -> Result<AcmeAccount, Failure> {
-        let contact = email.map(|email| format!("mailto:{email}"));
+    /// Gives the `known` account the contact address of the settings, or creates an account. The known one is preferred,
+    /// because the CA exempts only its own renewals from limits, and a binding may be good for only one account.
+    pub(crate) async fn register(&self, known: Option<&AcmeAccount>) -> Result<Registration, Failure> {
+        let email = &self.settings.acme_email;
+        let contact = email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = contact.as_deref();
-        let new =
-            NewAccount { contact: contact.as_slice(), terms_of_service_agreed: true, only_return_existing: false };
+        if let Some(known) = known.filter(|known| known.has_binding_of(self.settings)) {
+            match self.sign_in(known).await?.update_contacts(contact.as_slice()).await.map_err(Failure::from) {
+                Ok(()) => {
+                    let account = AcmeAccount { email: email.clone(), ..known.clone() };
+                    return Ok(Registration { account, refused_contact: None });
+                }
+                Err(Failure { cause: Cause::NoAccount | Cause::Unauthorized, .. }) => {}
+                Err(Failure { cause: Cause::Contact | Cause::Refused, why }) if known.email != *email => {
+                    return Ok(Registration { account: known.clone(), refused_contact: Some(why) });
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        match self.create_account(contact.as_slice()).await {
+            Err(Failure { cause: Cause::Contact, why }) if contact.is_some() => {
+                Ok(Registration { account: self.create_account(&[]).await?, refused_contact: Some(why) })
+            }
+            created => Ok(Registration { account: created?, refused_contact: None }),
+        }
+    }
+
+    async fn create_account(&self, contact: &[&str]) -> Result<AcmeAccount, Failure> {
+        let new = NewAccount { contact, terms_of_service_agreed: true, only_return_existing: false };
+        let binding = self.settings.acme_binding.as_ref();
+        let key = binding.map(|binding| ExternalAccountKey::new(binding.id.clone(), &binding.key.0));
         let builder = Account::builder_with_http(Box::new(self.transport.clone()));
-        let (account, credentials) = builder.create(&new, self.directory.clone(), None).await?;
+        let (account, credentials) = builder.create(&new, self.directory.clone(), key.as_ref()).await?;
         Ok(AcmeAccount {
             directory: self.directory.clone(),
             url: account.id().to_owned(),
-            email: email.map(str::to_owned),
+            email: self.settings.acme_email.clone().filter(|_| !contact.is_empty()),
             key: Content(credentials.private_key().secret_pkcs8_der().to_vec()),
             thumbprint: account.key_thumbprint().to_owned(),
+            binding: binding.map(|binding| binding.id.clone()),
         })
     }
 
@@ -129,8 +197,9 @@ async fn prove(order: &mut Order) -> Result<(), Failure> {
         problem =
             authorization.refresh().await.ok().and_then(|it| it.challenges.iter().find_map(|it| it.error.clone()));
     }
-    Err(problem
-        .map(Error::Api)
-        .or(status.err())
-        .map_or("the CA has refused the order".to_owned().into(), Failure::from))
+    Err(match problem.map(|problem| Failure::from(Error::Api(problem))) {
+        Some(Failure { why, cause: Cause::Refused | Cause::Unauthorized }) => Failure { why, cause: Cause::Challenge },
+        Some(failure) => failure,
+        None => status.err().map_or("the CA has refused the order".to_owned().into(), Failure::from),
+    })
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod acme;
 pub(crate) mod pem;
+pub(crate) mod probe;
 pub(crate) mod proxies;
 mod transport;
 

@@ -1,30 +1,35 @@
 //! Checks the certificates of routed names before the log gets them, and makes self-signed ones.
 
-use data_encoding::BASE64;
+mod blocks;
+#[cfg(test)]
+mod fuzz;
+#[cfg(test)]
+mod tests;
+
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair};
 use rustls::{
     RootCertStore,
     client::verify_server_name,
-    crypto::ring,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
+    crypto::ring::sign::any_supported_type,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName},
     server::ParsedCertificate,
-    sign::CertifiedKey,
 };
-use shoal_common::{Timestamp, file::Content, route::HostName};
+use shoal_common::{Timestamp, file::Content, route::HostName, text::cut};
 use shoal_state::{Certificate, CertificateSource};
 use time::{Duration, OffsetDateTime};
-use x509_parser::{parse_x509_certificate, time::ASN1Time};
+use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time};
+
+use blocks::Blocks;
 
 const SELF_SIGNED_LIFE: Duration = Duration::days(365);
 /// The limit of a chain together with its key.
 const MAX_BYTES: usize = 64 << 10;
+/// How much of the names in a certificate is shown.
+const SHOWN_BYTES: usize = 100;
 
+/// The certificates in a text, in its order. There is at least one.
 pub(crate) fn chain(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Vec<_> =
-        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| "its PEM is damaged")?;
-    Some(all)
-        .filter(|all| !all.is_empty())
-        .ok_or_else(|| "it has no certificate: expected BEGIN CERTIFICATE".to_owned())
+    Ok(Blocks::read(pem)?.certificates()?.to_vec())
 }
 
 pub(crate) fn roots(pem: &str) -> Result<RootCertStore, String> {
@@ -33,42 +38,102 @@ pub(crate) fn roots(pem: &str) -> Result<RootCertStore, String> {
     added.map(|()| roots).map_err(|error| format!("it has a certificate that cannot be used: {error}"))
 }
 
-/// Reads a chain and its key from one PEM text. The first certificate must be that of the name.
+/// Reads the certificate of a name, its key and its chain from one PEM text, which may have them in any order.
 pub(crate) fn read(host: &HostName, source: CertificateSource, pem: &[u8]) -> Result<Certificate, String> {
     if pem.len() > MAX_BYTES {
         return Err(format!("it is larger than {} KiB", MAX_BYTES >> 10));
     }
-    let key =
-        PrivateKeyDer::from_pem_slice(pem).map_err(|_| "it has no private key: expected PEM, without a passphrase")?;
-    let label = match key {
-        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
-        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
-        _ => "PRIVATE KEY",
-    };
-    let key_text = encode(label, key.secret_der());
-    let pair = CertifiedKey::from_der(chain(pem)?, key, &ring::default_provider()).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => "its key is not that of its first certificate".to_owned(),
-        other => format!("its key or its first certificate cannot be used: {other}"),
-    })?;
-    let own = pair.end_entity_cert().map_err(|error| error.to_string())?;
-    let name = ServerName::try_from(host.as_str()).map_err(|error| error.to_string())?;
-    let is_for_name = ParsedCertificate::try_from(own).and_then(|own| verify_server_name(&own, &name));
-    is_for_name.map_err(|_| format!("its first certificate is not for {host}"))?;
-    let (_, own) = parse_x509_certificate(own).map_err(|error| format!("its first certificate is damaged: {error}"))?;
+    let blocks = Blocks::read(pem)?;
+    let mut all: Vec<Parsed<'_>> = Vec::new();
+    for (number, der) in (1..).zip(blocks.certificates()?) {
+        let (_, fields) = parse_x509_certificate(der).map_err(|_| format!("its certificate {number} is damaged"))?;
+        if all.iter().all(|other| other.der != der) {
+            all.push(Parsed { der, fields });
+        }
+    }
+    let (index, key) = own_certificate(host, &all, blocks.keys()?)?;
+    let own = all.remove(index);
     let at = |time: ASN1Time| Timestamp(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000));
     Ok(Certificate {
         source,
-        chain: pair.cert.iter().map(|der| encode("CERTIFICATE", der)).collect(),
-        key: Content(key_text.into_bytes()),
-        not_before: at(own.validity().not_before),
-        not_after: at(own.validity().not_after),
+        key: Content(blocks::encode_key(key).into_bytes()),
+        not_before: at(own.fields.validity().not_before),
+        not_after: at(own.fields.validity().not_after),
+        chain: ordered(own, all).iter().map(|it| blocks::encode_certificate(it.der)).collect(),
         suggested_renewal: None,
     })
 }
 
-fn encode(label: &str, der: &[u8]) -> String {
-    let lines: String = der.chunks(48).map(|line| BASE64.encode(line) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
+struct Parsed<'a> {
+    der: &'a CertificateDer<'static>,
+    fields: X509Certificate<'a>,
+}
+
+impl Parsed<'_> {
+    fn names(&self) -> Vec<&str> {
+        let extension = self.fields.subject_alternative_name().ok().flatten();
+        let all = extension.into_iter().flat_map(|it| &it.value.general_names);
+        all.filter_map(|name| if let GeneralName::DNSName(name) = name { Some(*name) } else { None }).collect()
+    }
+
+    fn covers(&self, host: &HostName) -> bool {
+        if host.is_wildcard() {
+            return self.names().iter().any(|name| name.eq_ignore_ascii_case(host.as_str()));
+        }
+        let both = ParsedCertificate::try_from(self.der).ok().zip(ServerName::try_from(host.as_str()).ok());
+        both.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
+    }
+}
+
+/// Finds the certificate of the name, and its key. Of several, it takes the one that lasts longest.
+fn own_certificate<'k>(
+    host: &HostName,
+    all: &[Parsed<'_>],
+    keys: &'k [PrivateKeyDer<'static>],
+) -> Result<(usize, &'k PrivateKeyDer<'static>), String> {
+    let public = |key| Some((key, any_supported_type(key).ok()?.public_key()?.to_vec()));
+    let keys = Vec::from_iter(keys.iter().filter_map(public));
+    if keys.is_empty() {
+        return Err("its key cannot be used: expected RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519".to_owned());
+    }
+    let key_of = |it: &Parsed<'_>| keys.iter().find(|(_, public)| public == it.fields.public_key().raw);
+    let with_key = Vec::from_iter(all.iter().enumerate().filter_map(|(index, it)| Some((index, it, key_of(it)?.0))));
+    let own = with_key.iter().filter(|(_, it, _)| it.covers(host));
+    if let Some((index, _, key)) = own.max_by_key(|(_, it, _)| it.fields.validity().not_after.timestamp()) {
+        return Ok((*index, key));
+    }
+    let Some((_, other, _)) = with_key.first().filter(|_| !all.iter().any(|it| it.covers(host))) else {
+        return Err("its key does not belong to its certificate".to_owned());
+    };
+    Err(match other.names().join(", ") {
+        names if names.is_empty() => "its certificate has no DNS name as subjectAltName, which clients need".to_owned(),
+        names => format!("its certificate is for {}, and not for {host}", shown(&names)),
+    })
+}
+
+/// Puts each certificate before its issuer. Other CAs come last, because a client may find another path through them.
+fn ordered<'a>(own: Parsed<'a>, mut others: Vec<Parsed<'a>>) -> Vec<Parsed<'a>> {
+    others.retain(|it| it.fields.public_key().raw != own.fields.public_key().raw);
+    let mut chain = vec![own];
+    let has_issued = |it: &Parsed<'_>, last: &Parsed<'_>| it.fields.subject().as_raw() == last.fields.issuer().as_raw();
+    while let Some(next) = chain.last().and_then(|last| others.iter().position(|it| has_issued(it, last))) {
+        chain.push(others.remove(next));
+    }
+    chain.extend(others.into_iter().filter(|it| it.fields.is_ca()));
+    chain
+}
+
+/// Who has signed a certificate, such as `Let's Encrypt R11`.
+pub(crate) fn issuer(certificate: &Certificate) -> Option<String> {
+    let chain = chain(certificate.chain.as_bytes()).ok()?;
+    let (_, own) = parse_x509_certificate(chain.first()?).ok()?;
+    let organization = own.issuer().iter_organization().find_map(|it| it.as_str().ok()).unwrap_or_default();
+    let name = own.issuer().iter_common_name().find_map(|it| it.as_str().ok()).unwrap_or_default();
+    Some(if name.contains(organization) { shown(name) } else { shown(format!("{organization} {name}").trim()) })
+}
+
+fn shown(text: &str) -> String {
+    cut(text.replace(char::is_control, " "), SHOWN_BYTES)
 }
 
 pub(crate) fn self_signed(host: &HostName) -> Result<Certificate, String> {
@@ -84,21 +149,4 @@ fn sign(host: &HostName) -> Result<String, rcgen::Error> {
     params.not_before = OffsetDateTime::now_utc() - Duration::HOUR;
     params.not_after = params.not_before + SELF_SIGNED_LIFE;
     Ok(params.self_signed(&key)?.pem() + &key.serialize_pem())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_chain_for_the_name_with_its_own_key_is_taken() {
-        let [a, b]: [HostName; 2] = ["a.test", "b.test"].map(|name| name.parse().unwrap());
-        let [own, other] = [&a, &a].map(|host| self_signed(host).unwrap());
-        let with = |host, key: &[u8]| read(host, CertificateSource::SelfSigned, &[key, own.chain.as_bytes()].concat());
-        assert_eq!(with(&a, &own.key.0), Ok(own.clone()));
-        assert_eq!(with(&b, &own.key.0).unwrap_err(), "its first certificate is not for b.test");
-        assert!(with(&a, &other.key.0).unwrap_err().starts_with("its key is not that of"));
-        assert!(with(&a, b"").unwrap_err().starts_with("it has no private key"));
-        assert!(read(&a, CertificateSource::SelfSigned, &own.key.0).unwrap_err().starts_with("it has no certificate"));
-    }
 }

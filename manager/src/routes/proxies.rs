@@ -1,7 +1,7 @@
 //! Sends requests to the hosts' proxies, as a client would.
 
 use futures::future::join_all;
-use reqwest::{Client, Response, redirect::Policy, tls::TlsInfo};
+use reqwest::{Client, ClientBuilder, Response, redirect::Policy, tls::TlsInfo};
 use shoal_common::{
     node::Liveness,
     route::{CHALLENGE_PATH, HostName, TRACE_HEADER},
@@ -9,7 +9,7 @@ use shoal_common::{
 use shoal_diagnosis::trace::url::{Answer, Unanswered, Url};
 use shoal_rt::connect::root_cause;
 use shoal_state::{Node, State};
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 use tokio::time::{sleep, timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,20 +26,23 @@ pub(crate) fn asked(state: &State) -> impl Iterator<Item = &Node> {
     state.proxy_hosts().filter(|node| node.liveness == Liveness::Ready).take(MAX_ASKED)
 }
 
-async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, Unanswered> {
+/// A client for which the name has this address, and which takes any certificate.
+pub(super) fn client_at(host: &HostName, address: IpAddr) -> ClientBuilder {
     // This fails only if it has been done before.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = Client::builder()
+    Client::builder()
         .no_proxy()
-        .redirect(Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
-        .timeout(ANSWER_TIMEOUT)
-        .resolve(url.host.as_str(), (node.description.control_addr.ip(), 0).into())
-        // The certificate is compared with the state instead.
+        .resolve(host.as_str(), (address, 0).into())
         .tls_certs_only([])
         .tls_danger_accept_invalid_certs(true)
-        .tls_info(true)
-        .user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")));
+        .user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")))
+}
+
+async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, Unanswered> {
+    let client = client_at(&url.host, node.description.control_addr.ip());
+    // The certificate is compared with the state afterwards.
+    let client = client.redirect(Policy::none()).timeout(ANSWER_TIMEOUT).tls_info(true);
     let cluster = state.cluster.as_ref().map_or("", |cluster| &cluster.settings.id);
     let unanswered = |error: reqwest::Error| {
         if error.is_timeout() && !error.is_connect() {

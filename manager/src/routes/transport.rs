@@ -1,9 +1,9 @@
 //! HTTPS to an ACME CA. Each answer has a limit of size and of time.
 
 use http_body_util::BodyExt as _;
-use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use prost::bytes::Bytes;
-use reqwest::{Client, StatusCode, header::RETRY_AFTER};
+use reqwest::{Client, Method, StatusCode, header::RETRY_AFTER};
 use rustls::RootCertStore;
 use shoal_common::{Timestamp, chain};
 use shoal_rt::{clock, mutex::lock};
@@ -40,7 +40,7 @@ impl Transport {
         *lock(&self.retry_after)
     }
 
-    async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, String> {
+    async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<Response<Bytes>, String> {
         let (head, body) = request.into_parts();
         let body = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
         let sent = self.client.request(head.method, head.uri.to_string()).headers(head.headers).body(body).send();
@@ -60,7 +60,7 @@ impl Transport {
                 return Err(format!("the CA sends more than {} KiB", ANSWER_MAX_BYTES >> 10));
             }
         }
-        Ok(BytesResponse { parts: response.into_parts().0, body: Box::new(Bytes::from(bytes)) })
+        Ok(response.map(|()| bytes.into()))
     }
 }
 
@@ -69,7 +69,45 @@ impl HttpClient for Transport {
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+        let (method, url) = (request.method().clone(), request.uri().to_string());
         let sent = self.clone().send(request);
-        Box::pin(async move { sent.await.map_err(|why| Error::Other(why.into())) })
+        Box::pin(async move {
+            let (parts, body) = sent.await.map_err(|why| Error::Other(why.into()))?.into_parts();
+            refusal(&method, &url, parts.status, &body).map_or(Ok(BytesResponse { parts, body: Box::new(body) }), Err)
+        })
+    }
+}
+
+/// The error for an answer that the library would misread. It expects a problem document after each failed POST, and no
+/// failure of other requests.
+fn refusal(method: &Method, url: &str, status: StatusCode, body: &[u8]) -> Option<Error> {
+    if status.is_success() {
+        return None;
+    }
+    match serde_json::from_slice::<Problem>(body).ok().filter(|problem| problem.r#type.is_some()) {
+        Some(_) if method == Method::POST => None,
+        Some(problem) => Some(Error::Api(problem)),
+        None => Some(Error::Other(format!("the CA answers with {status} at {url}").into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_request_is_reported_with_its_status_or_the_words_of_the_ca() {
+        let said = |method, status, body: &str| {
+            let status = StatusCode::from_u16(status).unwrap();
+            refusal(&method, "https://ca.test/dir", status, body.as_bytes()).map(|error| error.to_string())
+        };
+        for (method, body) in [(Method::GET, "{}"), (Method::HEAD, ""), (Method::POST, "<html>")] {
+            let expected = "the CA answers with 503 Service Unavailable at https://ca.test/dir";
+            assert_eq!(said(method, 503, body).unwrap(), expected);
+        }
+        let problem = r#"{"type": "urn:ietf:params:acme:error:serverInternal", "detail": "down for maintenance"}"#;
+        assert!(said(Method::GET, 503, problem).unwrap().contains("down for maintenance"));
+        // The library repeats a POST after `badNonce`, so it has to see that answer.
+        assert_eq!([said(Method::POST, 400, problem), said(Method::GET, 200, "{}")], [None, None]);
     }
 }

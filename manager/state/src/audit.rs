@@ -102,8 +102,13 @@ impl State {
                 return Some((if url.is_some() { "SetUrl" } else { "RemoveUrl" }, hook.flag().to_owned()));
             }
             Command::ChangeRoutes { change } => {
-                let RouteChange::Configure { settings } = &**change else { return None };
-                return Some(("ConfigureProxies", settings.directory().unwrap_or_default().to_owned()));
+                return match &**change {
+                    RouteChange::Configure { settings, .. } => {
+                        Some(("ConfigureProxies", settings.directory().unwrap_or_default().to_owned()))
+                    }
+                    RouteChange::Renew { host, .. } => Some(("RenewCertificate", host.to_string())),
+                    _ => None,
+                };
             }
             Command::ChangeSnapshots { change } => {
                 return match &**change {

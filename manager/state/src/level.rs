@@ -23,7 +23,7 @@ use shoal_common::{
 };
 
 use crate::{
-    command::{Command, RouteChange, TaskChange, VolumesReport},
+    command::{Command, TaskChange, VolumesReport},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
@@ -54,10 +54,7 @@ impl Command {
             }
             Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
             Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
-            Command::ChangeRoutes { change } => match &**change {
-                RouteChange::Configure { settings } if settings.proxy_protocol => Level::HAS_ROUTE_OPTIONS,
-                _ => Level::HAS_ROUTES,
-            },
+            Command::ChangeRoutes { change } => change.level(),
             Command::ChangeSnapshots { change } => change.level(),
             Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
             Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,

@@ -4,7 +4,7 @@ use crate::pb;
 use shoal_common::{
     Invalid, LogIndex, NodeId, Timestamp,
     assignment::{ProxyAssignment, RouteBackend, RouteFile, RoutesAssignment},
-    proxy::ProxySettings,
+    proxy::{AccountBinding, ProxySettings},
     route::{Authority, RouteCheck},
 };
 use std::collections::BTreeMap;
@@ -114,8 +114,14 @@ impl From<RouteCheck> for pb::RouteCheck {
 }
 
 impl pb::ProxyChange {
+    /// Whether it has any setting of ACME.
+    pub fn names_acme(&self) -> bool {
+        [&self.acme_email, &self.acme_directory, &self.acme_ca, &self.acme_eab_kid].iter().any(|it| it.is_some())
+    }
+
     /// The settings after this change.
     pub fn applied_to(&self, mut settings: ProxySettings) -> Result<ProxySettings, Invalid> {
+        let former_ca = settings.directory().map(str::to_owned);
         let texts = [
             (&self.acme_email, &mut settings.acme_email),
             (&self.acme_directory, &mut settings.acme_directory),
@@ -125,6 +131,11 @@ impl pb::ProxyChange {
             if let Some(given) = given {
                 *setting = Some(given.clone()).filter(|text| !text.is_empty());
             }
+        }
+        match self.acme_eab_kid.as_deref() {
+            None if settings.directory() == former_ca.as_deref() => {}
+            None | Some("") => settings.acme_binding = None,
+            Some(id) => settings.acme_binding = Some(AccountBinding::new(id, &self.acme_eab_key)?),
         }
         if let Some(list) = &self.constraints {
             settings.constraints =

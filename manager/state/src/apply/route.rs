@@ -1,11 +1,12 @@
 //! Routes. The names, and the ports by which proxies reach tasks, follow from what an entry has changed, so no command can
 //! forget them.
 
+mod certificate;
+
 use shoal_common::{
     Invalid, Level, NodeId, ServiceId, TaskId,
     route::{self, HostName, Route, TASK_PORTS},
     service::ServiceSpec,
-    text::cut,
     user::Right,
 };
 use std::{
@@ -15,72 +16,14 @@ use std::{
 
 use super::{Entry, not_found};
 use crate::{
-    command::{Command, RouteChange},
-    reply::{Outcome, Rejection, Reply},
+    command::Command,
+    reply::Rejection,
     rights::{Object, Rights},
-    state::{Attempts, Domain, Service, State, Task},
+    state::{Domain, Service, State, Task},
     table::{key, sides},
 };
 
 impl State {
-    pub(super) fn change_routes(&mut self, entry: Entry, change: &RouteChange) -> Outcome {
-        match change {
-            RouteChange::Configure { settings } => {
-                settings.check()?;
-                // Other settings may remove the cause of a failure, so the next attempt comes at once.
-                if *settings != *self.proxy.settings {
-                    for host in self.domains.keys().cloned().collect::<Vec<_>>() {
-                        self.change_domain(&host, |domain| domain.attempts = None);
-                    }
-                }
-                self.proxy.settings = Arc::new(settings.clone());
-            }
-            RouteChange::Register { account } => self.proxy.account = Some(Arc::new(account.clone())),
-            RouteChange::Attempt { host, source, addresses } => self.change_domain(host, |domain| {
-                let before = domain.attempts_at(source);
-                domain.attempts = Some(Attempts {
-                    source: source.clone(),
-                    count: before.map_or(0, |before| before.count).saturating_add(1),
-                    last: entry.at,
-                    addresses: addresses.clone(),
-                    error: before.map(|before| before.error.clone()).unwrap_or_default(),
-                    retry_after: None,
-                });
-            }),
-            RouteChange::Fail { host, error, retry_after } => self.change_domain(host, |domain| {
-                if let Some(attempts) = &mut domain.attempts {
-                    attempts.error = cut(error.clone(), Attempts::ERROR_MAX_BYTES);
-                    (attempts.last, attempts.retry_after) = (entry.at, *retry_after);
-                }
-            }),
-            RouteChange::Store { host, certificate } => {
-                self.proxy.certificates = entry.index;
-                self.change_domain(host, |domain| {
-                    domain.attempts.take_if(|attempts| attempts.source == certificate.source);
-                    domain.certificate = Some((Arc::new(certificate.clone()), entry.index));
-                });
-            }
-            RouteChange::Reschedule { host, not_after, renewal } => self.change_domain(host, |domain| {
-                if let Some((certificate, _)) = domain.certificate.as_mut().filter(|(it, _)| it.not_after == *not_after)
-                {
-                    Arc::make_mut(certificate).suggested_renewal = Some(*renewal);
-                }
-            }),
-            RouteChange::Forget { host } => {
-                if self.domains.get(host).is_some_and(|domain| domain.unused_since.is_some()) {
-                    self.domains.remove(host);
-                }
-            }
-        }
-        Ok(Reply::Done)
-    }
-
-    fn change_domain(&mut self, host: &HostName, change: impl FnOnce(&mut Domain)) {
-        if let Some(domain) = self.domains.get_mut(host) {
-            change(Arc::make_mut(domain));
-        }
-    }
-
     /// Checks what the routes of a spec need by themselves.
     pub(super) fn check_route_targets(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
         let Some(first) = spec.routes.first() else { return Ok(()) };

@@ -2,19 +2,27 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Timestamp,
+    Level, Timestamp,
     file::{Content, FileName},
     proxy::ProxySettings,
     route::HostName,
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
-/// Only the first comes from users. The leader proposes the others, and they are skipped for a name that is gone.
+/// Only the first two come from users. The leader proposes the others, and they are skipped for a name that is gone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum RouteChange {
     Configure {
         settings: ProxySettings,
+        /// The account that the command has got at the CA. In a later entry, it would race with the leader's own.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        account: Option<Box<AcmeAccount>>,
+    },
+    /// Asks for a new certificate from this source, whatever the name has now.
+    Renew {
+        host: HostName,
+        source: CertificateSource,
     },
     Register {
         account: AcmeAccount,
@@ -24,6 +32,9 @@ pub enum RouteChange {
         host: HostName,
         source: CertificateSource,
         addresses: BTreeSet<IpAddr>,
+        /// It comes early, because a probe through the name has passed.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_hastened: bool,
     },
     Fail {
         host: HostName,
@@ -46,6 +57,20 @@ pub enum RouteChange {
     },
 }
 
+impl RouteChange {
+    pub(crate) fn level(&self) -> Level {
+        let is_new = match self {
+            Self::Configure { settings, .. } if settings.proxy_protocol => return Level::HAS_ROUTE_OPTIONS,
+            Self::Configure { settings, account } => settings.acme_binding.is_some() || account.is_some(),
+            Self::Renew { .. } => true,
+            Self::Register { account } => account.binding.is_some(),
+            Self::Attempt { is_hastened, .. } => *is_hastened,
+            Self::Fail { .. } | Self::Store { .. } | Self::Reschedule { .. } | Self::Forget { .. } => false,
+        };
+        if is_new { Level::GUARDS_CERTIFICATES } else { Level::HAS_ROUTES }
+    }
+}
+
 impl From<RouteChange> for super::Command {
     fn from(change: RouteChange) -> Self {
         Self::ChangeRoutes { change: Box::new(change) }
@@ -61,6 +86,16 @@ pub struct AcmeAccount {
     /// In PKCS #8.
     pub key: Content,
     pub thumbprint: String,
+    /// The id of the external account that it is bound to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binding: Option<String>,
+}
+
+impl AcmeAccount {
+    /// Whether it is bound to the external account that the settings name, if they name one.
+    pub fn has_binding_of(&self, settings: &ProxySettings) -> bool {
+        settings.acme_binding.as_ref().is_none_or(|binding| self.binding.as_ref() == Some(&binding.id))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -73,7 +73,6 @@ impl<'a> Rights<'a> {
             notifications,
             // These change only with a service, a container, a task, a network, a file or a stack.
             former_stacks: _,
-            domains: _,
             last_route_ports: _,
             preparations: _,
             preparations_by_node: _,
@@ -103,6 +102,8 @@ impl<'a> Rights<'a> {
             last_vni: _,
             last_subnet_v4: _,
             last_subnet_v6: _,
+            // This too, or with a renewal, which names its row.
+            domains: _,
             // `apply` writes these after it has judged the command.
             applied: _,
             former_services: _,

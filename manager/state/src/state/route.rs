@@ -24,16 +24,26 @@ pub struct Proxy {
     pub account: Option<Arc<AcmeAccount>>,
     /// The entry that last stored a certificate.
     pub certificates: LogIndex,
+    /// The accounts at other CAs, the newest first. A cluster that returns to a CA uses its account again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_accounts: Vec<Arc<AcmeAccount>>,
 }
 
 impl Proxy {
+    pub(crate) const MAX_FORMER_ACCOUNTS: usize = 4;
+
     pub(super) fn is_unused(&self) -> bool {
         *self == Self::default()
     }
 
     /// The account at the CA that the settings name.
     pub fn present_account(&self) -> Option<&AcmeAccount> {
-        self.account.as_deref().filter(|account| Some(account.directory.as_str()) == self.settings.directory())
+        self.account_for(&self.settings)
+    }
+
+    pub fn account_for(&self, settings: &ProxySettings) -> Option<&AcmeAccount> {
+        let mut all = self.account.iter().chain(&self.former_accounts).map(AsRef::as_ref);
+        all.find(|account: &&AcmeAccount| Some(account.directory.as_str()) == settings.directory())
     }
 }
 
@@ -49,6 +59,9 @@ pub struct Domain {
     pub certificate: Option<(Arc<Certificate>, LogIndex)>,
     /// The attempts since the last certificate.
     pub attempts: Option<Attempts>,
+    /// The name needs a new certificate from this source, however long the present one lasts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renew_from: Option<CertificateSource>,
 }
 
 impl Domain {
@@ -57,6 +70,10 @@ impl Domain {
 
     pub fn certificate(&self) -> Option<&Certificate> {
         self.certificate.as_ref().map(|(certificate, _)| &**certificate)
+    }
+
+    pub fn renews_from(&self, source: &CertificateSource) -> bool {
+        self.renew_from.as_ref() == Some(source)
     }
 
     /// The attempts, unless they were made for another source.
@@ -71,30 +88,59 @@ impl Domain {
 pub struct Attempts {
     pub source: CertificateSource,
     pub count: u32,
-    /// When the last attempt began, or failed.
+    /// How many of them have come early, because a probe through the name had passed.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub hastened: u32,
+    /// When the last attempt began, or failed. It is 0 after a user has asked for the next one.
     pub last: Timestamp,
     /// What the name resolved to at the last attempt.
     pub addresses: BTreeSet<IpAddr>,
     /// Why the last finished attempt has failed. Empty during the first one.
     pub error: String,
-    /// The CA's `Retry-After`.
+    /// The CA's `Retry-After`, or the time when the certificate of a secret becomes valid.
     pub retry_after: Option<Timestamp>,
 }
 
 impl Attempts {
     pub const ERROR_MAX_BYTES: usize = 1024;
     /// The pause after the third attempt, and after any later one if the name's addresses have changed.
-    pub const LONG_PAUSE: Duration = Duration::from_secs(15 * 60);
+    const LONG_PAUSE: Duration = Duration::from_secs(15 * 60);
 
-    /// When to try again. Let's Encrypt allows five failures in an hour.
+    /// When to try again. Let's Encrypt allows five failures at once, and one more every 12 minutes.
     pub fn next(&self) -> Timestamp {
-        let pause = match self.count {
+        self.after(Self::pause(self.count))
+    }
+
+    /// When to try again if a probe passes. Such attempts slow down too, because the CA may not see what the probe sees.
+    pub fn next_if_reached(&self) -> Timestamp {
+        self.after(Self::pause(self.hastened.saturating_add(1)))
+    }
+
+    /// When to try again if the name has other addresses.
+    pub fn next_if_moved(&self) -> Timestamp {
+        self.after(Self::LONG_PAUSE)
+    }
+
+    /// Whether the CA has asked for a pause that is not over.
+    pub(crate) fn is_deferred(&self, now: Timestamp) -> bool {
+        self.retry_after.is_some_and(|end| now < end)
+    }
+
+    fn pause(failures: u32) -> Duration {
+        match failures {
             0 | 1 => Duration::from_secs(15),
             2 => Duration::from_secs(120),
             more => (Self::LONG_PAUSE * (1 << (more - 3).min(8))).min(Duration::from_secs(24 * 3600)),
-        };
+        }
+    }
+
+    fn after(&self, pause: Duration) -> Timestamp {
         (self.last + pause).max(self.retry_after.unwrap_or_default())
     }
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl Service {
@@ -143,6 +189,13 @@ impl State {
 
     pub fn proxy_hosts(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|node| self.is_proxy_host(node))
+    }
+
+    /// The content of the secret that a certificate comes from. It is empty for other sources.
+    pub fn secret_of(&self, source: &CertificateSource) -> &[u8] {
+        let CertificateSource::Secret(name, version) = source else { return &[] };
+        let file = self.files.get(&(FileKind::Secret, name.clone())).and_then(|file| file.versions.get(version));
+        file.map_or(&[], |file| &file.content.0)
     }
 
     /// Where the certificate of each routed name should come from.

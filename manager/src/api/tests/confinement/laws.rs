@@ -45,7 +45,7 @@ pub(super) fn check(
 }
 
 /// All that is not hers, as text. The DNS answers and the rules of hosts follow from these rows.
-fn of_others(state: &State) -> [String; 13] {
+fn of_others(state: &State) -> [String; 14] {
     fn listed<T: std::fmt::Debug>(rows: impl Iterator<Item = T>) -> String {
         format!("{:?}", rows.collect::<Vec<_>>())
     }
@@ -63,6 +63,9 @@ fn of_others(state: &State) -> [String; 13] {
         listed(state.stacks.iter().filter(|(name, _)| !is_hers(name.as_str()))),
         listed(state.claims.values().filter(|it| !is_hers(it.of.service.as_str()))),
         listed(state.snapshots.slots.iter().filter(|(slot, _)| !is_hers(slot.service.as_str()))),
+        listed(state.domains.iter().filter_map(|(host, it)| {
+            it.stacks.iter().any(|stack| stack.as_str() == "bank").then_some((host, &it.renew_from))
+        })),
         listed(state.owners.iter().filter(|(shared, _)| !is_recorded_for_her(shared))),
         listed(state.uploads.iter().filter(|(key, _)| !is_hers(&key.to_string()))),
         listed(state.upload_names.iter().filter(|(name, _)| !is_hers(&name.to_string()))),
