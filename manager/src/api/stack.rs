@@ -243,5 +243,12 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
     };
     let policies = asked.policies.into_iter().map(policy).collect::<Result<_, Invalid>>()?;
     let is_partial = asked.is_partial && !asked.prune && state.level >= shoal_common::Level::LISTS_RELEASES;
-    Ok(StackSpec { networks, files, services, policies, is_partial })
+    Ok(StackSpec {
+        networks,
+        files,
+        services,
+        policies,
+        is_partial,
+        is_for_one_off: is_partial && asked.is_for_one_off,
+    })
 }

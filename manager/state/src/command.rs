@@ -468,6 +468,9 @@ pub struct StackSpec {
     /// Whether this is only a part of the stack's file. The rest stays as it is, and belongs to this release too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
+    /// Whether this part only adds what a one-off needs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_one_off: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -121,9 +121,9 @@ impl State {
 }
 
 impl StackSpec {
-    /// A part without services only provides secrets and networks for a one-off. No rollback should stop at that.
+    /// No rollback should stop at what a one-off has needed, or at the edited secret of a restart.
     pub(super) fn is_release(&self) -> bool {
-        !self.is_partial || !self.services.is_empty()
+        !self.is_partial || !(self.services.is_empty() || self.is_for_one_off)
     }
 }
 

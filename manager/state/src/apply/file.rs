@@ -117,9 +117,10 @@ impl State {
         }
     }
 
-    pub(super) fn remove_files(&mut self, kind: FileKind, names: &[FileName]) -> Outcome {
+    pub(super) fn remove_files(&mut self, entry: Entry, kind: FileKind, names: &[FileName]) -> Outcome {
         for name in names {
             let key = (kind, name.clone());
+            self.remove_ended_one_offs(entry, &|spec| mounts(spec, &key))?;
             let is_needed = |service: &&Service| {
                 let former = self.wanted_versions(service).into_iter().filter_map(|version| service.spec_at(version));
                 let mut of_routes = service.spec.routes.iter().flat_map(|route| route.files());

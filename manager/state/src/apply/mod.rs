@@ -186,7 +186,7 @@ impl State {
             Command::UpdateFile { kind, name, labels_add, labels_remove, content } => {
                 self.update_file(entry, (*kind, name.clone()), (labels_add, labels_remove), content.as_ref())
             }
-            Command::RemoveFiles { kind, names } => self.remove_files(*kind, names),
+            Command::RemoveFiles { kind, names } => self.remove_files(entry, *kind, names),
             Command::SetRegistry { name, settings } => self.set_registry(name, settings),
             Command::RemoveRegistry { name } => self.remove_registry(name),
             Command::GrantLogin { repositories, stacks, revokes } => self.grant_login(repositories, stacks, *revokes),

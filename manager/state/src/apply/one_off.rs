@@ -1,6 +1,6 @@
 //! One-offs ([`shoal_common::one_off`]) borrow the claims of their base, and end with their stack.
 
-use shoal_common::{Name, data::SlotName, service::ServiceSpec, task::Slot};
+use shoal_common::{Level, Name, data::SlotName, service::ServiceSpec, task::Slot};
 
 use super::Entry;
 use crate::{
@@ -39,6 +39,21 @@ impl State {
         for id in Vec::from_iter(claims.filter(is_borrowed).map(|claim| claim.id)) {
             self.claims.remove(&id);
         }
+    }
+
+    /// A one-off stays after its end only for its output, which must not keep a user from removing what it has used.
+    pub(super) fn remove_ended_one_offs(
+        &mut self,
+        entry: Entry,
+        uses_it: &dyn Fn(&ServiceSpec) -> bool,
+    ) -> Result<(), Rejection> {
+        let has_ended = |it: &&Service| {
+            let mut placed = self.tasks_of_service(it.id).filter(|task| task.node.is_some()).peekable();
+            placed.peek().is_some() && placed.all(|task| task.status.state.is_terminal())
+        };
+        let one_offs = self.services.values().filter(|it| it.spec.one_off_of().is_some() && uses_it(&it.spec));
+        let ids = one_offs.filter(|_| self.level >= Level::RUNS_ONE_OFFS).filter(has_ended).map(|service| service.id);
+        Vec::from_iter(ids).into_iter().try_for_each(|id| self.remove_service(entry, id).map(drop))
     }
 
     pub(super) fn remove_one_offs(&mut self, entry: Entry, stack: &Name) -> Result<(), Rejection> {

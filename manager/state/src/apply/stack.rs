@@ -303,7 +303,7 @@ impl State {
         }
         for key in &gone.files {
             if self.files.contains_key(key) {
-                self.remove_files(key.0, std::slice::from_ref(&key.1))?;
+                self.remove_files(entry, key.0, std::slice::from_ref(&key.1))?;
             }
         }
         for id in &gone.networks {

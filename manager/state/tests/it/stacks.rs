@@ -35,6 +35,7 @@ fn shop(content: &str) -> StackSpec {
         services: vec![on_own(db)],
         policies: [].into(),
         is_partial: false,
+        is_for_one_off: false,
     }
 }
 
@@ -357,8 +358,11 @@ fn a_rollback_to_a_partial_deploy_brings_back_the_rest_of_the_stack_too() {
     tool.spec.container.files = vec![crate::world::secret("shop_key")];
     deploy(&mut w, StackSpec { services: vec![tool], files: vec![], is_partial: true, ..shop("") }, false).unwrap();
     deploy(&mut w, shop("bad"), false).unwrap();
-    let for_one_off = StackSpec { networks: vec![network("shop_tools", &[])], is_partial: true, ..Default::default() };
-    deploy(&mut w, for_one_off, false).unwrap();
+    let part = StackSpec { networks: vec![network("shop_tools", &[])], is_partial: true, ..Default::default() };
+    deploy(&mut w, part.clone(), false).unwrap();
+    let services = vec![on_own(service("shop_cache", 0, &[]))];
+    deploy(&mut w, StackSpec { services, is_for_one_off: true, ..part }, false).unwrap();
+    assert_eq!(w.state.deploys[&name("shop")].releases.len(), 3);
     w.apply(Command::RollBackStack { name: name("shop"), to: None }).unwrap();
     let secret = w.state.files.values().next().unwrap().versions.values().next_back().unwrap();
     assert_eq!(secret.content.0, b"good");
