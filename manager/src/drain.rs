@@ -1,4 +1,4 @@
-//! Stops the tasks that a drain cannot move. The orchestrator moves the others, and never stops a task without a successor.
+//! Stops the tasks that a drain cannot move. The orchestrator moves the others, and ends those that they may need until then.
 
 use shoal_common::{NodeId, node::Availability};
 use shoal_control::drain::{Stopped, commands, stopped};
@@ -38,13 +38,13 @@ pub(crate) async fn stop_tasks(manager: &Manager, node: NodeId, stops: Stops) ->
 }
 
 fn unmovable<'a>(state: &'a State, node: &Node) -> Vec<Stopped<'a>> {
-    let mut tasks = stopped(state, node, false);
+    let mut tasks = Vec::from_iter(stopped(state, node, false).into_iter().map(|it| Stopped { is_last: false, ..it }));
     let live = || state.tasks_of_node(node.id).filter(|task| task.is_live());
     let services: BTreeSet<_> = live().map(|task| task.service).collect();
     let services = services.iter().filter_map(|id| state.services.get(id));
     let reasons = services.flat_map(|service| shoal_control::explain(service, state, clock::now()));
     let mut blocked: BTreeMap<_, _> = reasons.filter(|(_, reason)| reason.is_blocked).collect();
     tasks.iter().for_each(|tied| drop(blocked.remove(&tied.task.id)));
-    tasks.extend(live().filter_map(|task| Some(Stopped { task, why: blocked.remove(&task.id)?.text })));
+    tasks.extend(live().filter_map(|task| Some(Stopped { task, why: blocked.remove(&task.id)?.text, is_last: false })));
     tasks
 }

@@ -51,7 +51,9 @@ impl<'a> Drain<'a> {
 
     /// Waits until the node has only tasks that cannot move.
     pub async fn settled(&self) -> Result<(), Status> {
-        let may_end = |task: &pb::Task| task.is_up() && !task.is_unknown && !task.is_blocked;
+        // A tied task that is still wanted waits for others, which may be blocked.
+        let stays = |task: &pb::Task| task.is_blocked || (task.is_wanted() && !task.tie().is_empty());
+        let may_end = |task: &pb::Task| task.is_up() && !task.is_unknown && !stays(task);
         while wait::tasks(self.client, "", &self.node).await?.iter().any(may_end) {
             wait::pause().await;
         }

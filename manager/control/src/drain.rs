@@ -1,9 +1,9 @@
 //! Which tasks a drain stops although no other host can take them.
 //!
-//! The orchestrator only moves tasks. Those that cannot move end because the user's command says so, and that command
-//! names them first.
+//! The user's command names them first, and ends most of them. A task that others may need for their move, such as their database,
+//! is left to the orchestrator, which ends it when those have gone.
 
-use shoal_common::task::Slot;
+use shoal_common::{Level, task::Slot};
 use shoal_state::{Command, Node, State, Task, TaskChange};
 
 use crate::{draft::entries, scheduler::filter};
@@ -14,20 +14,44 @@ pub struct Stopped<'a> {
     pub task: &'a Task,
     /// Why it cannot move, as in `its volume data is on w1`.
     pub why: String,
+    /// Whether it ends only after the tasks that may need it have moved.
+    pub is_last: bool,
 }
 
 /// The live tasks that data, constraints or a global service tie to the node. With `force`: all of its live tasks.
 pub fn stopped<'a>(state: &'a State, node: &Node, force: bool) -> Vec<Stopped<'a>> {
     let live = state.tasks_of_node(node.id).filter(|task| task.is_live());
     let why = |task| tie(state, node, task).or_else(|| force.then(|| "the drain is forced".to_owned()));
-    live.filter_map(|task| Some(Stopped { task, why: why(task)? })).collect()
+    let is_last = |task| !force && may_end_last(state, node, task) && is_needed(state, node, task);
+    live.filter_map(|task| Some(Stopped { task, why: why(task)?, is_last: is_last(task) })).collect()
 }
 
 /// The commands that end these tasks. They follow the entry that drains the node.
 pub fn commands(node: &Node, stopped: &[Stopped<'_>]) -> Vec<Command> {
     let why = format!("{} is drained", node.description.hostname);
     let end = |stopped: &Stopped<'_>| TaskChange::Shutdown { task: stopped.task.id, why: why.clone() };
-    entries(stopped.iter().map(end))
+    entries(stopped.iter().filter(|it| !it.is_last).map(end))
+}
+
+/// Whether the orchestrator ends this task of a drained node without a successor, once it is not [needed](is_needed).
+pub(crate) fn may_end_last(state: &State, node: &Node, task: &Task) -> bool {
+    state.level >= Level::FOLLOWS_COMPOSE && is_lasting_replica(state, task) && tie(state, node, task).is_some()
+}
+
+/// Whether a task that is to move shares a network with this one. Its successor has to answer before it ends, and may not be
+/// able to without this task.
+pub(crate) fn is_needed(state: &State, node: &Node, task: &Task) -> bool {
+    // The default bridge has no names, so tasks do not find each other there.
+    let default_bridge = state.default_bridge(node.id);
+    let own = || task.networks.iter().map(|it| it.network).filter(|network| Some(*network) != default_bridge);
+    let shares = |other: &&Task| other.networks.iter().any(|it| own().any(|network| network == it.network));
+    let moves =
+        |other: &Task| other.is_serving() && is_lasting_replica(state, other) && tie(state, node, other).is_none();
+    task.has_run() && state.tasks_of_node(node.id).filter(shares).any(moves)
+}
+
+fn is_lasting_replica(state: &State, task: &Task) -> bool {
+    matches!(task.slot, Slot::Replica(_)) && state.services.get(&task.service).is_some_and(|it| it.spec.job.is_none())
 }
 
 fn tie(state: &State, node: &Node, task: &Task) -> Option<String> {
@@ -40,6 +64,6 @@ fn tie(state: &State, node: &Node, task: &Task) -> Option<String> {
         return Some(format!("its {} is on {host}", data.storage.described()));
     }
     let meets = |node: &Node| filter::unmet(node, &spec.placement).is_none();
-    let has_other = state.nodes.values().any(|other| other.id != node.id && !other.left && meets(other));
-    (!spec.placement.constraints.is_empty() && !has_other).then(|| "no other host meets its constraints".to_owned())
+    let has_other = || state.nodes.values().any(|other| other.id != node.id && !other.left && meets(other));
+    (!spec.placement.constraints.is_empty() && !has_other()).then(|| "no other host meets its constraints".to_owned())
 }

@@ -11,6 +11,7 @@ use std::{
 
 use shoal_common::{
     Level, NetworkId, NodeId, ServiceId, TaskId, Timestamp,
+    node::Availability,
     port::PublishedPort,
     service::{Amount, Mode, generic::Given},
     task::TaskState,
@@ -24,6 +25,7 @@ use crate::{
     Decision,
     board::{Board, Load, Loads, TaskView},
     draft::{BATCH_CHANGES, Draft},
+    drain,
     orchestrator::{self, Interest},
     reaper,
 };
@@ -54,6 +56,8 @@ pub struct Survey {
     awaiting: BTreeSet<ServiceId>,
     /// Nodes whose overlays are broken. Whether a task leaves one depends on the other tasks there.
     unreached: BTreeSet<NodeId>,
+    /// When a task that is tied to a drained node ends depends on the other tasks there too.
+    drained: BTreeSet<NodeId>,
     delays: Delays,
 }
 
@@ -230,6 +234,10 @@ impl Survey {
         }
         capacity_changed |= self.follow_nodes(&before, state);
         self.dirty.extend(self.unreached.iter().flat_map(|node| state.tasks_of_node(*node)).map(|task| task.service));
+        for node in self.drained.iter().filter_map(|id| state.nodes.get(id)) {
+            let live = state.tasks_of_node(node.id).filter(|task| task.is_live());
+            self.dirty.extend(live.filter(|task| drain::may_end_last(state, node, task)).map(|task| task.service));
+        }
         capacity_changed |= before.lans.given_up.diff(&state.lans.given_up).next().is_some();
         capacity_changed |= before.floating.diff(&state.floating).next().is_some();
         let networks: BTreeSet<NetworkId> = before.networks.diff(&state.networks).map(|row| key(&row)).collect();
@@ -251,6 +259,11 @@ impl Survey {
         self.known_by_all = state.known_by_all();
         for id in &changed {
             put(&mut self.unreached, *id, state.nodes.get(id).is_some_and(|node| node.data_path == DataPath::Broken));
+            put(
+                &mut self.drained,
+                *id,
+                state.nodes.get(id).is_some_and(|node| node.availability == Availability::Drain),
+            );
         }
         for task in changed.into_iter().flat_map(|node| state.tasks_of_node(node)) {
             self.dirty.insert(task.service);

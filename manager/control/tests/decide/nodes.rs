@@ -124,6 +124,34 @@ fn a_drain_waits_while_no_other_node_fits_unless_it_is_forced() {
     }
 }
 
+#[test]
+fn a_drain_stops_a_database_only_after_the_tasks_beside_it_have_moved() {
+    for force in [false, true] {
+        let mut lab = Lab::new(1);
+        let back = lab.network("back", "10.0.1.0/24");
+        let db = lab.create("db", 1, |spec| {
+            (spec.networks, spec.container.mounts) = (vec![back.clone()], vec![mount("rows")]);
+        });
+        let other = lab.create("other", 1, |spec| spec.container.mounts = vec![mount("files")]);
+        let web = lab.create("web", 1, |spec| {
+            (spec.networks, spec.update.order) = (vec![back.clone()], UpdateOrder::StartFirst);
+        });
+        lab.settle_in_time();
+        lab.add_node(2);
+        lab.ready();
+        lab.drain(1, force);
+        assert_eq!([db, other].map(|it| lab.running(it).len()), [usize::from(!force), 0]);
+        while lab.running(web).iter().any(|task| task.node == Some(NodeId(1))) {
+            assert_eq!(lab.running(db).len(), 1);
+            if !lab.lead() && !lab.agents() {
+                lab.now = lab.decide().wake_at.unwrap();
+            }
+        }
+        lab.settle_in_time();
+        assert_eq!((lab.running(db).len(), lab.where_live(web)), (0, vec![("1".to_owned(), 2)]));
+    }
+}
+
 /// How many tasks each node has.
 fn counts(lab: &Lab, service: ServiceId) -> Vec<usize> {
     let live = lab.where_live(service);

@@ -8,6 +8,7 @@ use shoal_state::{Data, DataPath, TaskChange};
 use super::{Replacer, Standing, stays};
 use crate::{
     board::{Replaced, TaskView},
+    drain,
     orchestrator::{
         goal::{Cause, Goal},
         preparation::{self, Failure, PAUSE},
@@ -24,6 +25,16 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         };
         if goal.moved.is_some() && goal.node.is_none() {
             return self.end(old, Some(cause), goal);
+        }
+        if let Cause::Drained(node) = cause
+            && drain::may_end_last(self.state, node, old.task)
+        {
+            if !drain::is_needed(self.state, node, old.task) {
+                return self.end(old, Some(cause), goal);
+            }
+            let why = "it stops when the other tasks of its networks have moved";
+            self.draft.explain(old.task.id, false, || stays(old, Some(cause), why));
+            return Standing::Moving;
         }
         let replaced = self.replaced(old, goal);
         let begun = self.state.preparations.get(&(self.service.id, old.task.slot)).filter(|it| {
