@@ -6,7 +6,7 @@ use shoal_common::{
     proxy::ProxySettings,
     route::{HostName, split_address},
 };
-use shoal_control::certificates::{Candidate, Flaw, Trust, Verdict, judge};
+use shoal_control::certificates::{Candidate, Flaw, Trust, Verdict, judge, verdict};
 use shoal_proto::{Call, pb};
 use shoal_rt::clock;
 use shoal_state::{AcmeAccount, CertificateSource, Command, RouteChange, State};
@@ -52,7 +52,11 @@ pub(super) async fn register(
     let late = || format!("the CA does not answer within {} s", REGISTER_TIMEOUT.as_secs());
     let mut answer = pb::CaAnswer { directory: directory.to_owned(), ..Default::default() };
     if Trust::of(directory) == Trust::Nobody {
-        answer.warnings.push("this CA is for tests, so only names without a valid certificate get its own".to_owned());
+        answer.warnings.push("this CA is for tests, so only names without a valid certificate use it".to_owned());
+    } else if keeps_certificates(state, directory) {
+        let note =
+            "some names keep the certificates of the former CA until their renewal, or until 'shoal route renew'";
+        answer.warnings.push(note.to_owned());
     }
     match (timeout(REGISTER_TIMEOUT, registered).await.unwrap_or_else(|_| Err(late().into())), binding) {
         (Ok(Registration { account, refused_contact }), _) => {
@@ -63,6 +67,14 @@ pub(super) async fn register(
         (Err(Failure { why, cause }), Some(id)) if cause != Cause::Other => refused(id, why),
         (Err(Failure { why, .. }), _) => Ok((Some(pb::CaAnswer { error: why, ..answer }), None)),
     }
+}
+
+/// Whether a routed name would keep the certificate of another CA, although nothing is wrong with this one.
+fn keeps_certificates(state: &State, directory: &str) -> bool {
+    let source = CertificateSource::Acme(directory.to_owned());
+    let routed = state.domains.values().filter(|domain| domain.unused_since.is_none());
+    let mut others = routed.filter(|domain| domain.certificate().is_some_and(|it| it.source != source));
+    others.any(|domain| verdict(domain, &source, clock::now()) == Verdict::AtRenewal)
 }
 
 /// Refuses a command for the first of its [`refusals`]. One that the log would reject gets its answer from there.
@@ -105,8 +117,8 @@ pub(super) async fn renew(
     let source = state.whole().certificate_sources().remove(&host).filter(|_| is_seen);
     let source = source.ok_or_else(|| find::unknown("route", host.as_str()))?;
     let present = state.whole().domains.get(&host).and_then(|domain| domain.certificate());
-    let verdict = judge(present, &Candidate { source: &source, validity: None, is_asked: asked.force }, clock::now());
-    let why = match (&source, verdict) {
+    let judged = judge(present, &Candidate { source: &source, validity: None, is_asked: asked.force }, clock::now());
+    let why = match (&source, judged) {
         (CertificateSource::Secret(..), _) => {
             "its certificate is that of a secret: use 'shoal secret update'".to_owned()
         }

@@ -38,7 +38,7 @@ pub(super) async fn update(
     let pb::UpdateFileRequest { kind, name, labels_add, labels_remove, content, request_id: _ } = asked;
     let (kind, name) = (kind.parse()?, name.parse()?);
     let command = Command::UpdateFile { kind, name, labels_add, labels_remove, content: content.map(Content) };
-    if kind == FileKind::Secret {
+    if kind == FileKind::Secret && caller.read_here(manager).whole().has_routes() {
         certificates::check(&caller.read(manager).await?, caller, &command)?;
     }
     let Reply::File { version, services } = write(manager, caller, request, command).await? else {

@@ -35,6 +35,9 @@ impl State {
         let first = version(entry, key.0, content, template)?;
         let file = File { labels: labels.clone(), versions: [(1, first)].into(), created: entry.at, updated: entry.at };
         self.removed_files.remove(&key);
+        if key.0 == FileKind::Secret {
+            self.read_secret_again(&key.1);
+        }
         self.files.insert(key, Arc::new(file));
         Ok(Reply::File { version: 1, services: Vec::new() })
     }

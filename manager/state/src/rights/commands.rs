@@ -4,14 +4,15 @@
 use shoal_common::{
     NetworkId, ServiceId,
     file::{FileKind, FileName},
+    route::HostName,
     user::Right,
 };
 
 use super::{Object, Rights};
 use crate::{
     command::{
-        Command, DataChange, FileSpec, SnapshotChange, StackNetwork, StackService, StackSpec, TaskChange, UploadChange,
-        UserChange,
+        Command, DataChange, FileSpec, RouteChange, SnapshotChange, StackNetwork, StackService, StackSpec, TaskChange,
+        UploadChange, UserChange,
     },
     reply::Rejection,
     state::labelled_stack,
@@ -71,6 +72,11 @@ impl Rights<'_> {
             Command::ChangeSnapshots { change } if change.services().is_empty() => admin(),
             Command::ChangeSnapshots { change } => self.may_request_snapshots(change),
 
+            Command::ChangeRoutes { change } => match &**change {
+                RouteChange::Renew { host, .. } => self.may_renew(host),
+                _ => admin(),
+            },
+
             Command::ChangeUploads { change } => match change {
                 UploadChange::Add { name, stack, .. } => {
                     self.may_upload(name)?;
@@ -122,7 +128,6 @@ impl Rights<'_> {
             | Command::RemoveRegistry { .. }
             | Command::GrantLogin { .. }
             | Command::SetQuota { .. }
-            | Command::ChangeRoutes { .. }
             | Command::TakeGuest { .. }
             | Command::PublishGuest { .. }
             | Command::ReleaseGuests { .. }
@@ -193,6 +198,19 @@ impl Rights<'_> {
             FileKind::Login => Right::Admin,
         };
         self.need(right, Object::File(&(kind, name.clone())), &format_args!("{kind} {name}"))
+    }
+
+    /// Whoever may change a route of the name can already give it another certificate.
+    fn may_renew(self, host: &HostName) -> Checked {
+        let routing = || self.state.routes().filter(|(_, route)| route.host == *host).map(|(service, _)| service);
+        let own = routing().find(|service| self.has(Right::Deploy, (*service).into()));
+        let service = own.or_else(|| routing().find(|service| self.sees(*service)));
+        self.need(
+            Right::Deploy,
+            service.map_or(Object::All, Object::from),
+            &format_args!("the certificate of {host}"),
+        )?;
+        self.may_route(host)
     }
 
     fn may_request_snapshots(self, change: &SnapshotChange) -> Checked {
