@@ -251,6 +251,7 @@ pub struct Cluster {
     pub acme_directory: String,
     pub proxy_constraints: Vec<String>,
     pub proxy_trusted: Vec<String>,
+    pub proxy_protocol: bool,
 }
 
 impl From<pb::GetClusterReply> for Cluster {
@@ -274,6 +275,7 @@ impl From<pb::GetClusterReply> for Cluster {
             acme_directory: c.acme_directory,
             proxy_constraints: c.proxy_constraints,
             proxy_trusted: c.proxy_trusted,
+            proxy_protocol: c.proxy_protocol,
             autolock: c.autolock,
             has_notify_url: c.has_notify_url,
             has_heartbeat_url: c.has_heartbeat_url,
