@@ -38,7 +38,7 @@ fn routes(w: &World) -> Vec<String> {
 }
 
 fn proxy(w: &World) -> ProxyAssignment {
-    shoal_state::assignment(&w.state, NodeId(1)).node.unwrap().proxy.clone().unwrap()
+    shoal_state::assignment(&w.state, NodeId(1)).unwrap().node.unwrap().proxy.clone().unwrap()
 }
 
 fn update(w: &mut World, content: Content) -> Outcome {
