@@ -31,10 +31,10 @@ fn main() -> io::Result<()> {
         page += &format!("({:?}, include_bytes!({file:?})),", file.file_name().unwrap_or_default());
     }
     fs::write(Path::new(&env::var_os("OUT_DIR").unwrap_or_default()).join("page.rs"), format!("&[{page}]"))?;
-    // At a random address, each process would rewrite its own copy of all pointers in the program's constants: 2 MiB, and
-    // several milliseconds, for each container and each CNI call. See "Memory" in docs/internals/hosts.md.
+    // At a random address, each supervisor would rewrite its own copy of all pointers in the program's constants. `shoal` itself
+    // faces the network, and stays position-independent. See "Memory" in docs/internals/hosts.md.
     if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux") {
-        println!("cargo::rustc-link-arg-bins=-no-pie");
+        println!("cargo::rustc-link-arg-bin=shoal-supervisor=-no-pie");
     }
     Ok(())
 }

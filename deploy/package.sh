@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds a Debian package, or an rpm: package.sh [--rpm] [--arm64] [PROGRAM]
-# PROGRAM is a build of shoal; default: builds one with the profile `release`.
+# PROGRAM is a build of shoal; default: builds one with the profile `release`. The package also has the shoal-supervisor
+# beside it.
 # Leaves the package, its digest and install.sh in target/package (or PACKAGE_DIR), so that install.sh can download
 # from a copy of this directory. Prints the package's path.
 # The package is for this machine's architecture. With --arm64, another machine builds it for arm64.
@@ -35,12 +36,17 @@ fi
 if [ -z "$program" ]; then
     deps build >&2
     [ -d "$("${RUSTC:-rustc}" --print target-libdir ${target:+--target $target})" ] || rustup target add $target >&2
-    cargo build --locked --release --bin shoal ${target:+--target $target} >&2
+    cargo build --locked --release --bin shoal --bin shoal-supervisor ${target:+--target $target} >&2
     program=${CARGO_TARGET_DIR:-target}${target:+/$target}/release/shoal
 fi
 program() { $emulator "$program" "$@"; }
 built=$(program --version </dev/null 2>/dev/null) || built=
 [[ $built == "shoal "* ]] || { echo "package: $program is no build of shoal for $machine" >&2; exit 1; }
+supervisor=$(dirname "$program")/shoal-supervisor
+if ! build=$($emulator "$supervisor" build-id 2>/dev/null) || [ "$build" != "$(program build-id 2>/dev/null)" ]; then
+    echo "package: warning: there is no $supervisor of the same build, so each container will take more memory." >&2
+    supervisor=
+fi
 version=${VERSION:-${built#shoal }}
 out=${PACKAGE_DIR:-target/package}
 root=$work/root
@@ -49,7 +55,7 @@ mkdir -p "$root" "$manual" "$out"
 
 # The newest version of glibc that the program names. The loader demands it even for a weak symbol.
 have readelf || install_packages binutils >&2
-glibc=$(readelf --version-info --wide "$program" | sed -n 's/.*Name: GLIBC_\([0-9.]*\).*/\1/p' | sort -V | tail -n1)
+glibc=$(readelf --version-info --wide "$program" ${supervisor:+"$supervisor"} | sed -n 's/.*Name: GLIBC_\([0-9.]*\).*/\1/p' | sort -V | tail -n1)
 # The oldest system that docs/install.md names for this kind of package.
 case $kind in deb) oldest=(2.36 "Debian 12") ;; rpm) oldest=(2.34 "RHEL 9") ;; esac
 if [ "$(printf '%s\n' "$glibc" "${oldest[0]}" | sort -V | tail -n1)" != "${oldest[0]}" ]; then
@@ -61,8 +67,9 @@ fi
 
 put() { install -D -m "$1" "$2" "$root$3"; }
 put 755 "$program" /usr/bin/shoal
+[ -z "$supervisor" ] || put 755 "$supervisor" /usr/lib/shoal/shoal-supervisor
 # A debug build consists mostly of symbols.
-strip "$root/usr/bin/shoal" 2>/dev/null || true
+strip "$root/usr/bin/shoal" ${supervisor:+"$root/usr/lib/shoal/shoal-supervisor"} 2>/dev/null || true
 put 644 deploy/package/shoal.service /usr/lib/systemd/system/shoal.service
 put 644 deploy/package/shoal-shutdown.service /usr/lib/systemd/system/shoal-shutdown.service
 put 644 deploy/package/00-shoal.network /usr/lib/systemd/network/00-shoal.network
@@ -85,7 +92,8 @@ libraries() {
     have dpkg-shlibdeps || install_packages dpkg-dev >&2
     # It runs only in the directory of a source package.
     mkdir "$work/debian" && touch "$work/debian/control"
-    (cd "$work" && DEB_HOST_ARCH=$1 dpkg-shlibdeps --warnings=0 -O root/usr/bin/shoal) | sed -n 's/^shlibs:Depends=//p'
+    (cd "$work" && DEB_HOST_ARCH=$1 dpkg-shlibdeps --warnings=0 -O root/usr/bin/shoal \
+        ${supervisor:+root/usr/lib/shoal/shoal-supervisor}) | sed -n 's/^shlibs:Depends=//p'
 }
 
 package_deb() {

@@ -16,7 +16,7 @@ build() {
     local minutes=$((build_cpu_minutes / $(nproc) + 1)) begin=$SECONDS
     ((minutes >= build_least_minutes)) || minutes=$build_least_minutes
     echo "== build: about $minutes minutes the first time, with $(nproc) cores; the checks then take one more"
-    cargo build --locked --profile quick --bin shoal && echo "      built quick/shoal in ${CARGO_TARGET_DIR:-target} after $((SECONDS - begin)) s"
+    cargo build --locked --profile quick --bin shoal --bin shoal-supervisor && echo "      built quick/shoal in ${CARGO_TARGET_DIR:-target} after $((SECONDS - begin)) s"
 }
 
 keep=no

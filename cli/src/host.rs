@@ -5,7 +5,9 @@ mod stdio;
 
 use shoal_client::{DEFAULT_SOCKET, context::store::DEFAULT, endpoint::Endpoint};
 use shoal_flags::args::secret::Config;
+use shoal_runtime::SupervisorProgram;
 use std::{
+    ffi::OsString,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -18,10 +20,10 @@ use crate::{
     lab, out,
 };
 
-/// Runs an internal command, which the daemon or a container runtime has started. Returns `None` for a user's command.
+/// Runs an internal command, which the daemon, a container runtime or a client has started. Returns `None` for a user's command.
 ///
-/// One `supervise` runs for the whole life of each container, so it loads neither the argument parser nor the async
-/// runtime.
+/// Where `shoal-supervisor` is missing, one `supervise` runs for the whole life of each container. So it loads neither the
+/// argument parser nor the async runtime.
 pub(crate) fn internal() -> Option<ExitCode> {
     if let Some(code) = shoal_daemon::plugin::answer() {
         return Some(code);
@@ -33,7 +35,8 @@ pub(crate) fn internal() -> Option<ExitCode> {
         return Some(status(stdio::as_docker(argv)));
     }
     Some(match argv.next()?.to_str()? {
-        "supervise" => match (argv.next(), argv.next()) {
+        SupervisorProgram::BUILD_VERB => status(out::line(BUILD)),
+        SupervisorProgram::VERB => match (argv.next(), argv.next()) {
             (Some(dir), None) => shoal_runtime::supervise(Path::new(&dir)),
             _ => end(&Failure::usage("supervise DIR is an internal command: only the daemon runs it")),
         },
@@ -50,12 +53,8 @@ pub(crate) fn internal() -> Option<ExitCode> {
         }
         shoal_agent::proxy::VERB => {
             shoal_rt::telemetry::init();
-            match (argv.next(), argv.next(), argv.next()) {
-                (Some(socket), Some(log_dir), None) => {
-                    shoal_agent::proxy::serve(Path::new(&socket), Path::new(&log_dir))
-                }
-                _ => end(&Failure::usage("proxy SOCKET LOG_DIR is an internal command: only the daemon runs it")),
-            }
+            proxy(&Vec::from_iter(argv))
+                .unwrap_or_else(|| end(&Failure::usage("proxy is an internal command: only the daemon runs it")))
         }
         shoal_agent::floating::VERB => {
             shoal_rt::telemetry::init();
@@ -70,6 +69,12 @@ pub(crate) fn internal() -> Option<ExitCode> {
         lab::enter::VERB => lab::enter::main(argv),
         _ => return None,
     })
+}
+
+fn proxy(words: &[OsString]) -> Option<ExitCode> {
+    let [socket, log_dir, cgroup_parent, memory_bytes] = words else { return None };
+    let (cgroup_parent, memory_bytes) = (cgroup_parent.to_str()?, memory_bytes.to_str()?.parse().ok()?);
+    Some(shoal_agent::proxy::serve(Path::new(socket), Path::new(log_dir), cgroup_parent, memory_bytes))
 }
 
 /// Runs a command that acts on this machine. Returns `None` for all other commands.

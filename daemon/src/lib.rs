@@ -34,11 +34,12 @@ use shoal_proto::{
     pb::{guests_server::GuestsServer, local_node_server::LocalNodeServer},
 };
 use shoal_rt::{Fatal, Tasks, apart::Threads, durable, incoming::UPLOAD_WINDOW_BYTES, middleware::Wrapped};
+use shoal_runtime::SupervisorProgram;
 use std::{
     fs::{self, File, Permissions},
     io,
     os::unix::{fs::PermissionsExt, net::UnixStream as StdUnixStream},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
@@ -61,6 +62,8 @@ use threads::Runtimes;
 /// How long running calls may continue once the daemon is asked to end.
 const STREAMS_END: Duration = Duration::from_millis(300);
 
+/// Refers to the running program, even if a newer one has replaced its file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
 /// The file in the data directory that a running daemon keeps locked.
 const LOCK: &str = "lock";
 /// The subdirectory of the data directory with the audit log. It stays when the host is demoted.
@@ -106,8 +109,13 @@ fn raise_open_files() {
     }
 }
 
-/// Opens this host. No other daemon can use its data directory until the returned lock is dropped.
+/// Opens this host for a command that starts no container.
 async fn open(config: &Config) -> anyhow::Result<(Host, Flock<File>)> {
+    open_with(config, PathBuf::from(OWN_PROGRAM).into()).await
+}
+
+/// Opens this host. No other daemon can use its data directory until the returned lock is dropped.
+async fn open_with(config: &Config, supervisor: SupervisorProgram) -> anyhow::Result<(Host, Flock<File>)> {
     // The directory holds the host's identity, so it must survive a power cut.
     durable::create_dir(&config.data_dir)?;
     fs::create_dir_all(&config.run_dir)
@@ -120,8 +128,9 @@ async fn open(config: &Config) -> anyhow::Result<(Host, Flock<File>)> {
         data_dir: config.data_dir.clone(),
         run_dir: config.run_dir.clone(),
         cgroup_parent: config.cgroup_parent.clone(),
-        // Refers to the running program, even if a newer one has replaced its file.
-        supervisor: "/proc/self/exe".into(),
+        program: OWN_PROGRAM.into(),
+        supervisor,
+        proxy_memory_bytes: config.proxy_memory_bytes,
         host_ns: None,
         resolv_conf: "/etc/resolv.conf".into(),
         dns_listen: config.dns_listen,
@@ -147,7 +156,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut shutting_down = signal(SignalKind::from_raw(shutdown::SIGNAL as i32))?;
-    let (host, _lock) = open(&config).await?;
+    let (host, _lock) = open_with(&config, SupervisorProgram::find(Path::new(OWN_PROGRAM), build).await).await?;
     if let Some(bridge) = &config.default_bridge {
         host.may_have_bridge(bridge).await?;
     }

@@ -10,13 +10,18 @@ use crate::{Lab, eventually};
 pub const TICK: Duration = Duration::from_millis(10);
 const SCALE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The pids of the host's processes that run the program `shoal`, without the lab's own.
+/// The pids of the host's processes that run the program `shoal` or `shoal-supervisor`, without the lab's own.
 pub fn processes(lab: &Lab, host: &str) -> anyhow::Result<Vec<u32>> {
-    let identity = |pid: u32| ["exe", "ns/pid"].map(|link| fs::read_link(format!("/proc/{pid}/{link}")).ok());
-    let (init, daemon) = (lab.init(host)?, identity(lab.daemon(host)?));
-    ensure!(daemon.iter().all(Option::is_some), "{host} has no daemon");
+    let link = |pid: u32, name: &str| fs::read_link(format!("/proc/{pid}/{name}")).ok();
+    let (init, daemon) = (lab.init(host)?, lab.daemon(host)?);
+    let (program, namespace) =
+        link(daemon, "exe").zip(link(daemon, "ns/pid")).with_context(|| format!("{host} has no daemon"))?;
+    let is_ours = |pid: u32| {
+        link(pid, "ns/pid").as_ref() == Some(&namespace)
+            && link(pid, "exe").is_some_and(|it| it == program || it.to_string_lossy().contains("/shoal-supervisor"))
+    };
     let all = fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    Ok(all.filter(|pid| *pid != init && identity(*pid) == daemon).collect())
+    Ok(all.filter(|pid| *pid != init && is_ours(*pid)).collect())
 }
 
 /// The host's anonymous memory in KiB: what Shoal's processes have that the kernel cannot read from a file again.

@@ -38,7 +38,8 @@ fn main() {
     let host = Host::new();
     let tokio = tokio::runtime::Runtime::new().unwrap();
     let supervisor = env::current_exe().unwrap().parent().unwrap().with_file_name("shoal");
-    let runtime = tokio.block_on(Runtime::open(RuntimeConfig { supervisor, ..host.config() })).unwrap();
+    let runtime =
+        tokio.block_on(Runtime::open(RuntimeConfig { supervisor: supervisor.into(), ..host.config() })).unwrap();
     tokio.block_on(runtime.images().import(std::io::Cursor::new(common::busybox()), "busybox", Vec::new())).unwrap();
     let bundle = tokio.block_on(bundle(&runtime, &host));
     let has_runc = Command::new("runc").arg("--version").output().is_ok();

@@ -2,6 +2,7 @@
 //! libcontainer creates the cgroup itself.
 
 mod devices;
+pub(crate) mod helper;
 pub(crate) mod stats;
 
 use std::{

@@ -8,7 +8,7 @@ use shoal_common::{
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
-use crate::lease::BootTime;
+use crate::{lease::BootTime, supervisor_program::SupervisorProgram};
 
 /// The directories and cgroups of a runtime. Two runtimes on one host must not share them.
 #[derive(Debug, Clone)]
@@ -19,8 +19,7 @@ pub struct RuntimeConfig {
     pub run_dir: PathBuf,
     /// The parent of the containers' cgroups, as a path in each hierarchy: `/shoal/m1`.
     pub cgroup_parent: String,
-    /// The program that calls [`crate::supervise()`] when started as `PROGRAM supervise DIR`.
-    pub supervisor: PathBuf,
+    pub supervisor: SupervisorProgram,
 }
 
 /// A container to start. Its network namespace must exist and be set up.

@@ -54,9 +54,13 @@ mod session;
 mod socket;
 mod spec;
 mod supervisor;
+mod supervisor_program;
 mod volumes;
 
-pub use cgroup::stats::Stats;
+pub use cgroup::{
+    helper::{enter_limited_cgroup, remove_empty_cgroups},
+    stats::Stats,
+};
 pub use config::{
     ContainerConfig, ContainerState, ContainerStatus, Exit, Fault, Mount, MountSource, Options, RuntimeConfig, Size,
 };
@@ -69,4 +73,5 @@ pub use session::{Session, Stdin, Terminal};
 pub use shoal_image::{Image, ImageSummary, Images, Reference};
 pub use spec::PIDS_LIMIT_DEFAULT;
 pub use supervisor::{exec::ExecConfig, supervise};
+pub use supervisor_program::SupervisorProgram;
 pub use volumes::{AboutVolume, Volume, Volumes};

@@ -83,6 +83,8 @@ pub(crate) enum Report {
 /// Runs a supervisor until its process has ended: that of the container in `dir`, or that of an exec process that is
 /// described there. If `dir` is a mirror, it updates that instead. Must be called before any thread is started.
 pub fn supervise(dir: &Path) -> ExitCode {
+    // The kernel has named the process after the descriptor of its program.
+    let _ = nix::sys::prctl::set_name(c"supervise");
     if dir.join(mirror::REQUEST).exists() {
         return mirror::update(dir);
     }

@@ -40,7 +40,6 @@ impl Host {
         }
         let hostname = fitted;
         let facts = self.0.kernel.host_facts(vtep).await.map_err(Error::Network)?;
-        let meminfo = fs::read_to_string("/proc/meminfo").map_err(Error::Memory)?;
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let underlay_mtu: Mtu = facts.mtu;
         Ok(NodeDescription {
@@ -61,7 +60,7 @@ impl Host {
             underlay: facts.subnets.into_iter().collect(),
             capacity: Amount {
                 nano_cpus: u64::try_from(cpus).unwrap_or(1) * 1_000_000_000,
-                memory_bytes: memory_bytes(&meminfo).ok_or(Error::NoMemTotal)?,
+                memory_bytes: total_memory_bytes()?,
             },
             os: "linux".to_owned(),
             arch: std::env::consts::ARCH.to_owned(),
@@ -88,6 +87,10 @@ fn may_have_bridge(host: &Namespace, wanted: &DefaultBridge) -> Result<(), Inval
         }
     }
     Ok(())
+}
+
+pub(super) fn total_memory_bytes() -> Result<u64, Error> {
+    memory_bytes(&fs::read_to_string("/proc/meminfo").map_err(Error::Memory)?).ok_or(Error::NoMemTotal)
 }
 
 fn memory_bytes(meminfo: &str) -> Option<u64> {

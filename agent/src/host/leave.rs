@@ -20,6 +20,7 @@ impl Host {
     pub async fn clear(&self) -> Result<(), Error> {
         let mut failures = Vec::from_iter(floating::release(&self.0.run_dir, &self.0.kernel).await.err());
         proxy::quit(&self.0.run_dir).await;
+        proxy::confine::remove_cgroups(&self.0.cgroup_parent);
         // The next cluster must not read the requests of this one.
         let removed =
             fs::remove_dir_all(&self.0.access_log_dir).err().filter(|it| it.kind() != io::ErrorKind::NotFound);

@@ -16,7 +16,7 @@ use shoal_common::{
 };
 use shoal_kernel::{Kernel, KernelConfig, load_br_netfilter};
 use shoal_restic::Restic;
-use shoal_runtime::{Runtime, RuntimeConfig, boot_id};
+use shoal_runtime::{Runtime, RuntimeConfig, SupervisorProgram, boot_id};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
@@ -39,6 +39,7 @@ use crate::{
     kept_logs::KeptLogs,
     learned_keys::{Keys, LearnedKeys},
     network_check::Checks,
+    proxy,
     resolver::Client,
     shutdown,
     store::{self, AssignmentStore},
@@ -53,13 +54,14 @@ pub struct HostConfig {
     pub data_dir: PathBuf,
     /// Locks of running containers, and network namespaces. A reboot must empty it.
     pub run_dir: PathBuf,
-    /// The parent cgroup of all containers.
+    /// The parent cgroup of all containers, and of the proxy.
     pub cgroup_parent: String,
-    /// The program to start as `PROGRAM supervise DIR` for each container, as `PROGRAM resolve RUN_DIR RESOLV_CONF` for the
-    /// resolver, as `PROGRAM proxy …` for routes, as `PROGRAM float RUN_DIR`
-    /// for floating addresses, and as `PROGRAM tunnel …` for each WireGuard link, if the
-    /// kernel has none.
-    pub supervisor: PathBuf,
+    /// The program to start as `PROGRAM resolve RUN_DIR RESOLV_CONF` for the resolver, as `PROGRAM proxy …` for routes, as
+    /// `PROGRAM float RUN_DIR` for floating addresses, and as `PROGRAM tunnel …` for each WireGuard link, if the kernel has none.
+    pub program: PathBuf,
+    pub supervisor: SupervisorProgram,
+    /// The proxy's memory limit; default: a share of the host's memory.
+    pub proxy_memory_bytes: Option<u64>,
     /// The host's network namespace; default: that of the calling thread.
     pub host_ns: Option<PathBuf>,
     /// The host's own resolv.conf, with the upstream DNS servers.
@@ -124,6 +126,8 @@ struct Inner {
     program: PathBuf,
     run_dir: PathBuf,
     access_log_dir: PathBuf,
+    cgroup_parent: String,
+    proxy_memory_bytes: u64,
     kept_logs: KeptLogs,
     kernel_boot: String,
     boot: Boot,
@@ -180,22 +184,22 @@ impl Host {
         if let Err(why) = load_br_netfilter() {
             tracing::warn!(%why, "cannot load the kernel module br_netfilter: containers on overlay networks will not start");
         }
-        let kernel = KernelConfig {
-            run_dir: config.run_dir.clone(),
-            host_ns: config.host_ns,
-            program: config.supervisor.clone(),
-        };
+        let kernel =
+            KernelConfig { run_dir: config.run_dir.clone(), host_ns: config.host_ns, program: config.program.clone() };
         let kernel = Kernel::open(kernel).map_err(Error::Kernel)?;
         let runtime = RuntimeConfig {
             data_dir: config.data_dir.clone(),
             run_dir: config.run_dir.clone(),
-            cgroup_parent: config.cgroup_parent,
-            supervisor: config.supervisor.clone(),
+            cgroup_parent: config.cgroup_parent.clone(),
+            supervisor: config.supervisor,
         };
         let runtime = Runtime::open(runtime).await.map_err(Error::Runtime)?;
         let store = AssignmentStore::new(&config.data_dir);
-        let resolver =
-            Client::new(config.supervisor.clone(), config.run_dir.clone(), config.resolv_conf, kernel.clone());
+        let resolver = Client::new(config.program.clone(), config.run_dir.clone(), config.resolv_conf, kernel.clone());
+        let proxy_memory_bytes = match config.proxy_memory_bytes {
+            Some(bytes) => bytes,
+            None => proxy::confine::default_memory_bytes(description::total_memory_bytes()?),
+        };
         let kernel_boot = boot_id().map_err(Error::Boot)?;
         Ok(Self(Arc::new(Inner {
             boot: Boot::open(&config.run_dir, &kernel_boot),
@@ -205,7 +209,9 @@ impl Host {
             runtime,
             kernel,
             resolver,
-            program: config.supervisor,
+            program: config.program,
+            cgroup_parent: config.cgroup_parent,
+            proxy_memory_bytes,
             run_dir: config.run_dir,
             access_log_dir: config.data_dir.join("access"),
             dns_listen: config.dns_listen,
@@ -347,7 +353,7 @@ impl Host {
         self.0.kernel.local_address(advertised)
     }
 
-    /// The program that this host starts for its helper processes: see [`HostConfig::supervisor`].
+    /// The program that this host starts for its helper processes: see [`HostConfig::program`].
     pub(crate) fn program(&self) -> &Path {
         &self.0.program
     }
@@ -358,6 +364,14 @@ impl Host {
 
     pub(crate) fn run_dir(&self) -> &Path {
         &self.0.run_dir
+    }
+
+    pub(crate) fn cgroup_parent(&self) -> &str {
+        &self.0.cgroup_parent
+    }
+
+    pub(crate) fn proxy_memory_bytes(&self) -> u64 {
+        self.0.proxy_memory_bytes
     }
 
     pub(crate) fn access_log_dir(&self) -> &Path {

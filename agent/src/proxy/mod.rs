@@ -7,6 +7,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod config;
+pub(crate) mod confine;
 pub(crate) mod files;
 mod logs;
 mod server;
@@ -24,12 +25,12 @@ pub use shoal_proxy::{BUCKETS_SECONDS, RouteCounts};
 
 use wire::{Peer, Reply, Request};
 
-/// The subcommand of the proxy: `shoal proxy SOCKET LOG_DIR`.
+/// The subcommand of the proxy: `shoal proxy SOCKET LOG_DIR CGROUP_PARENT MEMORY_BYTES`.
 pub const VERB: &str = "proxy";
 
 /// Runs the proxy until it has retired. It must be called while the process has only one thread.
-pub fn serve(socket: &Path, log_dir: &Path) -> ExitCode {
-    match server::run(socket, log_dir) {
+pub fn serve(socket: &Path, log_dir: &Path, cgroup_parent: &str, memory_bytes: u64) -> ExitCode {
+    match server::run(socket, log_dir, cgroup_parent, memory_bytes) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(%error, "the proxy of this host has failed");

@@ -1,14 +1,6 @@
 //! The main loop of the proxy's process, which gives up its privileges and then serves the requests of daemons.
 
-use nix::{
-    errno::Errno,
-    sys::prctl,
-    unistd::{Gid, Uid, chdir, chroot, setgroups, setresgid, setresuid},
-};
-use rustix::{
-    process::{Resource, Rlimit, getrlimit, setrlimit},
-    thread::{CapabilitySet, CapabilitySets, set_capabilities},
-};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shoal_common::route::HTTPS_PORT;
 use shoal_proxy::{
     Limits, Proxy,
@@ -32,13 +24,13 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::wire::{Reply, Request};
+use super::{
+    confine,
+    wire::{Reply, Request},
+};
 use crate::helper::wire::{BUILD, Connection, encode};
 
-/// The user `nobody`, and its group.
-const NOBODY: u32 = 65_534;
 const MAX_CONNECTIONS: u64 = 100_000;
-const MEMORY_BYTES: u64 = 1 << 30;
 const MAX_THREADS: usize = 16;
 /// How long a retired process keeps its connections.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -46,7 +38,9 @@ const RETIRE_TIMEOUT: Duration = Duration::from_secs(3600);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-pub(super) fn run(socket: &Path, log_dir: &Path) -> io::Result<()> {
+pub(super) fn run(socket: &Path, log_dir: &Path, cgroup_parent: &str, memory_bytes: u64) -> io::Result<()> {
+    confine::close_inherited()?;
+    confine::limit_memory(cgroup_parent, memory_bytes);
     let log = access::open(log_dir).inspect_err(|error| tracing::warn!(%error, "the proxy keeps no access log")).ok();
     let control = net::UnixListener::bind(socket)?;
     control.set_nonblocking(true)?;
@@ -55,11 +49,11 @@ pub(super) fn run(socket: &Path, log_dir: &Path) -> io::Result<()> {
     setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
     // The other files are for the connections to tasks.
     let connections = files.map_or(MAX_CONNECTIONS, |files| MAX_CONNECTIONS.min(files / 4 * 3));
-    drop_privileges(socket.parent().unwrap_or(socket))?;
+    confine::drop_privileges(socket.parent().unwrap_or(socket))?;
     let log = log.map_or(Ok(AccessLog::default()), AccessLog::start)?;
-    let limits = Limits { connections: usize::try_from(connections).unwrap_or(usize::MAX), memory_bytes: MEMORY_BYTES };
+    let limits = Limits { connections: usize::try_from(connections).unwrap_or(usize::MAX), memory_bytes };
     let proxy = Proxy::start(threads, limits, log)?;
-    let server = Arc::new(Server { proxy, listening: Mutex::default() });
+    let server = Arc::new(Server { proxy, memory_bytes, listening: Mutex::default() });
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let control = UnixListener::from_std(control)?;
         tokio::select! {
@@ -69,24 +63,9 @@ pub(super) fn run(socket: &Path, log_dir: &Path) -> io::Result<()> {
     })
 }
 
-/// Afterwards the process has no capabilities, sees no files, and cannot be traced by other processes of its user.
-fn drop_privileges(root: &Path) -> io::Result<()> {
-    chroot(root)?;
-    chdir("/")?;
-    let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
-    match setresgid(group, group, group).and_then(|()| setgroups(&[])).and_then(|()| setresuid(user, user, user)) {
-        // A user namespace may have no other user than its root.
-        Ok(()) | Err(Errno::EINVAL) => {}
-        Err(errno) => return Err(errno.into()),
-    }
-    let none = CapabilitySet::empty();
-    set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
-    prctl::set_dumpable(false)?;
-    Ok(prctl::set_no_new_privs()?)
-}
-
 struct Server {
     proxy: Proxy,
+    memory_bytes: u64,
     listening: Mutex<Listening>,
 }
 
@@ -159,6 +138,7 @@ impl Server {
                 }
                 Request::Listen => self.listen(frame.fds).await.map(|()| Reply::Done)?,
                 Request::Ping => Reply::Alive { is_draining: self.proxy.is_draining() },
+                Request::GetMemoryLimit => Reply::MemoryLimit { bytes: self.memory_bytes },
                 Request::Count => Reply::Counts(self.proxy.counts()),
                 Request::Sample(service) => Reply::Samples(self.proxy.sample(&service)),
             };

@@ -38,6 +38,7 @@ pub(crate) enum Request {
     Count,
     /// See [`shoal_proxy::Proxy::sample`].
     Sample(String),
+    GetMemoryLimit,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -54,6 +55,9 @@ pub(crate) enum Reply {
     },
     Counts(Counts),
     Samples(Vec<Sample>),
+    MemoryLimit {
+        bytes: u64,
+    },
 }
 
 /// A proxy, as the daemon sees it.

@@ -13,15 +13,24 @@ use tokio::{
 
 use crate::{
     Host,
-    proxy::{self, wire::Peer},
+    proxy::{
+        self,
+        wire::{Peer, Reply, Request},
+    },
 };
 
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const START_POLL: Duration = Duration::from_millis(5);
 
-/// The processes that an earlier daemon has left, each with its listening sockets.
+/// The processes that an earlier daemon has left, each with its listening sockets. One with another memory limit is not
+/// current, so a changed setting replaces it.
 pub(super) async fn running(host: &Host) -> Vec<(Peer, Vec<OwnedFd>)> {
-    Peer::all(host.run_dir()).await
+    let mut all = Peer::all(host.run_dir()).await;
+    for (peer, _) in all.iter_mut().filter(|(peer, _)| peer.is_current) {
+        let limit = peer.ask(&Request::GetMemoryLimit, &[]).await;
+        peer.is_current = matches!(limit, Ok(Reply::MemoryLimit { bytes }) if bytes == host.proxy_memory_bytes());
+    }
+    all
 }
 
 /// Starts a proxy in its own process group, so that a signal to the daemon's group does not end it.
@@ -37,6 +46,7 @@ pub(super) async fn start(host: &Host) -> io::Result<Peer> {
     let socket = dir.join(format!("{:08x}", rand::random::<u32>()));
     let mut command = Command::new(host.program());
     command.arg0("shoal").arg(proxy::VERB).arg(&socket).arg(host.access_log_dir());
+    command.arg(host.cgroup_parent()).arg(host.proxy_memory_bytes().to_string());
     // The daemon's environment may have the password of an HTTP proxy.
     command
         .env_clear()

@@ -24,6 +24,8 @@ use crate::{
 };
 
 const UPLOAD_QUOTA_BYTES: u64 = 20 << 30;
+/// Below this, the access log's buffers and pages would leave the proxy nothing for requests.
+const PROXY_MEMORY_MIN_BYTES: u64 = 64 << 20;
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 pub const DEFAULT_PORT: u16 = 2377;
@@ -54,6 +56,7 @@ pub(crate) struct Config {
     /// The command that prints the key to this manager's log.
     pub(crate) unlock_command: Option<String>,
     pub(crate) upload_quota_bytes: u64,
+    pub(crate) proxy_memory_bytes: Option<u64>,
     pub(crate) snapshot_pause_max: Duration,
     /// The settings of the default bridge. `None` with `--bridge none`.
     pub(crate) default_bridge: Option<DefaultBridge>,
@@ -120,6 +123,7 @@ impl Config {
             unlock_command: flags.unlock_command.clone().or(file.unlock_command),
             upload_quota_bytes: flags.upload_quota.or(file.upload_quota).unwrap_or(UPLOAD_QUOTA_BYTES),
             snapshot_pause_max: flags.snapshot_pause_max.or(file.snapshot_pause_max).unwrap_or(SNAPSHOT_PAUSE_MAX),
+            proxy_memory_bytes: flags.proxy_memory.or(file.proxy_memory),
             dns_listen: flags.dns_listen.or(file.dns_listen),
             mesos_listen: flags.mesos_listen.or(file.mesos_listen),
             metrics_listen: flags.metrics_listen.or(file.metrics_listen),
@@ -136,6 +140,9 @@ impl Config {
         }
         if !(Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&config.snapshot_pause_max) {
             return Err(Invalid::new("snapshot-pause-max", format!("{:?}", config.snapshot_pause_max), "1ms to 1h"));
+        }
+        if let Some(bytes) = config.proxy_memory_bytes.filter(|bytes| *bytes < PROXY_MEMORY_MIN_BYTES) {
+            return Err(Invalid::new("proxy-memory", bytes, format!("at least {}m", PROXY_MEMORY_MIN_BYTES >> 20)));
         }
         if config.docker_api_write && config.docker_api.is_none() {
             let reason = "there is no socket to write to; also set docker-api";
@@ -386,7 +393,9 @@ mod tests {
             mtu,
             raft_heartbeat,
             snapshot_pause_max,
+            proxy_memory,
         } = file::parse(&set).unwrap();
+        assert!(proxy_memory.is_some());
         assert!(raft_heartbeat.is_some() && upload_quota.is_some() && snapshot_pause_max.is_some());
         assert!(socket.is_some() && data_dir.is_some() && run_dir.is_some() && cgroup_parent.is_some());
         assert!(listen_addr.is_some() && advertise_addr.is_some() && data_path_port.is_some());

@@ -113,7 +113,7 @@ fn without_a_ca(site: &Site<'_>) -> anyhow::Result<()> {
     site.shows("shoal route ls", "shop.example web 80 100% 2 self-signed")?;
     ensure!(!site.sh("cat pebble.log")?.contains("GET /dir"), "the CA was asked before it was set");
     let status = site.sh(&format!("cat /proc/{}/status", site.proxy("m1")?))?;
-    for part in ["Uid: 65534 65534 65534", "CapPrm: 0000000000000000", "NoNewPrivs: 1"] {
+    for part in ["Uid: 65523 65523 65523", "CapPrm: 0000000000000000", "NoNewPrivs: 1"] {
         has(&status, part)?;
     }
     has(

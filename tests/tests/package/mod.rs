@@ -3,6 +3,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "a test runs programs")]
 
+mod processes;
+
 use anyhow::{Context as _, ensure};
 use shoal_tests::built;
 use std::{
@@ -13,7 +15,7 @@ use std::{
 };
 
 #[test]
-fn slow_both_packages_install_upgrade_and_leave_nothing_behind() -> anyhow::Result<()> {
+fn slow_both_packages_install_and_upgrade_confined_programs_and_leave_nothing_behind() -> anyhow::Result<()> {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let dir = tempfile::tempdir().context("make a directory for the packages")?;
     let package = |version: &str, kind: &[&str]| -> anyhow::Result<PathBuf> {
@@ -37,7 +39,7 @@ fn slow_both_packages_install_upgrade_and_leave_nothing_behind() -> anyhow::Resu
         .context("run unshare")?;
     let said = String::from_utf8_lossy(&ended.stdout) + String::from_utf8_lossy(&ended.stderr);
     ensure!(ended.status.success(), "{said}");
-    Ok(())
+    processes::check(&debs[0])
 }
 
 #[test]

@@ -1,4 +1,4 @@
-# Tests what needs a kernel with 802.1Q, bonding, teams, SCTP, NFS and cgroup v2. FILES: shoal, page.tar, sctp.pl.
+# Tests what needs a kernel with 802.1Q, bonding, teams, SCTP, NFS and cgroup v2. FILES: shoal, shoal-supervisor, page.tar, sctp.pl.
 # Emulation is slow, above all when code runs for the first time. So this uses one host, few programs, and the same
 # containers throughout. Tests that need two hosts or no such kernel are in tests/lab.
 set -eu
@@ -109,6 +109,19 @@ nfs() {
     umount /proc/fs/nfsd
 }
 
+# The proxy of a route that has no task.
+proxy() {
+    within_a_minute shoal service create --detach --name site --replicas 0 --route shop.example:80 page idle
+    eventually 'a proxy answers' contains 503 curl -s -o /dev/null -w '%{http_code}' -H 'Host: shop.example' http://127.0.0.1/
+    for pid in $(pidof shoal); do ! grep -q '^Uid:.65523' "/proc/$pid/status" || break; done
+    cgroup=/sys/fs/cgroup$(cut -d: -f3 "/proc/$pid/cgroup")
+    quarter=$(awk '/^MemTotal/ { print int($2 / 4096) }' /proc/meminfo)
+    holds "the proxy may take $quarter MiB" [ "$(cat "$cgroup/memory.max")" = $((quarter << 20)) ]
+    holds 'and no swap' [ "$(cat "$cgroup/memory.swap.max")" = 0 ]
+    holds "it lacks the daemon's out-of-memory score" [ "$(cat "/proc/$pid/oom_score_adj")" = 0 ]
+    within_a_minute shoal service rm site
+}
+
 # Runs on the lab's only host. Its neighbours are at the other end of a veth pair.
 inside() {
     begin shoal image import /files/page.tar page
@@ -179,6 +192,7 @@ inside() {
 
     sctp
     nfs
+    proxy
     within_a_minute shoal rm -f a big
     gone() { ! ip link show "$1"; }
     eventually 'a sub-interface is removed with the last container that needs it' gone wire0.50
@@ -193,6 +207,8 @@ if [ "${1:-}" = inside ]; then
     inside
 else
     ok 'the machine is up'
+    # As the package's unit has it.
+    echo -500 >/proc/$$/oom_score_adj
     shoal lab up --managers 1 --workers 0 >/dev/null
     ok 'a lab of one host'
     shoal lab exec m1 -- sh "$0" inside

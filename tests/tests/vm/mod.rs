@@ -14,6 +14,7 @@ fn vlans_bonds_teams_sctp_nfs_and_cgroups_v2_serve_under_debians_kernel() -> any
     image::write(&page)?;
     let mut script = Command::new(tests.join("scripts/vm.sh"));
     script.arg(tests.join("tests/vm/kernel.sh")).args([&built()?, &page, &tests.join("tests/vm/sctp.pl")]);
+    script.arg(built()?.with_file_name("shoal-supervisor"));
     script.env("VM_PACKAGES", "nfs-kernel-server libwrap0");
     let ended = script.output().with_context(|| format!("run {}", script.get_program().display()))?;
     let (said, errors) = (String::from_utf8_lossy(&ended.stdout), String::from_utf8_lossy(&ended.stderr));

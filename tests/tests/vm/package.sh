@@ -58,7 +58,7 @@ host() {
     nft list ruleset
     # systemd mounts the credentials of each service while that starts.
     cut -d' ' -f4,5 /proc/self/mountinfo | grep -v /run/credentials/ | sort
-    pgrep -af '^(/proc/self/exe|shoal) ' || true
+    pgrep -af '^(/proc/self/exe|shoal|shoal-supervisor) ' || true
     find / -xdev -name '*shoal*' ! -path '/files/*' ! -path '/tmp/*' ! -path '/var/log/*'
     find /sys/fs/cgroup -name '*shoal*'
 }

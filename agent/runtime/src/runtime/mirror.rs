@@ -14,7 +14,7 @@ use std::{
 };
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
-    process::{Child, ChildStdout, Command},
+    process::{Child, ChildStdout},
     time::{sleep, timeout},
 };
 
@@ -80,7 +80,7 @@ impl Runtime {
         });
         prepared.await?;
         let (child, mut reports) =
-            self.start_copying(&dir, &lock).map_err(Error::file("run", &self.0.config.supervisor))?;
+            self.start_copying(&dir, &lock).map_err(Error::file("run", self.0.config.supervisor.path()))?;
         while let Report::Progress { files, bytes } = next(&mut reports).await? {
             progress(files, bytes);
         }
@@ -123,8 +123,8 @@ impl Runtime {
     }
 
     fn start_copying(&self, dir: &Path, lock: &File) -> io::Result<(Child, Lines<BufReader<ChildStdout>>)> {
-        let mut command = Command::new(&self.0.config.supervisor);
-        command.arg("supervise").arg(dir).env_clear().current_dir("/").kill_on_drop(true);
+        let mut command = self.0.config.supervisor.command(dir);
+        command.kill_on_drop(true);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(lock.try_clone()?).spawn()?;
         let reports = BufReader::new(child.stdout.take().expect("it is a pipe")).lines();
         Ok((child, reports))

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use std::{fs, io, io::Write as _, os::fd::OwnedFd, os::unix::fs::OpenOptionsExt as _, process::Stdio};
-use tokio::{net::UnixStream, process::Command};
+use tokio::net::UnixStream;
 
 use super::{Runtime, START_TIMEOUT, blocking};
 use crate::{
@@ -99,12 +99,10 @@ impl Runtime {
         });
         let dir = dir.await?;
         let (mut socket, theirs) = socket_pair(id)?;
-        let supervisor = &self.0.config.supervisor;
-        let mut child = Command::new(supervisor)
-            .arg("supervise")
-            .arg(dir.path())
-            .env_clear()
-            .current_dir("/")
+        let program = &self.0.config.supervisor;
+        let supervisor = program.path();
+        let mut child = program
+            .command(dir.path())
             .stdin(theirs)
             .stdout(Stdio::null())
             .stderr(Stdio::null())

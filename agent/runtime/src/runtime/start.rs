@@ -5,7 +5,6 @@ use shoal_rt::durable;
 use std::{fs, process::Stdio, sync::Arc};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
-    process::Command,
     sync::watch,
 };
 
@@ -246,12 +245,10 @@ impl Runtime {
 
     /// Starts the supervisor and waits for its report.
     async fn launch(&self, id: &str, dir: &Dir, lock: fs::File, client: Stdio) -> Result<Report, Error> {
-        let supervisor = &self.0.config.supervisor;
-        let mut child = Command::new(supervisor)
-            .arg("supervise")
-            .arg(dir.path())
-            .env_clear()
-            .current_dir("/")
+        let program = &self.0.config.supervisor;
+        let supervisor = program.path();
+        let mut child = program
+            .command(dir.path())
             .stdin(lock)
             .stdout(Stdio::piped())
             .stderr(client)

@@ -20,7 +20,10 @@ use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount
 use std::{
     env, fs,
     io::{self, Read as _},
-    os::{fd::AsRawFd as _, unix::process::CommandExt as _},
+    os::{
+        fd::AsRawFd as _,
+        unix::{fs::MetadataExt as _, process::CommandExt as _},
+    },
     path::Path,
     process::{Command, exit},
 };
@@ -62,13 +65,11 @@ pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
     if is_read_only(Path::new(OWN)).map_err(os("check the shoal executable"))? {
         // The mount stays alive while the program is open. Detaching it allows `dir` to be deleted.
         let _ = unmount(&program, UnmountFlags::DETACH);
+        let _ = fs::remove_file(&program);
         return Ok(());
     }
     rootfs::leave_host_mounts().map_err(os("create a mount namespace"))?;
-    let mounted = fs::File::create(&program).and_then(|_| {
-        // The link's target is mounted, because the link itself leads into the mount namespace that this process has
-        // just left.
-        mount_bind(fs::read_link(OWN)?, &program)?;
+    let mounted = mount_own_program(&program).and_then(|()| {
         mount_remount(&program, MountFlags::BIND | MountFlags::RDONLY, c"")?;
         is_read_only(&program)
     });
@@ -76,6 +77,22 @@ pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
         return Err(Failure::Os("make the shoal executable read-only", io::ErrorKind::PermissionDenied.into()));
     }
     Err(os("run the shoal executable again")(Command::new(program).args(env::args_os().skip(1)).exec()))
+}
+
+/// Mounts the program of this process on a new file. If an upgrade has replaced it, it is copied there instead: a deleted
+/// file cannot be mounted, and its successor is of another build.
+fn mount_own_program(at: &Path) -> io::Result<()> {
+    let identity = |path: &Path| fs::metadata(path).map(|file| (file.dev(), file.ino()));
+    fs::File::create(at)?;
+    // The link's target is mounted, because the link itself leads into the mount namespace that this process has just left.
+    if mount_bind(fs::read_link(OWN)?, at).is_ok() {
+        if identity(at)? == identity(Path::new(OWN))? {
+            return Ok(());
+        }
+        unmount(at, UnmountFlags::DETACH)?;
+    }
+    fs::copy(OWN, at)?;
+    Ok(mount_bind(at, at)?)
 }
 
 impl Parent {

@@ -26,7 +26,7 @@ async fn daemon() {
         data_dir: PathBuf::from(dir).join("data"),
         run_dir: PathBuf::from(dir).join("run"),
         cgroup_parent: format!("/{name}"),
-        supervisor: supervisor(),
+        supervisor: supervisor().into(),
     };
     let runtime = Runtime::open(config).await.unwrap();
     for (id, script) in [
@@ -149,7 +149,7 @@ async fn the_next_daemon_follows_a_start_in_progress() {
     let host = Host::new();
     drop(host.open_with_busybox().await);
     let (slow, go) = slow_supervisor(&host);
-    let first = Runtime::open(RuntimeConfig { supervisor: slow, ..host.config() }).await.unwrap();
+    let first = Runtime::open(RuntimeConfig { supervisor: slow.into(), ..host.config() }).await.unwrap();
     let start = tokio::spawn({
         let (first, config) = (first.clone(), host.container("t1", "sleep 1000"));
         async move { first.start(config).await }
@@ -180,7 +180,7 @@ async fn during_a_restart_in_progress_the_next_daemon_reports_the_last_exit() {
     within(zero.wait("t1")).await.unwrap();
     drop(zero);
     let (slow, go) = slow_supervisor(&host);
-    let first = Runtime::open(RuntimeConfig { supervisor: slow, ..host.config() }).await.unwrap();
+    let first = Runtime::open(RuntimeConfig { supervisor: slow.into(), ..host.config() }).await.unwrap();
     let start = tokio::spawn({
         let (first, config) = (first.clone(), host.container("t1", "sleep 1000"));
         async move { first.start(config).await }

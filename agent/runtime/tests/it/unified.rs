@@ -18,7 +18,7 @@ async fn the_first_containers_of_a_host_may_start_at_the_same_time() {
     let supervisor = host.dir.path().join("supervisor");
     fs::write(&supervisor, script).unwrap();
     fs::set_permissions(&supervisor, fs::Permissions::from_mode(0o755)).unwrap();
-    let runtime = Runtime::open(RuntimeConfig { supervisor, ..host.config() }).await.unwrap();
+    let runtime = Runtime::open(RuntimeConfig { supervisor: supervisor.into(), ..host.config() }).await.unwrap();
     runtime.images().import(Cursor::new(busybox()), "busybox", Vec::new()).await.unwrap();
 
     let run = |id| ran(&runtime, host.container(id, "test -e /sys/fs/cgroup/cgroup.controllers"));

@@ -35,7 +35,7 @@ impl Host {
             data_dir: self.dir.path().join("data"),
             run_dir: self.dir.path().join("run"),
             cgroup_parent: self.cgroup(),
-            supervisor: supervisor(),
+            supervisor: supervisor().into(),
         }
     }
 

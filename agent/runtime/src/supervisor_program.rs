@@ -1,0 +1,114 @@
+//! Chooses the program of supervisors.
+//!
+//! `shoal` is position-independent, so each of its processes has its own copy of all pointers in its constants. The separate
+//! program `shoal-supervisor` is small and has a fixed address. It reads the daemon's records, so it must be of the daemon's
+//! build. Without such a one, `shoal supervise` serves.
+
+use nix::libc::O_PATH;
+use std::{
+    fs::{self, File, Metadata},
+    io,
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    },
+    path::{Path, PathBuf},
+    process::Stdio,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{process::Command, time::timeout};
+
+const NAME: &str = "shoal-supervisor";
+/// Where it may be, from the directory of `shoal`: where cargo leaves it, and where the packages do.
+const PLACES: [&str; 2] = [".", "../lib/shoal"];
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A program that calls [`crate::supervise()`] when it is started as `PROGRAM supervise DIR`.
+#[derive(Debug, Clone)]
+pub struct SupervisorProgram {
+    own: PathBuf,
+    separate: Option<Arc<Separate>>,
+}
+
+/// The separate program. It is started through its descriptor, because an upgrade gives its path to another build.
+#[derive(Debug)]
+struct Separate {
+    path: PathBuf,
+    file: File,
+    checked: Metadata,
+}
+
+impl From<PathBuf> for SupervisorProgram {
+    fn from(own: PathBuf) -> Self {
+        Self { own, separate: None }
+    }
+}
+
+impl SupervisorProgram {
+    /// The subcommand of a supervisor.
+    pub const VERB: &str = "supervise";
+    /// The subcommand with which both programs print their build.
+    pub const BUILD_VERB: &str = "build-id";
+
+    /// The separate program that is installed with `own`, if it is of this build. Otherwise `own` itself.
+    pub async fn find(own: &Path, build: &str) -> Self {
+        let installed = fs::read_link(own).unwrap_or_else(|_| own.to_owned());
+        for path in PLACES.map(|place| installed.with_file_name(place).join(NAME)) {
+            match Separate::open(&path, own, build).await {
+                Ok(separate) => return Self { own: own.to_owned(), separate: Some(Arc::new(separate)) },
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => tracing::warn!(path = %path.display(), %error, "cannot use this program for supervisors"),
+            }
+        }
+        tracing::info!("no {NAME} of this build is installed, so each container takes more memory");
+        own.to_owned().into()
+    }
+
+    /// The command that supervises what is described in `dir`.
+    pub(crate) fn command(&self, dir: &Path) -> Command {
+        let mut command = self.separate().map_or_else(|| Command::new(&self.own), Separate::command);
+        command.arg(Self::VERB).arg(dir).env_clear().current_dir("/");
+        command
+    }
+
+    /// The program's name in messages.
+    pub(crate) fn path(&self) -> &Path {
+        self.separate().map_or(&self.own, |separate| &separate.path)
+    }
+
+    fn separate(&self) -> Option<&Separate> {
+        self.separate.as_deref().filter(|separate| separate.is_unchanged())
+    }
+}
+
+impl Separate {
+    async fn open(path: &Path, own: &Path, build: &str) -> io::Result<Self> {
+        let file = File::options().read(true).custom_flags(O_PATH).open(path)?;
+        let (checked, own) = (file.metadata()?, fs::metadata(own)?);
+        // It runs as root, and `shoal` may have been copied into a directory such as /tmp.
+        if ![0, own.uid()].contains(&checked.uid()) || checked.mode() & !own.mode() & 0o022 != 0 {
+            return Err(io::Error::other("it can be changed by users who cannot change shoal"));
+        }
+        let separate = Self { path: path.to_owned(), file, checked };
+        let mut command = separate.command();
+        command.arg(SupervisorProgram::BUILD_VERB).env_clear().stdin(Stdio::null()).kill_on_drop(true);
+        let said = timeout(ANSWER_TIMEOUT, command.output()).await??.stdout;
+        match said.trim_ascii() == build.as_bytes() {
+            true => Ok(separate),
+            false => Err(io::Error::other(format!("it is not of the build {build}"))),
+        }
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new(format!("/proc/self/fd/{}", self.file.as_raw_fd()));
+        command.arg0(NAME);
+        command
+    }
+
+    /// A package replaces the file, but `cp` writes into it.
+    fn is_unchanged(&self) -> bool {
+        let content = |file: &Metadata| (file.len(), file.mtime(), file.mtime_nsec());
+        self.file.metadata().is_ok_and(|now| content(&now) == content(&self.checked))
+    }
+}
