@@ -54,22 +54,27 @@ preflight() {
     fi
     # In a cluster, Shoal has these ports itself.
     if [ ! -e /var/lib/shoal/cluster.json ] && have ss; then
-        port TCP 2377 "$(ss -Hltn 'sport = :2377')" "choose another one with listen-addr in /etc/shoal/daemon.toml"
-        port UDP 4789 "$(ss -Hlun 'sport = :4789')" "choose another one with shoal init --data-path-port"
+        port TCP 2377 "$(ss -Hltnp 'sport = :2377')" "Docker Swarm" "choose another one with listen-addr in /etc/shoal/daemon.toml"
+        port UDP 4789 "$(ss -Hlunp 'sport = :4789')" "Docker Swarm" "choose another one with shoal init --data-path-port"
+        for web in 80 443; do
+            port TCP $web "$(ss -Hltnp "sport = :$web")" "a web server" "this host cannot serve routes"
+        done
     fi
     for firewall in firewalld ufw; do
         if systemctl -q is-active $firewall 2>/dev/null; then
-            warn "$firewall runs: let it accept TCP 2377 and UDP 4789, 14789 and 14790 of other hosts, and the ports that you publish"
+            warn "$firewall runs: let it accept TCP 2377 and UDP 4789, 14789 and 14790 of other hosts, TCP 80 and 443 for routes, and the ports that you publish"
         fi
     done
     [ $works = yes ] || fail "this host cannot run Shoal"
 }
 
+# port PROTOCOL NUMBER SOCKETS LIKELY_OWNER OTHERWISE: SOCKETS is what ss prints. It names no owner for a socket of the kernel.
 port() {
     if [ -z "$3" ]; then
         ok "port $2/$1 is free"
     else
-        warn "port $2/$1 is in use, perhaps by Docker Swarm: end that program, or $4"
+        owner=$(echo "$3" | sed -n 's/.*users:(("\([^"]*\)".*/ by \1/p' | head -n1)
+        warn "port $2/$1 is in use${owner:-, perhaps by $4}: end that program, or $5"
     fi
 }
 

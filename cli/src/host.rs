@@ -1,6 +1,7 @@
 //! The commands that only a host runs: the daemon, its helper processes, and the lab. They all ignore contexts.
 
 mod allocator;
+mod probe;
 mod stdio;
 
 use shoal_client::{DEFAULT_SOCKET, context::store::DEFAULT, endpoint::Endpoint};
@@ -63,6 +64,7 @@ pub(crate) fn internal() -> Option<ExitCode> {
                 _ => end(&Failure::usage("float RUN_DIR is an internal command: only the daemon runs it")),
             }
         }
+        shoal_client::servers::probe::VERB => status(probe::run()),
         shoal_tunnel::VERB => shoal_tunnel::main(argv),
         shoal_daemon::plugin::docker::VERB => shoal_daemon::plugin::docker::main(argv),
         lab::init::VERB => lab::init::main(argv),

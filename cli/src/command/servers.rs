@@ -1,7 +1,7 @@
 //! `cluster create` and `node add`.
 
 use shoal_client::{
-    context::store::{self, Store},
+    context::store::Store,
     servers::{self, Server},
 };
 use shoal_flags::args::{
@@ -22,7 +22,8 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<ExitCode, 
     let (store, proxy) = (Store::of_user(), a.acme.change(&[], &[])?);
     // This refuses a name that no context can have.
     store.directory(&a.name)?;
-    let client = servers::create(&store, &a.name, examine(&a.servers).await?, proxy, ATTENDED).await?;
+    let client =
+        servers::create(&store, &a.name, examine(&a.servers).await?, a.servers.subnet, proxy, ATTENDED).await?;
     store.set_current(&a.name)?;
     if daemon.choice().ok() != Some(Choice::Context(a.name.clone())) {
         out::note("warning: SHOAL_HOST and SHOAL_CONTEXT override the current context: unset them");
@@ -39,7 +40,7 @@ pub(super) async fn add(daemon: &Connection, a: &Add) -> Result<(), Failure> {
     let request =
         shoal_proto::pb::GetJoinTokenRequest { role: shoal_proto::pb::Role::from(a.role).into(), rotate: false };
     client.control().get_join_token(request).await?;
-    servers::add(client, examine(&a.servers).await?, a.role, ATTENDED).await?;
+    servers::add(client, examine(&a.servers).await?, a.role, a.servers.subnet, ATTENDED).await?;
     daemon.learn_managers(client).await;
     warn_of_two_managers(client).await;
     doctor::run_with(client, &Doctor { node: None, format: None }).await.map(drop)
@@ -57,10 +58,12 @@ impl From<servers::Error> for Failure {
             servers::Error::Dial(error) => return error.into(),
             servers::Error::Store(error) => return error.into(),
             servers::Error::Package(..) => Exit::Usage,
-            servers::Error::Unfit(ref all) if matches!(all[..], [servers::Error::Store(store::Error::Exists(_))]) => {
-                Exit::Conflict
-            }
-            servers::Error::Server(..) | servers::Error::Unfit(_) | servers::Error::Ssh(_) => Exit::General,
+            servers::Error::Unfit(ref all) if matches!(all[..], [servers::Error::OtherContext(_)]) => Exit::Conflict,
+            servers::Error::OtherContext(_) => Exit::Conflict,
+            servers::Error::Server(..)
+            | servers::Error::Unreached(_)
+            | servers::Error::Unfit(_)
+            | servers::Error::Ssh(_) => Exit::General,
         };
         Self::new(exit, error.to_string())
     }

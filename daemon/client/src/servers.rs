@@ -4,12 +4,21 @@
 //! first.
 
 mod address;
+pub mod probe;
 mod server;
+mod trial;
 
 use futures::{StreamExt as _, stream};
+use ipnet::IpNet;
 use shoal_common::{Name, node::Role};
 use shoal_proto::pb;
-use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
@@ -40,6 +49,12 @@ pub enum Error {
     Server(Destination, String),
     #[error("no server was changed\n{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("\n"))]
     Unfit(Vec<Error>),
+    #[error("{0}")]
+    Unreached(String),
+    #[error(
+        "context {0} already exists, and leads to other servers: choose another name, or run 'shoal context rm {0}'"
+    )]
+    OtherContext(Name),
     #[error("cannot read {}: {}", .0.display(), .1)]
     Package(PathBuf, io::Error),
     #[error("cannot run ssh: {0}")]
@@ -89,45 +104,49 @@ fn role(index: usize, servers: usize) -> Role {
     if index < if servers < 3 { 1 } else { 3 } { Role::Manager } else { Role::Worker }
 }
 
-/// Makes a cluster of the servers, and stores it as a context. Returns a connection to its first manager.
+/// Makes a cluster of the servers, and stores it as a context. Returns a connection to its first manager. With a `subnet`, the
+/// servers advertise their addresses in it.
 pub async fn create(
     store: &Store,
     name: &Name,
     mut servers: Vec<Server>,
+    subnet: Option<IpNet>,
     proxy: Option<pb::ProxyChange>,
     attendance: Attendance,
 ) -> Result<Client, Error> {
     let stored = store.check_free(name).is_err().then(|| store.get(name)).transpose()?;
-    let nodes = match resumed(&servers[0], name, stored.as_ref()).await {
+    let nodes = match resumed(&servers, name, stored.as_ref()).await {
         Ok(nodes) => nodes,
         Err(problem) => refuse(&servers, vec![problem]).await.map(|()| Vec::new())?,
     };
-    prepare(&mut servers, &nodes).await?;
+    prepare(&mut servers, &nodes, subnet).await?;
     let (first, client) = (&servers[0], servers[0].daemon().await?);
-    if first.member.is_none() {
-        let address = address::of_first(&Vec::from_iter(servers.iter().map(|it| &it.facts)));
-        let request = pb::InitRequest {
-            advertise_addr: address.map(|ip| ip.to_string()).unwrap_or_default(),
-            ..Default::default()
-        };
+    let addresses = if first.member.is_some() {
+        let advice = ". Or run 'shoal leave --force' on the hosts of that cluster, which ends it; this command then chooses \
+                      another address";
+        joining_addresses(&client, &servers, subnet, advice, attendance).await?
+    } else {
+        let addresses = trial::of_new_cluster(&Vec::from_iter(&servers), subnet, attendance).await?;
+        let request = pb::InitRequest { advertise_addr: text(addresses[0]), ..Default::default() };
         let reply = client
             .local()
             .init(request)
             .await
             .map_err(|it| first.refused(format!("cannot create the cluster: {}", it.message())))?;
         attendance.note(&format!("{}: the first manager, at {}", first.facts.hostname, reply.get_ref().manager_addr));
-    }
+        addresses
+    };
     let count = servers.len();
-    if stored.is_none() {
+    let cluster = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().id;
+    if stored.is_none_or(|context| context.cluster != cluster) {
         let managers = servers.iter().enumerate().filter(|(index, _)| role(*index, count) == Role::Manager);
-        let cluster = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().id;
-        store.create(
+        store.write(
             name,
             &Context { cluster, endpoints: managers.map(|(_, it)| Endpoint::Ssh(it.to.clone())).collect() },
         )?;
     }
-    for (index, server) in servers.iter().enumerate() {
-        join(&client, server, role(index, count), attendance).await?;
+    for (index, (server, address)) in servers.iter().zip(addresses).enumerate() {
+        join(&client, server, role(index, count), address, attendance).await?;
     }
     if proxy.is_some() {
         client.control().update_cluster(pb::UpdateClusterRequest { proxy, ..Default::default() }).await?;
@@ -135,32 +154,65 @@ pub async fn create(
     Ok(client)
 }
 
-/// The hosts of the cluster that an earlier run has begun with this server. Any other cluster is refused.
-async fn resumed(first: &Server, name: &Name, stored: Option<&Context>) -> Result<Vec<pb::Node>, Error> {
+/// The hosts of the cluster that an earlier run has begun with the first server. Any other cluster is refused, and so is a
+/// context that may still lead to one.
+async fn resumed(servers: &[Server], name: &Name, stored: Option<&Context>) -> Result<Vec<pb::Node>, Error> {
+    let first = &servers[0];
     let in_another =
         || first.refused("is in another cluster: run 'shoal leave' there, or reach it with 'shoal context create'");
-    match (&first.member, stored) {
-        (None, None) => return Ok(Vec::new()),
-        (None, Some(_)) => return Err(store::Error::Exists(name.clone()).into()),
-        (Some(member), _) if member.role() != pb::Role::Manager => return Err(in_another()),
-        (Some(_), _) => {}
+    // The first server's cluster is compared with the context below.
+    let free = servers.iter().filter(|it| it.member.is_none() || it.to == first.to);
+    let free = Vec::from_iter(free.map(|it| Endpoint::Ssh(it.to.clone())));
+    let is_name_free = stored.is_none_or(|context| context.endpoints.iter().all(|it| free.contains(it)));
+    match &first.member {
+        None if is_name_free => return Ok(Vec::new()),
+        None => return Err(Error::OtherContext(name.clone())),
+        Some(member) if member.role() != pb::Role::Manager => return Err(in_another()),
+        Some(_) => {}
     }
     let client = first.daemon().await?;
     let id = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().id;
     let nodes = nodes::list(&client, &[]).await?;
     let services = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
     // The earlier run may have ended before it stored the context.
-    let is_ours = stored.map_or(nodes.len() == 1 && services.is_empty(), |context| context.cluster == id);
-    if is_ours { Ok(nodes) } else { Err(in_another()) }
+    let is_new = is_name_free && nodes.len() == 1 && services.is_empty();
+    if is_new || stored.is_some_and(|context| context.cluster == id) { Ok(nodes) } else { Err(in_another()) }
 }
 
-/// Joins the servers to the client's cluster.
-pub async fn add(client: &Client, mut servers: Vec<Server>, role: Role, attendance: Attendance) -> Result<(), Error> {
-    prepare(&mut servers, &nodes::list(client, &[]).await?).await?;
-    for server in &servers {
-        join(client, server, role, attendance).await?;
+/// Joins the servers to the client's cluster. With a `subnet`, they advertise their addresses in it.
+pub async fn add(
+    client: &Client,
+    mut servers: Vec<Server>,
+    role: Role,
+    subnet: Option<IpNet>,
+    attendance: Attendance,
+) -> Result<(), Error> {
+    prepare(&mut servers, &nodes::list(client, &[]).await?, subnet).await?;
+    for (server, address) in servers.iter().zip(joining_addresses(client, &servers, subnet, "", attendance).await?) {
+        join(client, server, role, address, attendance).await?;
     }
     Ok(())
+}
+
+/// The address that each server advertises in the client's cluster. A member has none, because it keeps its own.
+async fn joining_addresses(
+    client: &Client,
+    servers: &[Server],
+    subnet: Option<IpNet>,
+    advice: &str,
+    attendance: Attendance,
+) -> Result<Vec<Option<IpAddr>>, Error> {
+    let request = pb::GetJoinTokenRequest { role: pb::Role::Worker.into(), rotate: false };
+    let manager = client.control().get_join_token(request).await?.into_inner().manager_addr;
+    let manager = manager.parse().map_err(|_| Status::internal(format!("the manager's address is {manager:?}")))?;
+    let joining = Vec::from_iter(servers.iter().filter(|server| server.member.is_none()));
+    let mut addresses = trial::of_joining(&joining, manager, subnet, advice, attendance).await?.into_iter();
+    Ok(servers.iter().map(|it| if it.member.is_none() { addresses.next().flatten() } else { None }).collect())
+}
+
+/// An address in a request, where the empty text leaves the choice to the daemon.
+fn text(address: Option<IpAddr>) -> String {
+    address.map(|ip| ip.to_string()).unwrap_or_default()
 }
 
 /// Whether the server is this node. Another cluster has the same ids, so the address must agree too.
@@ -169,8 +221,27 @@ pub fn is_node(server: &Server, node: &pb::Node) -> bool {
     pair.is_some_and(|(own, known)| own.node == node.id && own.advertise_addr == known.control_addr)
 }
 
+/// Why the server cannot advertise an address in the subnet. One whose settings name an address keeps that.
+fn outside(server: &Server, subnet: IpNet) -> Option<Error> {
+    let advertised = server.member.as_ref().and_then(|it| it.advertise_addr.parse::<SocketAddr>().ok());
+    let why = match advertised.map(|at| at.ip()) {
+        _ if server.facts.advertises => return None,
+        Some(ip) if subnet.contains(&ip) => return None,
+        Some(ip) => format!(
+            "is in the cluster as {ip}, which is not in {subnet}: move it with advertise-addr in its daemon.toml, or run \
+             'shoal leave --force' there"
+        ),
+        None if address::of_other(&server.facts, None, Some(subnet)).is_some() => return None,
+        None => {
+            let own = Vec::from_iter(server.facts.addresses.iter().map(|it| it.net.addr().to_string()));
+            format!("has no address in {subnet}, only these: {}", own.join(", "))
+        }
+    };
+    Some(server.refused(why))
+}
+
 /// Checks that the servers can join these nodes, and then installs Shoal on them.
-async fn prepare(servers: &mut [Server], nodes: &[pb::Node]) -> Result<(), Error> {
+async fn prepare(servers: &mut [Server], nodes: &[pb::Node], subnet: Option<IpNet>) -> Result<(), Error> {
     let mut names =
         BTreeSet::from_iter(nodes.iter().filter_map(|node| Some(node.description.as_ref()?.hostname.clone())));
     let problems =
@@ -184,7 +255,8 @@ async fn prepare(servers: &mut [Server], nodes: &[pb::Node]) -> Result<(), Error
                 }
             }
         });
-    refuse(servers, problems.collect()).await?;
+    let problems = problems.chain(servers.iter().filter_map(|server| outside(server, subnet?))).collect();
+    refuse(servers, problems).await?;
     let mut installations = Vec::new();
     for server in servers {
         installations.push(async move {
@@ -202,21 +274,29 @@ async fn prepare(servers: &mut [Server], nodes: &[pb::Node]) -> Result<(), Error
 }
 
 /// Returns once the server is a ready host of the client's cluster, and has its label.
-async fn join(client: &Client, server: &Server, role: Role, attendance: Attendance) -> Result<(), Error> {
+async fn join(
+    client: &Client,
+    server: &Server,
+    role: Role,
+    address: Option<IpAddr>,
+    attendance: Attendance,
+) -> Result<(), Error> {
     let own = server.daemon().await?;
     let mut id = own.local().status(pb::StatusRequest {}).await?.into_inner().node;
     if id == 0 {
         let request = pb::GetJoinTokenRequest { role: pb::Role::from(role).into(), rotate: false };
         let pb::GetJoinTokenReply { token, manager_addr } =
             client.control().get_join_token(request).await?.into_inner();
-        let request = pb::JoinClusterRequest { token, remote: manager_addr, ..Default::default() };
+        let request =
+            pb::JoinClusterRequest { token, remote: manager_addr, advertise_addr: text(address), ..Default::default() };
         let joined = own
             .local()
             .join_cluster(request)
             .await
             .map_err(|it| server.refused(format!("cannot join: {}", it.message())))?;
         let pb::JoinClusterReply { node, warnings, .. } = joined.into_inner();
-        attendance.note(&format!("{}: joined as a {role}", server.facts.hostname));
+        let at = address.map(|ip| format!(", at {ip}")).unwrap_or_default();
+        attendance.note(&format!("{}: joined as a {role}{at}", server.facts.hostname));
         warnings.iter().for_each(|warning| attendance.note(&format!("warning: {warning}")));
         id = node;
     }

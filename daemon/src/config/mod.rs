@@ -63,6 +63,11 @@ pub(crate) struct Config {
 }
 
 impl Daemon {
+    /// Where a daemon with these flags listens for other hosts, and the address that its settings advertise.
+    pub fn addresses(&self) -> anyhow::Result<(SocketAddr, Option<IpAddr>)> {
+        Config::read(self, Path::new(DEFAULT_SOCKET)).map(|config| (config.listen_addr, config.advertise_addr))
+    }
+
     /// The socket at which a daemon with these flags serves Docker's API.
     pub fn docker_api(&self) -> anyhow::Result<PathBuf> {
         Config::read(self, Path::new(DEFAULT_SOCKET))?.docker_api.with_context(|| {

@@ -1,6 +1,8 @@
 //! `cluster create` and `node add` through a real sshd, on hosts that have Shoal. `tests/scripts/vm/tutorial.sh` also
 //! installs and upgrades its package.
 
+mod clouds;
+
 use anyhow::ensure;
 use shoal_tests::{Shape, in_lab_without_cluster};
 

@@ -57,6 +57,10 @@ pub struct Servers {
     /// Shoal's Debian package; repeatable, once for each architecture (default: the servers have Shoal already)
     #[arg(long, value_name = "FILE")]
     pub package: Vec<PathBuf>,
+    /// The network over which the servers reach each other, such as 10.0.0.0/16 (default: a private one that works, or else
+    /// the public one)
+    #[arg(long, value_parser = crate::units::subnet)]
+    pub subnet: Option<ipnet::IpNet>,
 }
 
 #[derive(Debug, Args)]

@@ -1,6 +1,7 @@
 //! A connection through the system's `ssh`, which runs `shoal dial-stdio` on the daemon's host. So the user's keys, agent,
 //! known hosts and jump hosts work as they always do.
 
+mod root;
 mod shared;
 
 use std::{
@@ -21,6 +22,7 @@ use tokio::{
 
 use super::Attendance;
 use crate::Client;
+pub(crate) use root::RootLogin;
 use shared::SharedLogin;
 
 /// The line that `shoal dial-stdio` prints once it has reached the daemon. The daemon's bytes follow.
@@ -65,6 +67,8 @@ pub struct Destination {
     socket: Option<String>,
     /// Whether commands run as root there, through sudo if need be.
     is_root: bool,
+    /// The login of a [`RootLogin`].
+    root_login: Option<SharedLogin>,
 }
 
 /// Why ssh gave no connection. The messages of ssh and of the remote command have been shown already.
@@ -108,17 +112,6 @@ impl Error {
 type Stream = Join<BufReader<ChildStdout>, ChildStdin>;
 
 impl Destination {
-    pub(crate) fn as_root(&self) -> Self {
-        Self { is_root: true, ..self.clone() }
-    }
-
-    /// The ssh that has the remote shell run this line. It logs in again, because set-up changes users and their groups.
-    pub(crate) async fn command(&self, line: &str, attendance: Attendance) -> Command {
-        let mut ssh = Command::new("ssh");
-        ssh.args(connect_timeout(&self.settings(attendance).await)).args(self.login(attendance)).arg(line);
-        ssh
-    }
-
     pub(super) async fn connect(&self, attendance: Attendance) -> Result<Client, Error> {
         // Open the first stream here: tonic would hide the cause of a failure.
         let (mut first, to) = (Some(self.open(attendance).await?), self.clone());
@@ -137,6 +130,8 @@ impl Destination {
     async fn open(&self, attendance: Attendance) -> Result<Stream, Error> {
         let settings = self.settings(attendance).await;
         let mut options = Vec::from_iter(connect_timeout(&settings).map(str::to_owned));
+        // If that login has ended, ssh logs in for this connection alone.
+        options.extend(self.root_login.iter().flat_map(|login| ["-oControlMaster=no".to_owned(), login.path_option()]));
         let Some(login) = SharedLogin::of(&settings).filter(|_| !self.is_root) else {
             return self.start(&options, attendance).await;
         };
@@ -285,6 +280,7 @@ impl FromStr for Destination {
             port,
             socket: socket.map(str::to_owned),
             is_root: false,
+            root_login: None,
         })
     }
 }

@@ -6,6 +6,8 @@ echo "fact reached $(echo "${SSH_CONNECTION:-}" | cut -d' ' -f3)"
 ! command -v shoal >/dev/null || echo "fact shoal yes"
 [ ! -e /var/lib/shoal/cluster.json ] || echo "fact member yes"
 ! grep -qs '^advertise-addr' /etc/shoal/daemon.toml || echo "fact advertises yes"
-ip -o address show scope global 2>/dev/null | while read -r _ link _ address _; do
-    [ -d "/sys/class/net/$link/bridge" ] || echo "fact address $link $address"
+ip -o address show scope global 2>/dev/null | grep -vwE 'temporary|deprecated' | while read -r _ link _ address _; do
+    kind=link
+    [ ! -d "/sys/class/net/$link/bridge" ] || kind=bridge
+    echo "fact address $kind $link $address"
 done

@@ -2,13 +2,16 @@
 
 use ipnet::IpNet;
 use shoal_proto::pb;
-use std::{io, net::IpAddr, path::PathBuf, process::Stdio};
+use std::{io, net::IpAddr, path::PathBuf, process::ExitStatus};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::Error;
 use crate::{
     Client,
-    endpoint::{Attendance, Endpoint, ssh::Destination},
+    endpoint::{
+        Attendance,
+        ssh::{Destination, RootLogin},
+    },
 };
 
 const INSTALL: &str = include_str!("../../../../deploy/install.sh");
@@ -21,21 +24,39 @@ const STAGE: &str = r#"set -e; cat >"$0"; echo "fact package $(dpkg-deb --show -
 /// How much of a command's output is kept, and how many of its last lines an error shows.
 const OUTPUT_MAX_BYTES: u64 = 1 << 20;
 const SHOWN_LINES: usize = 10;
+const SHOWN_LINE_MAX_BYTES: usize = 400;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Facts {
     pub(super) hostname: String,
     /// The server's end of the ssh connection.
     pub(super) reached: Option<IpAddr>,
-    /// Each address with its link. Bridges are left out, because their subnets are usually the host's own.
-    pub(super) addresses: Vec<(String, IpNet)>,
+    pub(super) addresses: Vec<Address>,
     /// Whether its settings name the address to advertise.
     pub(super) advertises: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Address {
+    pub(super) link: String,
+    pub(super) net: IpNet,
+    /// The subnet of a bridge is usually the host's own.
+    pub(super) is_bridge: bool,
+}
+
+impl Address {
+    fn parse(fact: &str) -> Option<Self> {
+        let [kind, link, net] = Vec::from_iter(fact.split(' '))[..] else { return None };
+        // An address with a peer has no length.
+        let net = net.parse().or_else(|_| net.parse::<IpAddr>().map(IpNet::from)).ok()?;
+        Some(Self { link: link.to_owned(), net, is_bridge: kind == "bridge" })
+    }
 }
 
 #[derive(Debug)]
 pub struct Server {
     pub to: Destination,
+    pub(super) login: RootLogin,
     pub(super) facts: Facts,
     /// What its daemon says, if it is in a cluster.
     pub member: Option<pb::StatusReply>,
@@ -47,18 +68,21 @@ pub struct Server {
 impl Server {
     /// Checks that Shoal can run there, and sends the first of the packages that fits. It changes nothing else.
     pub async fn examine(to: Destination, packages: &[PathBuf], attendance: Attendance) -> Result<Self, Error> {
-        let mut server = Self { to, facts: Facts::default(), member: None, needs_package: false, attendance };
+        let login = RootLogin::new(&to, attendance).await;
+        let mut server = Self { to, login, facts: Facts::default(), member: None, needs_package: false, attendance };
         let said = server.run("cannot be used", "sh -s -- --check", [FACTS, INSTALL].concat().as_bytes()).await?;
         for warning in said.lines().filter_map(|line| line.strip_prefix("warning")) {
             attendance.note(&format!("warning: {}: {}", server.to, warning.trim()));
         }
-        let address =
-            |text: &str| text.split_once(' ').and_then(|(link, net)| Some((link.to_owned(), net.parse().ok()?)));
         let fact = |name| facts(&said, name).next();
+        // A server that refuses the user may run a command of its own instead, which succeeds.
+        let Some(hostname) = fact("hostname") else {
+            return Err(server.refused(format!("cannot be used:{}", reason(&said, "", ExitStatus::default()))));
+        };
         server.facts = Facts {
-            hostname: fact("hostname").unwrap_or_default().to_owned(),
+            hostname: hostname.to_owned(),
             reached: fact("reached").and_then(|ip| ip.parse().ok()),
-            addresses: facts(&said, "address").filter_map(address).collect(),
+            addresses: facts(&said, "address").filter_map(Address::parse).collect(),
             advertises: fact("advertises").is_some(),
         };
         if fact("member").is_some() || (packages.is_empty() && fact("shoal").is_some()) {
@@ -124,7 +148,7 @@ impl Server {
     }
 
     pub async fn daemon(&self) -> Result<Client, Error> {
-        Ok(Endpoint::Ssh(self.to.as_root()).dial(self.attendance, None).await?)
+        Ok(self.login.daemon().dial(self.attendance, None).await?)
     }
 
     pub(super) fn refused(&self, why: impl Into<String>) -> Error {
@@ -133,9 +157,7 @@ impl Server {
 
     /// Runs a line as root, and returns its output.
     async fn run(&self, failure: &str, line: &str, mut input: impl AsyncRead + Unpin) -> Result<String, Error> {
-        let mut ssh = self.to.as_root().command(line, self.attendance).await;
-        let ssh = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn();
-        let mut ssh = ssh.map_err(Error::Ssh)?;
+        let mut ssh = self.login.command(line).spawn().map_err(Error::Ssh)?;
         let (stdin, stdout, stderr) = (ssh.stdin.take(), ssh.stdout.take(), ssh.stderr.take());
         let send = async {
             match stdin {
@@ -144,18 +166,32 @@ impl Server {
             }
         };
         let (sent, stdout, stderr, status) = tokio::join!(send, read(stdout), read(stderr), ssh.wait());
-        if status.map_err(Error::Ssh)?.success() {
-            return sent.map(|_| stdout).map_err(|error| self.refused(format!("{failure}: {error}")));
+        let status = status.map_err(Error::Ssh)?;
+        match sent {
+            Ok(_) if status.success() => Ok(stdout),
+            Err(error) if status.success() && error.kind() != io::ErrorKind::BrokenPipe => {
+                Err(self.refused(format!("{failure}: {error}")))
+            }
+            Ok(_) | Err(_) => Err(self.refused(format!("{failure}:{}", reason(&stdout, &stderr, status)))),
         }
-        let broken = stdout.lines().filter_map(|line| line.strip_prefix("broken"));
-        let lines = Vec::from_iter(broken.chain(stderr.lines()).map(|line| format!("\n    {}", line.trim())));
-        let hint = if stderr.contains("sudo:") {
-            "\n    log in as root, or as a user who may use sudo without a password"
-        } else {
-            ""
-        };
-        Err(self.refused(format!("{failure}:{}{hint}", lines[lines.len().saturating_sub(SHOWN_LINES)..].concat())))
     }
+}
+
+/// The last lines of a command that has failed, without those that report no fault. It is never empty.
+fn reason(stdout: &str, stderr: &str, status: ExitStatus) -> String {
+    let is_report = |line: &&str| ["fact ", "ok  ", "warning  "].iter().any(|word| line.starts_with(word));
+    let said = stdout.lines().filter(|line| !is_report(line)).map(|line| line.strip_prefix("broken  ").unwrap_or(line));
+    let lines = Vec::from_iter(said.chain(stderr.lines()).map(str::trim).filter(|line| !line.is_empty()));
+    let shown = lines[lines.len().saturating_sub(SHOWN_LINES)..].iter();
+    let mut reason = String::from_iter(
+        shown.map(|line| format!("\n    {}", &line[..line.floor_char_boundary(SHOWN_LINE_MAX_BYTES)])),
+    );
+    if reason.is_empty() {
+        reason = format!(" its login says nothing, and ends with {status}");
+    } else if stderr.contains("sudo:") {
+        reason += "\n    log in as root, or as a user who may use sudo without a password";
+    }
+    reason
 }
 
 async fn read(pipe: Option<impl AsyncRead + Unpin>) -> String {
@@ -172,4 +208,20 @@ fn facts<'s>(output: &'s str, name: &'s str) -> impl Iterator<Item = &'s str> {
     let values =
         output.lines().filter_map(move |line| line.strip_prefix("fact ")?.strip_prefix(name)?.strip_prefix(' '));
     values.filter(|value| !value.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_always_has_a_reason() {
+        let reason = |stdout, stderr| reason(stdout, stderr, ExitStatus::default());
+        let checked = "fact hostname a\nok       cgroups\nbroken   no vxlan\nwarning  no clock\n";
+        assert_eq!(reason(checked, "install: unfit\n"), "\n    no vxlan\n    install: unfit");
+        assert_eq!(reason("Please login as debian.\r\n\r\n", ""), "\n    Please login as debian.");
+        assert!(reason("\n", "").contains("says nothing, and ends with exit status: 0"));
+        let long = "\u{e4}".repeat(1000);
+        assert!(reason(&long, "").len() < 2 * SHOWN_LINE_MAX_BYTES);
+    }
 }

@@ -138,7 +138,7 @@ impl<'l> Laptop<'l> {
         Ok(done)
     }
 
-    pub(super) fn logins(&self) -> anyhow::Result<usize> {
+    pub(in crate::lab) fn logins(&self) -> anyhow::Result<usize> {
         let log = |host: &&str| Ok(fs::read_to_string(self.on(host, "/run/remote/sshd.log")?)?);
         Ok(self.servers.iter().map(log).collect::<anyhow::Result<String>>()?.matches("Accepted publickey").count())
     }

@@ -14,26 +14,39 @@ const PERSISTS: &str = "-oControlPersist=60";
 const PATH_MAX_BYTES: usize = 86;
 
 /// The socket of a login that commands share.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SharedLogin(PathBuf);
 
 impl SharedLogin {
     /// `settings` is the output of `ssh -G`. `None` if the user has chosen how ssh shares connections, or if there is no
     /// private directory.
     pub(super) fn of(settings: &str) -> Option<Self> {
+        Self::named(&name(settings), settings)
+    }
+
+    /// Like [`Self::of`], but no other command finds it.
+    pub(super) fn apart(settings: &str) -> Option<Self> {
+        Self::named(&format!("{:016x}", rand::random::<u64>()), settings)
+    }
+
+    fn named(name: &str, settings: &str) -> Option<Self> {
         let is_chosen = |line: &str| line.starts_with("controlpath ") && line != "controlpath none";
         if settings.is_empty() || settings.lines().any(is_chosen) || env::var_os("SHOAL_SSH_NO_SHARING").is_some() {
             return None;
         }
         let base = env::var_os("XDG_RUNTIME_DIR").map_or_else(env::temp_dir, PathBuf::from);
-        let path = private_dir(&base)?.join(name(settings));
+        let path = private_dir(&base)?.join(name);
         // ssh would expand or split at other characters.
         let is_plain = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
         path.to_str().is_some_and(|text| text.len() <= PATH_MAX_BYTES && is_plain(text)).then_some(Self(path))
     }
 
     pub(super) fn options(&self) -> [String; 3] {
-        ["-oControlMaster=auto".to_owned(), PERSISTS.to_owned(), format!("-oControlPath={}", self.0.display())]
+        ["-oControlMaster=auto".to_owned(), PERSISTS.to_owned(), self.path_option()]
+    }
+
+    pub(super) fn path_option(&self) -> String {
+        format!("-oControlPath={}", self.0.display())
     }
 
     pub(super) fn exists(&self) -> bool {
