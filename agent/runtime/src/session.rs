@@ -34,7 +34,8 @@ const OUTPUT_PIECES: usize = 16;
 const SIZES: usize = 4;
 
 /// A connection to a process in a container. Its fields can be used separately. It lasts while `output` or `exit` is
-/// held. The process continues without it, except for an exec process with a terminal, which hangs up.
+/// held. The process continues without it, with two exceptions for an exec process: its terminal hangs up, and it is
+/// killed if its standard input is open and was not shut down.
 pub struct Session {
     pub stdin: Stdin,
     /// The output, in pieces as they arrive. A terminal has only standard output. Read this or drop it, because the

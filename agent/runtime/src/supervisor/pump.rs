@@ -9,6 +9,7 @@ use rustix::{
 };
 use std::{
     collections::VecDeque,
+    fs::File,
     io::{self, Read, Write},
     os::{fd::OwnedFd, unix::net::UnixListener},
     time::{Duration, Instant},
@@ -21,7 +22,7 @@ use crate::{
         LogStream,
         writer::{Lines, Log},
     },
-    process::{self, Ended, ends::Ends},
+    process::{self, Ended, ends::Ends, family},
     session::{
         client::{self, Client},
         frame::Frame,
@@ -50,6 +51,8 @@ pub(crate) struct Pump {
     clients: Vec<Client>,
     input: VecDeque<u8>,
     end_of_input: bool,
+    /// The input of a process whose client has gone without ending it. Closing it would look like a complete input.
+    broken_input: Option<File>,
     owner: Owner,
     stop: Option<Stop>,
 }
@@ -59,7 +62,7 @@ pub(crate) struct Pump {
 pub(crate) enum Owner {
     /// Clients come and go.
     Nobody,
-    /// One client. When it is gone, the input ends and a terminal hangs up.
+    /// One client. When it is gone, a terminal hangs up, and a process whose input has not ended is killed.
     Client,
 }
 
@@ -84,6 +87,7 @@ impl Pump {
             clients: Vec::new(),
             input: VecDeque::new(),
             end_of_input: false,
+            broken_input: None,
             owner,
             stop: None,
         }
@@ -136,7 +140,7 @@ impl Pump {
                     Who::Client(n) => self.attend(n, flags),
                 }
             }
-            self.dismiss();
+            self.dismiss(pid, ended.is_some());
             if let Some(ended) = ended {
                 self.take_the_rest(&mut buffer);
                 return Ok(ended);
@@ -146,6 +150,11 @@ impl Pump {
 
     /// Sends the exit code to all clients, and waits until each has read everything or is gone.
     pub(crate) fn end(mut self, code: i32) {
+        if let Some(input) = self.broken_input.take() {
+            // A reader may have left the process's session. The pipe reports an error when the last one has ended.
+            self.ends.outputs = [None, None];
+            while poll(&mut [PollFd::new(&input, PollFlags::empty())], None) == Err(Errno::INTR) {}
+        }
         while self.accept() {}
         self.listener = None;
         for client in &mut self.clients {
@@ -302,15 +311,20 @@ impl Pump {
     }
 
     /// Removes clients that are gone.
-    fn dismiss(&mut self) {
+    fn dismiss(&mut self, pid: i32, is_reaped: bool) {
         let before = self.clients.len();
         self.clients.retain(|c| !c.gone);
-        if self.owner == Owner::Client && self.clients.len() < before {
-            // No client is left to write input. A terminal without a client hangs up.
-            self.ends.stdin = None;
-            self.input.clear();
-            if self.ends.is_terminal {
-                self.ends.outputs = [None, None];
+        // After the end of input, what waits here is still passed on.
+        if self.owner != Owner::Client || self.clients.len() == before || self.end_of_input {
+            return;
+        }
+        self.input.clear();
+        if self.ends.is_terminal {
+            (self.ends.stdin, self.ends.outputs) = (None, [None, None]);
+        } else {
+            self.broken_input = self.ends.stdin.take();
+            if self.broken_input.is_some() && !is_reaped {
+                family::kill_all(pid);
             }
         }
     }

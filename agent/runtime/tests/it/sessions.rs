@@ -149,6 +149,33 @@ async fn exec_passes_standard_input_and_a_slow_reader_loses_nothing() {
 }
 
 #[tokio::test]
+async fn only_a_complete_input_ends_for_an_exec_process() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    runtime.start(host.container("t1", "exec sleep 1000")).await.unwrap();
+    let has_ended = async || within(async { while runtime.processes("t1").await.unwrap().len() > 1 {} }).await;
+    let import = "cat; echo >/committed";
+    for script in [import.to_owned(), format!("cat | ({import})"), format!("cat | setsid sh -c '{import}'; true")] {
+        let mut session = runtime.exec("t1", ExecConfig { stdin: true, ..command(&script) }).await.unwrap();
+        session.stdin.write_all(b"half\n").await.unwrap();
+        until(&mut session, "half").await;
+        drop(session);
+        has_ended().await;
+        assert_ne!(said(&runtime, command("test -e /committed")).await.2, 0, "{script}");
+    }
+
+    // The pipe holds 64 KiB, so the rest waits in the supervisor when the client goes.
+    let late = command("until [ -e /go ]; do sleep 0.05; done; wc -c >/count");
+    let mut session = runtime.exec("t1", ExecConfig { stdin: true, ..late }).await.unwrap();
+    session.stdin.write_all(&vec![0; 100_000]).await.unwrap();
+    session.stdin.shutdown().await.unwrap();
+    drop(session);
+    said(&runtime, command("touch /go")).await;
+    has_ended().await;
+    assert_eq!(said(&runtime, command("cat /count")).await.0.trim(), "100000");
+}
+
+#[tokio::test]
 async fn an_exec_process_may_have_a_terminal_with_a_size() {
     let host = Host::new();
     let runtime = host.open_with_busybox().await;

@@ -1,16 +1,25 @@
 //! Passes the data of one session between a process and its client.
 
-use futures::{StreamExt, stream::BoxStream};
-use shoal_common::{chain, one_off::CLIENT_TIMEOUT};
+use futures::{Stream, StreamExt, stream::BoxStream};
+use shoal_common::{
+    chain,
+    one_off::{CLIENT_TIMEOUT, UNCONFIRMED_MAX_BYTES},
+};
 use shoal_proto::pb;
 use shoal_runtime::{Error, LogStream, Session, Size, Stdin, Terminal};
-use std::{sync::Arc, time::Duration};
-use tokio::{io::AsyncWriteExt, sync::mpsc, time::timeout};
+use std::{future::pending, pin::Pin, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex},
+    sync::mpsc,
+    time::timeout,
+};
 use tonic::Status;
 
 /// Messages that the client has not taken yet. While the queue is full, the output of the process is not read, and the
 /// process waits.
 const UNREAD: usize = 16;
+/// The most input that one message confirms.
+const PIECE_BYTES: u16 = 32 << 10;
 
 /// The client's input. It is the same for exec and attach.
 #[derive(Debug, Default)]
@@ -19,17 +28,18 @@ pub(super) struct Input {
     stdin_closed: bool,
     resize: Option<pb::WindowSize>,
     leave: bool,
+    heartbeat: bool,
 }
 
 impl From<pb::ExecInput> for Input {
     fn from(i: pb::ExecInput) -> Self {
-        Self { stdin: i.stdin, stdin_closed: i.stdin_closed, resize: i.resize, leave: i.leave }
+        Self { stdin: i.stdin, stdin_closed: i.stdin_closed, resize: i.resize, leave: i.leave, heartbeat: false }
     }
 }
 
 impl From<pb::AttachInput> for Input {
     fn from(i: pb::AttachInput) -> Self {
-        Self { stdin: i.stdin, stdin_closed: i.stdin_closed, resize: i.resize, leave: i.leave }
+        Self { stdin: i.stdin, stdin_closed: i.stdin_closed, resize: i.resize, leave: i.leave, heartbeat: i.heartbeat }
     }
 }
 
@@ -114,12 +124,46 @@ async fn pump(
     tokio::select! {
         () = telling => {}
         () = to.closed() => {}
-        () = feed(inputs, stdin, terminal) => {}
+        () = feed(inputs, stdin, terminal, &to) => {}
     }
 }
 
-/// Passes on input until the client leaves. Drops what the process does not read any more.
-async fn feed(mut inputs: BoxStream<'static, Result<Input, Status>>, mut stdin: Stdin, terminal: Terminal) {
+/// Passes on input until the client leaves. A client with heartbeats sends no more than fits into a buffer, so that its
+/// heartbeats arrive also while the process reads nothing.
+async fn feed(
+    inputs: BoxStream<'static, Result<Input, Status>>,
+    mut stdin: Stdin,
+    terminal: Terminal,
+    to: &mpsc::Sender<Result<pb::ProcessOutput, Status>>,
+) {
+    let mut inputs = inputs.peekable();
+    if !matches!(Pin::new(&mut inputs).peek().await, Some(Ok(Input { heartbeat: true, .. }))) {
+        return pass(inputs, &mut stdin, terminal).await;
+    }
+    let (mut buffer, mut buffered) = duplex(UNCONFIRMED_MAX_BYTES);
+    let confirm = async {
+        let mut piece = vec![0; PIECE_BYTES.into()];
+        while let Ok(length @ 1..) = buffered.read(&mut piece).await {
+            let _ = stdin.write_all(&piece[..length]).await;
+            let taken_bytes = u32::try_from(length).expect("a piece is short");
+            let _ = to.send(Ok(pb::ProcessOutput { taken_bytes, ..Default::default() })).await;
+        }
+        // `buffer` outlives this future, so only the client's explicit end leads here.
+        let _ = stdin.shutdown().await;
+        pending::<()>().await;
+    };
+    tokio::select! {
+        () = pass(inputs, &mut buffer, terminal) => {}
+        () = confirm => {}
+    }
+}
+
+/// Drops what the process does not read any more.
+async fn pass(
+    mut inputs: impl Stream<Item = Result<Input, Status>> + Unpin,
+    stdin: &mut (dyn AsyncWrite + Send + Unpin),
+    terminal: Terminal,
+) {
     while let Some(Ok(input)) = inputs.next().await {
         if let Some(size) = input.resize {
             let Size { rows, columns } = as_size(size);
@@ -136,6 +180,6 @@ async fn feed(mut inputs: BoxStream<'static, Result<Input, Status>>, mut stdin: 
             return;
         }
     }
-    // Keep `stdin` until the session ends. Dropping it would end the input of the process.
-    std::future::pending::<()>().await;
+    // The client may still read the output.
+    pending::<()>().await;
 }

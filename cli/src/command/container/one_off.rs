@@ -21,8 +21,8 @@ pub(in crate::command) async fn attend(
     tty: bool,
 ) -> Result<ExitCode, Failure> {
     let found = one(client, &task.id().to_string(), "").await?;
-    let session = session::attach(client, &found, Input { stdin: true, tty, ..Input::default() }).await?;
-    session.send_heartbeats();
+    let mut session = session::attach(client, &found, Input { stdin: true, tty, ..Input::default() }).await?;
+    session.send_heartbeats().await;
     // The first output waits meanwhile, so that Ctrl-C ends a long pull, and a failed start shows its reason.
     unless_interrupted(async { Ok(one_off.started(|it| out::note(it)).await?) }).await?;
     let signals = (!tty).then(Signals::listen).transpose()?;

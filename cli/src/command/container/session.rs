@@ -5,17 +5,19 @@ use shoal_client::{
     containers::{life, session},
     state::ContainerExt as _,
 };
+use shoal_common::one_off::{CLIENT_TIMEOUT, UNCONFIRMED_MAX_BYTES};
 use shoal_docker::host::keys::{Keys, Pressed};
 use shoal_proto::pb;
 use std::{
     io::{self, IsTerminal as _},
     process::ExitCode,
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
     io::AsyncReadExt as _,
     signal::unix::{Signal, SignalKind, signal},
-    sync::mpsc,
+    sync::{Semaphore, mpsc},
     task::{JoinHandle, block_in_place},
     time::timeout,
 };
@@ -57,6 +59,8 @@ pub(super) struct Session {
     output: session::Output,
     input: Input,
     typed: mpsc::Sender<pb::AttachInput>,
+    /// With heartbeats: how many more bytes of input the host has room for.
+    room: Option<Arc<Semaphore>>,
 }
 
 /// Attaches to a process. Its output arrives from now on.
@@ -64,14 +68,14 @@ pub(super) async fn attach(client: &Client, of: &pb::Container, input: Input) ->
     input.check()?;
     let (typed, messages) = mpsc::channel(UNSENT);
     let output = session::attach(client, of, input.size(), ReceiverStream::new(messages)).await?;
-    Ok(Session { output, input, typed })
+    Ok(Session { output, input, typed, room: None })
 }
 
 pub(super) async fn exec(client: &Client, node: u64, start: pb::ExecStart, input: Input) -> Result<Session, Failure> {
     input.check()?;
     let (typed, messages) = mpsc::channel(UNSENT);
     let output = session::exec(client, node, start, input.size(), ReceiverStream::new(messages)).await?;
-    Ok(Session { output, input, typed })
+    Ok(Session { output, input, typed, room: None })
 }
 
 impl Input {
@@ -91,12 +95,15 @@ impl Input {
 }
 
 impl Session {
-    /// Shows the host that this client is alive, for as long as the session lasts.
-    pub(super) fn send_heartbeats(&self) {
-        let to = self.typed.clone();
+    /// Shows the host that this client is alive, for as long as the session lasts. Call it before any input is sent.
+    pub(super) async fn send_heartbeats(&mut self) {
+        let (to, heartbeat) = (self.typed.clone(), pb::AttachInput { heartbeat: true, ..Default::default() });
+        self.room = Some(Arc::new(Semaphore::new(UNCONFIRMED_MAX_BYTES)));
+        let mut sent = to.send(heartbeat.clone()).await;
         tokio::spawn(async move {
-            while to.send(pb::AttachInput { heartbeat: true, ..Default::default() }).await.is_ok() {
-                tokio::time::sleep(shoal_common::one_off::CLIENT_TIMEOUT / 6).await;
+            while sent.is_ok() {
+                tokio::time::sleep(CLIENT_TIMEOUT / 6).await;
+                sent = to.send(heartbeat.clone()).await;
             }
         });
     }
@@ -104,7 +111,7 @@ impl Session {
     /// Runs until the process ends or the user presses the detach keys.
     pub(super) async fn follow(self) -> Result<Ending, Failure> {
         let left_alone = |code| Ok(Ending { code, has_ended: false });
-        let Session { mut output, input, typed } = self;
+        let Session { mut output, input, typed, room } = self;
         // In raw mode, our terminal must be restored before a signal ends us.
         let (raw, mut signals) =
             if input.tty && input.stdin { (Some(Raw::enter()?), Some(Signals::listen()?)) } else { (None, None) };
@@ -112,7 +119,7 @@ impl Session {
         let (left, mut leaves) = mpsc::channel(1);
         // Without a terminal, input is plain bytes, in which the detach keys have no meaning.
         let keys = input.tty.then_some(input.detach);
-        let typing = input.stdin.then(|| tokio::spawn(type_in(typed, keys, left)));
+        let typing = input.stdin.then(|| tokio::spawn(type_in(typed, room.clone(), keys, left)));
         let ended = loop {
             let message = tokio::select! {
                 // When the user detaches, the stream ends too. Check for the detach first.
@@ -134,6 +141,7 @@ impl Session {
             };
             match message {
                 Ok(Some(message)) => {
+                    room.iter().for_each(|room| room.add_permits(message.taken_bytes as usize));
                     // A slow reader blocks this call, and the connection must stay alive meanwhile.
                     match block_in_place(|| out::both(&message.stdout, &message.stderr)) {
                         // Nobody reads the output any more (`| head`). The status is that of a program that SIGPIPE has ended.
@@ -271,7 +279,12 @@ async fn resize(to: mpsc::Sender<pb::AttachInput>, redraw: bool) {
 }
 
 /// Sends the input. `left` learns that the user has detached, or that the input has broken off.
-async fn type_in(to: mpsc::Sender<pb::AttachInput>, mut keys: Option<Keys>, left: mpsc::Sender<io::Result<()>>) {
+async fn type_in(
+    to: mpsc::Sender<pb::AttachInput>,
+    room: Option<Arc<Semaphore>>,
+    mut keys: Option<Keys>,
+    left: mpsc::Sender<io::Result<()>>,
+) {
     let mut stdin = tokio::io::stdin();
     let mut piece = vec![0; PIECE_BYTES];
     loop {
@@ -292,6 +305,10 @@ async fn type_in(to: mpsc::Sender<pb::AttachInput>, mut keys: Option<Keys>, left
         let leaves = message.leave;
         if leaves {
             let _ = left.send(Ok(())).await;
+        }
+        if let Some(room) = room.as_ref().filter(|_| !leaves) {
+            let bytes = u32::try_from(message.stdin.len()).expect("a piece is short");
+            room.acquire_many(bytes).await.expect("the semaphore is never closed").forget();
         }
         let sent = to.send(message).await;
         if leaves {
