@@ -201,4 +201,31 @@ mod tests {
         next.retain(&BTreeSet::new()).unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
+
+    #[test]
+    fn a_full_disk_loses_only_the_new_log_and_the_loss_is_recorded_when_there_is_room() {
+        use nix::mount::{MsFlags, mount, umount};
+        let dir = tempfile::tempdir().unwrap();
+        mount(Some("logs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=64k")).unwrap();
+        let checked = std::panic::catch_unwind(|| {
+            let (key, logs) = (Key { service: ServiceId(4), name: "web.1".into() }, dir.path().join("logs"));
+            let mut store = Store::open(&logs).unwrap();
+            let mut add = |id| {
+                let log = Log { from: Timestamp(1), until: Timestamp(id), end: End::Orderly, bytes: 0 };
+                store.add(&key, WorkloadId(id), log, &|to| fs::write(to.join("log.0"), "x").map(|()| true))
+            };
+            add(5).unwrap();
+            fs::write(dir.path().join("filler"), vec![1; 1 << 20]).unwrap_err();
+            assert_eq!(add(6).unwrap_err().kind(), io::ErrorKind::StorageFull);
+            store.trim(Timestamp(9), 0).unwrap();
+            fs::remove_file(dir.path().join("filler")).unwrap();
+            store.trim(Timestamp(9), 0).unwrap();
+            let next = Store::open(&logs).unwrap();
+            assert_eq!(next.slots[&key].loss, Some(Loss { until: Timestamp(6), why: Why::FullDisk }));
+            assert_eq!(fs::read(next.find(WorkloadId(5)).unwrap().join("log.0")).unwrap(), b"x");
+            assert!(next.find(WorkloadId(6)).is_none() && !logs.join(INCOMING).exists());
+        });
+        umount(dir.path()).unwrap();
+        checked.unwrap();
+    }
 }

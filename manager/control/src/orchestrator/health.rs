@@ -9,7 +9,10 @@ use std::time::Duration;
 use shoal_common::Timestamp;
 use shoal_state::{Service, TaskChange};
 
-use super::{budget::is_spare, restart::has_completed};
+use super::{
+    budget::is_spare,
+    restart::{has_completed, may_be_repeated},
+};
 use crate::{board::TaskView, draft::Draft, history::SlotHistory};
 
 /// How long a slot that does not come back holds up the next restart. It may have a fault of its own.
@@ -23,6 +26,11 @@ pub(super) fn restart_next(service: &Service, slots: &[SlotHistory<'_, '_>], now
         for view in slot.live().filter(is_unhealthy) {
             match serves(slot) {
                 true => draft.push(TaskChange::EndUnhealthy { task: view.task.id }),
+                // Under Compose, a failing check only informs. A task that nothing would replace is better than none.
+                false if service.spec.update.waits_for_health && !may_be_repeated(service, view, slot) => {
+                    let why = "it is unhealthy, and goes on because its restart policy allows no other task";
+                    draft.explain(view.task.id, true, || why.to_owned());
+                }
                 false => waiting.push(view.task),
             }
         }

@@ -59,6 +59,12 @@ pub(super) fn is_complete(service: &Service, view: &TaskView<'_>) -> bool {
     view.ended_by_itself() && view.task.status.state == TaskState::Complete && condition != RestartCondition::Any
 }
 
+/// Whether the policy would give the slot another task if this one failed.
+pub(super) fn may_be_repeated(service: &Service, view: TaskView<'_>, history: &SlotHistory<'_, '_>) -> bool {
+    let policy = &service.spec.restart;
+    policy.condition != RestartCondition::None && !exhausted(view, policy, history)
+}
+
 /// Decides what follows the end of one task. A task that the managers ended, that was lost with its node or that had
 /// another version is replaced at once. So is one that failed before the present update began. For any other, the
 /// service's policy decides.

@@ -90,3 +90,15 @@ fn a_slot_that_was_given_up_earlier_keeps_no_other_from_its_restart() {
     live(&mut lab, web, 10, TaskState::Running);
     assert!(matches!(lab.running(web)[..], [task] if task.id != last));
 }
+
+#[test]
+fn under_up_no_unhealthy_task_is_ended_that_nothing_would_replace() {
+    for (is_of_up, left) in [(true, 3), (false, 2)] {
+        let (mut lab, web, _) = all_unhealthy(|spec| {
+            spec.update.waits_for_health = is_of_up;
+            spec.restart.condition = shoal_common::service::RestartCondition::None;
+        });
+        live(&mut lab, web, 5, TaskState::Running);
+        assert_eq!(lab.live(web).len(), left);
+    }
+}

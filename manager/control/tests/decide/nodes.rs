@@ -137,7 +137,7 @@ fn a_drain_stops_a_database_only_after_the_tasks_beside_it_have_moved() {
             (spec.networks, spec.update.order) = (vec![back.clone()], UpdateOrder::StartFirst);
         });
         lab.settle_in_time();
-        lab.add_node(2);
+        let next = lab.add_node(2);
         lab.ready();
         lab.drain(1, force);
         assert_eq!([db, other].map(|it| lab.running(it).len()), [usize::from(!force), 0]);
@@ -148,7 +148,7 @@ fn a_drain_stops_a_database_only_after_the_tasks_beside_it_have_moved() {
             }
         }
         lab.settle_in_time();
-        assert_eq!((lab.running(db).len(), lab.where_live(web)), (0, vec![("1".to_owned(), 2)]));
+        assert_eq!((lab.running(db).len(), lab.where_live(web)), (0, vec![("1".to_owned(), next.0)]));
     }
 }
 

@@ -175,6 +175,30 @@ fn a_slot_does_not_return_by_itself_from_a_version_that_has_run_on_its_data() {
 }
 
 #[test]
+fn a_writable_copy_keeps_a_failed_version_only_if_the_image_has_changed() {
+    use shoal_common::{
+        label::SENT_FILES,
+        service::{Mount, MountSource},
+    };
+    let copy = |upload: &str| {
+        let mut mount = Mount::new(MountSource::Volume("code".parse().unwrap()), "/code");
+        mount.volume.labels.insert(SENT_FILES.to_owned(), upload.to_owned());
+        vec![mount]
+    };
+    for (image, expected) in [("busybox", "good"), ("new", "bad")] {
+        let mut lab = Lab::new(1);
+        let web =
+            lab.create("web", 1, |spec| (spec.update.stays_on_data, spec.container.mounts) = (true, copy("good")));
+        lab.settle_in_time();
+        lab.update(web, |spec| (spec.container.image, spec.container.mounts) = (image.to_owned(), copy("bad")));
+        lab.settle();
+        lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+        lab.settle_in_time();
+        assert_eq!(lab.in_slot(web, 1).spec.container.mounts, copy(expected));
+    }
+}
+
+#[test]
 fn a_new_image_stays_on_the_host_that_has_the_old_layers() {
     let mut lab = Lab::new(3);
     let web = lab.create("web", 1, |_| {});

@@ -312,3 +312,25 @@ fn a_cluster_that_nobody_changes_is_saved_once_an_hour() {
     world.wait(Duration::from_secs(5));
     assert_eq!(saves(&world), before + 1);
 }
+
+#[test]
+fn the_webhook_hears_of_the_first_failed_snapshot_in_a_row_but_not_of_its_reason() {
+    use shoal_state::{
+        command::{Hook, NotifyChange, SecretUrl},
+        state::Incident,
+    };
+    let mut world = World::new();
+    let url = Some(SecretUrl("https://chat.test/hook".to_owned()));
+    world.lab.propose(NotifyChange::SetUrl { hook: Hook::Notify, url }.into()).unwrap();
+    let host = NodeId(world.host_of("db"));
+    let mut told_after = |error| {
+        world.lab.pass(DAY);
+        world.lead();
+        assert!(!world.assigned(host).orders.is_empty());
+        world.work(host, error);
+        let queue = &world.lab.state.notifications.queue;
+        assert!(!format!("{queue:?}").contains("private"));
+        queue.values().filter(|it| it.incident == Incident::SnapshotFailed { slot: slot("db") }).count()
+    };
+    assert_eq!([Some("private"), Some("private"), None, Some("private")].map(&mut told_after), [1, 1, 1, 2]);
+}

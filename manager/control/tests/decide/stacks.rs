@@ -399,3 +399,77 @@ fn a_one_off_writes_to_shared_storage_beside_its_base_with_a_lease_and_only_once
     lab.settle_in_time();
     assert_eq!(lab.tasks(one_off).iter().filter(|task| task.node.is_some()).count(), 1);
 }
+
+#[test]
+fn a_one_off_keeps_its_secret_from_being_removed_only_until_it_has_ended() {
+    use shoal_common::file::{Content, FileKind, FileMount, FileName};
+    let (mut lab, mut db) = (Lab::new(1), service("shop_db", 1, vec![]));
+    up(&mut lab, &[&db]);
+    let (kind, name) = (FileKind::Secret, "key".parse::<FileName>().unwrap());
+    let (labels, content) = (Default::default(), Content(vec![1]));
+    lab.propose(Command::CreateFile { kind, name: name.clone(), labels, content, template: false }).unwrap();
+    db.container.files.push(FileMount::new(kind, name.clone(), None));
+    let (one_off, remove) = (run(&mut lab, &db), Command::RemoveFiles { kind, names: vec![name] });
+    assert!(lab.propose(remove.clone()).is_err());
+    lab.report(lab.in_slot(one_off, 1).id, TaskState::Complete);
+    lab.propose(remove).unwrap();
+    assert!(!lab.state.services.contains_key(&one_off));
+}
+
+fn with_image(image: &str, mut spec: ServiceSpec) -> ServiceSpec {
+    image.clone_into(&mut spec.container.image);
+    spec
+}
+
+#[test]
+fn a_release_that_went_back_stays_a_failure_after_a_restart() {
+    let (mut lab, web) = (Lab::new(1), |image| with_image(image, service("shop_web", 1, vec![])));
+    up(&mut lab, &[&web("good")]);
+    lab.pass(HOUR);
+    up(&mut lab, &[&web("bad")]);
+    lab.roll_back(id(&lab, "shop_web"));
+    lab.settle_in_time();
+    lab.update(id(&lab, "shop_web"), |spec| spec.forced += 1);
+    lab.settle_in_time();
+    up(&mut lab, &[&web("next")]);
+    change(&mut lab, rollback()).unwrap();
+    assert_eq!(lab.service(id(&lab, "shop_web")).spec.container.image, "good");
+}
+
+#[test]
+fn a_service_that_has_done_its_work_holds_up_no_prune_and_no_rollback_repeats_it() {
+    let (mut lab, mailer) = (Lab::new(1), service("shop_mailer", 1, vec![]));
+    let migrate = |image| {
+        let mut spec = with_image(image, service("shop_migrate", 1, vec![]));
+        spec.restart.condition = shoal_common::service::RestartCondition::OnFailure;
+        spec
+    };
+    for image in ["first", "second"] {
+        up(&mut lab, &[&migrate(image), &mailer]);
+        lab.report(lab.in_slot(id(&lab, "shop_migrate"), 1).id, TaskState::Complete);
+        lab.settle_in_time();
+    }
+    change(&mut lab, rollback()).unwrap();
+    lab.settle_in_time();
+    assert_eq!((lab.live(id(&lab, "shop_migrate")).len(), violations(&lab.state)), (0, vec![]));
+
+    up(&mut lab, &[&migrate("third"), &mailer]);
+    lab.report(lab.in_slot(id(&lab, "shop_migrate"), 1).id, TaskState::Complete);
+    up(&mut lab, &[&migrate("third")]);
+    assert!(lab.state.find_service("shop_mailer").is_none());
+}
+
+#[test]
+fn a_one_off_gets_no_empty_volume_in_the_place_of_one_on_another_host() {
+    let mut lab = Lab::new(2);
+    let (db, web) = (service("shop_db", 1, vec![mount("rows")]), service("shop_web", 1, vec![mount("photos")]));
+    up(&mut lab, &[&on(1, db), &on(2, web)]);
+    lab.propose(Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
+    lab.settle_in_time();
+    let photos = Mount { target: "/photos".to_owned(), ..mount("photos") };
+    let mut backup = service("shop_backup-run-000001", 1, vec![mount("rows"), photos]);
+    (backup.job, backup.restart.condition) = (Some(Default::default()), shoal_common::service::RestartCondition::None);
+    backup.labels.remove(STACK);
+    backup.container.labels.insert(shoal_common::label::ONE_OFF.to_owned(), "shop_backup".to_owned());
+    has(&change(&mut lab, Command::CreateService { spec: Box::new(backup) }).unwrap_err(), "needs one host");
+}

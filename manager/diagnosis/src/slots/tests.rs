@@ -236,6 +236,19 @@ fn a_slot_that_is_given_up_is_no_crash_loop() {
 }
 
 #[test]
+fn an_exit_with_0_is_a_finding_only_for_a_server() {
+    for (routes, expected) in [(vec![], &[][..]), (vec!["a.test:80".parse().unwrap()], &["TaskGivenUp"][..])] {
+        let mut it = Cluster::new(1, |spec| {
+            (spec.routes, spec.restart.condition) = (routes, shoal_common::service::RestartCondition::OnFailure);
+        });
+        it.end_task(TaskState::Complete);
+        let found =
+            Vec::from_iter(it.findings_after(0).into_iter().map(|it| it.code).filter(|it| it.starts_with("Task")));
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
 fn a_paused_update_is_one_finding_and_hides_no_failure_of_the_good_version() {
     let mut it = Cluster::new(1, |spec| {
         spec.update.monitor = Duration::from_secs(60);

@@ -75,12 +75,23 @@ impl State {
 
     /// Whether a service of the present deploy has failed, or was rolled back since.
     pub fn deploy_has_failed(&self, name: &Name) -> bool {
-        let Some(Deploys { present, .. }) = self.deploys.get(name) else { return false };
-        let went_back = |service: &Service| {
-            service.update.as_ref().is_some_and(|update| update.state.is_rollback() && update.started >= present.since)
-        };
+        let Some(Deploys { present, has_gone_back, .. }) = self.deploys.get(name) else { return false };
         let mut services = present.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
-        services.any(|service| self.has_failed(service) || went_back(service))
+        *has_gone_back || services.any(|service| self.has_failed(service) || went_back(service, present))
+    }
+
+    /// Call this before a service's update is replaced, because only that shows a rollback.
+    pub(super) fn remember_rollback(&mut self, service: &Service) {
+        let stack = service.owner.as_ref().map(|owner| &owner.stack).filter(|_| self.level >= Level::LISTS_RELEASES);
+        let is_news = |it: &Deploys| {
+            !it.has_gone_back
+                && went_back(service, &it.present)
+                && it.present.spec.services.iter().any(|own| own.spec.name == service.spec.name)
+        };
+        let stack = stack.filter(|stack| self.deploys.get(*stack).is_some_and(is_news));
+        if let Some(deploys) = stack.and_then(|stack| self.deploys.get_mut(stack)) {
+            deploys.has_gone_back = true;
+        }
     }
 
     /// Adds to a partial spec what the stack still has of its last good deploy, so that a rollback to it brings all of that back.
@@ -116,7 +127,8 @@ impl State {
             let is_kept = !replaced_has_failed && old.present.spec != present.spec;
             if is_kept { Some(old.present) } else { old.before.filter(|before| before.spec != present.spec) }
         });
-        self.deploys.insert(name.clone(), Deploys { present: Arc::new(present), before, releases });
+        self.deploys
+            .insert(name.clone(), Deploys { present: Arc::new(present), has_gone_back: false, before, releases });
     }
 }
 
@@ -125,6 +137,10 @@ impl StackSpec {
     pub(super) fn is_release(&self) -> bool {
         !self.is_partial || !(self.services.is_empty() || self.is_for_one_off)
     }
+}
+
+fn went_back(service: &Service, from: &Deploy) -> bool {
+    service.update.as_ref().is_some_and(|update| update.state.is_rollback() && update.started >= from.since)
 }
 
 /// Replaces or adds the items of `part`. The order stays, so that a part without a change gives an equal spec.

@@ -102,6 +102,7 @@ impl State {
             self.check_routes(self, id, spec)?;
         }
         let before = service.clone();
+        self.remember_rollback(&before);
         if old.needs_new_tasks(spec) {
             let live = self.version_of_live_tasks(&before, spec);
             service.spec_version = live.unwrap_or(entry.index);

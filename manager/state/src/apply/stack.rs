@@ -7,6 +7,7 @@ use shoal_common::{
     network::NetworkSpec,
     policy::PolicyMode,
     service::{Mode, NetworkAttachment, ServiceSpec, UpdateState},
+    task::{DesiredState, TaskState},
 };
 use std::{fmt::Display, sync::Arc};
 
@@ -14,7 +15,7 @@ use super::{Entry, not_found, takeover::snapshot_policy};
 use crate::{
     command::{FileSpec, StackNetwork, StackService, StackSpec},
     reply::{Did, Outcome, Rejection, Reply, StackChange},
-    state::{Deploy, Stack, State, Task, UpdateStatus},
+    state::{Deploy, Node, Service, Stack, State, Task, UpdateStatus},
 };
 
 impl State {
@@ -165,18 +166,26 @@ impl State {
     }
 
     /// Whether the stack has converged: each service has all of its tasks at its newest version, and no update since
-    /// the last deploy is unfinished or has failed. Jobs are ignored.
+    /// the last deploy is unfinished or has failed. Jobs are ignored, and a task that has done its work counts too.
     pub fn runs(&self, stack: &Stack) -> bool {
         let services = stack.services.iter().filter_map(|id| self.services.get(id));
-        services.filter(|service| service.spec.job.is_none()).all(|service| {
+        let knows_ends = self.level >= Level::FOLLOWS_COMPOSE;
+        let fits = |node: &Node, service: &Service| service.spec.placement.constraints.iter().all(|it| node.meets(it));
+        services.filter(|service| service.spec.job.is_none() && !service.has_completed_before()).all(|service| {
             let wanted = match service.spec.mode {
                 Mode::Replicated { replicas } => replicas as usize,
-                Mode::Global => 1,
+                Mode::Global => usize::from(!knows_ends || self.nodes.values().any(|node| fits(node, service))),
             };
             let is_done =
                 |update: &UpdateStatus| update.state == UpdateState::Completed || update.started < stack.updated;
             let is_updated = service.update.as_ref().is_none_or(is_done);
-            let is_new = |task: &&Task| task.is_serving() && task.spec_version == service.spec_version;
+            let has_completed = |task: &Task| {
+                (task.status.state, task.desired) == (TaskState::Complete, DesiredState::Running)
+                    && knows_ends
+                    && service.can_complete()
+            };
+            let is_new =
+                |task: &&Task| (task.is_serving() || has_completed(task)) && task.spec_version == service.spec_version;
             is_updated && self.tasks_of_service(service.id).filter(is_new).count() >= wanted
         })
     }

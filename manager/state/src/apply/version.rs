@@ -41,6 +41,10 @@ impl State {
         }
     }
 
+    fn counts_as_job(&self, service: &Service) -> bool {
+        service.spec.job.is_some() || (self.level >= Level::FOLLOWS_COMPOSE && service.can_complete())
+    }
+
     /// Whether each slot of a job has completed with this version.
     pub(super) fn has_completed(&self, job: &Service, version: LogIndex) -> bool {
         let tasks = || self.tasks_of_service(job.id).filter(|task| task.spec_version == version);
@@ -50,7 +54,7 @@ impl State {
             Mode::Global => slots(|_| true).len(),
         };
         self.level >= Level::KEEPS_VERSIONS
-            && job.spec.job.is_some()
+            && self.counts_as_job(job)
             && (job.completed == Some(version)
                 || slots(|t| t.status.state == TaskState::Complete).len() >= wanted().max(1))
     }
@@ -58,7 +62,7 @@ impl State {
     /// Marks a job that was just rolled back as complete, if it has completed with that spec before. Its work is done,
     /// and an old migration would fail on the newer schema.
     pub(super) fn keep_completion(&mut self, id: ServiceId) {
-        let Some(job) = self.services.get(&id).filter(|job| job.spec.job.is_some() && !job.is_scheduled()) else {
+        let Some(job) = self.services.get(&id).filter(|job| self.counts_as_job(job) && !job.is_scheduled()) else {
             return;
         };
         let mut same = job.earlier.iter().filter(|earlier| has_same_tasks(&earlier.spec, &job.spec));
@@ -67,6 +71,10 @@ impl State {
         {
             job.completed = Some(job.spec_version);
             job.awaits.clear();
+            // No task will prove this version.
+            if job.spec.job.is_none() {
+                job.update = None;
+            }
         }
     }
 

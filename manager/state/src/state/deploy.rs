@@ -11,6 +11,9 @@ use crate::{command::StackSpec, reply::StackChange};
 #[serde(deny_unknown_fields)]
 pub struct Deploys {
     pub present: Arc<Deploy>,
+    /// Whether a service went back from the present deploy, and has been updated since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_gone_back: bool,
     /// The most recent earlier deploy that did not fail.
     pub before: Option<Arc<Deploy>>,
     /// The last deploys that have changed something, oldest first. Empty before level 7.
@@ -19,6 +22,11 @@ pub struct Deploys {
 }
 
 impl Deploys {
+    pub(crate) fn is_same_apart_from_failure(&self, other: &Self) -> bool {
+        let Self { present, before, releases, has_gone_back: _ } = self;
+        (present, before, releases) == (&other.present, &other.before, &other.releases)
+    }
+
     /// The deploys to which the stack can return, and the present one.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Deploy>> {
         self.before.iter().chain([&self.present]).chain(self.releases.iter().flat_map(|release| &release.deploy))
