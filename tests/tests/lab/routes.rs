@@ -1,5 +1,7 @@
 //! Routes, with Debian's pebble as the CA, and with clients outside of the cluster.
 
+mod certificates;
+
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
@@ -152,10 +154,7 @@ fn with_a_ca(site: &Site<'_>) -> anyhow::Result<()> {
         "-w '%{http_code} %{redirect_url}' 'http://shop.example/a?b'",
         "308 https://shop.example/a?b",
     )?;
-    site.shows(
-        "shoal route ls",
-        "wrong.example: DNS leads wrong.example to 172.31.0.1, which no host has; the CA says",
-    )?;
+    site.shows("shoal route ls", "; DNS leads wrong.example to 172.31.0.1, which no host has")?;
     site.shows("shoal doctor --format '{{.Code}} {{.Object}}'", "CertificateMissing wrong.example")?;
     has(&site.on("m1", "shoal trace https://wrong.example")?.stdout, "FAIL cert")?;
     ensure!(site.sh("shoal trace https://shop.example/")?.matches("answers with 200").count() == 3);
@@ -178,9 +177,10 @@ fn with_a_secret_and_a_canary(site: &Site<'_>) -> anyhow::Result<()> {
         )
     };
     site.sh(&format!("{} | shoal secret create tls -", pem("other.example")))?;
-    site.sh("shoal service update -d --route host=own.example,port=80,cert=tls api")?;
-    site.shows("shoal route ls", "secret tls cannot be used: its first certificate is not for own.example")?;
+    let add = "shoal service update -d --route host=own.example,port=80,cert=tls api";
+    has(&site.on("m1", add)?.failure(2)?, "its certificate is for other.example, and not for own.example")?;
     site.sh(&format!("{} | shoal secret update tls -", pem("own.example")))?;
+    site.sh(add)?;
     site.answers(HOSTS[1], "--cacert own.pem https://own.example/", "api-")?;
 
     site.sh("shoal service update -d --route host=shop.example,port=80,weight=50 api")?;
