@@ -1,11 +1,13 @@
 //! Routes: the names and paths under which the hosts' proxies serve services over HTTP and HTTPS.
 
+mod guards;
 mod options;
 pub mod passwords;
 
 use serde::{Deserialize, Serialize};
 use std::{borrow::Borrow, collections::BTreeSet, fmt, ops::RangeInclusive, str::FromStr};
 
+pub use guards::{keep_guards, nearest};
 pub use options::{Guard, Options};
 
 use crate::{
@@ -49,7 +51,9 @@ impl HostName {
 
     /// The wildcard that covers a name.
     pub fn wildcard_of(name: &str) -> Option<String> {
-        name.split_once('.').filter(|(first, _)| *first != "*").map(|(_, parent)| format!("*.{parent}"))
+        let is_label =
+            |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
+        name.split_once('.').filter(|(first, _)| is_label(first)).map(|(_, parent)| format!("*.{parent}"))
     }
 
     /// A name that a request can have: this one, or one that this wildcard covers.
@@ -295,26 +299,6 @@ impl Route {
         };
         Err(why.to_owned())
     }
-}
-
-/// Gives a service's next routes the `auth` and `allow` that `guarding` routes have at the same addresses. A guarded route of
-/// its `own` present ones also stays if a next route would otherwise get its requests. Returns whether anything has changed.
-pub fn keep_guards(next: &mut Vec<Route>, own: &[Route], guarding: &[Route]) -> bool {
-    let before = next.clone();
-    for old in own.iter().filter(|old| !old.options.guard.is_open()) {
-        let nearest = before.iter().filter(|new| new.covers(old)).max_by_key(|new| new.path.len());
-        if let Some(nearest) = nearest.filter(|nearest| nearest.path != old.path) {
-            let port = old.port.and(nearest.port).or(old.port);
-            next.push(Route { port, certificate: nearest.certificate.clone(), ..old.clone() });
-        }
-    }
-    for route in next.iter_mut() {
-        let same = guarding.iter().filter(|old| old.has_address_of(route) && !old.options.guard.is_open());
-        if let Some(old) = same.min_by_key(|old| old.weight) {
-            route.options.guard = old.options.guard.clone();
-        }
-    }
-    *next != before
 }
 
 /// Reads `HOST[/PATH]`.

@@ -120,9 +120,11 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
 /// No earlier client can write `auth` or `allow`, so it must not open a route by leaving them out.
 fn keep_guards(texts: &mut Vec<String>, present: &[String]) {
     let parsed = |texts: &[String]| texts.iter().map(|text| text.parse()).collect::<Result<Vec<Route>, _>>().ok();
-    let Some((mut routes, mut present)) = parsed(texts).zip(parsed(present)) else { return };
-    present.retain(|old| routes.iter().all(|new| !new.has_address_of(old) || new.options.guard.is_open()));
-    if route::keep_guards(&mut routes, &present, &present) {
+    let Some((sent, present)) = parsed(texts).zip(parsed(present)) else { return };
+    let (mut routes, knows_guards) = (sent.clone(), sent.iter().any(|route| !route.options.guard.is_open()));
+    route::keep_guards(&mut [&mut routes], &Vec::from_iter(&present), &[]);
+    // A program that copies the texts of routes may write these keys, whatever revision it names.
+    if routes != sent && !knows_guards {
         *texts = routes.into_iter().map(Into::into).collect();
     }
 }

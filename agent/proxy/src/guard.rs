@@ -3,7 +3,10 @@
 //! A task may read a path more loosely than routes do, and so take `//Admin;x` for `/admin`. So a request also has to pass
 //! the guard of each route that its loosest reading leads to.
 
-use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
+use hyper::{
+    HeaderMap, StatusCode,
+    header::{AUTHORIZATION, HeaderName},
+};
 use shoal_common::route::{Guard, is_below};
 use std::{net::IpAddr, sync::Arc};
 
@@ -17,6 +20,9 @@ use crate::{
 
 /// How many layers of percent-encoding are undone.
 const DECODINGS: usize = 4;
+/// Headers from which gunicorn, Symfony and others take the path, or a part to cut from it.
+const PATH_HEADERS: [&str; 6] =
+    ["script-name", "path-info", "x-script-name", "x-original-url", "x-original-uri", "x-rewrite-url"];
 
 const UNCLEAR: Refusal = Refusal(StatusCode::BAD_REQUEST, "The path can be read in several ways.\n");
 const NOT_ALLOWED: Refusal = Refusal(StatusCode::FORBIDDEN, "This route is not open to your address.\n");
@@ -45,10 +51,14 @@ pub(crate) fn loosest(path: &str) -> Option<Vec<u8>> {
 /// The guards of a request whose route is `own`. A route below a guarded one is an exception to it, but only in its own
 /// spelling.
 pub(crate) fn of(site: &Site, own: &Route, path: &str) -> Result<Vec<Arc<Guard>>, Refusal> {
-    let loose = loosest(path).ok_or(UNCLEAR)?;
+    // A parser of URLs takes what follows two slashes for a host.
+    let has_host = matches!(path.as_bytes(), [_, b'/' | b'\\', ..]);
+    let loose = loosest(path).filter(|_| !has_host).ok_or(UNCLEAR)?;
     let is_meant = |other: &&Route| {
         let prefix = loosest(&other.path).and_then(|prefix| String::from_utf8(prefix).ok()).unwrap_or_default();
-        !is_below(own.path.as_bytes(), &other.path) && is_below(&loose, &prefix)
+        // Rails takes `/admin.json` for `/admin`.
+        let is_at = loose.strip_prefix(prefix.as_bytes()).is_some_and(|rest| matches!(rest, [] | [b'/' | b'.', ..]));
+        is_at && !is_below(own.path.as_bytes(), &other.path)
     };
     let others = site.routes.iter().filter(|other| !other.guards.is_empty()).filter(is_meant);
     Ok(others.chain([own]).flat_map(|route| &route.guards).cloned().collect())
@@ -74,8 +84,9 @@ pub(crate) async fn check(
     if guards.iter().any(|guard| guard.auth.is_some()) {
         headers.remove(AUTHORIZATION);
     }
-    // Some frameworks take these for the path.
-    headers.remove("x-original-url");
-    headers.remove("x-rewrite-url");
+    let names_path = |name: &&HeaderName| PATH_HEADERS.contains(&name.as_str().replace('_', "-").as_str());
+    for name in Vec::from_iter(headers.keys().filter(names_path).cloned()) {
+        headers.remove(name);
+    }
     Ok(())
 }

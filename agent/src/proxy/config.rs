@@ -1,6 +1,9 @@
 //! Derives what the proxy serves from the host's assignment.
 
-use shoal_common::assignment::{Assignment, RouteBackend};
+use shoal_common::{
+    assignment::{Assignment, RouteBackend},
+    route::HostName,
+};
 use shoal_plan::route_target;
 use shoal_proxy::{Backend, Config, Share, Site};
 
@@ -33,6 +36,15 @@ pub(crate) fn of(assignment: &Assignment) -> Option<Config> {
                 backends: backends.iter().filter_map(backend).collect(),
             });
         }
+    }
+    // A name below a wildcard of its own stack has that certificate until it gets another.
+    let has_wildcard = |name: &&HostName| {
+        HostName::wildcard_of(name.as_str()).is_some_and(|wildcard| config.sites.contains_key(wildcard.as_str()))
+    };
+    for name in
+        Vec::from_iter(config.sites.keys().filter(has_wildcard).filter(|it| !own.reserved.contains(it)).cloned())
+    {
+        config.sites.entry(name).or_default().redirects = true;
     }
     Some(config)
 }

@@ -1,6 +1,6 @@
 //! Warns when a command opens a route, and when a rollback leaves a route's `auth` or `allow` in place.
 
-use shoal_common::route::Route;
+use shoal_common::route::{Route, nearest};
 use shoal_state::{Command, Rights, State};
 use std::collections::BTreeSet;
 
@@ -14,16 +14,29 @@ pub(super) fn warnings(before: &State, after: &State, rights: Rights<'_>, comman
         _ => Vec::new(),
     };
     let warning = |route: &Route| {
-        let (address, guard) = (route.address(), &route.options.guard);
-        let nearest = rolled_back.iter().filter(|it| it.covers(route)).max_by_key(|it| it.path.len());
-        if after.nearest_route(route).is_some() && !after.is_guarded(route) {
-            Some(format!("route {address} has no auth or allow any more, so everybody can use it"))
-        } else if nearest.is_some_and(|asked| asked.options.guard != *guard) {
+        let (address, was) = (route.address(), before.guard_at(route).filter(|guard| !guard.is_open())?);
+        let is = after.guard_at(route)?;
+        let lost = [
+            ("auth", was.auth.is_some() && is.auth.is_none()),
+            ("allow", !was.allowed.is_empty() && is.allowed.is_empty()),
+        ];
+        let lost = Vec::from_iter(lost.into_iter().filter_map(|(key, is_lost)| is_lost.then_some(key)));
+        if !lost.is_empty() {
+            let consequence = if is.is_open() { ", so everybody can use it" } else { "" };
+            Some(format!("route {address} has no {} any more{consequence}", lost.join(" or ")))
+        } else if nearest(&rolled_back, route).is_some_and(|asked| asked.options.guard != was) {
             Some(format!("route {address} keeps its auth and allow, because a rollback does not change them"))
         } else {
             None
         }
     };
-    let guarded = before.routes().filter(|(service, route)| !route.options.guard.is_open() && rights.sees(*service));
-    guarded.filter_map(|(_, route)| warning(route)).collect()
+    if before.routes().all(|(_, route)| route.options.guard.is_open()) {
+        return BTreeSet::new();
+    }
+    // Only the requests for a name whose routes change can meet other guards.
+    let changed = [(before, after), (after, before)].into_iter().flat_map(|(one, other)| {
+        one.routed().filter(|it| other.services.get(&it.id).is_none_or(|same| same.spec.routes != it.spec.routes))
+    });
+    let seen = changed.filter(|service| rights.sees(*service)).flat_map(|service| &service.spec.routes);
+    seen.chain(rolled_back.iter().copied()).filter_map(warning).collect()
 }

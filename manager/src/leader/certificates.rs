@@ -44,7 +44,11 @@ fn changes(state: &State, host: HostName, duty: Duty) -> Vec<RouteChange> {
     };
     let made = match &source {
         CertificateSource::Acme(_) => return Vec::new(),
-        CertificateSource::SelfSigned => pem::self_signed(&host),
+        // Visitors of this name have had the certificate of its wildcard, so they keep it until their own is there.
+        CertificateSource::SelfSigned => state
+            .source_of_wildcard(&host)
+            .and_then(|source| pem::read(&host, source.clone(), state.secret_of(&source)).ok())
+            .map_or_else(|| pem::self_signed(&host), Ok),
         CertificateSource::Secret(..) => pem::read(&host, source.clone(), state.secret_of(&source)),
     };
     let outcome = match made {

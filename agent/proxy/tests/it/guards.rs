@@ -58,17 +58,22 @@ async fn no_other_spelling_of_the_path_or_the_name_passes_a_guard() {
     ];
     front.route(&routes.map(|route| (route, &task[..])), Config::default());
     let refused = "/admin /admin/ //admin /ADMIN /%61dmin /%2561dmin /admin;a=b/x /;/admin /admin%2fx /%2fadmin /%5cadmin \
-                   /admin. /admin%20 /admin%00 /admin%3f /Admin/open /admin/open%2fx /admin/open/%252e%252e/x /x/../admin";
+                   /admin. /admin.json //x/admin /\\x/admin /admin%20 /admin%00 /admin%3f /Admin/open /admin/open%2fx /admin/open/%252e%252e/x /x/../admin";
     for path in refused.split(' ') {
         assert!([400, 403].contains(&front.status(NAME, &format!("GET {path}")).await), "{path}");
     }
-    for path in ["/", "/administrator", "/admin.css", "/x/admin", "/admin/open/x", "/?/admin"] {
+    for path in ["/", "/administrator", "/x/admin", "/admin/open/x", "/?/admin"] {
         assert_eq!(front.status(NAME, &format!("GET {path}")).await, 200, "{path}");
     }
     for name in ["staff.shop.test", "STAFF.shop.test.", "staff.shop.test:8080"] {
         assert_eq!([front.status(name, "GET /x").await, front.status(name, "GET //x").await], [403, 404], "{name}");
     }
     assert_eq!(front.status(NAME, "GET /admin\nx-forwarded-for: 192.0.2.1").await, 403);
+    let answer = front.fetch(NAME, "GET /x/admin\nSCRIPT_NAME: /secret\r\nX_Original_URL: /secret").await;
+    assert!(answer.contains("web GET") && !answer.contains("secret"), "{answer}");
+    for name in ["[::1]/admin?.shop.test", ".shop.test"] {
+        assert_eq!(front.status(name, "GET /").await, 404, "{name}");
+    }
 }
 
 #[tokio::test]

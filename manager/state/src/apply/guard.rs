@@ -6,33 +6,35 @@ use shoal_common::{
     route::{self, Route, passwords},
     service::ServiceSpec,
 };
-use std::{borrow::Cow, collections::BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::{
     command::{FileSpec, StackSpec},
     reply::Rejection,
-    state::State,
+    state::{Service, State},
     table::key_of,
 };
 
 impl State {
-    /// The spec of a rollback. It changes no `auth` or `allow` that a route has now, because that could open the route.
-    pub(super) fn with_guards<'s>(&self, spec: &'s ServiceSpec) -> Cow<'s, ServiceSpec> {
-        let guarded = self.routes().map(|(_, route)| route).filter(|route| !route.options.guard.is_open());
-        let own = self.services.named(spec.name.as_str()).map_or(&[][..], |service| &service.spec.routes);
-        let mut routes = spec.routes.clone();
-        match route::keep_guards(&mut routes, own, &Vec::from_iter(guarded.cloned())) {
-            true => Cow::Owned(ServiceSpec { routes, ..spec.clone() }),
-            false => Cow::Borrowed(spec),
-        }
+    /// The spec of a rollback, in which each request meets the `auth` and `allow` that it meets now.
+    pub(super) fn with_guards(&self, spec: &ServiceSpec) -> ServiceSpec {
+        let mut spec = spec.clone();
+        self.keep_guards(&mut [&mut spec.routes], |service| service.spec.name == spec.name);
+        spec
+    }
+
+    fn keep_guards(&self, next: &mut [&mut Vec<Route>], is_replaced: impl Fn(&Service) -> bool) {
+        let of = |wanted| {
+            self.routes().filter(|(it, _)| is_replaced(it) == wanted).map(|(_, route)| route).collect::<Vec<_>>()
+        };
+        route::keep_guards(next, &of(true), &of(false));
     }
 
     /// The same for a stack. Its password files stay as they are too, so that no removed user returns.
     pub(super) fn stack_with_guards(&self, name: &Name, spec: &StackSpec) -> StackSpec {
         let mut spec = spec.clone();
-        for service in &mut spec.services {
-            service.spec = self.with_guards(&service.spec).into_owned();
-        }
+        let mut next = Vec::from_iter(spec.services.iter_mut().map(|service| &mut service.spec.routes));
+        self.keep_guards(&mut next, |it| self.stacks.get(name).is_some_and(|stack| stack.services.contains(&it.id)));
         let routes = spec.services.iter().flat_map(|service| &service.spec.routes);
         let secrets = routes.filter_map(|route| Some((FileKind::Secret, route.options.guard.auth.clone()?)));
         let is_own = |key: &(FileKind, FileName)| self.stacks.get(name).is_some_and(|stack| stack.files.contains(key));
@@ -84,8 +86,8 @@ impl State {
                 "its canary {service} has another auth or allow; remove them there, because those of the route cover it"
             )
         } else if main.is_empty()
-            && before.is_guarded(canary)
-            && !self.is_guarded(canary)
+            && !before.guard_at(canary).unwrap_or_default().is_open()
+            && self.routes_at(canary).all(|it| it.options.guard.is_open())
             && before.has_route(service, canary)
         {
             format!(

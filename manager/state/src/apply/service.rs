@@ -95,7 +95,7 @@ impl State {
             self.restore_files(spec);
         }
         let guarded = rollback.then(|| self.with_guards(spec));
-        let spec = self.with_versions(guarded.as_deref().unwrap_or(spec))?;
+        let spec = self.with_versions(guarded.as_ref().unwrap_or(spec))?;
         let spec = &*spec;
         self.check_service(spec)?;
         if rollback && old.routes != spec.routes {

@@ -207,9 +207,9 @@ impl State {
                 sources.insert(&route.host, CertificateSource::Secret(secret.clone(), version));
             } else {
                 let directory = settings.directory().filter(|_| route.host.is_ordered(settings.authority()));
-                let source =
-                    || directory.map_or(CertificateSource::SelfSigned, |it| CertificateSource::Acme(it.to_owned()));
-                sources.entry(&route.host).or_insert_with(source);
+                let ordered = || directory.map(|it| CertificateSource::Acme(it.to_owned()));
+                let source = || ordered().or_else(|| self.source_of_wildcard(&route.host));
+                sources.entry(&route.host).or_insert_with(|| source().unwrap_or(CertificateSource::SelfSigned));
             }
         }
         sources

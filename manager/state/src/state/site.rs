@@ -4,11 +4,12 @@ use shoal_common::{
     Name,
     assignment::RouteFile,
     file::{FileKind, FileName},
-    route::{HostName, Route},
+    route::{Guard, HostName, Route, nearest},
 };
 use std::collections::BTreeSet;
 
 use super::{Domain, FileVersion, State};
+use crate::command::CertificateSource;
 
 impl State {
     /// The routes of all services that have this name and path.
@@ -16,19 +17,20 @@ impl State {
         self.routes().map(|(_, route)| route).filter(|route| route.has_address_of(address))
     }
 
-    /// Whether the requests for this name and path meet an `auth` or an `allow`. `false` if they have no route.
-    pub fn is_guarded(&self, address: &Route) -> bool {
-        self.nearest_route(address).is_some_and(|nearest| self.routes_at(nearest).any(|it| !it.options.guard.is_open()))
+    /// The `auth` and `allow` that the requests for this name and path meet. `None` if they have no route.
+    pub fn guard_at(&self, address: &Route) -> Option<Guard> {
+        let name = self.serving_name(&address.host);
+        let routes = Vec::from_iter(self.routes().map(|(_, route)| route).filter(|route| route.host == *name));
+        let guards = self.routes_at(nearest(&routes, address)?).map(|route| &route.options.guard);
+        guards.min_by_key(|guard| guard.is_open()).cloned()
     }
 
-    /// A route that gets the requests for this name and path.
-    pub fn nearest_route(&self, address: &Route) -> Option<&Route> {
-        let host = self.serving_name(&address.host);
-        let address = Route { host: host.clone(), ..address.clone() };
-        self.routes()
-            .map(|(_, route)| route)
-            .filter(|route| route.covers(&address))
-            .max_by_key(|route| route.path.len())
+    /// Where the certificate of a name's wildcard comes from, if one of its own stack serves.
+    pub fn source_of_wildcard(&self, host: &HostName) -> Option<CertificateSource> {
+        let (wildcard, _) = self.wildcard_over(host)?;
+        let secret = self.routes().find(|(_, route)| route.host == *wildcard)?.1.certificate.clone()?;
+        let version = self.files.get(&(FileKind::Secret, secret.clone()))?.newest();
+        (!self.is_reserved(host, self.domains.get(host)?)).then_some(CertificateSource::Secret(secret, version))
     }
 
     /// The name whose routes get the requests for this one: itself, or its wildcard.

@@ -6,7 +6,10 @@ use shoal_common::{
     file::{Content, FileKind},
     task::TaskState,
 };
-use shoal_state::{Command, FileSpec, Outcome};
+use shoal_state::{
+    CertificateSource::{Secret, SelfSigned},
+    Command, FileSpec, Outcome,
+};
 
 use crate::{
     rights::{deploy, lacking},
@@ -125,6 +128,8 @@ fn a_wildcard_takes_no_name_of_another_stack_and_loses_none_to_one() {
     assert!(lacking(w.by(ana, None, wildcard())).is_some());
     w.apply(wildcard()).unwrap();
     assert!(lacking(w.by(bob, None, with("blog", &["new.a.test:80"], None))).is_some());
+    let sources = Vec::from_iter(w.state.certificate_sources().into_values());
+    assert!(matches!(&sources[..], [Secret(..), SelfSigned, Secret(..)]), "only its own name shares it: {sources:?}");
     w.by(bob, None, remove("blog")).unwrap();
     assert_eq!(proxy(&w).reserved, ["blog.a.test".parse().unwrap()]);
     w.by(bob, None, with("blog", &["blog.a.test:80"], None)).unwrap();
