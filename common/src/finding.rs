@@ -326,6 +326,10 @@ codes! {
         "Most recent requests of a route were answered with a status of 500 or more.",
         "see 'shoal service logs NAME' and 'shoal route logs'; after a release, 'shoal stack rollback' brings the \
          previous one back";
+    ProxyOverloaded: Warning,
+        "A proxy's budget of memory is used up, so it refuses the clients that hold most, or closes their connections.",
+        "see who they are with 'shoal route logs'; for more visitors, raise the daemon's setting proxy-memory on that \
+         host";
     BalancerUntrusted: Warning,
         "A proxy keeps redirecting requests to HTTPS whose sender says that they have used it. Behind a load balancer, \
          visitors then get a loop of redirects.",

@@ -194,7 +194,7 @@ impl Exchange {
         if is_switched {
             let ends = (upgrade.ok_or(NO_ANSWER)?, hyper::upgrade::on(&mut response));
             head::ask_for_websocket(response.headers_mut());
-            tokio::spawn(tunnel::run(ends, Arc::clone(&self.client.account), self.charge.take()));
+            tokio::spawn(tunnel::run(ends, Arc::clone(&self.client.account)));
         }
         let response = response.map(|body| Flow::new(body, source, &self.client.account));
         Ok(match takes_gzip {

@@ -25,6 +25,10 @@ use crate::{
 const MEMORY_SHARE: u64 = 2;
 /// One client may have at most this part of all connections, so that it cannot shut the others out.
 const CLIENT_SHARE: usize = 4;
+/// The two buffers of a WebSocket, and its socket to a task.
+const TUNNEL_BYTES: u64 = 20 << 10;
+/// For how long a lack of memory is reported.
+const LACK_SHOWN_FOR_MS: u64 = 120_000;
 /// An idle connection with TLS.
 const CONNECTION_BYTES: u64 = 24 << 10;
 /// A request that waits for its answer, with its connection to a task.
@@ -41,6 +45,8 @@ pub(crate) struct Budget {
     /// The least charge for a socket, so that the budget also ends before the file descriptors do.
     socket_bytes: u64,
     per_client: usize,
+    /// When memory was last lacking. 0: never.
+    lacked_ms: AtomicU64,
     clients: Mutex<Clients>,
 }
 
@@ -77,6 +83,7 @@ impl Budget {
             freeing: 0.into(),
             socket_bytes: limit / (connections as u64).max(1),
             per_client: connections.div_ceil(CLIENT_SHARE),
+            lacked_ms: 0.into(),
             clients: Mutex::default(),
         }
     }
@@ -87,6 +94,12 @@ impl Budget {
 
     pub(crate) fn used_bytes(&self) -> u64 {
         self.used.load(Relaxed)
+    }
+
+    /// Whether requests were refused or connections closed lately.
+    pub(crate) fn has_lacked_memory(&self) -> bool {
+        let at = self.lacked_ms.load(Relaxed);
+        at != 0 && now_ms() < at + LACK_SHOWN_FOR_MS
     }
 
     /// `client` is `None` for a sender that speaks for many clients. Each of its connections then stands alone.
@@ -106,6 +119,7 @@ impl Budget {
     /// Closes connections that hold much more than this one does, until they have freed `bytes`.
     fn make_room(&self, own: &Account, bytes: u64) -> bool {
         let (mut clients, now, mut freed) = (lock(&self.clients), now_ms(), 0);
+        self.lacked_ms.store(now, Relaxed);
         while freed < bytes {
             let Some(victim) = clients.victim_for(own, now) else { return false };
             freed += victim.evict();
@@ -116,6 +130,7 @@ impl Budget {
     /// Closes connections until the others fit.
     fn shed(&self, own: &Account) {
         let (mut clients, now) = (lock(&self.clients), now_ms());
+        self.lacked_ms.store(now, Relaxed);
         while self.is_exceeded() && !own.evicted.is_cancelled() {
             clients.victim_above(own.bytes(), now).as_deref().unwrap_or(own).evict();
         }
@@ -146,6 +161,10 @@ impl Account {
         let used = charge.grow(bytes);
         let may_wait = || !self.evicted.is_cancelled() && (used <= budget.limit || self.bytes() <= MODEST_BYTES);
         (used <= budget.limit / 4 * 3 || (may_wait() && budget.make_room(self, bytes))).then_some(charge)
+    }
+
+    pub(crate) fn charge_tunnel(self: &Arc<Self>) -> Charge {
+        self.charge(TUNNEL_BYTES.max(self.budget.socket_bytes))
     }
 
     /// Charges memory that is in use already.
@@ -263,6 +282,7 @@ mod tests {
             let both = ["balancer"; 2].map(|ip| connect(&budget, ip).unwrap());
             let _held = [both[0].0.account.charge(first << 20), both[1].0.account.charge(second << 20)];
             assert_eq!(both.each_ref().map(is_evicted), expected);
+            assert_eq!(budget.has_lacked_memory(), expected.contains(&true));
         }
     }
 }

@@ -136,6 +136,7 @@ impl Proxy {
         Counts {
             connections: self.shared.budget.connections(),
             budget_bytes: self.shared.budget.used_bytes(),
+            has_lacked_memory: self.shared.budget.has_lacked_memory(),
             redirect_loops: self.shared.table.borrow().redirect_loops(),
             dropped_lines: self.shared.log.dropped(),
             routes: self.shared.table.borrow().counts(),

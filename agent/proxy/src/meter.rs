@@ -26,6 +26,7 @@ pub struct Counts {
     pub connections: usize,
     /// How much of the budget for connections and requests is used.
     pub budget_bytes: u64,
+    pub has_lacked_memory: bool,
     pub redirect_loops: Vec<RedirectLoop>,
     /// Lines of the access log that the disk was too slow or too full for.
     pub dropped_lines: u64,

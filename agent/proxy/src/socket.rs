@@ -20,8 +20,8 @@ use crate::{
     limits::{HEAD_BYTES, UNSENT_BYTES},
 };
 
-/// What waits in the kernel, in rustls and in hyper while the client takes nothing.
-const BLOCKED_BYTES: u64 = 2 * UNSENT_BYTES as u64 + 2 * HEAD_BYTES as u64;
+/// What waits in the kernel and in rustls while the client takes nothing. The chunks that hyper holds have their own charges.
+const BLOCKED_BYTES: u64 = 2 * UNSENT_BYTES as u64 + (64 << 10);
 /// The buffers that an idle connection has anyway can take this much.
 const USUAL_BURST_BYTES: usize = 4 << 10;
 

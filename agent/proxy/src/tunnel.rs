@@ -7,12 +7,13 @@ use tokio::{io::AsyncWriteExt as _, time::sleep};
 
 use crate::{
     activity::{CHECK_EVERY, now_ms},
-    budget::{Account, Charge},
+    budget::Account,
     upstream::Upstream,
 };
 
-/// Runs until one end closes the connection, or it is overdue or evicted. It keeps the charge of its request.
-pub(crate) async fn run((client, task): (OnUpgrade, OnUpgrade), account: Arc<Account>, _charge: Option<Charge>) {
+/// Runs until one end closes the connection, or it is overdue or evicted.
+pub(crate) async fn run((client, task): (OnUpgrade, OnUpgrade), account: Arc<Account>) {
+    let _charge = account.charge_tunnel();
     account.activity.upgrade();
     let copied = async {
         let (client, task) = tokio::try_join!(client, task).ok()?;

@@ -30,9 +30,9 @@ use crate::{
 
 /// How long the rest of a body is read after its request has been answered.
 const LINGER: Duration = Duration::from_secs(10);
-/// The most that is collected, and the most while memory is scarce.
+/// The most that is collected, and the most while memory is scarce. Collecting must never cost another visitor its connection.
 const COLLECT_BYTES: u64 = 8 << 20;
-const COLLECT_SCARCE_BYTES: usize = 1 << 20;
+const COLLECT_SCARCE_BYTES: usize = 32 << 10;
 /// A body without a length counts as a stream after such a pause, or after this time in all.
 const STREAM_PAUSE: Duration = Duration::from_millis(1500);
 const STREAM_AFTER: Duration = Duration::from_secs(5);
@@ -104,7 +104,7 @@ impl Upload {
                 Ok(None) => break true,
                 Err(_) => break false,
             }
-            charge.set(all.capacity() as u64);
+            charge.set(all.len() as u64);
         };
         all.shrink_to_fit();
         drop(charge);

@@ -121,7 +121,7 @@ pub(crate) async fn run(
 async fn failing_routes(host: &Host, assignment: &Assignment, requests: &mut Requests) -> Vec<WorkloadCondition> {
     let has_proxy = assignment.node.as_ref().is_some_and(|node| node.proxy.is_some());
     let counts = if has_proxy { crate::proxy::counts(host.run_dir()).await } else { None };
-    let shoal_proxy::Counts { routes, redirect_loops, .. } = counts.unwrap_or_default();
+    let shoal_proxy::Counts { routes, redirect_loops, has_lacked_memory, .. } = counts.unwrap_or_default();
     requests.note(routes);
     let condition = |code, name: &str, why: String| {
         let mut rows = assignment.ingress.iter();
@@ -134,7 +134,15 @@ async fn failing_routes(host: &Host, assignment: &Assignment, requests: &mut Req
         let why = format!("{sender} sends requests for {route} with X-Forwarded-Proto: https, and is not trusted");
         condition(Code::BalancerUntrusted, service, why)
     });
-    requests.failing().filter_map(|(name, why)| condition(Code::RouteFailing, name, why)).chain(looping).collect()
+    let lack = has_lacked_memory.then(|| {
+        let condition = Condition::warning(
+            Code::ProxyOverloaded,
+            "its proxy has refused or cut off visitors in the last 2 minutes",
+        );
+        WorkloadCondition { subject: None, condition }
+    });
+    let failing = requests.failing().filter_map(|(name, why)| condition(Code::RouteFailing, name, why));
+    failing.chain(looping).chain(lack).collect()
 }
 
 async fn count_drops(host: &Host, assignment: &Assignment, drops: &mut Drops) {

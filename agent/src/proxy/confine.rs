@@ -19,7 +19,7 @@ const ID: u32 = 65_523;
 const CGROUP_PREFIX: &str = "proxy-";
 /// The default limit is one such part of the host's memory, or else the floor.
 const MEMORY_PARTS: u64 = 4;
-const MEMORY_FLOOR_BYTES: u64 = 128 << 20;
+const MEMORY_FLOOR_BYTES: u64 = 256 << 20;
 const OOM_SCORE_ADJ: &str = "/proc/self/oom_score_adj";
 
 /// The memory limit on a host with so much memory, unless its settings have one.
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn the_memory_limit_follows_the_host_down_to_a_floor() {
-        for (host_mib, limit_mib) in [(256, 128), (470, 128), (1001, 250), (65_536, 16_384)] {
+        for (host_mib, limit_mib) in [(470, 256), (1001, 256), (2001, 500), (65_536, 16_384)] {
             assert_eq!(default_memory_bytes(host_mib << 20), limit_mib << 20);
         }
     }

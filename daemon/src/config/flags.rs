@@ -107,7 +107,7 @@ pub(crate) struct Settings {
     /// How long containers may be frozen for a snapshot of their volumes [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = shoal_common::parse::duration)]
     pub(crate) snapshot_pause_max: Option<std::time::Duration>,
-    /// Memory limit of the proxy of routes [default: a quarter of the host's memory, and at least 128m]
+    /// Memory limit of the proxy of routes [default: a quarter of the host's memory, and at least 256m]
     #[arg(long, value_name = "SIZE", value_parser = shoal_common::parse::bytes)]
     pub(crate) proxy_memory: Option<u64>,
     /// Parent cgroup of all containers [default: /shoal]

@@ -7,7 +7,10 @@ use hyper::{Request, Response, body::Frame, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use shoal_proxy::{Backend, Config};
 use std::{convert::Infallible, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    io::AsyncReadExt as _,
+    time::{sleep, timeout},
+};
 
 use crate::fixture::{Front, NAME, OK, Task};
 
@@ -145,4 +148,34 @@ async fn connections_that_stall_all_their_streams_give_way_to_a_visitor_and_leav
         }
     };
     timeout(STUCK, freed).await.unwrap();
+}
+
+#[tokio::test]
+async fn uploads_stream_before_their_collection_costs_anybody_a_connection() {
+    let (front, (task, backend)) = (Front::start(false), Task::listen().await);
+    front.lead_to([backend]);
+    let length = 2 << 20;
+    let server = tokio::spawn(async move {
+        loop {
+            let (mut wire, _) = task.next().await;
+            tokio::spawn(async move {
+                wire.0.read_exact(&mut vec![0; length]).await.unwrap();
+                wire.say(OK).await;
+            });
+        }
+    });
+    // Together they are larger than the budget of 32 MiB.
+    let (mut clients, part) = (Vec::new(), "x".repeat(length / 32));
+    for _ in 0..24 {
+        clients.push(front.ask("POST", &format!("content-length: {length}\r\n\r\n")).await);
+    }
+    for _ in 0..32 {
+        for client in &mut clients {
+            client.say(&part).await;
+        }
+    }
+    for client in &mut clients {
+        assert!(client.hear("\r\n").await.contains("200"));
+    }
+    server.abort();
 }
