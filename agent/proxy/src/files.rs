@@ -15,7 +15,8 @@ use crate::passwords::Users;
 
 #[derive(Debug, Default)]
 pub(crate) struct Files {
-    users: Mutex<BTreeMap<FileName, Arc<Users>>>,
+    /// A file that has not changed keeps the logins that it remembers.
+    users: Mutex<BTreeMap<FileName, (Content, Arc<Users>)>>,
     pages: Mutex<BTreeMap<FileName, Bytes>>,
 }
 
@@ -27,16 +28,19 @@ impl Files {
                 pages.insert(name.clone(), Bytes::copy_from_slice(&content.0));
                 continue;
             }
-            let read =
-                Users::read(&content.0).inspect_err(|why| tracing::warn!(%name, why, "cannot use a password file"));
-            users.extend(read.map(|read| (name.clone(), Arc::new(read))));
+            let same =
+                lock(&self.users).get(name).filter(|(old, _)| old == content).map(|(_, users)| Arc::clone(users));
+            match same.map_or_else(|| Users::read(&content.0).map(Arc::new), Ok) {
+                Ok(read) => drop(users.insert(name.clone(), (content.clone(), read))),
+                Err(why) => tracing::warn!(%name, why, "cannot use a password file"),
+            }
         }
         *lock(&self.users) = users;
         *lock(&self.pages) = pages;
     }
 
     pub(crate) fn users(&self, secret: &FileName) -> Option<Arc<Users>> {
-        lock(&self.users).get(secret).cloned()
+        lock(&self.users).get(secret).map(|(_, users)| Arc::clone(users))
     }
 
     pub(crate) fn page(&self, config: &FileName) -> Option<Bytes> {

@@ -1,6 +1,6 @@
 //! Checks the passwords of routes (RFC 7617).
 //!
-//! A hash is slow on purpose. So one thread computes all of them, clients take turns there, and a password that was right is
+//! A hash is slow on purpose. So one thread computes all of them, files and clients take turns there, and a password that was right is
 //! remembered. Wrong guesses therefore delay neither other routes nor users who have logged in.
 
 use data_encoding::BASE64;
@@ -38,11 +38,12 @@ pub(crate) struct Users {
     hashes: BTreeMap<String, Hash>,
     /// A digest of each user's last right password.
     known: Mutex<BTreeMap<String, Vec<u8>>>,
+    queue: Arc<sync::Mutex<()>>,
 }
 
 impl Users {
     pub(crate) fn read(file: &[u8]) -> Result<Self, String> {
-        Ok(Self { hashes: passwords::read(file)?, known: Mutex::default() })
+        Ok(Self { hashes: passwords::read(file)?, known: Mutex::default(), queue: Arc::default() })
     }
 }
 
@@ -52,12 +53,15 @@ impl std::fmt::Debug for Users {
     }
 }
 
+/// The turns of a client and of a file.
+type Turn = [OwnedMutexGuard<()>; 2];
+
 struct Job {
     hash: Hash,
     password: Vec<u8>,
-    answer: oneshot::Sender<(bool, OwnedMutexGuard<()>)>,
+    answer: oneshot::Sender<(bool, Turn)>,
     /// The job holds it, so that a client that cancels its requests cannot queue more.
-    turn: OwnedMutexGuard<()>,
+    turn: Turn,
 }
 
 #[derive(Debug)]
@@ -84,7 +88,8 @@ impl Checker {
         let digest = digest.finish().as_ref().to_vec();
         let is_known = || lock(&users.known).get(&user) == Some(&digest);
         let checked = async {
-            let turn = Arc::clone(&self.queues[self.hasher.hash_one(client) as usize % QUEUES]).lock_owned().await;
+            let of_client = Arc::clone(&self.queues[self.hasher.hash_one(client) as usize % QUEUES]).lock_owned().await;
+            let turn = [of_client, Arc::clone(&users.queue).lock_owned().await];
             // A browser sends several requests at once.
             if is_known() {
                 return Ok(());
