@@ -68,7 +68,7 @@ impl Options {
             "auth" => self.guard.auth = Some(value.parse().map_err(|_| "expected the name of a secret as auth")?),
             "allow" => {
                 let net =
-                    value.parse().ok().or_else(|| value.parse::<IpAddr>().ok().map(|ip| ip.to_canonical().into()));
+                    value.parse::<IpNet>().ok().or_else(|| Some(value.parse::<IpAddr>().ok()?.to_canonical().into()));
                 self.guard.allowed.insert(net.ok_or("expected an address or a subnet as allow")?.trunc());
                 if self.guard.allowed.len() > MAX_ALLOWED {
                     return Err(format!("expected at most {MAX_ALLOWED} subnets as allow"));
