@@ -1,6 +1,7 @@
 //! Runs the pages of `docs/guides`: their files are written, and their commands run, as they stand there.
 
 mod api;
+mod balancer;
 mod everyday;
 mod kubernetes;
 mod postgres;
