@@ -67,8 +67,8 @@ pub struct Destination {
     socket: Option<String>,
     /// Whether commands run as root there, through sudo if need be.
     is_root: bool,
-    /// The login of a [`RootLogin`].
-    root_login: Option<SharedLogin>,
+    /// The login of a [`RootLogin`]. It is boxed, because errors carry a destination.
+    root_login: Option<Box<SharedLogin>>,
 }
 
 /// Why ssh gave no connection. The messages of ssh and of the remote command have been shown already.

@@ -24,7 +24,7 @@ impl RootLogin {
     pub(crate) async fn new(to: &Destination, attendance: Attendance) -> Self {
         let settings = to.settings(attendance).await;
         // The user's other commands do not share it, because it may be older than the user's membership of a group.
-        let to = Destination { is_root: true, root_login: SharedLogin::apart(&settings), ..to.clone() };
+        let to = Destination { is_root: true, root_login: SharedLogin::apart(&settings).map(Box::new), ..to.clone() };
         Self { to, connect_timeout: connect_timeout(&settings), attendance }
     }
 
