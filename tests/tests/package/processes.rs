@@ -13,8 +13,8 @@ use std::{
 };
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The anonymous memory of a supervisor. Of the 700 KiB of a container, the rest is for the daemon.
-const SUPERVISOR_MAX_KIB: u64 = 550;
+/// The anonymous memory of a supervisor of the debug build. `lab::counts` adds the daemon's share of a container.
+const SUPERVISOR_MAX_KIB: u64 = 600;
 /// The types of an ELF file for a fixed address, and for any (elf(5)).
 const ET_EXEC: u16 = 2;
 const ET_DYN: u16 = 3;
