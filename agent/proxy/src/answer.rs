@@ -23,9 +23,9 @@ use crate::{
     forward::{NO_ANSWER, NO_TASK},
     guard,
     head::{self, Sender},
-    own::{self, NO_ROUTE, Refusal},
+    own::{self, NO_ROUTE, OVERLOADED, Refusal},
     sticky::Affinity,
-    table::Table,
+    table::{Route, Table},
     tunnel,
     upload::Upload,
     visitor,
@@ -89,11 +89,8 @@ impl Exchange {
         self.meter = route.map(|route| Arc::clone(route.meter()));
         self.options = route.and_then(|route| route.options.clone());
 
-        self.charge = self.client.account.admit_request(head::size(&head));
-        if self.charge.is_none() {
-            self.error = Some("The proxy lacked memory for this request.".into());
-            return Ok(own::overloaded());
-        }
+        let is_h2c = route.is_some_and(Route::has_h2c);
+        self.charge = Some(self.client.account.admit_request(head::size(&head), is_h2c).ok_or(OVERLOADED)?);
         let mut body = Upload::new(body, head.version == Version::HTTP_2, &self.client.account);
         if site.is_none() && head.uri.path() == HEALTH_PATH {
             return self
@@ -184,7 +181,13 @@ impl Exchange {
         let is_switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         let upgrade = upgrade.filter(|_| is_switched && head::is_websocket(response.headers()));
         let source = Source::Task { is_h2: response.version() == Version::HTTP_2 };
-        head::strip(response.headers_mut(), |name| name == TRACE_HEADER);
+        if head::has_unknown_coding(response.headers()) {
+            self.error = Some("It has another transfer coding than chunked.".into());
+            return Err(NO_ANSWER);
+        }
+        // Clients of HTTP/2 refuse a 204 that announces a body.
+        let has_no_length = response.status() == StatusCode::NO_CONTENT;
+        head::strip(response.headers_mut(), |name| name == TRACE_HEADER || (has_no_length && name == "content-length"));
         *response.version_mut() = Version::HTTP_11;
         if let Some(((affinity, path), lease)) = affinity.zip(sticky_path).zip(self.lease.as_ref())
             && let Some(cookie) = affinity.cookie(lease.task.id, &path, self.is_https)

@@ -18,6 +18,7 @@ use crate::{
     Limits,
     activity::{Activity, now_ms},
     clients::{Clients, Holder},
+    limits::RECEIVE_BYTES,
 };
 
 /// The budget is this part of the process's memory. The rest is for what no charge counts: tables, files, the allocator's
@@ -33,6 +34,14 @@ const LACK_SHOWN_FOR_MS: u64 = 120_000;
 const CONNECTION_BYTES: u64 = 24 << 10;
 /// A request that waits for its answer, with its connection to a task.
 const REQUEST_BYTES: u64 = 48 << 10;
+/// What a connection of h2c to a task needs beyond that.
+const H2C_BYTES: u64 = 48 << 10;
+/// What a task can send of an answer before the proxy has seen any of it.
+const UNSEEN_BYTES: u64 = 2 * RECEIVE_BYTES as u64;
+/// While less than this part of the budget is used, the rest has room for the unseen answers of all requests.
+const UNRESERVED_SHARE: u64 = 16;
+/// Reservations of this part of the budget's size are kept beside it, so that an ordinary burst closes no connection.
+const BESIDE_SHARE: u64 = 2;
 /// A connection that holds more than this gets no request while memory that closed connections hold is not free yet.
 const MODEST_BYTES: u64 = 512 << 10;
 
@@ -42,6 +51,8 @@ pub(crate) struct Budget {
     used: AtomicU64,
     /// The part of `used` that belongs to connections which are being closed.
     freeing: AtomicU64,
+    /// The reservations that are not in `used`.
+    beside: AtomicU64,
     /// The least charge for a socket, so that the budget also ends before the file descriptors do.
     socket_bytes: u64,
     per_client: usize,
@@ -70,6 +81,14 @@ pub(crate) struct Charge {
     bytes: u64,
 }
 
+/// Room for an answer that has not begun. It is on no account, or one request would outweigh many idle connections.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    budget: Arc<Budget>,
+    /// Whether it counts in [`Budget::beside`], and not as used.
+    is_beside: bool,
+}
+
 /// The right to one connection.
 #[derive(Debug)]
 pub(crate) struct Admission(pub(crate) Charge);
@@ -81,6 +100,7 @@ impl Budget {
             limit,
             used: 0.into(),
             freeing: 0.into(),
+            beside: 0.into(),
             socket_bytes: limit / (connections as u64).max(1),
             per_client: connections.div_ceil(CLIENT_SHARE),
             lacked_ms: 0.into(),
@@ -151,16 +171,38 @@ impl Account {
         self.budget.used_bytes() < self.budget.limit / 2
     }
 
-    pub(crate) fn admit_request(self: &Arc<Self>, head_bytes: usize) -> Option<Charge> {
+    pub(crate) fn admit_request(self: &Arc<Self>, head_bytes: usize, is_h2c: bool) -> Option<Charge> {
         // The head is held once as it was read, and once as it is written.
-        self.admit((REQUEST_BYTES + 2 * head_bytes as u64).max(self.budget.socket_bytes))
+        let bytes = REQUEST_BYTES + 2 * head_bytes as u64 + if is_h2c { H2C_BYTES } else { 0 };
+        self.admit(bytes.max(self.budget.socket_bytes))
+    }
+
+    /// Whether a request needs [`Self::reserve_answer`] before it goes to a task.
+    pub(crate) fn must_reserve(&self) -> bool {
+        self.budget.used_bytes() > self.budget.limit / UNRESERVED_SHARE
+    }
+
+    /// The kernel takes answers in while the proxy is busy, so their charges would come too late.
+    pub(crate) fn reserve_answer(&self) -> Option<Reservation> {
+        let budget = &self.budget;
+        let more = |bytes: u64| Some(bytes + UNSEEN_BYTES).filter(|sum| *sum <= budget.limit / BESIDE_SHARE);
+        let is_beside = budget.beside.fetch_update(Relaxed, Relaxed, more).is_ok();
+        let reservation = Reservation { budget: Arc::clone(budget), is_beside };
+        let used = || budget.used.fetch_add(UNSEEN_BYTES, Relaxed) + UNSEEN_BYTES;
+        (is_beside || self.may_keep(UNSEEN_BYTES, used())).then_some(reservation)
     }
 
     fn admit(self: &Arc<Self>, bytes: u64) -> Option<Charge> {
-        let (mut charge, budget) = (Charge { account: Arc::clone(self), bytes: 0 }, &self.budget);
+        let mut charge = Charge { account: Arc::clone(self), bytes: 0 };
         let used = charge.grow(bytes);
+        self.may_keep(bytes, used).then_some(charge)
+    }
+
+    /// Judges bytes that have just raised the budget's use to `used`, and closes other connections for them if it has to.
+    fn may_keep(&self, bytes: u64, used: u64) -> bool {
+        let budget = &self.budget;
         let may_wait = || !self.evicted.is_cancelled() && (used <= budget.limit || self.bytes() <= MODEST_BYTES);
-        (used <= budget.limit / 4 * 3 || (may_wait() && budget.make_room(self, bytes))).then_some(charge)
+        used <= budget.limit / 4 * 3 || (may_wait() && budget.make_room(self, bytes))
     }
 
     pub(crate) fn charge_tunnel(self: &Arc<Self>) -> Charge {
@@ -218,6 +260,13 @@ impl Drop for Charge {
     }
 }
 
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let counter = if self.is_beside { &self.budget.beside } else { &self.budget.used };
+        counter.fetch_sub(UNSEEN_BYTES, Relaxed);
+    }
+}
+
 /// An eviction may have counted bytes that another thread was just giving back.
 impl Drop for Account {
     fn drop(&mut self) {
@@ -262,7 +311,7 @@ mod tests {
     #[test]
     fn the_client_that_holds_most_is_refused_and_gives_way_to_another() {
         let budget = budget(10_000);
-        let request = |admission: &Admission| admission.0.account.admit_request(0);
+        let request = |admission: &Admission| admission.0.account.admit_request(0, false);
         let greedy = Vec::from_iter(std::iter::from_fn(|| {
             let admission = connect(&budget, "192.0.2.1")?;
             request(&admission).map(|charge| (admission, charge))
@@ -273,6 +322,22 @@ mod tests {
         assert!((5..=11).contains(&greedy.iter().filter(|(it, _)| is_evicted(it)).count()));
         drop((greedy, other, requests));
         assert_eq!((budget.used_bytes(), budget.freeing.load(Relaxed), budget.connections()), (0, 0, 0));
+    }
+
+    #[test]
+    fn the_answers_to_all_requests_that_are_sent_at_once_fit_into_the_memory() {
+        let budget = budget(10_000);
+        let admission = connect(&budget, "192.0.2.1").unwrap();
+        let account = &admission.0.account;
+        let sent = Vec::from_iter(std::iter::from_fn(|| {
+            let request = account.admit_request(0, false)?;
+            Some((request, if account.must_reserve() { Some(account.reserve_answer()?) } else { None }))
+        }));
+        let bytes = sent.len() as u64 * (REQUEST_BYTES + UNSEEN_BYTES);
+        assert!((budget.limit..budget.limit * MEMORY_SHARE).contains(&bytes), "{}", sent.len());
+        assert_eq!(account.bytes(), CONNECTION_BYTES + sent.len() as u64 * REQUEST_BYTES);
+        drop(sent);
+        assert_eq!((budget.used_bytes(), budget.beside.load(Relaxed)), (CONNECTION_BYTES, 0));
     }
 
     #[test]

@@ -16,9 +16,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     activity::{millis, now_ms},
+    budget::Reservation,
     exchange::Exchange,
     head,
-    own::{BAD_TARGET, NO_ROUTE, Refusal},
+    own::{BAD_TARGET, NO_ROUTE, OVERLOADED, Refusal},
     sticky::Affinity,
     table::Table,
     task::{Failure, Lease, Task},
@@ -31,6 +32,8 @@ const HOLD: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How often a request is written again. It may be the cause of the failures.
 const MAX_REPEATS: u32 = 2;
+/// How long memory is reserved for an answer. Requests that take longer, such as long polls, would else hold most of the budget.
+const RESERVED_FOR: Duration = Duration::from_secs(1);
 static PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 pub(crate) const NO_TASK: Refusal =
@@ -57,6 +60,7 @@ impl Exchange {
             // A request that takes long must not keep an old table, with all its tasks.
             drop(table);
             has_failed = false;
+            let reserved = self.reserve_answer()?;
             if let Some(lease) = &mut self.lease
                 && let Err(why) = lease.connect(now).await
             {
@@ -66,12 +70,13 @@ impl Exchange {
                 Some(lease) => {
                     address(&mut request, &self.uri, authority, stripped.as_deref(), lease.task.is_h2c)?;
                     let again = (is_repeatable && repeats < MAX_REPEATS).then(|| without_body(&request));
-                    let task = Arc::clone(&lease.task);
+                    let (task, has_reserved) = (Arc::clone(&lease.task), reserved.is_some());
                     let sent = tokio::select! {
                         biased;
                         sent = lease.send(request) => sent,
                         () = given_up(&task, again.is_some()) => Err(Failure::Broken("It has ended, or its host is down.".to_owned())),
                         () = async { Box::pin(late(limit, progress.as_deref())).await }, if limit.is_some() => Err(Failure::Late),
+                        never = async { Box::pin(release_later(reserved)).await }, if has_reserved => never,
                     };
                     if let Some(fault) = progress.as_ref().and_then(|it| it.fault.get()).filter(|_| sent.is_err()) {
                         self.error = None;
@@ -105,6 +110,16 @@ impl Exchange {
                 return Err(NO_TASK);
             }
         }
+    }
+
+    /// Gives the lease back if the budget has no room for the answer.
+    fn reserve_answer(&mut self) -> Result<Option<Reservation>, Refusal> {
+        if self.lease.is_none() || !self.client.account.must_reserve() {
+            return Ok(None);
+        }
+        let reserved = self.client.account.reserve_answer();
+        self.lease.take_if(|_| reserved.is_none());
+        reserved.map(Some).ok_or(OVERLOADED)
     }
 
     /// Takes a lease, if a task is usable. Returns the path that is stripped for that task.
@@ -143,6 +158,12 @@ impl Exchange {
         }
         Ok(chosen.filter(|(share, _)| share.strips).map(|_| route.path.clone()))
     }
+}
+
+async fn release_later<Never>(reserved: Option<Reservation>) -> Never {
+    sleep(RESERVED_FOR).await;
+    drop(reserved);
+    std::future::pending().await
 }
 
 async fn given_up(task: &Task, can_be_repeated: bool) {

@@ -132,6 +132,12 @@ pub(crate) fn is_websocket(headers: &HeaderMap) -> bool {
     has_token(headers, UPGRADE, "websocket") && has_token(headers, CONNECTION, "upgrade")
 }
 
+/// Whether the body of an answer is still encoded after hyper has read it. No client would learn of that.
+pub(crate) fn has_unknown_coding(headers: &HeaderMap) -> bool {
+    let is_known = |coding: &[u8]| coding.eq_ignore_ascii_case(b"chunked") || coding.eq_ignore_ascii_case(b"identity");
+    !tokens(headers, TRANSFER_ENCODING).all(is_known)
+}
+
 pub(crate) fn ask_for_websocket(headers: &mut HeaderMap) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));

@@ -14,9 +14,14 @@ pub(crate) struct Refusal(pub(crate) StatusCode, pub(crate) &'static str);
 
 pub(crate) const NO_ROUTE: Refusal = Refusal(StatusCode::NOT_FOUND, "No route has this name and path.\n");
 pub(crate) const BAD_TARGET: Refusal = Refusal(StatusCode::BAD_REQUEST, "The name and the path make no URL.\n");
+pub(crate) const OVERLOADED: Refusal =
+    Refusal(StatusCode::SERVICE_UNAVAILABLE, "The proxy lacked memory for this request.\n");
 
 impl Refusal {
     pub(crate) fn response(self) -> Response<Content> {
+        if self == OVERLOADED {
+            return overloaded();
+        }
         let mut response = text(self.0, self.1);
         if self.0 == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static(r#"Basic realm="Restricted", charset="UTF-8""#);
@@ -42,7 +47,7 @@ pub(crate) fn page(html: Bytes) -> Response<Content> {
 }
 
 /// It has no body, because a client that reads nothing would keep that in memory.
-pub(crate) fn overloaded() -> Response<Content> {
+fn overloaded() -> Response<Content> {
     let mut response = text(StatusCode::SERVICE_UNAVAILABLE, "");
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
     response

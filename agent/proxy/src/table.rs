@@ -210,8 +210,11 @@ impl Route {
 
     /// Whether small bodies are collected. A task of h2c does not wait for one client while others need it.
     pub(crate) fn collects(&self) -> bool {
-        let mut tasks = self.shares.iter().filter_map(|share| share.serving.first());
-        !self.options.as_ref().is_some_and(|options| options.is_unbuffered) && !tasks.any(|task| task.is_h2c)
+        !self.options.as_ref().is_some_and(|options| options.is_unbuffered) && !self.has_h2c()
+    }
+
+    pub(crate) fn has_h2c(&self) -> bool {
+        self.shares.iter().filter_map(|share| share.serving.first()).any(|task| task.is_h2c)
     }
 
     /// Where the answer of a chosen task is counted. `None` unless its service is sampled.
