@@ -112,3 +112,33 @@ impl Separate {
         self.file.metadata().is_ok_and(|now| content(&now) == content(&self.checked))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_separate_program_serves_only_while_it_is_the_one_that_was_checked() {
+        let dir = tempfile::tempdir().unwrap();
+        let (own, separate) = (dir.path().join("shoal"), dir.path().join(NAME));
+        // Another process writes the files, so that no fork of this one keeps them busy.
+        let sh = async |line: &str| {
+            assert!(Command::new("sh").args(["-ec", line]).current_dir(&dir).status().await.unwrap().success());
+        };
+        // echo answers with the subcommand.
+        let find = async || SupervisorProgram::find(&own, SupervisorProgram::BUILD_VERB).await;
+        sh("install -m 755 /dev/null shoal").await;
+        assert_eq!(find().await.path(), own);
+        sh("install -m 757 /bin/echo shoal-supervisor").await;
+        assert_eq!(find().await.path(), own, "anybody can change it");
+        sh("chmod 755 shoal-supervisor").await;
+        assert_eq!(SupervisorProgram::find(&own, "another").await.path(), own);
+
+        let found = find().await;
+        assert_eq!(found.path(), separate);
+        sh("mv shoal-supervisor old; install /bin/false shoal-supervisor").await;
+        assert_eq!(found.command(Path::new("dir")).output().await.unwrap().stdout, b"supervise dir\n");
+        sh("cp /bin/false old").await;
+        assert_eq!(found.path(), own, "its file was overwritten");
+    }
+}
