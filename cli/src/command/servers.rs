@@ -11,7 +11,7 @@ use shoal_flags::args::{
 };
 use std::process::ExitCode;
 
-use super::{cluster::warn_of_two_managers, doctor};
+use super::{certificates, cluster::warn_of_two_managers, doctor};
 use crate::{
     connection::{ATTENDED, Choice, Connection},
     failure::{Exit, Failure},
@@ -22,9 +22,10 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<ExitCode, 
     let (store, proxy) = (Store::of_user(), a.acme.change(&[], &[])?);
     // This refuses a name that no context can have.
     store.directory(&a.name)?;
-    let client =
-        servers::create(&store, &a.name, examine(&a.servers).await?, a.servers.subnet, proxy, ATTENDED).await?;
+    let (client, answer) =
+        servers::create(&store, &a.name, examine(&a.servers).await?, a.servers.subnet, proxy.clone(), ATTENDED).await?;
     store.set_current(&a.name)?;
+    certificates::show_answer(proxy.as_ref(), answer)?;
     if daemon.choice().ok() != Some(Choice::Context(a.name.clone())) {
         out::note("warning: SHOAL_HOST and SHOAL_CONTEXT override the current context: unset them");
     }

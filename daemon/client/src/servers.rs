@@ -106,6 +106,8 @@ fn role(index: usize, servers: usize) -> Role {
 
 /// Makes a cluster of the servers, and stores it as a context. Returns a connection to its first manager. With a `subnet`, the
 /// servers advertise their addresses in it.
+///
+/// It also returns what the CA of `proxy` has answered.
 pub async fn create(
     store: &Store,
     name: &Name,
@@ -113,7 +115,7 @@ pub async fn create(
     subnet: Option<IpNet>,
     proxy: Option<pb::ProxyChange>,
     attendance: Attendance,
-) -> Result<Client, Error> {
+) -> Result<(Client, Option<pb::CaAnswer>), Error> {
     let stored = store.check_free(name).is_err().then(|| store.get(name)).transpose()?;
     let nodes = match resumed(&servers, name, stored.as_ref()).await {
         Ok(nodes) => nodes,
@@ -148,10 +150,11 @@ pub async fn create(
     for (index, (server, address)) in servers.iter().zip(addresses).enumerate() {
         join(&client, server, role(index, count), address, attendance).await?;
     }
-    if proxy.is_some() {
-        client.control().update_cluster(pb::UpdateClusterRequest { proxy, ..Default::default() }).await?;
+    if proxy.is_none() {
+        return Ok((client, None));
     }
-    Ok(client)
+    let reply = client.control().update_cluster(pb::UpdateClusterRequest { proxy, ..Default::default() }).await?;
+    Ok((client, reply.into_inner().ca))
 }
 
 /// The hosts of the cluster that an earlier run has begun with the first server. Any other cluster is refused, and so is a
