@@ -1,6 +1,7 @@
 //! The state from outside: single commands, a golden script, and the properties that no sequence of commands breaks.
 #![allow(clippy::unwrap_used)]
 
+mod certificates;
 mod commands;
 mod containers;
 mod encryption;
