@@ -79,7 +79,7 @@ const FIELDS: &[(&str, u32, &str)] = &[
          host=api.localhost,port=80,weight=50 host=new.localhost,port=80,cert=bank_key",
     ),
     ("route", 60, "shop.localhost bank.localhost api.localhost bank_web ID"),
-    ("RenewCertificateRequest.name", 100, "shop.localhost shop.localhost bank.localhost api.localhost/a"),
+    ("RenewCertificateRequest.name", 100, "hers.localhost hers.localhost bank.localhost api.localhost/a"),
     ("ServiceSpec.name", 100, SERVICES),
     ("ServiceSpec.replicas", 100, "0 1 2"),
     ("ServiceSpec.networks", 50, ""),

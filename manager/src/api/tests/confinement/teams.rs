@@ -126,7 +126,7 @@ fn stacks() -> [pb::DeployStackRequest; 4] {
         ..Default::default()
     };
     let bind = pb::Mount { r#type: "bind".into(), source: "/etc".into(), target: "/host".into(), ..Default::default() };
-    let shop = vec![
+    let mut shop = vec![
         service("shop_web", &["shop_net", "apps_net"], |it| it.mounts.push(volume("shop", "shop_data"))),
         service(RESTORED, &[], |it| it.mounts.push(volume("shop", RESTORED))),
         service("shop_agent", &[], |it| (it.mounts, it.files) = (vec![bind], vec![config("shop_script")])),
@@ -141,6 +141,7 @@ fn stacks() -> [pb::DeployStackRequest; 4] {
         (it.mounts, it.files) = (vec![volume(CANARY, LEDGER)], vec![config("shop_shared")]);
         it.env.insert("PASSWORD".into(), CANARY.into());
     });
+    shop[1].routes = vec!["hers.localhost:80".into()];
     bank[0].routes = vec!["bank.localhost:80".into()];
     hidden.routes = vec!["api.localhost:80".into()];
     hidden.publish = vec![pb::Publish { published: 444, target: 80, protocol: "tcp".into(), ..Default::default() }];
