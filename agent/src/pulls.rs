@@ -1,5 +1,6 @@
 //! Gets the images of tasks and of preparations. Only a pull takes a turn, and all who need one image share it.
 
+use shoal_common::assignment::TaskAssignment;
 use shoal_image::{Error, Images};
 use shoal_rt::mutex::lock;
 use shoal_runtime::Reference;
@@ -38,6 +39,16 @@ impl Pulls {
 
     /// Pulls the image unless it is here. Reports the progress at growing intervals.
     pub(crate) async fn ensure(&self, image: &str, say: impl Fn(String)) -> Result<(), Error> {
+        self.ensure_for(None, image, say).await
+    }
+
+    /// Like [`Self::ensure`], and obeys the pull policy of the task that needs the image.
+    pub(crate) async fn ensure_for(
+        &self,
+        task: Option<&TaskAssignment>,
+        image: &str,
+        say: impl Fn(String),
+    ) -> Result<(), Error> {
         let (turn, name) = (self.turn(image), image.split_once('@').map_or(image, |(name, _)| name));
         let mut waiting = pin!(turn.get_or_init(|| async {
             Arc::clone(&self.free).acquire_owned().await.expect("the semaphore is never closed")
@@ -46,7 +57,13 @@ impl Pulls {
         while self.images.resolve(image)?.is_none() && timeout(PROGRESS_EVERY.0, &mut waiting).await.is_err() {
             say(format!("waiting to fetch the image {name}: {AT_ONCE} others are being fetched"));
         }
-        let (begun, mut pull) = (Instant::now(), pin!(self.images.ensure(image)));
+        let pull = async {
+            match task.is_some_and(|task| task.never_pulls && task.container.image == image) {
+                true => self.images.ensure_without_registry(image).await,
+                false => self.images.ensure(image).await,
+            }
+        };
+        let (begun, mut pull) = (Instant::now(), pin!(pull));
         loop {
             let pause = (begun.elapsed() / 4).clamp(PROGRESS_EVERY.0, PROGRESS_EVERY.1);
             if let Ok(pulled) = timeout(pause, &mut pull).await {

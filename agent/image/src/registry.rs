@@ -53,6 +53,26 @@ impl Images {
         }
     }
 
+    /// Like [`Self::ensure`], but only the managers are asked.
+    pub async fn ensure_without_registry(&self, reference: &str) -> Result<Image, Error> {
+        if let Some(image) = self.resolve(reference)? {
+            return Ok(image);
+        }
+        let image: Reference = reference.parse()?;
+        let pulled = match self.pulls().find_upload(&image).await {
+            Lookup::Upload(found) => {
+                let (images, own) = (self.clone(), image.clone());
+                let start = |meter: Arc<Meter>| async move { upload::pull(images, own, found, None, &meter).await };
+                self.pulls().flights.join(&flight(&image, None), Meter::default(), start).1.await
+            }
+            Lookup::NoUpload => {
+                Err(Failure::permanent("it is not on this host, and pull_policy is never; load or upload it first"))
+            }
+            Lookup::Unanswered => Err(Failure::transient("no manager has said whether it is an upload")),
+        };
+        pulled.map_err(|failure| failed(image.to_string(), &failure))
+    }
+
     /// Pulls what the registry currently has under this name. Callers that overlap share one pull and its result. The
     /// pull is cancelled when its last caller is.
     pub async fn pull(&self, reference: &str) -> Result<Image, Error> {

@@ -71,7 +71,7 @@ impl Preparations {
         let say = |progress| self.say(id, PreparationStatus::UnderWay(progress));
         for image in &preparation.images {
             let mut pauses = PAUSES.into_iter();
-            while let Err(error) = self.pulls.ensure(image, say).await {
+            while let Err(error) = self.pulls.ensure_for(preparation.task.as_deref(), image, say).await {
                 let pause = pauses.next().filter(|_| error.is_transient()).ok_or_else(|| chain(&error))?;
                 say(format!("about to pull again: {}", chain(&error)));
                 sleep(pause).await;

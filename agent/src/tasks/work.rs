@@ -62,6 +62,7 @@ impl Tasks {
 
     pub(super) fn fetch(&mut self, id: WorkloadId, image: String) {
         let (pulls, mut assignment) = (self.pulls.clone(), self.assignment.clone());
+        let task = assignment.borrow().tasks.get(&id).cloned();
         let activity = Activity::new(format!("fetching the image {image}"));
         self.begin(id, activity.clone(), async move {
             // The slot's next task may wait for the end of this one, so a stop does not wait for the pull.
@@ -69,7 +70,9 @@ impl Tasks {
             tokio::select! {
                 biased;
                 () = unwanted => Outcome::Skipped,
-                pulled = pulls.ensure(&image, |it| activity.set(it)) => Outcome::Image(pulled.map_err(|e| chain(&e))),
+                pulled = pulls.ensure_for(task.as_deref(), &image, |it| activity.set(it)) => {
+                    Outcome::Image(pulled.map_err(|e| chain(&e)))
+                }
             }
         });
     }
