@@ -3,13 +3,13 @@
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream::BoxStream};
 use rand::seq::SliceRandom as _;
 use shoal_common::{
-    NodeId, Reference, Timestamp, chain,
+    NodeId, Reference, Timestamp, chain, label,
     upload::{Digest, SENT_ENTRY, Variant},
 };
 use shoal_image::{Images, Lookup, Source, Upload, Uploads};
 use shoal_proto::pb::{self, blobs_client::BlobsClient};
 use shoal_rt::{Credentials, Expect, connect, connect::root_cause};
-use shoal_runtime::{ContainerConfig, Mount, MountSource};
+use shoal_runtime::{ContainerConfig, Mount, MountSource, SentFiles};
 use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::{OnceCell, watch},
@@ -109,21 +109,28 @@ impl Source for Holder {
     }
 }
 
-/// Fetches the files of a container's sent mounts, and adds them to its mounts.
+/// Fetches the files of a container's sent mounts, and adds them to its mounts, or to what is merged into its volumes.
 pub(crate) async fn mount_sent(
     images: &Images,
     pulls: &Pulls,
     config: &mut ContainerConfig,
     say: impl Fn(String),
 ) -> Result<(), String> {
-    for (upload, target) in config.spec.mounts.iter().filter_map(|mount| Some((mount.sent()?, &mount.target))) {
+    for (upload, mount) in config.spec.mounts.iter().filter_map(|mount| Some((mount.sent()?, mount))) {
+        let target = &mount.target;
         pulls.ensure(upload, &say).await.map_err(|e| chain(&e))?;
         let image = images.inspect(upload).map_err(|e| chain(&e))?;
         let path = image.layers.first().map(|layer| images.layers_dir().join(layer).join(SENT_ENTRY));
         // The kernel would follow a symbolic link to any path of this host.
         let path = path.filter(|path| fs::symlink_metadata(path).is_ok_and(|it| it.is_dir() || it.is_file()));
         let path = path.ok_or_else(|| format!("{upload} has no file or directory to mount at {target}"))?;
-        config.options.mounts.push(Mount { read_only: true, ..Mount::new(MountSource::Bind(path), target) });
+        if mount.merged_upload().is_some() {
+            let service = config.labels.get(label::SERVICE).filter(|_| !config.labels.contains_key(label::ONE_OFF));
+            let files = SentFiles { path, upload: upload.clone(), service: service.cloned() };
+            config.options.sent_files.insert(target.into(), files);
+        } else {
+            config.options.mounts.push(Mount { read_only: true, ..Mount::new(MountSource::Bind(path), target) });
+        }
         config.options.mounted_images.push(image.id);
     }
     Ok(())

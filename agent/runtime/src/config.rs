@@ -84,6 +84,20 @@ pub struct Options {
     /// The IDs of further images, whose files are among the `mounts`. They cannot be removed while the container exists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mounted_images: Vec<String>,
+    /// By the targets of those `mounts` that are volumes with a subpath.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sent_files: BTreeMap<PathBuf, SentFiles>,
+}
+
+/// An upload that is merged into a volume before a container starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SentFiles {
+    /// The directory of the host that has the files.
+    pub path: PathBuf,
+    /// The reference of the upload.
+    pub upload: String,
+    /// The id of the container's service. A one-off or a standalone container has none.
+    pub service: Option<String>,
 }
 
 /// The size of a terminal.

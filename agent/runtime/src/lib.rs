@@ -34,7 +34,7 @@
 //! - Output, and so the container, may wait up to a second for a slow client.
 //! - Standard input that is kept open stays open if a client leaves without ending it.
 //! - Sessions end with the daemon. An exec process then continues without a client, unless it has a terminal, which
-//!   hangs up. A client that detaches announces this, and then the process continues.
+//!   hangs up, or an input that has not ended: then it is killed. A client that detaches announces this, and then the process continues.
 //! - A client that reads a log more slowly than it is rotated misses lines, and gets a notice with their number.
 //! - A supervisor stays in the daemon's own cgroup: under systemd the unit needs `KillMode=process`.
 
@@ -62,7 +62,8 @@ pub use cgroup::{
     stats::Stats,
 };
 pub use config::{
-    ContainerConfig, ContainerState, ContainerStatus, Exit, Fault, Mount, MountSource, Options, RuntimeConfig, Size,
+    ContainerConfig, ContainerState, ContainerStatus, Exit, Fault, Mount, MountSource, Options, RuntimeConfig,
+    SentFiles, Size,
 };
 pub use error::{Error, SetAside};
 pub use lease::BootTime;

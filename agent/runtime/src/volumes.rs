@@ -7,6 +7,7 @@
 mod backing;
 mod disk;
 mod fill;
+pub(crate) mod sent;
 pub(crate) mod subpath;
 mod written;
 

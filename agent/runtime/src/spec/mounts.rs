@@ -28,7 +28,7 @@ use crate::{
         user,
     },
     socket,
-    volumes::{self, Volumes, subpath},
+    volumes::{self, Volumes, sent, subpath},
 };
 
 /// Whether something can be mounted at this path in a container.
@@ -124,8 +124,13 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
         if part.is_empty() && !mount.volume.no_copy {
             volumes::fill(volumes_dir, name, &dir.at("rootfs"), &mount.target, mounted).map_err(filling())?;
         }
-        if mount.volume.labels.contains_key(CREATE_SUBPATH) {
+        let sent_files = record.options.sent_files.get(&mount.target);
+        if mount.volume.labels.contains_key(CREATE_SUBPATH) || sent_files.is_some() {
             create_part(record, dir, &volumes_dir.join(name), mount).map_err(os("create a directory in a volume"))?;
+        }
+        if let Some(files) = sent_files {
+            sent::merge(&volumes_dir.join(name), Path::new(part), files)
+                .map_err(os("copy sent files into a volume"))?;
         }
         if !part.is_empty() {
             mount_part(&volumes_dir.join(name), part, &self::part(dir, n)).map_err(os("mount a part of a volume"))?;

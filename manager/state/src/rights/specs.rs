@@ -6,7 +6,7 @@ use shoal_common::{
     NetworkId, WorkloadId,
     container::{Attachment, Networking, PortSpec, RunSpec},
     docker_socket::DockerSocket,
-    file::{FileKind, FileMount},
+    file::FileMount,
     network::{Driver, NetworkSpec},
     route::{HostName, Route},
     service::{
@@ -280,6 +280,7 @@ impl Rights<'_> {
         if backing.is_some() {
             self.need(Right::Mounts, object, &format_args!("the volume options of {target}"))?;
         }
+        mount.merged_upload().map_or(Ok(()), |upload| self.may_pull(upload))?;
         let is_random = |name: &str| name.len() >= RANDOM_NAME_BYTES && name.bytes().all(|b| b.is_ascii_hexdigit());
         match (source, DockerSocket::of(spec).filter(|_| DockerSocket::is_mounted_by(mount))) {
             (_, Some(DockerSocket::Own(Access::Read))) => self.need(Right::DockerApi, object, &"Docker's API"),
