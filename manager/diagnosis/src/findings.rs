@@ -377,6 +377,7 @@ impl Findings<'_> {
             self.add(Code::AddressUnheld, None, name, format!("no host has the address of its port {port}"));
         }
         self.all.extend(slots::findings(state, service, *now, self.are_most_silent));
+        self.all.extend(self.it.runs_due.get(&service.id).and_then(|due| slots::overdue(state, service, *due, *now)));
         let has_failing_sidecar = |task: &&Task| {
             let is_fine =
                 ["", SIDECARS_RUN_AGAIN].contains(&&*task.status.message) || task.status.host_note().is_some();

@@ -85,6 +85,20 @@ pub(crate) fn findings(state: &State, service: &Service, now: Timestamp, are_mos
     alike.values().filter_map(finding).collect()
 }
 
+/// Runs do not overlap, so one that hangs stops all later ones.
+pub(crate) fn overdue(state: &State, service: &Service, due: Timestamp, now: Timestamp) -> Option<pb::Finding> {
+    let is_late = now.since(due) >= RUN_TIMEOUT && !service.rests();
+    let task = state.tasks_of_service(service.id).find(|task| is_late && task.is_live() && task.has_run())?;
+    let (name, minutes) = (service.spec.name.as_str(), now.since(due).as_secs() / 60);
+    let message =
+        format!("the next run of {name} has waited for {minutes} minutes, because {} still runs", task.name());
+    let remedy = format!("read 'shoal service logs {name}'; 'shoal service update --force {name}' begins another run");
+    Some(pb::Finding {
+        remedy,
+        ..pb::Finding::new(Code::TaskStuck.as_str(), &host_name(state, task.node), name, message)
+    })
+}
+
 /// The fault of each slot that has one. The first that is found counts, so the gravest come first.
 fn faults(state: &State, service: &Service, now: Timestamp, are_most_silent: bool) -> BTreeMap<Slot, Fault> {
     let reasons: BTreeMap<TaskId, Reason> = explain(service, state, now);

@@ -1,6 +1,6 @@
 //! The input of findings and of the overview.
 
-use shoal_common::{NodeId, Timestamp};
+use shoal_common::{NodeId, ServiceId, Timestamp};
 use shoal_proto::pb;
 use shoal_state::State;
 use std::{
@@ -49,6 +49,8 @@ pub struct ClusterSnapshot {
     pub lost_hosts: Vec<std::net::IpAddr>,
     /// Whether the disk with this manager's log is full.
     pub is_log_full: bool,
+    /// When the next run of each scheduled job is due, or was due.
+    pub runs_due: BTreeMap<ServiceId, Timestamp>,
 }
 
 impl ClusterSnapshot {

@@ -34,6 +34,7 @@ fn snapshot(state: State, report: pb::Checkup) -> ClusterSnapshot {
         missing: Default::default(),
         health_reports: [(NodeId(2), heard)].into(),
         is_log_full: false,
+        runs_due: Default::default(),
         apart: Default::default(),
         without_session: Default::default(),
         lost_hosts: Vec::new(),

@@ -44,6 +44,7 @@ fn with_paths(code: Code, paths: &[(u64, u64)]) -> ClusterSnapshot {
         missing: Default::default(),
         silent: Default::default(),
         is_log_full: false,
+        runs_due: Default::default(),
         apart: Default::default(),
         without_session: Default::default(),
         lost_hosts: Vec::new(),

@@ -66,6 +66,7 @@ impl Leader {
             without_session: Default::default(),
             lost_hosts: Vec::new(),
             is_log_full: false,
+            runs_due: Default::default(),
         };
         Self { it, watch: Watch::default(), now: Duration::ZERO }
     }

@@ -118,6 +118,7 @@ impl Cluster {
             missing: Default::default(),
             health_reports: Default::default(),
             is_log_full: false,
+            runs_due: Default::default(),
             apart: Default::default(),
             without_session: Default::default(),
             lost_hosts: Vec::new(),
@@ -245,6 +246,19 @@ fn an_exit_with_0_is_a_finding_only_for_a_server() {
         let found =
             Vec::from_iter(it.findings_after(0).into_iter().map(|it| it.code).filter(|it| it.starts_with("Task")));
         assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn a_run_that_holds_up_the_next_is_a_finding() {
+    let it = Cluster::new(1, |spec| {
+        (spec.job, spec.restart.condition) = (Some(Default::default()), shoal_common::service::RestartCondition::None);
+    });
+    let runs_due = || it.state.services.values().map(|job| (job.id, it.now())).collect();
+    for (seconds, expected) in [(299, 0), (300, 1)] {
+        let late = ClusterSnapshot { runs_due: runs_due(), ..it.snapshot_after(seconds) };
+        let found = findings(&late, late.state.rights(Principal::Root));
+        assert_eq!(found.iter().filter(|it| it.code == "TaskStuck").count(), expected, "{found:?}");
     }
 }
 

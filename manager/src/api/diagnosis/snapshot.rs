@@ -98,8 +98,10 @@ pub(super) async fn take(
     };
     let without_session = without_session(manager, state.nodes.values().filter(is_in_doubt)).await;
     let leadership = manager.consensus.leadership().borrow().clone();
+    let now = shoal_rt::clock::now();
     ClusterSnapshot {
-        now: shoal_rt::clock::now(),
+        now,
+        runs_due: state.services.values().filter_map(|it| Some((it.id, crate::schedule::due(it, now)?))).collect(),
         here: manager.node,
         leader: leadership.leader,
         voters: leadership.voters,
