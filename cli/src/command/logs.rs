@@ -93,7 +93,7 @@ pub(super) async fn print(
         }
         let prefix = &prefix(&reply, lines, &mut width);
         let pb::ServiceLogsReply { task_id: source, stderr, partial, .. } = reply;
-        output.print(Line { source, prefix, text: &reply.line, stderr, partial })?;
+        output.print(Line { source, prefix, text: &reply.line, stderr: stderr && !lines.merges_streams, partial })?;
     }
 }
 

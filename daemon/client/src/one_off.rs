@@ -1,7 +1,7 @@
 //! The life of a one-off command ([`shoal_common::one_off`]).
 
 use shoal_common::{
-    label::{CREATE_ONCE, ONE_HOST, ONE_OFF},
+    label::{CREATE_ONCE, NEVER_PULLS, ONE_HOST, ONE_OFF},
     one_off::{self, CLIENT_TIMEOUT},
     service::{EndpointMode, RestartCondition},
     task::TaskState,
@@ -33,7 +33,11 @@ fn spec(base: pb::ServiceSpec, random: u32) -> Result<pb::ServiceSpec, Status> {
     Ok(pb::ServiceSpec {
         name: one_off::name(&base.name, random),
         // Other labels could make a proxy send it requests.
-        labels: base.labels.into_iter().filter(|(key, _)| [ONE_HOST, CREATE_ONCE].contains(&key.as_str())).collect(),
+        labels: base
+            .labels
+            .into_iter()
+            .filter(|(key, _)| [ONE_HOST, CREATE_ONCE, NEVER_PULLS].contains(&key.as_str()))
+            .collect(),
         mode: Some(Mode::Replicas(1)),
         endpoint_mode: EndpointMode::DnsRr.to_string(),
         networks,

@@ -10,10 +10,14 @@ use std::{
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
-use crate::{Client, volumes, wait::tasks};
+use crate::{Client, state::TaskExt as _, volumes, wait::tasks};
 
 /// The label of a stopped service. Its value is the number of replicas that a start brings back.
 pub const STOPPED: &str = "shoal.stopped";
+/// On a service whose stop is not confirmed: a line for each host that had a task then, with its id, the task and its name.
+const LAST_TASKS: &str = "shoal.stopped.tasks";
+/// How many hosts that label names. Silent ones come first.
+const LAST_TASKS_MAX: usize = 64;
 /// A global service has no number of replicas, so it stops by a constraint that no host meets.
 const NO_HOST: &str = "node.labels.shoal-stopped==true";
 const HOST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,8 +58,34 @@ pub fn stop(spec: &mut pb::ServiceSpec) {
     }
 }
 
+/// Notes where the service runs as it is stopped, because the managers forget the task of a silent host.
+pub fn note_last_tasks(spec: &mut pb::ServiceSpec, tasks: &[pb::Task]) {
+    let mut all = Vec::from_iter(tasks.iter().filter(|task| task.is_up() || task.is_unknown).cloned());
+    all.sort_by_key(|task| !task.is_unknown);
+    let mut hosts = BTreeSet::new();
+    let all = last_tasks(spec).chain(all).filter(|task| task.node != 0 && hosts.insert(task.node)).take(LAST_TASKS_MAX);
+    let lines = Vec::from_iter(all.map(|task| format!("{} {} {}", task.node, task.name, task.node_name)));
+    if !lines.is_empty() {
+        spec.labels.insert(LAST_TASKS.to_owned(), lines.join("\n"));
+    }
+}
+
+/// What [`note_last_tasks`] has noted. Each task has only its name and its node.
+pub fn last_tasks(spec: &pb::ServiceSpec) -> impl Iterator<Item = pb::Task> {
+    spec.labels.get(LAST_TASKS).into_iter().flat_map(|lines| lines.lines()).filter_map(|line| {
+        let mut words = line.splitn(3, ' ');
+        let (node, name, host) = (words.next()?.parse().ok()?, words.next()?, words.next()?);
+        Some(pb::Task { node, name: name.to_owned(), node_name: host.to_owned(), ..Default::default() })
+    })
+}
+
+pub fn forget_last_tasks(spec: &mut pb::ServiceSpec) {
+    spec.labels.remove(LAST_TASKS);
+}
+
 /// Undoes [`stop`]. A service that was scaled since keeps its replicas.
 pub fn start(spec: &mut pb::ServiceSpec) {
+    forget_last_tasks(spec);
     let before = spec.labels.remove(STOPPED).and_then(|replicas| replicas.parse().ok());
     if let (Some(Mode::Replicas(replicas @ 0)), Some(before)) = (&mut spec.mode, before) {
         *replicas = before;

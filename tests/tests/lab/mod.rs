@@ -5,6 +5,7 @@ mod api_host;
 mod bare;
 mod compose;
 mod compose_answers;
+mod compose_days;
 mod corpus;
 mod counts;
 mod diagnosis;

@@ -55,8 +55,8 @@ pub struct Down {
     /// Also delete the volumes that the services mount, also those without a name; not external ones, and none made of a path
     #[arg(short, long)]
     pub volumes: bool,
-    /// Accepted for compatibility with Docker Compose: all services of the project are removed
-    #[arg(long, hide = true)]
+    /// Also end the commands of `compose run` that still run
+    #[arg(long)]
     pub remove_orphans: bool,
 }
 

@@ -29,6 +29,9 @@ pub struct Lines {
     /// Accepted for compatibility with Docker: lines are prefixed with task names
     #[arg(long, hide = true)]
     pub no_task_ids: bool,
+    /// Whether the stderr of containers goes to stdout too, as in Compose.
+    #[arg(skip)]
+    pub merges_streams: bool,
 }
 
 /// `None` means all lines.

@@ -1,5 +1,6 @@
 //! `compose …`: the commands of Docker Compose, for the stack that `up` has made of a project.
 
+mod down;
 mod life;
 mod project;
 mod ps;
@@ -25,7 +26,7 @@ use crate::{
     failure::Failure,
     out,
 };
-use life::Also;
+use life::{Also, Files};
 use project::Project;
 
 pub(in crate::command) async fn run(
@@ -43,15 +44,15 @@ pub(in crate::command) async fn run(
         Verb::Exec(a) => return exec(daemon, &project().await?, a).await,
         Verb::Run(a) => return run::run(daemon, flags, &a).await,
         Verb::Config(a) => config(&flags, &a),
-        Verb::Down(a) => life::down(&project().await?, a.volumes).await,
+        Verb::Down(a) => down::down(&project().await?, &a).await,
         Verb::Stop(a) => life::stop(&project().await?, &a.keys).await,
-        Verb::Start(a) if a.keys.is_empty() => life::start(&project().await?, &[], Also::EndedServers).await,
-        Verb::Start(a) => life::start(&project().await?, &a.keys, Also::Ended).await,
-        Verb::Restart(a) => life::start(&project().await?, &a.keys, Also::All).await,
+        Verb::Start(a) => life::start(&project().await?, &a.keys, Also::Ended, Files::Edited).await,
+        Verb::Restart(a) => life::start(&project().await?, &a.keys, Also::All, Files::Edited).await,
         Verb::Ps(a) => ps::print(&project().await?, &a).await,
         Verb::Cp(a) => copy(daemon, &project().await?, &a).await,
         Verb::Logs(mut a) => {
             a.lines.raw |= a.no_log_prefix;
+            a.lines.merges_streams = true;
             logs::of_services(daemon, project().await?.services(&a.services.keys)?, &a.lines).await
         }
     }

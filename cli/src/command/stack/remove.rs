@@ -15,12 +15,25 @@ use super::converge::said;
 use crate::{command::snapshot::last::before_removal, failure::Failure, out};
 
 pub(super) async fn stacks(client: &Client, stacks: &[Name], detach: bool) -> Result<(), Failure> {
+    stacks_after(client, stacks, detach, async { Ok(()) }).await
+}
+
+/// `stop` runs between the last snapshots and the removal.
+pub(super) async fn stacks_after(
+    client: &Client,
+    stacks: &[Name],
+    detach: bool,
+    stop: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
     let mut removed = BTreeSet::new();
     let before = if detach { Vec::new() } else { tasks(client, "", "").await.unwrap_or_default() };
     for stack in stacks {
         let names = services(client, stack).await.unwrap_or_default();
         before_removal(client, |it: &pb::Service| it.spec.as_ref().is_some_and(|spec| names.contains(&spec.name)))
             .await;
+    }
+    stop.await?;
+    for stack in stacks {
         let request = pb::RemoveStackRequest { name: stack.to_string(), request_id: request_id() };
         let reply = client.control().remove_stack(request).await?.into_inner();
         said(&reply.changes)?;
@@ -42,8 +55,11 @@ pub(super) async fn await_end(
     let unknown = tasks_ended(client, services).await?;
     let silent = silent_nodes(client).await;
     before.retain(|task| services.contains(&task.service_name) && task.is_up() && silent.contains(&task.node));
-    let doubt = |task: &pb::Task| format!("{} may still run on {}, which is silent", task.name, task.node_name);
     Ok(before.iter().chain(&unknown).map(doubt).collect())
+}
+
+pub(super) fn doubt(task: &pb::Task) -> String {
+    format!("{} may still run on {}, which is silent", task.name, task.node_name)
 }
 
 pub(super) async fn silent_nodes(client: &Client) -> BTreeSet<u64> {

@@ -5,6 +5,7 @@
 mod absolute;
 mod back;
 mod build;
+pub(super) mod edited;
 mod ended;
 mod executable;
 mod found;
@@ -26,7 +27,11 @@ use shoal_client::{
     services,
     uploads::{self, Target},
 };
-use shoal_common::{Level, Reference, label::RESOLVE_SELF, service::FailureAction};
+use shoal_common::{
+    Level, Reference,
+    label::{NEVER_PULLS, RESOLVE_SELF},
+    service::FailureAction,
+};
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 use std::{collections::BTreeSet, iter, process::ExitCode};
@@ -118,6 +123,9 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         out::note("no service has gone back, so the stack may run parts of two releases");
     }
     report_all(failures.into_iter().map(|(_, why)| why.failure).collect())?;
+    for spec in deployed.iter().flat_map(|it| &it.spec).filter(|_| !a.wait.detach) {
+        edited::warn_of_copies(&client, spec).await;
+    }
     let is_as_before =
         deployed.iter().all(|now| present.iter().any(|was| (was.id, was.version) == (now.id, now.version)));
     let routes = route::of_services(&client, &deployed, !a.wait.detach).await?;
@@ -159,7 +167,8 @@ async fn ship(
 }
 
 async fn send_mounts(client: &Client, packed: &[Packed], is_quiet: bool) -> Result<(), Failure> {
-    let each = packed.iter().map(|Packed { shown, target, image }| send(client, target, shown, image, is_quiet));
+    let each =
+        packed.iter().map(|Packed { shown, target, image, upload: _ }| send(client, target, shown, image, is_quiet));
     stream::iter(Vec::from_iter(each)).buffered(CALLS_AT_ONCE).try_collect::<Vec<_>>().await.map(drop)
 }
 
@@ -211,8 +220,15 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let (loaded, mut stack, mut draft) = files.project()?;
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
     absolute::keep_deployed(&draft.specs, &mut stack, &deployed).iter().for_each(out::note);
-    let packed = match mounts::settle(&mut draft.specs, &stack, &names, &deployed).await {
-        Ok(packed) => packed,
+    let follows_compose = hosts.all_know(Level::FOLLOWS_COMPOSE);
+    if follows_compose {
+        edited::label(&mut draft.specs, &stack, &names);
+    }
+    let packed = match mounts::settle(&mut draft.specs, &stack, &names, &deployed, follows_compose).await {
+        Ok((packed, notes)) => {
+            notes.iter().for_each(out::note);
+            packed
+        }
         Err(of_mounts) => {
             // Some settings are refused only because their mounts are still paths.
             draft.specs.iter_mut().for_each(|spec| spec.snapshots = Default::default());
@@ -224,10 +240,13 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     if hosts.all_know(Level::TAKES_OVER) {
         owner::label(&mut draft.specs, &stack, &deployed);
     }
-    if hosts.all_know(Level::FOLLOWS_COMPOSE) {
+    if follows_compose {
         absolute::create_missing(&mut draft.specs, &stack, &deployed);
         for spec in &mut draft.specs {
             spec.labels.insert(RESOLVE_SELF.to_owned(), "true".to_owned());
+            if stack.project.services[spec.name.as_str()].up.never_pulls {
+                spec.labels.insert(NEVER_PULLS.to_owned(), "true".to_owned());
+            }
         }
     }
     out::warnings(&hosts.partial_views(&draft.specs));

@@ -1,18 +1,24 @@
-//! `compose stop`, `start`, `restart` and `down`.
+//! `compose stop`, `start` and `restart`.
 
-use futures::future::join_all;
-use shoal_client::{Client, projects, services, state::TaskExt as _, volumes, wait::tasks};
-use shoal_compose::MountSource;
+use futures::future::{join_all, try_join_all};
+use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
+use shoal_common::label::SENT_FILES;
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
 use super::project::Project;
 use crate::{
     command::{
         report_all,
-        stack::{remove, up::has_ended},
+        stack::{
+            remove,
+            up::{
+                edited::{Edited, warn_of_copies},
+                has_ended,
+            },
+        },
     },
     failure::{Exit, Failure},
     out,
@@ -40,30 +46,73 @@ async fn lasting(project: &Project, keys: &[String]) -> Result<Vec<pb::ServiceSp
     Ok(lasting)
 }
 
+/// Does `work` for all services at once, except that each waits for those that it depends on. With `is_reverse`, it waits for
+/// those that depend on it. `specs` are in the order of their start.
+async fn in_order<'s, F: Future<Output = Result<(), Failure>>>(
+    project: &Project,
+    specs: &'s [pb::ServiceSpec],
+    is_reverse: bool,
+    work: impl Fn(&'s pb::ServiceSpec) -> F,
+) -> Vec<Failure> {
+    let (work, done) = (&work, &watch::Sender::new(BTreeSet::new()));
+    let needs = |later: usize, earlier: usize| {
+        earlier < later && project.dependencies(&specs[later].name).any(|it| *it == specs[earlier].name)
+    };
+    let each = specs.iter().enumerate().map(|(own, spec)| async move {
+        let first = || (0..specs.len()).filter(|it| if is_reverse { needs(*it, own) } else { needs(own, *it) });
+        drop(done.subscribe().wait_for(|done| first().all(|it| done.contains(&it))).await);
+        let result = work(spec).await;
+        done.send_modify(|done| _ = done.insert(own));
+        result.err()
+    });
+    join_all(Vec::from_iter(each)).await.into_iter().flatten().collect()
+}
+
 pub(super) async fn stop(project: &Project, keys: &[String]) -> Result<(), Failure> {
-    let (client, mut failures) = (&project.client, Vec::new());
-    let (mut on_silent_hosts, silent) = (volumes::claims(client, "").await?, remove::silent_nodes(client).await);
-    on_silent_hosts.retain(|claim| claim.used && silent.contains(&claim.node));
-    for spec in lasting(project, keys).await?.into_iter().rev() {
-        let stop = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
-            projects::stop(spec);
-            Ok::<_, Failure>(())
-        };
-        let before = tasks(client, &spec.name, "").await?;
-        services::change(client, &spec.name, false, stop).await?;
-        let mut doubts = remove::await_end(client, &[spec.name.clone()].into(), before).await?;
-        if doubts.is_empty() {
-            // After an earlier stop, only its data still shows where a task was.
-            let is_own = |it: &&pb::Claim| it.slot.rsplit_once('.').is_some_and(|(service, _)| service == spec.name);
-            let doubt = |it: &pb::Claim| format!("{} may still run on {}, which is silent", it.slot, it.host);
-            doubts.extend(on_silent_hosts.iter().filter(is_own).map(doubt));
-        }
-        if doubts.is_empty() {
-            out::line(format!("service {} stopped", spec.name))?;
-        }
-        failures.extend(doubts.into_iter().map(|why| Failure::new(Exit::NotConverged, why)));
-    }
+    let client = &project.client;
+    let stop = |spec| async move {
+        stop_one(client, spec).await?;
+        out::line(format!("service {} stopped", spec.name))
+    };
+    let mut failures = in_order(project, &lasting(project, keys).await?, true, stop).await;
+    let (names, mut jobs) = (project.services(keys)?, project.running_jobs().await?);
+    jobs.retain(|it| it.job.iter().all(|job| job.schedule.is_empty()) && names.contains(&it.name));
+    let runs_on =
+        |it: &pb::ServiceSpec| format!("{0} still runs: wait for its end, or run 'shoal service rm {0}'", it.name);
+    failures.extend(jobs.iter().map(|it| Failure::new(Exit::NotConverged, runs_on(it))));
     report_all(failures)
+}
+
+/// Stops the services that depend on others, so that they can finish their work while those still run.
+pub(super) async fn stop_dependents(project: &Project) -> Result<(), Failure> {
+    let mut specs = lasting(project, &[]).await?;
+    specs.retain(|spec| project.dependencies(&spec.name).next().is_some());
+    // The removal follows in any case, and is refused for the same reasons.
+    let failures = in_order(project, &specs, true, |spec| stop_one(&project.client, spec)).await;
+    failures.iter().filter(|it| it.exit == Exit::NotConverged).for_each(|it| out::note(&it.message));
+    Ok(())
+}
+
+async fn stop_one(client: &Client, spec: &pb::ServiceSpec) -> Result<(), Failure> {
+    let before = tasks(client, &spec.name, "").await?;
+    let stop = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
+        projects::stop(spec);
+        projects::note_last_tasks(spec, &before);
+        Ok::<_, Failure>(())
+    };
+    services::change(client, &spec.name, false, stop).await?;
+    let mut doubts = remove::await_end(client, &[spec.name.clone()].into(), before).await?;
+    // The managers have forgotten the tasks that an earlier stop could not reach.
+    let silent = remove::silent_nodes(client).await;
+    doubts.extend(projects::last_tasks(spec).filter(|it| silent.contains(&it.node)).map(|it| remove::doubt(&it)));
+    if !doubts.is_empty() {
+        return Err(Failure::new(Exit::NotConverged, Vec::from_iter(doubts).join("\n")));
+    }
+    let forget = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
+        projects::forget_last_tasks(spec);
+        Ok::<_, Failure>(())
+    };
+    services::change(client, &spec.name, false, forget).await.map(drop)
 }
 
 /// Which services get new tasks, besides the stopped ones.
@@ -75,77 +124,88 @@ pub(super) enum Also {
     All,
 }
 
-/// Each service waits only for those that it depends on, because one may need another without saying so.
-pub(super) async fn start(project: &Project, keys: &[String], also: Also) -> Result<(), Failure> {
+/// Which mounted files, secrets and configs the new tasks get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Files {
+    Deployed,
+    Edited,
+}
+
+/// Each service waits only for those that it depends on, because one may need another without saying so. As in Compose, `start`
+/// starts these too, and `restart` does not.
+pub(super) async fn start(project: &Project, keys: &[String], also: Also, files: Files) -> Result<(), Failure> {
     if project.services(keys)?.is_empty() {
         return Err(Failure::new(Exit::NotFound, "there is nothing to start: deploy it with 'shoal up'"));
     }
-    let (specs, done) = (&lasting(project, keys).await?, &watch::Sender::new(BTreeSet::new()));
-    let each = specs.iter().enumerate().map(|(index, spec)| async move {
-        let own = project.file.as_ref().and_then(|file| file.project.services.get(&spec.name));
-        let needed = || (0..index).filter(|it| own.is_some_and(|own| own.depends_on.contains_key(&specs[*it].name)));
-        drop(done.subscribe().wait_for(|done| needed().all(|it| done.contains(&it))).await);
-        let started = start_one(&project.client, spec, also).await;
-        done.send_modify(|done| _ = done.insert(index));
-        started.err()
-    });
-    report_all(join_all(Vec::from_iter(each)).await.into_iter().flatten().collect())
+    let (named, keys) =
+        (project.services(keys)?, &if also == Also::All { keys.to_vec() } else { project.with_dependencies(keys) });
+    let (client, all) = (&project.client, lasting(project, keys).await?);
+    let due = all.iter().map(|it| is_due(client, it, if named.contains(&it.name) { also } else { Also::EndedServers }));
+    let due = try_join_all(Vec::from_iter(due)).await?;
+    let specs = &Vec::from_iter(all.into_iter().zip(due).filter_map(|(spec, is_due)| is_due.then_some(spec)));
+    let versions = services::list(client, &[]).await?.into_iter().map(|it| (it.id, it.spec_version));
+    let versions = &BTreeMap::from_iter(versions);
+    // A restart may be urgent, so it goes on without files that cannot be sent.
+    let (edited, unsent) = match send_edited(project, keys, specs, files).await {
+        Ok(edited) => (edited, None),
+        Err(why) => (Edited::default(), Some(Failure { message: format!("edited files were not sent: {why}"), ..why })),
+    };
+    let failures = in_order(project, specs, false, |spec| start_one(client, spec, also, &edited, versions)).await;
+    report_all(failures.into_iter().chain(unsent).collect())
 }
 
-async fn start_one(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Result<(), Failure> {
-    let is_stopped = projects::is_stopped(spec);
+async fn is_due(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Result<bool, Failure> {
     let tasks = tasks(client, &spec.name, "").await?;
     let is_due = match also {
         Also::EndedServers => has_ended(spec, &tasks),
         Also::Ended => !tasks.is_empty() && tasks.iter().all(|task| task.state().is_some_and(|it| it.is_terminal())),
         Also::All => true,
     };
-    if !(is_stopped || (is_due && spec.job.is_none())) {
-        return Ok(());
+    Ok(projects::is_stopped(spec) || (is_due && spec.job.is_none()))
+}
+
+async fn send_edited(
+    project: &Project,
+    keys: &[String],
+    specs: &[pb::ServiceSpec],
+    files: Files,
+) -> Result<Edited, Failure> {
+    let is_sent = |mount: &pb::Mount| mount.r#type == "sent" || mount.volume_labels.contains_key(SENT_FILES);
+    let has_files = |it: &pb::ContainerSpec| !it.files.is_empty() || it.mounts.iter().any(is_sent);
+    let names = specs.iter().filter(|spec| files == Files::Edited && spec.container.iter().any(has_files));
+    let names = Vec::from_iter(names.map(|spec| spec.name.as_str()));
+    if project.file.is_some() && !names.is_empty() {
+        return Edited::send(&project.client, &project.flags, keys, &names).await;
     }
-    if spec.container.iter().any(|it| !it.files.is_empty() || it.mounts.iter().any(|it| it.r#type == "sent")) {
+    for name in names {
         out::note(format!(
-            "{} keeps the files and secrets of its last deploy; 'shoal up' sends edited ones",
-            spec.name
+            "{name} keeps the files and secrets of its last deploy, because the project's file is not here"
         ));
     }
-    let start = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
-        spec.forced += u64::from(!projects::is_stopped(spec));
+    Ok(Edited::default())
+}
+
+/// `versions` are those of the services' specs when the command began.
+async fn start_one(
+    client: &Client,
+    spec: &pb::ServiceSpec,
+    also: Also,
+    edited: &Edited,
+    versions: &BTreeMap<u64, u64>,
+) -> Result<(), Failure> {
+    let start = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
+        // A changed secret has begun to replace the tasks already.
+        let needs_force = !projects::is_stopped(spec) || found.has_completed_before;
+        spec.forced += u64::from(needs_force && versions.get(&found.id) == Some(&found.spec_version));
         projects::start(spec);
+        edited.put_into(spec);
         Ok::<_, Failure>(())
     };
     let (name, reply) = services::change(client, &spec.name, false, start).await?;
     if spec.job.is_none() {
         follow(client, &name, reply.id, reply.version, &Wait { quiet: true, ..Wait::default() }).await?;
+        warn_of_copies(client, spec).await;
     }
-    out::line(format!("service {name} {}", if also == Also::All && !is_stopped { "restarted" } else { "started" }))
-}
-
-pub(super) async fn down(project: &Project, deletes_volumes: bool) -> Result<(), Failure> {
-    let (client, mut volumes) = (&project.client, Vec::new());
-    if deletes_volumes {
-        let needs_file = || Failure::usage("only the project's file says which volumes to delete: name it with -f");
-        let file = &project.file.as_ref().ok_or_else(needs_file)?.project;
-        // Like Compose, spare what only an inactive profile mounts, or no service at all.
-        let mounted = BTreeSet::from_iter(file.services.values().flat_map(|it| &it.volumes).filter_map(|it| {
-            if let MountSource::Volume { name: Some(name), .. } = &it.source { Some(name.as_str()) } else { None }
-        }));
-        let declared = file.volumes.iter().filter(|(name, it)| !it.external && mounted.contains(name.as_str()));
-        let services = file.services.keys().cloned().collect();
-        volumes =
-            projects::volumes(client, &project.name, &services, &declared.map(|(name, _)| name.clone()).collect())
-                .await?;
-        volumes.iter().try_for_each(|it| out::line(format!("volume {} on {} will be deleted", it.name, it.host)))?;
-    }
-    if project.deployed.is_some() {
-        remove::stacks(client, std::slice::from_ref(&project.name), false).await?;
-    }
-    let mut failures = Vec::new();
-    for volume in volumes {
-        match projects::remove_volume(client, &volume).await {
-            Ok(()) => out::line(format!("volume {} removed", volume.name))?,
-            Err(status) => failures.push(status.into()),
-        }
-    }
-    report_all(failures)
+    let did = if also == Also::All && !projects::is_stopped(spec) { "restarted" } else { "started" };
+    out::line(format!("service {name} {did}"))
 }

@@ -1,7 +1,7 @@
 //! A project's file together with what the cluster has of it.
 
-use shoal_client::{Client, projects, state::TaskExt as _, wait::tasks};
-use shoal_common::{Name, task::TaskState};
+use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
+use shoal_common::{Name, label::ONE_OFF, task::TaskState};
 use shoal_compose::{Stack, service_name};
 use shoal_docker::task::row;
 use shoal_flags::args::stack;
@@ -18,6 +18,7 @@ use crate::{
 pub(super) struct Project {
     pub(super) client: Client,
     pub(super) name: Name,
+    pub(super) flags: stack::Project,
     /// `None` if the command has only the project's name.
     pub(super) file: Option<Stack>,
     /// The keys of the file's services, in all profiles.
@@ -44,7 +45,7 @@ impl Project {
         if deployed.is_none() {
             crate::out::note(format!("the cluster has no stack {name}"));
         }
-        Ok(Self { client, name, file, keys, deployed })
+        Ok(Self { client, name, flags: flags.clone(), file, keys, deployed })
     }
 
     /// The key of a service in the file.
@@ -70,6 +71,44 @@ impl Project {
             })
         });
         Ok(in_order(names, &Vec::from_iter(dependencies)))
+    }
+
+    /// The services on which this one depends, as far as the file is known.
+    pub(super) fn dependencies(&self, service: &str) -> impl Iterator<Item = &String> {
+        let own = self.file.as_ref().and_then(|file| file.project.services.get(service));
+        own.into_iter().flat_map(|it| it.depends_on.keys())
+    }
+
+    /// These keys, and those of all that they need.
+    pub(super) fn with_dependencies(&self, keys: &[String]) -> Vec<String> {
+        let (mut open, mut all) = (keys.to_vec(), BTreeSet::new());
+        while let Some(key) = open.pop() {
+            let name = service_name(self.name.as_str(), &key);
+            if all.insert(key) {
+                open.extend(self.dependencies(&name).map(|it| self.key(it).to_owned()));
+            }
+        }
+        all.into_iter().collect()
+    }
+
+    /// The project's jobs that have a task, also those of `compose run`.
+    pub(super) async fn running_jobs(&self) -> Result<Vec<pb::ServiceSpec>, Failure> {
+        let is_own = |name: &String| {
+            self.deployed.iter().any(|all| all.contains(name))
+                || self.keys.iter().any(|key| service_name(self.name.as_str(), key) == *name)
+        };
+        let mut running = Vec::new();
+        for spec in services::list(&self.client, &[]).await?.into_iter().filter_map(|it| it.spec) {
+            let base = spec.container.as_ref().and_then(|it| it.labels.get(ONE_OFF));
+            // A one-off may have been removed meanwhile.
+            if spec.job.is_some()
+                && is_own(base.unwrap_or(&spec.name))
+                && tasks(&self.client, &spec.name, "").await.unwrap_or_default().iter().any(pb::Task::is_up)
+            {
+                running.push(spec);
+            }
+        }
+        Ok(running)
     }
 
     /// The ids of the service's containers, or that of one replica. There is at least one, and those that serve come first.

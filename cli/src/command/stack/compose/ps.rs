@@ -24,6 +24,8 @@ struct Row {
     /// created, running or exited. A task of a silent host is unknown.
     state: &'static str,
     status: String,
+    /// starting, healthy or unhealthy. Empty if the file has no health check, or the task does not run.
+    health: &'static str,
     exit_code: i32,
     ports: String,
 }
@@ -47,6 +49,14 @@ pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
             if has_ended && !(a.all && is_newest) {
                 continue;
             }
+            let checks = service.spec.iter().flat_map(|it| &it.container).flat_map(|it| &it.health);
+            let health = match task.state().filter(|_| state == "running") {
+                Some(TaskState::Unhealthy) => "unhealthy",
+                _ if checks.clone().all(|it| it.test.len() <= 1) => "",
+                Some(TaskState::Running) => "healthy",
+                Some(_) => "starting",
+                None => "",
+            };
             rows.push(Row {
                 id: row.id,
                 name: row.name,
@@ -55,6 +65,7 @@ pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
                 image: row.image,
                 node: row.node,
                 state,
+                health,
                 status: if row.error.is_empty() {
                     row.current_state
                 } else {

@@ -9,7 +9,7 @@ use shoal_compose::Stack;
 use shoal_flags::service::Spec;
 use std::{collections::BTreeSet, path::Path};
 
-use super::layout::Deployed;
+use super::{layout::Deployed, names::is_name_of_file};
 
 /// A source that begins with `$PWD` counts as relative. Release 580a2f86 took it for a path of the hosts, where its data may be, so
 /// what was deployed that way stays. Returns a note for each such path.
@@ -52,7 +52,7 @@ fn is_claimed(spec: &Spec, path: &Path, deployed: &Deployed) -> bool {
     })
 }
 
-/// Lets writable mounts in the short form create their directories. A mount that is deployed without that stays so, because its
+/// Lets mounts in the short form create their directories, unless the name is that of a file to read. A mount that is deployed without that stays so, because its
 /// service would restart. A global service runs on the hosts that have the path.
 pub(super) fn create_missing(specs: &mut [Spec], stack: &Stack, deployed: &Deployed) {
     for spec in specs.iter_mut().filter(|spec| spec.mode != Mode::Global) {
@@ -62,7 +62,8 @@ pub(super) fn create_missing(specs: &mut [Spec], stack: &Stack, deployed: &Deplo
             let MountSource::Bind(path) = &mount.source else { continue };
             let had = before.and_then(|it| it.mounts().find(|it| it.source == mount.source));
             let is_special = DockerSocket::is_at(path) || ContainerSpec::is_template(path);
-            if !mount.read_only && !is_special && had.is_none_or(|had| had.bind.create_source) {
+            let is_file = mount.read_only && is_name_of_file(Path::new(path));
+            if !is_file && !is_special && had.is_none_or(|had| had.bind.create_source) {
                 mount.bind.create_source = true;
                 paths.push(path.clone());
             }

@@ -109,14 +109,18 @@ async fn take_back(
     // Claims also cover the volumes that only an image names, and mounts cover network file systems.
     let is_own =
         |claim: &pb::Claim| claim.used && claim.slot.rsplit_once('.').is_some_and(|(service, _)| service == name);
+    let spec = ServiceSpec::<String>::try_from(deployed.spec.clone().unwrap_or_default())?;
+    // An edit of sent files is undone by sending the old ones. Only another program may convert what it finds beside them.
+    let has_same_image = before.spec.iter().flat_map(|it| &it.container).any(|it| it.image == spec.container.image);
+    let is_harmless = |mount: &Mount| mount.read_only || (has_same_image && mount.merged_upload().is_some());
     let writes = |mount: &Mount| {
-        !mount.read_only
+        !is_harmless(mount)
             && (mount.directory().is_some()
                 || matches!(mount.source, MountSource::Volume(_) | MountSource::Template(_)))
     };
-    let spec = ServiceSpec::<String>::try_from(deployed.spec.clone().unwrap_or_default())?;
-    let has_data = spec.containers().flat_map(|it| &it.mounts).any(writes)
-        || claims.iter().filter(|claim| is_own(claim)).any(|claim| !is_read_only(&spec, claim));
+    let is_spared =
+        |claim: &pb::Claim| spec.mounts().any(|it| is_harmless(it) && it.kept_source() == Some(&claim.volume));
+    let has_data = spec.mounts().any(writes) || claims.iter().any(|claim| is_own(claim) && !is_spared(claim));
     let step = decide(Facts { before, deployed, now, tasks: &tasks, has_data });
     let version = match step {
         Step::Nothing | Step::Stay(_) => return Ok(step),
@@ -139,12 +143,6 @@ async fn take_back(
         follow(client, name, now.id, version, wait).await?;
     }
     Ok(step)
-}
-
-fn is_read_only(spec: &ServiceSpec<String>, claim: &pb::Claim) -> bool {
-    spec.containers()
-        .flat_map(|it| &it.mounts)
-        .any(|mount| mount.read_only && mount.kept_source() == Some(&claim.volume))
 }
 
 fn decide(Facts { before, deployed, now, tasks, has_data }: Facts<'_>) -> Step {

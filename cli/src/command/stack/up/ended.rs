@@ -27,9 +27,13 @@ pub(super) async fn start_again(
         if is_done || service.wanted == 0 || service.running > 0 {
             continue;
         }
-        if has_ended(spec, &tasks(client, name, "").await?) {
+        let tasks = tasks(client, name, "").await?;
+        let is_complete = |task: &pb::Task| task.state() == Some(TaskState::Complete);
+        if has_ended(spec, &tasks) {
             out::note(format!("{name} has ended, and is started again"));
             *service = force(client, name).await?;
+        } else if spec.job.is_none() && tasks.iter().max_by_key(|task| task.id).is_some_and(is_complete) {
+            out::note(format!("{name} has ended with 0, and stays so; 'shoal compose start' runs it again"));
         }
     }
     Ok(())

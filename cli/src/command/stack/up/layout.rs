@@ -3,11 +3,14 @@
 //!
 //! A path inside another that is a volume becomes a subpath of that volume. If the inner path has a volume of its own,
 //! or the outer one is sent, each container with the outer path gets the inner volume mounted there too.
+//!
+//! A writable directory with files becomes a *copy*: a volume into which its host merges the sent files before each start.
 
 use shoal_common::{
     Invalid,
     label::CREATE_SUBPATH,
     service::{Mode, Mount, MountSource},
+    upload::SENT_ENTRY,
 };
 use shoal_compose::NAMESPACE_LABEL;
 use shoal_flags::service::Spec;
@@ -17,7 +20,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::names::Names;
+use super::names::{Names, is_name_of_file};
+
+const LOOKS_LIKE_DATA: &str = "is a writable directory that looks like a program's data: name a volume and fill it with \
+                               'shoal volume import', or add :ro to send the files";
 
 /// What the cluster has before the deploy.
 #[derive(Debug, Default)]
@@ -94,6 +100,8 @@ pub(super) struct Layout<'a> {
     names: &'a Names,
     deployed: &'a Deployed,
     pub(super) places: BTreeMap<&'a Path, Place>,
+    /// Whether all hosts can merge sent files into a volume.
+    may_copy: bool,
     pub(super) notes: Vec<String>,
 }
 
@@ -103,13 +111,18 @@ impl<'a> Layout<'a> {
         locals: &'a BTreeMap<PathBuf, Local>,
         names: &'a Names,
         deployed: &'a Deployed,
+        may_copy: bool,
     ) -> Result<Self, Vec<String>> {
-        let mut layout = Self { locals, names, deployed, places: BTreeMap::new(), notes: Vec::new() };
+        let mut layout = Self { locals, names, deployed, may_copy, places: BTreeMap::new(), notes: Vec::new() };
         let (mut wrong, mut taken) = (Vec::new(), BTreeMap::new());
         // Outer paths come first.
         for (path, local) in locals {
             let shown = layout.shown(path);
             match layout.place(path, local) {
+                // A later upload would replace some files of a database, and leave others.
+                Ok(place) if layout.is_copy(&place) && local.found == Found::Data && local.is_written => {
+                    wrong.push(format!("{shown} {LOOKS_LIKE_DATA}"));
+                }
                 Ok(place) => {
                     if let Place::Volume { name, subpath } = &place
                         && let Some(other) = taken.insert((name.clone(), subpath.clone()), shown.clone())
@@ -125,8 +138,7 @@ impl<'a> Layout<'a> {
         for (path, _) in layout.places.iter().filter(|(_, place)| **place == Place::Sent) {
             if locals[*path].found == Found::Nothing && layout.volumes_inside(path).next().is_none() {
                 let shown = layout.shown(path);
-                // Compose creates a directory, which serves no program that expects a file.
-                if path.extension().is_some_and(|it| it != "d") || shown.ends_with(".env") {
+                if is_name_of_file(path) {
                     wrong.push(format!(
                         "{shown} does not exist, and is mounted read-only: create it, or correct the path"
                     ));
@@ -141,6 +153,28 @@ impl<'a> Layout<'a> {
         self.names.shown(path, self.locals[path].is_home)
     }
 
+    /// Whether the files of this machine go to the path's place.
+    pub(super) fn sends(&self, path: &Path) -> bool {
+        match (&self.places[path], self.locals[path].found) {
+            (Place::Sent, _) => true,
+            (place, Found::Directory | Found::Data) => self.is_copy(place),
+            (place, Found::EmptyDirectory) => Some(place) == self.existing_copy(path, &self.locals[path]).as_ref(),
+            (_, Found::Nothing | Found::File) => false,
+        }
+    }
+
+    fn is_copy(&self, place: &Place) -> bool {
+        place.volume().and_then(|name| self.names.of_copy(name)).is_some()
+    }
+
+    fn copy(&self, path: &Path, local: &Local) -> Place {
+        Place::Volume { name: self.names.copy(path, local.is_home), subpath: SENT_ENTRY.into() }
+    }
+
+    fn existing_copy(&self, path: &Path, local: &Local) -> Option<Place> {
+        Some(self.copy(path, local)).filter(|it| it.volume().is_some_and(|name| self.deployed.volumes().contains(name)))
+    }
+
     /// The error follows the name of the path.
     fn place(&self, path: &Path, local: &Local) -> Result<Place, String> {
         let whole = |name| Place::Volume { name, subpath: PathBuf::new() };
@@ -151,26 +185,25 @@ impl<'a> Layout<'a> {
             }
             Place::Sent => false,
         };
-        let own = own.map(whole);
-        if let Some(place) = own.iter().chain(&outer).find(is_deployed) {
+        let (own, copy) = (own.map(whole), self.existing_copy(path, local).filter(|_| local.found != Found::File));
+        if let Some(place) = own.iter().chain(&copy).chain(&outer).find(is_deployed) {
             return Ok(place.clone());
         }
-        if matches!(local.found, Found::Directory | Found::Data)
-            && !self.is_sent_already(local)
-            && let Some(inside) = outer.first()
+        let has_files = matches!(local.found, Found::Directory | Found::Data);
+        if let Some(copy) = copy.filter(|_| local.is_written || !has_files || !outer.is_empty()) {
+            return Ok(copy);
+        }
+        if let Some(inside) = outer.first().filter(|it| has_files && (self.is_copy(it) || !self.is_sent_already(local)))
         {
             return Ok(inside.clone());
         }
         match (local.found, local.is_written) {
-            (Found::Data, true) => {
-                Err("is a writable directory that looks like a program's data: name a volume and fill \
-                it with 'shoal volume import', or add :ro to send the files"
-                    .to_owned())
-            }
+            (Found::Data, true) => Err(LOOKS_LIKE_DATA.to_owned()),
             (Found::Directory, true) if own.is_some() => {
                 Err("has files here, and a volume in the cluster: empty it to use the volume, or add :ro to send them"
                     .to_owned())
             }
+            (Found::Directory, true) if self.may_copy => Ok(self.copy(path, local)),
             (Found::File | Found::Directory | Found::Data, _) => Ok(Place::Sent),
             (Found::Nothing | Found::EmptyDirectory, is_written) => {
                 let new = is_written.then(|| whole(self.names.volume(path, local.is_home)));
@@ -221,6 +254,10 @@ impl<'a> Layout<'a> {
             if let Some(Place::Volume { name, subpath }) = self.places.get(above) {
                 return Some(Place::Volume { name: name.clone(), subpath: subpath.join(below) });
             }
+            if let Some(Place::Volume { name, subpath }) = self.existing_copy(above, local) {
+                return (!self.locals.contains_key(above))
+                    .then(|| Place::Volume { name, subpath: subpath.join(below) });
+            }
             let name = self.names.volume(above, local.is_home);
             let exists = volumes.contains(name.as_str()) && !self.is_of_other(&name, above);
             (exists && !self.locals.contains_key(above)).then(|| Place::Volume { name, subpath: below.to_owned() })
@@ -231,7 +268,8 @@ impl<'a> Layout<'a> {
     fn note(&self, path: &Path, local: &Local, place: &Place) -> Option<String> {
         let shown = self.shown(path);
         let Place::Volume { name, subpath } = place else {
-            if let Some(Place::Volume { name, .. }) = self.in_outer_volumes(path, local).first() {
+            let outer = self.in_outer_volumes(path, local).into_iter().next().filter(|it| !self.is_copy(it));
+            if let Some(Place::Volume { name, .. }) = outer.or_else(|| self.existing_copy(path, local)) {
                 return Some(format!(
                     "warning: {shown} is sent from here, and is not what the volume {name} has there"
                 ));
@@ -240,6 +278,18 @@ impl<'a> Layout<'a> {
                 format!("{shown} is sent, and so is read-only: add :ro to say so, or name a volume to keep data")
             });
         };
+        let is_new = !self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath);
+        if *place == self.copy(path, local) {
+            return match local.found {
+                Found::Nothing => Some(format!("warning: {shown} does not exist, so the volume {name} keeps its files")),
+                Found::EmptyDirectory | Found::Directory | Found::Data | Found::File => is_new.then(|| {
+                    format!(
+                        "{shown} is writable, so it is copied into the volume {name}, which ties its tasks to one host; add \
+                         :ro if they only read it"
+                    )
+                }),
+            };
+        }
         let is_whole = subpath.as_os_str().is_empty();
         let what = match is_whole {
             true => format!("the volume {name}"),
@@ -247,10 +297,9 @@ impl<'a> Layout<'a> {
         };
         if is_whole && *name != self.names.volume(path, local.is_home) {
             Some(format!("warning: {shown} stays {what}, although a new one would not be named after a checkout"))
-        } else if matches!(local.found, Found::Directory | Found::Data | Found::File) {
+        } else if matches!(local.found, Found::Directory | Found::Data | Found::File) && !self.is_copy(place) {
             Some(format!("{shown} is {what} in the cluster, so its files here are not sent"))
         } else {
-            let is_new = !self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath);
             is_new.then(|| format!("{shown} becomes {what}, on the host of its task"))
         }
     }
@@ -276,6 +325,7 @@ impl<'a> Layout<'a> {
                 inner.extend(self.earlier_inner_mounts(path, (spec, target), &inner, read_only));
                 inner.sort_by(|a, b| Path::new(&a.target).cmp(Path::new(&b.target)));
                 self.refuse_hidden_volumes(path, (spec, target), (&given, &inner))?;
+                self.refuse_replacement(path, spec, target)?;
                 let mounts = &mut specs[*index].container.mounts;
                 if let Place::Volume { name, subpath } = place {
                     let mut mount = self.mount(name, subpath, target, read_only)?;
@@ -329,6 +379,30 @@ impl<'a> Layout<'a> {
              the services that use that volume, and then the volume",
             outer.trim_end_matches('/')
         );
+        Err(Invalid::because("service", &spec.name, why))
+    }
+
+    /// Refuses a new volume where the deployed service has sent files that this machine lacks, or the volume of a path that the
+    /// project no longer has. The user may have moved the directory, or the project's file.
+    fn refuse_replacement(&self, path: &Path, spec: &Spec, target: &str) -> Result<(), Invalid> {
+        let had = self.deployed.service(spec).and_then(|it| it.mounts().find(|it| it.target == target));
+        let is_new = self.places[path].volume().is_some_and(|name| !self.deployed.volumes().contains(name));
+        let Some(had) = had.filter(|_| is_new) else { return Ok(()) };
+        let is_left =
+            |name: &&str| self.names.is_of_path(name) && self.places.values().all(|it| it.volume() != Some(name));
+        let why = match had.kept_source().filter(is_left) {
+            Some(volume) => format!(
+                "{} would be a new volume, and its data at {target} is in {volume}. To keep that, write the path as before, or \
+                 mount that volume by its name. To start without it, first run 'shoal service rm {}'",
+                self.shown(path),
+                spec.name
+            ),
+            None if had.sent().is_some() && self.locals[path].found == Found::Nothing => format!(
+                "{} does not exist, so it would lose its files at {target}: create it, or correct the path",
+                self.shown(path)
+            ),
+            None => return Ok(()),
+        };
         Err(Invalid::because("service", &spec.name, why))
     }
 

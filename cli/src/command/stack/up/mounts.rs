@@ -2,7 +2,10 @@
 //! user's directory. [`Layout`] decides what they become.
 
 use shoal_client::uploads::{LocalImage, MountPoint, MountPoints, Target, pack_files};
-use shoal_common::service::{Mount, MountSource};
+use shoal_common::{
+    label::SENT_FILES,
+    service::{Mount, MountSource},
+};
 use shoal_compose::Stack;
 use shoal_flags::service::Spec;
 use std::{
@@ -16,29 +19,33 @@ use super::{
     layout::{Deployed, Found, Layout, Local, Place},
     names::Names,
 };
-use crate::{command::builder::blocking, failure::Failure, out};
+use crate::{command::builder::blocking, failure::Failure};
 
 /// Files that are ready to be sent.
 #[derive(Debug)]
 pub(super) struct Packed {
     pub(super) shown: String,
+    /// The reference that the upload gets.
+    pub(super) upload: String,
     pub(super) target: Target,
     pub(super) image: LocalImage,
 }
 
-/// Turns each such mount into a volume or a sent mount.
+/// Turns each such mount into a volume or a sent mount. Also returns notes for the user.
 pub(super) async fn settle(
     specs: &mut [Spec],
     stack: &Stack,
     names: &Names,
     deployed: &Deployed,
-) -> Result<Vec<Packed>, Failure> {
+    may_copy: bool,
+) -> Result<(Vec<Packed>, Vec<String>), Failure> {
     let locals = locals(specs, stack, names, &find)?;
-    let mut layout = Layout::plan(&locals, names, deployed).map_err(|wrong| Failure::usage(wrong.join("\n")))?;
+    let mut layout =
+        Layout::plan(&locals, names, deployed, may_copy).map_err(|wrong| Failure::usage(wrong.join("\n")))?;
     layout.apply(specs).map_err(|why| Failure::usage(why.to_string()))?;
-    layout.notes.iter().for_each(out::note);
     let (mut points, mut packed) = (mount_points(specs), Vec::new());
-    for (path, local) in locals.iter().filter(|(path, _)| layout.places[path.as_path()] == Place::Sent) {
+    for (path, local) in locals.iter().filter(|(path, _)| layout.sends(path)) {
+        let place = &layout.places[path.as_path()];
         let (shown, points) = (layout.shown(path), points.remove(path).unwrap_or_default());
         let (path, is_missing) = (path.clone(), local.found == Found::Nothing);
         let is_empty = is_missing && points.is_empty();
@@ -48,7 +55,17 @@ pub(super) async fn settle(
         let (digest, image) =
             blocking(pack).await.map_err(|why| Failure::usage(format!("cannot send {shown}: {}", why.message)))?;
         let target = Target { name: format!("{}_files", stack.name), is_unnamed: true, stack: String::new() };
-        let source = MountSource::Sent(format!("{}@{digest}", target.name));
+        let upload = format!("{}@{digest}", target.name);
+        packed.push(Packed { shown: shown.clone(), upload: upload.clone(), target, image });
+        if let Place::Volume { name, subpath } = place {
+            // This includes the mounts that a container has got because it has a directory above this one.
+            let shows_it = |it: &&mut Mount| it.kept_source() == Some(name) && Path::new(&it.volume.subpath) == subpath;
+            for mount in specs.iter_mut().flat_map(|spec| &mut spec.container.mounts).filter(shows_it) {
+                mount.volume.labels.insert(SENT_FILES.to_owned(), upload.clone());
+            }
+            continue;
+        }
+        let source = MountSource::Sent(upload);
         for (index, at) in &local.users {
             let had = deployed.service(&specs[*index]).and_then(|it| it.mounts().find(|mount| mount.target == *at));
             if is_empty && had.is_some_and(|had| had.source != source) {
@@ -61,9 +78,8 @@ pub(super) async fn settle(
                 *mount = Mount { read_only: true, ..Mount::new(source.clone(), at) };
             }
         }
-        packed.push(Packed { shown, target, image });
     }
-    Ok(packed)
+    Ok((packed, layout.notes))
 }
 
 /// The paths of this machine that the services mount.

@@ -27,17 +27,44 @@ impl Names {
         }
     }
 
+    /// Like [`Self::shown`] for a path inside the project. Of any other, only the end is the same on all machines.
+    pub(super) fn of_any_checkout(&self, path: &Path) -> String {
+        let path = cleaned(&self.directory.join(path));
+        if path.starts_with(&self.directory) {
+            return self.shown(&path, false);
+        }
+        PathBuf::from_iter(path.iter().skip(path.iter().count().saturating_sub(2))).display().to_string()
+    }
+
     /// The name that a new volume for this path gets.
     pub(super) fn volume(&self, path: &Path, is_home: bool) -> String {
+        format!("{}_dir-{}", self.stack, self.way(path, is_home))
+    }
+
+    /// The name of the volume with a writable copy of this directory's files.
+    pub(super) fn copy(&self, path: &Path, is_home: bool) -> String {
+        format!("{}_copy-{}", self.stack, self.way(path, is_home))
+    }
+
+    /// What follows the prefix in the name of a [copy](Self::copy).
+    pub(super) fn of_copy<'n>(&self, name: &'n str) -> Option<&'n str> {
+        name.strip_prefix(&self.stack)?.strip_prefix("_copy-")
+    }
+
+    /// Whether a path of the project has given a volume this name.
+    pub(super) fn is_of_path(&self, name: &str) -> bool {
+        self.of_copy(name).is_some() || name.strip_prefix(&self.stack).is_some_and(|rest| rest.starts_with("_dir-"))
+    }
+
+    fn way(&self, path: &Path, is_home: bool) -> String {
         let shown = self.shown(path, is_home);
         let way = shown.strip_prefix("~/").map(|below| format!("home/{below}"));
-        let way = way.unwrap_or_else(|| shown.trim_start_matches("./").replace("../", "up/"));
-        format!("{}_dir-{}", self.stack, plain(&way))
+        plain(&way.unwrap_or_else(|| shown.trim_start_matches("./").replace("../", "up/")))
     }
 
     /// Whether a path inside `outer` gives this name. So may a neighbour: `./a/b` and `./a-b` give the same.
     pub(super) fn may_be_inside(&self, name: &str, outer: &Path, is_home: bool) -> bool {
-        let own = self.volume(outer, is_home);
+        let own = if self.of_copy(name).is_some() { self.copy(outer, is_home) } else { self.volume(outer, is_home) };
         match name.strip_prefix(own.trim_end_matches('-')).and_then(|rest| rest.strip_prefix('-')) {
             // The project's own directory has neither those above it nor the home directory.
             Some(rest) if outer == self.directory => {
@@ -65,6 +92,11 @@ impl Names {
     fn below_home<'p>(&self, path: &'p Path) -> Option<&'p Path> {
         path.strip_prefix(self.home.as_ref()?).ok()
     }
+}
+
+/// Compose creates a directory at a missing path, which serves no program that expects a file.
+pub(super) fn is_name_of_file(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it != "d") || path.ends_with(".env")
 }
 
 fn plain(way: &str) -> String {

@@ -1,6 +1,7 @@
 //! Provides what a one-off container of a service needs. Unlike `up`, it changes nothing that is deployed already.
 
 use shoal_client::{Client, networks, pin::same, state::Outcome};
+use shoal_common::label::SENT_FILES;
 use shoal_compose::service_name;
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
@@ -10,6 +11,7 @@ use crate::{
     command::stack::{converge::converge, deploy},
     connection::Connection,
     failure::{Exit, Failure},
+    out,
 };
 
 /// Deploys the networks, secrets, configs and dependencies that the cluster lacks. Returns the spec that the file gives the
@@ -57,12 +59,18 @@ pub(in crate::command::stack) async fn provide(
             pinned.put_into(spec);
         }
     }
+    if !a.build {
+        request.services.iter_mut().for_each(|spec| keep_copies(spec, &present));
+    }
     builds.retain(|build| request.services.iter().any(|spec| build.names.contains(&image(spec))));
     ship(&client, &mut request, &builds, &packed, a).await?;
 
     let base = request.services.extract_if(.., |spec| spec.name == name).next();
-    let base = base.ok_or_else(|| Failure::new(Exit::NotFound, format!("the project {stack} has no service {key}")))?;
+    let mut base =
+        base.ok_or_else(|| Failure::new(Exit::NotFound, format!("the project {stack} has no service {key}")))?;
+    keep_versions(&mut base, &present);
     keep_missing(&client, &mut request).await?;
+    request.is_for_one_off = true;
     // Without anything to deploy, the call still checks the external volumes.
     request.dry_run = request.services.is_empty() && request.networks.is_empty() && request.files.is_empty();
     if request.dry_run {
@@ -73,6 +81,40 @@ pub(in crate::command::stack) async fn provide(
         converge(&client, &stack, reply, &a.wait).await?;
     }
     Ok(base)
+}
+
+/// The newest version of a secret or config may be that of a failed release, so the one that a service has counts.
+fn keep_versions(base: &mut pb::ServiceSpec, present: &[pb::Service]) {
+    let mut services = Vec::from_iter(present.iter().flat_map(|it| &it.spec).filter(|it| it.job.is_none()));
+    services.sort_by_key(|it| it.name != base.name);
+    for file in base.container.iter_mut().flat_map(|it| &mut it.files) {
+        let mut deployed = services.iter().flat_map(|it| &it.container).flat_map(|it| &it.files);
+        file.version = deployed.find(|it| (&it.kind, &it.name) == (&file.kind, &file.name)).map_or(0, |it| it.version);
+    }
+}
+
+/// The deployed services share their writable copies with the one-off, so new files there would be a release.
+fn keep_copies(spec: &mut pb::ServiceSpec, present: &[pb::Service]) {
+    let mut services = Vec::from_iter(present.iter().flat_map(|it| &it.spec));
+    services.sort_by_key(|it| it.name != spec.name);
+    let deployed = || services.iter().flat_map(|it| &it.container).flat_map(|it| &it.mounts);
+    for mount in spec.container.iter_mut().flat_map(|it| &mut it.mounts) {
+        let mut of_volume =
+            deployed().filter(|it| it.source == mount.source && it.volume_labels.contains_key(SENT_FILES));
+        let same = of_volume.clone().find(|it| it.subpath == mount.subpath);
+        let Some(had) =
+            same.or_else(|| of_volume.find(|it| std::path::Path::new(&mount.subpath).starts_with(&it.subpath)))
+        else {
+            continue;
+        };
+        let new = mount.volume_labels.remove(SENT_FILES);
+        if same.is_some() {
+            if new.as_ref() != had.volume_labels.get(SENT_FILES) {
+                out::note(format!("{} has the deployed files; --build or 'shoal up' sends yours", mount.target));
+            }
+            mount.volume_labels.insert(SENT_FILES.to_owned(), had.volume_labels[SENT_FILES].clone());
+        }
+    }
 }
 
 async fn keep_missing(client: &Client, request: &mut pb::DeployStackRequest) -> Result<(), Failure> {

@@ -40,7 +40,7 @@ impl Project {
         let find = |path: &Path| Ok(self.has.iter().find(|it| path.ends_with(it.0)).map_or(Found::Nothing, |it| it.1));
         absolute::keep_deployed(&draft.specs, &mut stack, &self.cluster);
         let locals = locals(&draft.specs, &stack, &names, &find).unwrap();
-        let mut layout = Layout::plan(&locals, &names, &self.cluster).map_err(|wrong| wrong.join("\n"))?;
+        let mut layout = Layout::plan(&locals, &names, &self.cluster, true).map_err(|wrong| wrong.join("\n"))?;
         layout.apply(&mut draft.specs).map_err(|why| why.reason)?;
         self.notes = layout.notes.join("\n");
         absolute::create_missing(&mut draft.specs, &stack, &self.cluster);
@@ -99,6 +99,9 @@ fn no_data_is_replaced_by_files_and_no_files_are_hidden_by_a_volume() {
             let has_files = matches!(found, Found::Directory | Found::Data | Found::File);
             assert_eq!(first == Ok(vec!["copy /d=dir-data".to_owned()]), is_written && !has_files, "{found:?}");
             assert_eq!(first.is_err(), found == Found::Data && is_written);
+            let is_copied = first == Ok(vec!["copy /d=copy-data/content".to_owned()]);
+            assert_eq!(is_copied, found == Found::Directory && is_written);
+            project.cluster.specs.retain(|_| !is_copied);
             project.deployed_earlier("other", "dir-data", 1);
             assert_eq!(project.up(&[service]).unwrap(), ["copy /d=dir-data"]);
             project.remove_services();
@@ -287,15 +290,63 @@ fn a_path_from_pwd_is_relative_unless_hosts_may_have_its_data() {
 }
 
 #[test]
-fn only_a_new_writable_mount_in_the_short_form_creates_its_directory() {
+fn only_a_new_mount_in_the_short_form_creates_its_directory() {
     let mut project = Project::new();
     project.up(&[("db", "volumes: [{type: bind, source: /old, target: /a}]")]).unwrap();
-    let keys =
-        "volumes: ['/old:/a', '/new:/b', '/read:/c:ro', '/run/docker.sock:/d', {type: bind, source: /e, target: /e}]";
+    let keys = "volumes: ['/old:/a', '/new:/b', '/read:/c:ro', '/a.pem:/f:ro', '/run/docker.sock:/d', {type: bind, source: /e, target: /e}]";
     for _ in 0..2 {
         project.up(&[("db", keys)]).unwrap();
         let db = &project.cluster.specs[0];
-        assert_eq!(Vec::from_iter(db.mounts().filter(|it| it.bind.create_source).map(|it| &it.target)), ["/b"]);
-        assert_eq!(db.labels[shoal_common::label::CREATE_ONCE], "/new");
+        assert_eq!(Vec::from_iter(db.mounts().filter(|it| it.bind.create_source).map(|it| &it.target)), ["/b", "/c"]);
+        assert_eq!(db.labels[shoal_common::label::CREATE_ONCE], "/new\n/read");
     }
+}
+
+#[test]
+fn a_writable_directory_with_files_is_one_copy_for_all_paths_in_it_and_is_found_again() {
+    let file = [
+        ("db", "volumes: ['./data/db:/d']"),
+        ("front", "volumes: ['./static:/s:ro', './a.conf:/c:ro']"),
+        ("web", "volumes: ['.:/code']"),
+    ];
+    let expected =
+        ["db /d=copy-/content/data/db", "front /s=copy-/content/static", "front /c=sent", "web /code=copy-/content"];
+    let has = vec![("shop", Found::Directory), ("static", Found::Directory), ("a.conf", Found::File)];
+    let mut project = Project { has, ..Project::new() };
+    assert_eq!(project.up(&file).unwrap(), expected);
+    assert!(!project.mounts(2)[0].read_only && !project.notes.contains("warning"), "{}", project.notes);
+    project.remove_services();
+    assert_eq!(project.up(&file[..1]).unwrap(), expected[..1]);
+    assert_eq!(project.up(&file).unwrap(), expected);
+    project.has.push(("db", Found::Data));
+    assert!(project.up(&file).unwrap_err().contains("./data/db is a writable directory that looks like"));
+}
+
+#[test]
+fn no_copy_is_hidden_in_silence() {
+    let mut project =
+        Project { has: vec![("data", Found::Directory), ("uploads", Found::Directory)], ..Project::new() };
+    project.up(&[APP]).unwrap();
+    project.remove_services();
+    assert!(project.up(&[COPY]).unwrap_err().contains("lack the files of the volume shop_copy-data-uploads"));
+    assert_eq!(project.up(&[APP, COPY]).unwrap()[2], "copy /d/uploads=copy-data-uploads/content");
+    project.remove_services();
+    assert_eq!(project.up(&[("app", "volumes: ['./data:/d:ro']")]).unwrap(), ["app /d=sent"]);
+    assert!(project.notes.contains("is not what the volume shop_copy-data has"), "{}", project.notes);
+}
+
+#[test]
+fn neither_another_spelling_nor_a_missing_directory_gives_a_service_an_empty_volume() {
+    let mut project = Project::new();
+    project.up(&[COPY]).unwrap();
+    project.directory = "/home/ana/shop/deploy";
+    assert!(project.up(&[("copy", "volumes: ['../data:/d']")]).unwrap_err().contains("is in shop_dir-data."));
+
+    let mut project = Project { has: vec![("data", Found::Directory)], ..Project::new() };
+    let first = project.up(&[COPY]).unwrap();
+    project.has.clear();
+    assert_eq!(project.up(&[COPY]).unwrap(), first);
+    assert!(project.notes.contains("warning: ./data does not exist"), "{}", project.notes);
+    project.cluster.specs[0].container.mounts[0] = Mount::new(MountSource::Sent("files".to_owned()), "/d");
+    assert!(project.up(&[COPY]).unwrap_err().contains("would lose its files"));
 }

@@ -1,0 +1,150 @@
+//! Under Compose, a container sees the present content of its mounted files when it starts again. So `restart` and `start` send
+//! what was edited, and nothing else of the project's file.
+
+use shoal_client::{Client, services, state::Outcome, volumes, wait::tasks};
+use shoal_common::{Level, label::SENT_FILES, service::MountSource};
+use shoal_compose::Stack;
+use shoal_flags::{args::stack::Project, service::Spec};
+use shoal_proto::pb;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use super::{
+    hosts::Hosts,
+    layout::{Deployed, is_same},
+    mounts,
+    names::Names,
+    send_mounts,
+};
+use crate::{
+    command::stack::{converge::said, deploy, files::failed, find},
+    failure::Failure,
+    out,
+};
+
+/// On a service: a line for each mount, secret and config that comes from a path of the project. Without it, a restart with
+/// another `-f` or other variables would send the files of another environment.
+const SOURCES: &str = "shoal.sources";
+
+/// Call this while the mounts are still paths.
+pub(super) fn label(specs: &mut [Spec], stack: &Stack, names: &Names) {
+    for spec in specs {
+        let lines = Vec::from_iter(sources(spec, stack, names).into_values());
+        if !lines.is_empty() {
+            spec.labels.insert(SOURCES.to_owned(), lines.join("\n"));
+        }
+    }
+}
+
+/// The lines of [`SOURCES`], by the targets of the mounts and files.
+fn sources(spec: &Spec, stack: &Stack, names: &Names) -> BTreeMap<String, String> {
+    let (project, service) = (&stack.project, &stack.project.services[spec.name.as_str()]);
+    let mounts = spec.container.mounts.iter().filter(|it| service.local_targets.contains(&it.target));
+    let mounts = mounts.filter_map(|mount| {
+        let MountSource::Bind(path) = &mount.source else { return None };
+        Some((&mount.target, names.shown(Path::new(path), service.home_targets.contains(&mount.target))))
+    });
+    let files = spec.container.files.iter().filter_map(|file| {
+        let declared =
+            if file.kind == shoal_common::file::FileKind::Secret { &project.secrets } else { &project.configs };
+        let path = declared.get(&file.name.to_string())?.file.as_ref()?;
+        Some((&file.target, names.of_any_checkout(Path::new(&path.value))))
+    });
+    mounts.chain(files).map(|(target, path)| (target.clone(), format!("{path}:{target}"))).collect()
+}
+
+/// The new uploads of mounts, by the service and the target.
+#[derive(Debug, Default)]
+pub(in crate::command::stack) struct Edited(BTreeMap<(String, String), String>);
+
+impl Edited {
+    /// Sends the files of these deployed services. A changed secret or config reaches all services that have it at once.
+    pub(in crate::command::stack) async fn send(
+        client: &Client,
+        flags: &Project,
+        keys: &[String],
+        services: &[&str],
+    ) -> Result<Self, Failure> {
+        let (hosts, present, claims) =
+            tokio::join!(Hosts::list(client), services::list(client, &[]), volumes::claims(client, ""));
+        let (may_send, deployed) = (hosts?.all_know(Level::FOLLOWS_COMPOSE), Deployed::of(&present?, claims?));
+        let mut files = find::project(flags)?;
+        files.activate(keys);
+        let (loaded, mut stack, mut draft) = files.mounted(services)?;
+        let names = Names::new(&stack.name, files.directory(), files.home());
+        super::absolute::keep_deployed(&draft.specs, &mut stack, &deployed);
+        let given = draft.specs.clone();
+        let (mut packed, _) = mounts::settle(&mut draft.specs, &stack, &names, &deployed, may_send).await?;
+
+        let (mut edited, mut wanted_files) = (Self::default(), BTreeSet::new());
+        for (given, new) in given.iter().zip(&draft.specs).filter(|(it, _)| services.contains(&it.name.as_str())) {
+            let Some(old) = deployed.service(new) else { continue };
+            let had = |line: &String| old.labels.get(SOURCES).is_some_and(|all| all.lines().any(|it| it == line));
+            let (same, other): (BTreeMap<_, _>, BTreeMap<_, _>) =
+                sources(given, &stack, &names).into_iter().partition(|(_, line)| may_send && had(line));
+            let is_shown = |target: &&String| {
+                old.files().any(|it| it.target == **target)
+                    || old.mounts().any(|it| it.target == **target && it.sent().is_some())
+            };
+            for target in other.keys().filter(is_shown) {
+                out::note(format!(
+                    "warning: {} keeps what its last deploy has put at {target}; 'shoal up' sends yours",
+                    old.name
+                ));
+            }
+            let own = new.files().filter(|it| same.contains_key(&it.target));
+            let own = own.filter(|it| old.files().any(|had| (had.kind, &had.name) == (it.kind, &it.name)));
+            wanted_files.extend(own.map(|it| (it.kind.to_string(), it.name.to_string())));
+            for mount in &old.container.mounts {
+                let now = new.container.mounts.iter().find(|it| match mount.merged_upload() {
+                    Some(_) => is_same(it, mount),
+                    None => it.target == mount.target && it.merged_upload().is_none() && same.contains_key(&it.target),
+                });
+                if let Some((_, upload)) = mount.sent().zip(now.and_then(|it| it.sent())).filter(|(a, b)| a != b) {
+                    edited.0.insert((old.name.to_string(), mount.target.clone()), upload.clone());
+                }
+            }
+        }
+        let mut files = draft.checked(&loaded, &stack).map_err(failed)?.files;
+        files.retain(|it| wanted_files.contains(&(it.kind.clone(), it.name.clone())));
+        packed.retain(|it| edited.0.values().any(|upload| *upload == it.upload));
+        send_mounts(client, &packed, false).await?;
+        renew_files(client, stack.name, files).await?;
+        Ok(edited)
+    }
+
+    pub(in crate::command::stack) fn put_into(&self, spec: &mut pb::ServiceSpec) {
+        for mount in spec.container.iter_mut().flat_map(|it| &mut it.mounts) {
+            if let Some(upload) = self.0.get(&(spec.name.clone(), mount.target.clone())) {
+                mount.volume_labels.get_mut(SENT_FILES).unwrap_or(&mut mount.source).clone_from(upload);
+            }
+        }
+    }
+}
+
+async fn renew_files(client: &Client, name: String, files: Vec<pb::StackFile>) -> Result<(), Failure> {
+    if files.is_empty() {
+        return Ok(());
+    }
+    let revision = shoal_proto::SPEC_REVISION;
+    let request = pb::DeployStackRequest { name, files, revision, is_partial: true, ..Default::default() };
+    let trial = pb::DeployStackRequest { dry_run: true, ..request.clone() };
+    let is_changed = |it: &pb::StackChange| Outcome::of(it) == Some(Outcome::Changed);
+    if client.control().deploy_stack(trial).await?.into_inner().changes.iter().any(is_changed) {
+        said(&Vec::from_iter(deploy::send(client, request).await?.changes.into_iter().filter(is_changed)))?;
+    }
+    Ok(())
+}
+
+/// Prints where the writable copies of a service's tasks are not what was sent. A host that cannot be asked says nothing.
+pub(in crate::command::stack) async fn warn_of_copies(client: &Client, spec: &pb::ServiceSpec) {
+    if !spec.container.iter().flat_map(|it| &it.mounts).any(|it| it.volume_labels.contains_key(SENT_FILES)) {
+        return;
+    }
+    let tasks = tasks(client, &spec.name, "").await.unwrap_or_default();
+    for warning in shoal_client::containers::file_warnings(client, &tasks).await {
+        out::note(format!("warning: {}: {warning}", spec.name));
+    }
+}
