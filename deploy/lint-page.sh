@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the format, lints and types of the page of `shoal ui`, and the format and lints of its test in the browser.
+# Checks the format, lints and types of the page of `shoal ui`, and the format and lints of the tests that are Python.
 # Biome, TypeScript and Ruff come from conda-forge, into target/page. Needs micromamba.
 # With --fetch, it only downloads them. With --fix, it first corrects what it can.
 set -uo pipefail
@@ -13,7 +13,8 @@ dir=$PWD/target/page
 export CONDA_PREFIX=$dir PATH=$dir/bin:$PATH
 
 test=(--no-cache --quiet --line-length 120 "$PWD/tests/tests/lab/ui/browser.py" "$PWD/tests/bench/picture.py"
-    "$PWD/tests/tests/lab/shapes/shapes.py" "$PWD/tests/scripts/delay.py")
+    "$PWD/tests/tests/lab/shapes/shapes.py" "$PWD/tests/scripts/delay.py" "$PWD/tests/tests/lab/edge"
+    "$PWD/tests/testdata/edge")
 # Biome and tsc read their settings from the current directory.
 cd cli/src/ui || exit
 if [ "$*" = --fix ]; then

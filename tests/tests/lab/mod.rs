@@ -14,6 +14,7 @@ mod disk;
 mod docker_networking;
 mod doors;
 mod drain;
+mod edge;
 mod encrypted;
 mod engine;
 mod files;

@@ -1,0 +1,1 @@
+../../../testdata/edge/site/app/wire.py
