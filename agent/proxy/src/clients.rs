@@ -11,8 +11,10 @@ use std::{
 
 use crate::budget::Account;
 
-/// For how long a ranking is used. Making one visits all connections.
-const RANKED_FOR_MS: u64 = 100;
+/// Making a ranking visits all connections, so it is used for 1 ms for each so many of them, up to a limit. An old one lacks
+/// the connections that have grown since, and a modest visitor would be refused or closed in their place.
+const RANKED_PER_MS: u64 = 200;
+const RANKED_FOR_MAX_MS: u64 = 100;
 /// The weight of a connection grows with each silent second, up to this factor.
 const SILENCE_FACTOR_MAX: u64 = 10;
 /// A newcomer takes the place only of what weighs more than this multiple of its own. Equals are not cut off for each other.
@@ -40,7 +42,7 @@ pub(crate) struct Clients {
     ranking: Vec<Ranked>,
     /// The bytes of each client when the ranking was made.
     totals: HashMap<Holder, u64>,
-    ranked_ms: Option<u64>,
+    ranked_until_ms: u64,
 }
 
 #[derive(Debug)]
@@ -95,10 +97,11 @@ impl Clients {
     }
 
     fn rank(&mut self, now: u64) {
-        if self.ranked_ms.is_some_and(|at| now < at + RANKED_FOR_MS) {
+        if now < self.ranked_until_ms {
             return;
         }
-        (self.ranking, self.totals, self.ranked_ms) = (Vec::new(), HashMap::new(), Some(now));
+        (self.ranking, self.totals) = (Vec::new(), HashMap::new());
+        self.ranked_until_ms = now + (self.len() as u64 / RANKED_PER_MS).min(RANKED_FOR_MAX_MS);
         for (&holder, accounts) in &self.open {
             let live = || accounts.values().filter(|account| !account.evicted.is_cancelled());
             let mut own = Vec::from_iter(live().map(|account| {
