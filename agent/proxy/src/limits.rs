@@ -64,8 +64,8 @@ pub(crate) fn of_task() -> client::conn::http1::Builder {
     builder
 }
 
-pub(crate) fn of_h2c_task() -> client::conn::http2::Builder<TokioExecutor> {
-    let mut builder = client::conn::http2::Builder::new(TokioExecutor::new());
+pub(crate) fn of_h2c_task<E: Clone>(executor: E) -> client::conn::http2::Builder<E> {
+    let mut builder = client::conn::http2::Builder::new(executor);
     builder
         .initial_stream_window_size(DOWNLOAD_WINDOW)
         .initial_connection_window_size(TASK_WINDOW)

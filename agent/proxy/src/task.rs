@@ -7,6 +7,7 @@ use hyper::{
     Request, Response,
     body::Incoming,
     client::conn::{TrySendError, http1, http2},
+    rt::Executor,
 };
 use hyper_util::rt::TokioIo;
 use shoal_common::chain;
@@ -25,7 +26,7 @@ use tokio::{
     net::TcpStream,
     time::{sleep, timeout},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     activity::{millis, now_ms},
@@ -68,10 +69,22 @@ struct Pool {
     is_swept: bool,
 }
 
+/// Dropping it ends its [`Drivers`].
 #[derive(Debug)]
 enum Connection {
-    H1(http1::SendRequest<Upload>),
-    H2(http2::SendRequest<Upload>),
+    H1(http1::SendRequest<Upload>, DropGuard),
+    H2(http2::SendRequest<Upload>, DropGuard),
+}
+
+/// Runs the futures of one connection. By themselves they would wait for ever for a task that does not read, and keep a body
+/// and its charges.
+#[derive(Debug, Clone, Default)]
+struct Drivers(CancellationToken);
+
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Drivers {
+    fn execute(&self, future: F) {
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(future));
+    }
 }
 
 impl Task {
@@ -104,25 +117,27 @@ impl Task {
         socket.set_tcp_keepalive(&KEEPALIVE)?;
         socket.set_recv_buffer_size(limits::RECEIVE_BYTES)?;
         socket.set_tcp_notsent_lowat(limits::UNSENT_BYTES)?;
+        let drivers = Drivers::default();
+        let guard = drivers.0.clone().drop_guard();
         if self.is_h2c {
-            let handshake = limits::of_h2c_task().handshake(TokioIo::new(stream));
+            let handshake = limits::of_h2c_task(drivers.clone()).handshake(TokioIo::new(stream));
             let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-            tokio::spawn(connection);
-            return Ok(Connection::H2(sender));
+            drivers.execute(connection);
+            return Ok(Connection::H2(sender, guard));
         }
         let handshake = limits::of_task().handshake(TokioIo::new(Upstream(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-        tokio::spawn(connection.with_upgrades());
-        Ok(Connection::H1(sender))
+        drivers.execute(connection.with_upgrades());
+        Ok(Connection::H1(sender, guard))
     }
 
     fn take(&self, worker: usize, now: u64) -> Option<Connection> {
         let idle = &mut lock(&self.pools[worker]).idle;
         while let Some((connection, _)) = idle.pop().filter(|(_, since)| now < since + millis(KEPT_FOR)) {
-            match connection {
-                Connection::H1(sender) if sender.is_ready() => return Some(Connection::H1(sender)),
-                Connection::H2(sender) if !sender.is_closed() => return Some(Connection::H2(sender)),
-                Connection::H1(_) | Connection::H2(_) => {}
+            match &connection {
+                Connection::H1(sender, _) if sender.is_ready() => return Some(connection),
+                Connection::H2(sender, _) if !sender.is_closed() => return Some(connection),
+                Connection::H1(..) | Connection::H2(..) => {}
             }
         }
         None
@@ -197,8 +212,8 @@ impl Lease {
             None => Failure::Broken(chain(&error.into_error())),
         };
         match &mut self.connection {
-            Some(Connection::H1(sender)) => sender.try_send_request(request).await.map_err(failure),
-            Some(Connection::H2(sender)) => Box::pin(sender.try_send_request(request)).await.map_err(failure),
+            Some(Connection::H1(sender, _)) => sender.try_send_request(request).await.map_err(failure),
+            Some(Connection::H2(sender, _)) => Box::pin(sender.try_send_request(request)).await.map_err(failure),
             None => Err(Failure::Unsent(Box::new(request))),
         }
     }
@@ -208,20 +223,22 @@ impl Drop for Lease {
     fn drop(&mut self) {
         self.task.load.fetch_sub(1, Relaxed);
         match self.connection.take() {
-            Some(Connection::H1(sender)) if sender.is_ready() => self.task.keep(self.worker, Connection::H1(sender)),
+            Some(Connection::H1(sender, guard)) if sender.is_ready() => {
+                self.task.keep(self.worker, Connection::H1(sender, guard));
+            }
             // The connection may not have noticed yet that its answer is complete. If that was cut off, it closes.
-            Some(Connection::H1(mut sender)) if !sender.is_closed() => {
+            Some(Connection::H1(mut sender, guard)) if !sender.is_closed() => {
                 let (task, worker) = (Arc::clone(&self.task), self.worker);
                 tokio::spawn(async move {
                     if let Ok(Ok(())) = timeout(KEPT_FOR, sender.ready()).await {
-                        task.keep(worker, Connection::H1(sender));
+                        task.keep(worker, Connection::H1(sender, guard));
                     }
                 });
             }
-            Some(Connection::H2(sender)) if self.is_reusable && !sender.is_closed() => {
-                self.task.keep(self.worker, Connection::H2(sender));
+            Some(Connection::H2(sender, guard)) if self.is_reusable && !sender.is_closed() => {
+                self.task.keep(self.worker, Connection::H2(sender, guard));
             }
-            Some(Connection::H1(_) | Connection::H2(_)) | None => {}
+            Some(Connection::H1(..) | Connection::H2(..)) | None => {}
         }
     }
 }

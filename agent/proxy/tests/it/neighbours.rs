@@ -179,3 +179,25 @@ async fn uploads_stream_before_their_collection_costs_anybody_a_connection() {
     }
     server.abort();
 }
+
+#[tokio::test]
+async fn an_upload_that_its_task_never_reads_ends_with_its_request() {
+    for is_h2c in [false, true] {
+        let front = Front::start(false);
+        front.route(
+            &[("host=shop.test,path=/upload,port=80,timeout=1s", &[endless(is_h2c, 1).await])],
+            Config::default(),
+        );
+        let (mut client, length) = (front.connect().await, 8 << 20);
+        let head = format!("POST /upload HTTP/1.1\r\nhost: {NAME}\r\ncontent-length: {length}\r\n\r\n");
+        client.say(&(head + &"x".repeat(length))).await;
+        assert!(client.hear("\r\n").await.starts_with("HTTP/1.1 504"));
+        drop(client);
+        let is_free = async {
+            while front.proxy.counts().budget_bytes > 0 {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        assert!(timeout(STUCK, is_free).await.is_ok(), "h2c: {is_h2c}");
+    }
+}
