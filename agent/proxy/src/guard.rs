@@ -12,7 +12,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use crate::{
     clients::Holder,
-    head::decoded,
+    head::{decoded, without_prefix},
     own::Refusal,
     shared::Shared,
     table::{Route, Site},
@@ -52,7 +52,8 @@ pub(crate) fn loosest(path: &str) -> Option<Vec<u8>> {
 /// spelling.
 pub(crate) fn of(site: &Site, own: &Route, path: &str) -> Result<Vec<Arc<Guard>>, Refusal> {
     // A parser of URLs takes what follows two slashes for a host.
-    let has_host = matches!(path.as_bytes(), [_, b'/' | b'\\', ..]);
+    let has_host = |path: &str| matches!(path.as_bytes(), [_, b'/' | b'\\', ..]);
+    let has_host = has_host(path) || (own.strips() && has_host(&without_prefix(path, &own.path)));
     let loose = loosest(path).filter(|_| !has_host).ok_or(UNCLEAR)?;
     let is_meant = |other: &&Route| {
         let prefix = loosest(&other.path).and_then(|prefix| String::from_utf8(prefix).ok()).unwrap_or_default();

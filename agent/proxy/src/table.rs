@@ -208,6 +208,10 @@ impl Route {
         uri.path_and_query().is_some_and(|target| self.checks.iter().any(|check| check == target.as_str()))
     }
 
+    pub(crate) fn strips(&self) -> bool {
+        self.shares.iter().any(|share| share.strips)
+    }
+
     /// Whether small bodies are collected. A task of h2c does not wait for one client while others need it.
     pub(crate) fn collects(&self) -> bool {
         !self.options.as_ref().is_some_and(|options| options.is_unbuffered) && !self.has_h2c()

@@ -18,7 +18,15 @@ pub fn nearest<'r>(routes: &[&'r Route], address: &Route) -> Option<&'r Route> {
 pub fn keep_guards(next: &mut [&mut Vec<Route>], replaced: &[&Route], others: &[&Route]) {
     let asked = Vec::from_iter(next.iter().map(|routes| routes.to_vec()));
     let after = Vec::from_iter(asked.iter().flatten().chain(others.iter().copied()));
-    for old in replaced.iter().filter(|old| !old.options.guard.is_open()) {
+    let before = [replaced, others].concat();
+    let mut guarded = Vec::from_iter(replaced.iter().map(|old| (*old).clone()));
+    // A name that returns hides all routes of its wildcard.
+    for name in asked.iter().flatten().map(|it| &it.host).filter(|name| before.iter().all(|it| it.host != **name)) {
+        let wildcard = HostName::wildcard_of(name.as_str());
+        let hidden = before.iter().filter(|it| Some(it.host.as_str()) == wildcard.as_deref());
+        guarded.extend(hidden.map(|old| Route { host: name.clone(), ..(*old).clone() }));
+    }
+    for old in guarded.iter().filter(|old| !old.options.guard.is_open()) {
         let Some(heir) = nearest(&after, old).filter(|heir| heir.port.is_some() && !heir.has_address_of(old)) else {
             continue;
         };
@@ -29,17 +37,9 @@ pub fn keep_guards(next: &mut [&mut Vec<Route>], replaced: &[&Route], others: &[
         {
             let certificate = if heir.host == old.host { &heir.certificate } else { &old.certificate }.clone();
             let (port, is_h2c) = (old.port.and(like.port), old.port.is_some() && like.is_h2c);
-            next[nth].push(Route {
-                port,
-                is_h2c,
-                certificate,
-                weight: None,
-                check: Default::default(),
-                ..(*old).clone()
-            });
+            next[nth].push(Route { port, is_h2c, certificate, weight: None, check: Default::default(), ..old.clone() });
         }
     }
-    let before = [replaced, others].concat();
     for route in next.iter_mut().flat_map(|routes| routes.iter_mut()) {
         if let Some(old) = nearest(&before, route).filter(|old| !old.options.guard.is_open()) {
             route.options.guard = old.options.guard.clone();
@@ -63,6 +63,7 @@ mod tests {
             ("b:3 a:1", "a:2 host=a,path=/x,port=2,auth=u", "", "b:3 a:1 host=a,path=/x,port=1,auth=u"),
             ("b:1", "host=a,path=/x,port=2,auth=u", "a:9", "b:1 host=a,path=/x,port=1,auth=u"),
             (wildcard, "host=x.a.b,port=2,auth=u", "", &format!("{wildcard} host=x.a.b,port=1,auth=u")),
+            ("x.a.b:1", "host=*.a.b,path=/y,port=2,cert=tls,auth=u", "", "x.a.b:1 host=x.a.b,path=/y,port=1,auth=u"),
             ("b:1", "host=a,port=2,auth=u", "", "b:1"),
             ("host=a,port=1,auth=old", "a:2", "", "host=a,port=1,auth=old"),
         ] {

@@ -5,6 +5,10 @@ use shoal_state::{Command, Rights, State};
 use std::collections::BTreeSet;
 
 pub(super) fn warnings(before: &State, after: &State, rights: Rights<'_>, command: &Command) -> BTreeSet<String> {
+    if before.routes().all(|(_, route)| route.options.guard.is_open()) {
+        return BTreeSet::new();
+    }
+    let (before, after) = (&before.once_pruned(), &after.once_pruned());
     let rolled_back: Vec<&Route> = match command {
         Command::UpdateService { spec, rollback: true, .. } => spec.routes.iter().collect(),
         Command::RollBackStack { name, to } => {
@@ -30,9 +34,6 @@ pub(super) fn warnings(before: &State, after: &State, rights: Rights<'_>, comman
             None
         }
     };
-    if before.routes().all(|(_, route)| route.options.guard.is_open()) {
-        return BTreeSet::new();
-    }
     // Only the requests for a name whose routes change can meet other guards.
     let changed = [(before, after), (after, before)].into_iter().flat_map(|(one, other)| {
         one.routed().filter(|it| other.services.get(&it.id).is_none_or(|same| same.spec.routes != it.spec.routes))

@@ -53,12 +53,13 @@ async fn no_other_spelling_of_the_path_or_the_name_passes_a_guard() {
         "shop.test:80",
         "host=shop.test,path=/admin,port=80,allow=192.0.2.0/24",
         "shop.test/admin/open:80",
+        "host=shop.test,path=/app,port=80,strip=true",
         "host=*.shop.test,port=80,cert=tls",
         "host=staff.shop.test,path=/x,port=80,allow=192.0.2.0/24",
     ];
     front.route(&routes.map(|route| (route, &task[..])), Config::default());
     let refused = "/admin /admin/ //admin /ADMIN /%61dmin /%2561dmin /admin;a=b/x /;/admin /admin%2fx /%2fadmin /%5cadmin \
-                   /admin. /admin.json //x/admin /\\x/admin /admin%20 /admin%00 /admin%3f /Admin/open /admin/open%2fx /admin/open/%252e%252e/x /x/../admin";
+                   /admin. /admin.json /app//x/admin //x/admin /\\x/admin /admin%20 /admin%00 /admin%3f /Admin/open /admin/open%2fx /admin/open/%252e%252e/x /x/../admin";
     for path in refused.split(' ') {
         assert!([400, 403].contains(&front.status(NAME, &format!("GET {path}")).await), "{path}");
     }

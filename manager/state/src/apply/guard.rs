@@ -6,13 +6,13 @@ use shoal_common::{
     route::{self, Route, passwords},
     service::ServiceSpec,
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     command::{FileSpec, StackSpec},
     reply::Rejection,
-    state::{Service, State},
-    table::key_of,
+    state::{Service, Stack, State},
+    table::{key_of, sides},
 };
 
 impl State {
@@ -53,16 +53,23 @@ impl State {
     /// Checks the routes after a whole command. `changed` are the services that have other routes than before.
     pub(super) fn check_options(&self, before: &State, changed: &BTreeSet<ServiceId>) -> Result<(), Rejection> {
         let files = BTreeSet::from_iter(before.files.diff(&self.files).map(|row| key_of(&row).clone()));
-        if self.level < Level::HAS_ROUTE_OPTIONS || (changed.is_empty() && files.is_empty()) {
+        let prunes = |[old, new]: [Option<&Arc<Stack>>; 2]| {
+            new.is_some_and(|new| new.leaving.is_some() && old.is_none_or(|old| old.leaving != new.leaving))
+        };
+        let has_changed = !changed.is_empty() || before.stacks.diff(&self.stacks).any(|row| prunes(sides(&row)));
+        if self.level < Level::HAS_ROUTE_OPTIONS || (!has_changed && files.is_empty()) {
             return Ok(());
+        }
+        if has_changed && self.routes().any(|(_, route)| route.weight.is_some()) {
+            // Nothing can refuse the later removal of a pruned service.
+            let (before, after) = (before.once_pruned(), self.once_pruned());
+            let mut canaries = after.routes().filter(|(_, route)| route.weight.is_some());
+            canaries.try_for_each(|(service, route)| after.check_canary(&before, &service.spec.name, route))?;
         }
         let mut judged = BTreeSet::new();
         for (service, route) in self.routes() {
             let named = route.files_of_proxy().map(|(kind, name)| (kind, name.clone()));
             judged.extend(named.filter(|key| changed.contains(&service.id) || files.contains(key)));
-            if route.weight.is_some() && !changed.is_empty() {
-                self.check_canary(before, &service.spec.name, route)?;
-            }
         }
         judged.iter().try_for_each(|key| self.check_file_of_proxy(key))?;
         let bytes = || self.files_of_proxies().filter_map(|it| self.newest_of(&it)).map(|it| it.content.0.len());

@@ -42,7 +42,11 @@ impl State {
     /// Leaves with other services the requests that these would take from them, as long as they have never served.
     pub(super) fn defer_routes(&mut self, changed: BTreeSet<ServiceId>, before: &State) {
         let is_new = |id: &ServiceId| before.services.get(id).is_none_or(|it| it.pending_routes.is_some());
-        for id in changed.into_iter().filter(is_new) {
+        // A guarded route has to be judged again when the route that stands in for it may have changed.
+        let is_guarded = |it: &&Service| it.spec.routes.iter().any(|r| it.is_pending(r) && !r.options.guard.is_open());
+        let guarded =
+            Vec::from_iter(self.routed().take_while(|_| !changed.is_empty()).filter(is_guarded).map(|it| it.id));
+        for id in changed.into_iter().filter(is_new).chain(guarded) {
             let Some(service) = self.services.get(&id).filter(|_| self.level >= Level::PROVES_RELEASES) else {
                 continue;
             };

@@ -25,6 +25,17 @@ impl State {
         guards.min_by_key(|guard| guard.is_open()).cloned()
     }
 
+    /// The routes as they will be when the services that deploys have pruned are gone. Nothing else in it is of use.
+    #[must_use]
+    pub fn once_pruned(&self) -> Self {
+        let mut pruned = self.clone();
+        let leaving = self.stacks.values().filter_map(|stack| stack.leaving.as_ref());
+        for id in leaving.flat_map(|stack| &stack.services) {
+            pruned.services.remove(id);
+        }
+        pruned
+    }
+
     /// Where the certificate of a name's wildcard comes from, if one of its own stack serves.
     pub fn source_of_wildcard(&self, host: &HostName) -> Option<CertificateSource> {
         let (wildcard, _) = self.wildcard_over(host)?;

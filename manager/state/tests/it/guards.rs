@@ -120,6 +120,30 @@ fn a_new_guarded_route_does_not_leave_its_requests_with_an_open_one() {
 }
 
 #[test]
+fn a_pending_guarded_route_is_served_when_its_stand_in_opens() {
+    let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+    w.apply(with("shop", &["host=a.test,port=80,allow=::1"], None)).unwrap();
+    let web = w.state.find_service("shop_web").unwrap().id;
+    w.orchestrate(vec![w.create(web, 1, Some(2))]);
+    w.report(2, w.task(web, 1), TaskState::Running);
+    let new = w.service(routed("new", &["host=a.test,path=/admin,port=80,allow=::1"]));
+    assert!(w.state.services[&new].pending_routes.is_some());
+    w.apply(with("shop", &["a.test:80"], None)).unwrap();
+    assert!(w.state.services[&new].pending_routes.is_none());
+}
+
+#[test]
+fn no_prune_leaves_a_canary_without_its_guard() {
+    let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+    w.apply(with("shop", &["host=a.test,port=80,allow=::1"], None)).unwrap();
+    w.apply(with("new", &["host=a.test,port=80,weight=5"], None)).unwrap();
+    let mut command = deploy("shop", routed("shop_other", &[]));
+    let Command::DeployStack { prune, .. } = &mut command else { unreachable!() };
+    *prune = true;
+    assert!(refusal(w.apply(command)).contains("canary new_web would lose"));
+}
+
+#[test]
 fn a_wildcard_takes_no_name_of_another_stack_and_loses_none_to_one() {
     let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
     let (ana, bob) = (w.user("ana", &["deploy:shop"]), w.user("bob", &["deploy:blog"]));
