@@ -53,13 +53,23 @@ pub(crate) fn read(host: &HostName, source: CertificateSource, pem: &[u8]) -> Re
     }
     let (index, key) = own_certificate(host, &all, blocks.keys()?)?;
     let own = all.remove(index);
+    if own.fields.extended_key_usage().ok().flatten().is_some_and(|usage| !usage.value.server_auth) {
+        return Err("its certificate is not for servers".to_owned());
+    }
+    let (validity, chain) = (own.fields.validity().clone(), ordered(own, all));
+    // Clients need the certificate of the issuer, unless that is a root. They may know a newer one of any CA above it.
+    let issuer = chain.get(1).filter(|it| it.has_issued(&chain[0]) && !it.has_issued(it));
+    let not_after = issuer.map_or(validity.not_after, |it| it.fields.validity().not_after.min(validity.not_after));
+    if not_after < validity.not_before {
+        return Err("the certificate of its issuer has expired: take the chain that came with it".to_owned());
+    }
     let at = |time: ASN1Time| Timestamp(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000));
     Ok(Certificate {
         source,
         key: Content(blocks::encode_key(key).into_bytes()),
-        not_before: at(own.fields.validity().not_before),
-        not_after: at(own.fields.validity().not_after),
-        chain: ordered(own, all).iter().map(|it| blocks::encode_certificate(it.der)).collect(),
+        not_before: at(validity.not_before),
+        not_after: at(not_after),
+        chain: chain.iter().map(|it| blocks::encode_certificate(it.der)).collect(),
         suggested_renewal: None,
     })
 }
@@ -74,6 +84,10 @@ impl Parsed<'_> {
         let extension = self.fields.subject_alternative_name().ok().flatten();
         let all = extension.into_iter().flat_map(|it| &it.value.general_names);
         all.filter_map(|name| if let GeneralName::DNSName(name) = name { Some(*name) } else { None }).collect()
+    }
+
+    fn has_issued(&self, other: &Self) -> bool {
+        self.fields.subject().as_raw() == other.fields.issuer().as_raw()
     }
 
     fn covers(&self, host: &HostName) -> bool {
@@ -114,9 +128,10 @@ fn own_certificate<'k>(
 /// Puts each certificate before its issuer. Other CAs come last, because a client may find another path through them.
 fn ordered<'a>(own: Parsed<'a>, mut others: Vec<Parsed<'a>>) -> Vec<Parsed<'a>> {
     others.retain(|it| it.fields.public_key().raw != own.fields.public_key().raw);
+    // Of two certificates of one CA, the one that lasts longer counts.
+    others.sort_by_key(|it| std::cmp::Reverse(it.fields.validity().not_after));
     let mut chain = vec![own];
-    let has_issued = |it: &Parsed<'_>, last: &Parsed<'_>| it.fields.subject().as_raw() == last.fields.issuer().as_raw();
-    while let Some(next) = chain.last().and_then(|last| others.iter().position(|it| has_issued(it, last))) {
+    while let Some(next) = chain.last().and_then(|last| others.iter().position(|it| it.has_issued(last))) {
         chain.push(others.remove(next));
     }
     chain.extend(others.into_iter().filter(|it| it.fields.is_ca()));

@@ -1,4 +1,4 @@
-use rcgen::{BasicConstraints, CertifiedIssuer, IsCa};
+use rcgen::{BasicConstraints, CertifiedIssuer, IsCa, date_time_ymd};
 
 use super::*;
 
@@ -48,6 +48,29 @@ fn every_way_to_save_a_chain_gives_the_same_certificate() {
         assert_eq!((&read.chain, &*read.key.0), (&format!("{own}{middle}{root}"), key.as_bytes()), "{index}");
         assert_eq!(issuer(&read).unwrap(), "Example Trust R1");
     }
+}
+
+#[test]
+fn a_certificate_that_no_client_accepts_is_refused() {
+    let pem = |issuer_ends: i32, usage| {
+        let ca = |name: &str| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, name);
+            (params.is_ca, params.not_after) =
+                (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(issuer_ends, 1, 1));
+            params
+        };
+        let key = || KeyPair::generate().unwrap();
+        let root = CertifiedIssuer::self_signed(ca("Root"), key()).unwrap();
+        let (middle, key) = (CertifiedIssuer::signed_by(ca("R1"), key(), &root).unwrap(), key());
+        let mut own = CertificateParams::new(["a.test".to_owned()]).unwrap();
+        (own.not_before, own.extended_key_usages) = (date_time_ymd(2020, 1, 1), vec![usage]);
+        [key.serialize_pem(), own.signed_by(&key, &middle).unwrap().pem(), middle.pem()].concat()
+    };
+    let read = |ends, usage| read_for("a.test", pem(ends, usage));
+    assert!(read(2030, ExtendedKeyUsagePurpose::ClientAuth).unwrap_err().contains("not for servers"));
+    assert!(read(2019, ExtendedKeyUsagePurpose::ServerAuth).unwrap_err().contains("its issuer has expired"));
+    assert_eq!(read(2030, ExtendedKeyUsagePurpose::ServerAuth).unwrap().not_after, Timestamp(1_893_456_000_000));
 }
 
 #[test]
