@@ -136,7 +136,11 @@ impl Exchange {
                 own::redirect(self.is_https, target.as_str(), &head.uri)
             };
         }
-        let collects = !body.is_end_stream() && route.collects() && !head.headers.contains_key(TRAILER);
+        let has_trailers = || {
+            head.headers.contains_key(TRAILER)
+                && (head.version == Version::HTTP_2 || !head.headers.contains_key(CONTENT_LENGTH))
+        };
+        let collects = !body.is_end_stream() && route.collects() && !has_trailers();
         let path = self.options.as_ref().filter(|options| options.is_sticky).map(|_| route.path.clone());
         // A request that takes long must not keep an old table, with all its tasks.
         let table = (!collects).then_some(table);

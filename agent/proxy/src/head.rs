@@ -169,10 +169,11 @@ pub(crate) fn strip(headers: &mut HeaderMap, unwanted: impl Fn(&str) -> bool) {
     }
 }
 
-/// Whether a task could take this header for the word of a proxy. CGI and its heirs read `_` as `-`.
+/// Whether a task could take this header for the word of a proxy. CGI and its heirs read `_` as `-`, and some also `.`.
 fn speaks_for_a_proxy(name: &str) -> bool {
-    let is =
-        |wanted: &str| name.bytes().zip(wanted.bytes()).all(|(b, wanted)| b == wanted || (b, wanted) == (b'_', b'-'));
+    let is = |wanted: &str| {
+        name.bytes().zip(wanted.bytes()).all(|(b, wanted)| b == wanted || matches!((b, wanted), (b'_' | b'.', b'-')))
+    };
     name == "forwarded" || (name.len() == 9 && is("x-real-ip")) || (name.len() >= 12 && is("x-forwarded-"))
 }
 
@@ -256,7 +257,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) const FORGED: &str = "GET /\nhost: a\nconnection: x-forwarded-proto, x-hop\nx-hop: 1\nte: gzip, trailers\n\
-        x-forwarded-for: 10.0.0.1\nx_forwarded_for: 10.0.0.2\nx-real_ip: 10.0.0.3\nforwarded: for=b\nx-forwarded-host: b\n\
+        x-forwarded-for: 10.0.0.1\nx_forwarded_for: 10.0.0.2\nx.real_ip: 10.0.0.3\nforwarded: for=b\nx-forwarded-host: b\n\
         proxy: c\nupgrade: h2c\ncookie: a=1\ncookie: b=2\ncontent-length: 3\ntransfer-encoding: chunked";
 
     #[test]
