@@ -178,9 +178,11 @@ impl Agent {
         let supervisor = routes::Supervisor::new(host.clone(), converged_rx.clone(), &certificates, files_rx);
         let proxy = supervisor.progress();
         let asking = host.clone();
-        let fetching = certificates.run(assignment_rx.clone(), manager_rx.clone(), move || asking.ask_for_secrets());
+        let ask = move || asking.ask_for_secrets();
+        let fetching = certificates.run(assignment_rx.clone(), manager_rx.clone(), ask.clone());
         forever(owner, "agent: certificates", fetching);
-        let following = proxy::files::follow(host.clone(), files, assignment_rx.clone(), manager_rx.clone());
+        let following =
+            proxy::files::follow(host.run_dir().to_owned(), files, assignment_rx.clone(), manager_rx.clone(), ask);
         forever(owner, "agent: files of routes", following);
         forever(owner, "agent: proxy", supervisor.run(corrected_rx));
         forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone(), proxy.clone()));

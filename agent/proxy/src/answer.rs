@@ -16,14 +16,14 @@ use std::{
 
 use crate::{
     activity::now_ms,
-    compress,
-    download::{Content, Download},
+    download::{Content, Download, compress},
     exchange::{Client, Exchange},
     flow::{Flow, Source},
     forward::{NO_ANSWER, NO_TASK},
     guard,
     head::{self, Sender},
-    own::{self, NO_ROUTE, OVERLOADED, Refusal},
+    own,
+    refusal::{NO_ROUTE, OVERLOADED, Refusal},
     sticky::Affinity,
     table::{Route, Table},
     tunnel,

@@ -2,7 +2,9 @@
 //!
 //! Whatever holds memory, in the process or in the kernel, holds a [`Charge`] on its connection's [`Account`]. When three
 //! quarters are used, a newcomer is admitted only in place of a connection that holds much more. When all is used,
-//! connections are closed. [`crate::clients`] says which come first.
+//! connections are closed. [`clients`] says which come first.
+
+mod clients;
 
 use shoal_rt::mutex::lock;
 use std::{
@@ -14,10 +16,11 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+use self::clients::Clients;
+pub(crate) use self::clients::Holder;
 use crate::{
     Limits,
     activity::{Activity, now_ms},
-    clients::{Clients, Holder},
     limits::RECEIVE_BYTES,
 };
 

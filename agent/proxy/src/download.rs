@@ -1,5 +1,7 @@
 //! The body of an answer on its way to the client.
 
+pub(crate) mod compress;
+
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use shoal_common::chain;
@@ -9,8 +11,8 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use self::compress::Compressed;
 use crate::{
-    compress::Compressed,
     exchange::Exchange,
     flow::{Chunk, Flow},
 };

@@ -19,7 +19,7 @@ use crate::{
     budget::Reservation,
     exchange::Exchange,
     head,
-    own::{BAD_TARGET, NO_ROUTE, OVERLOADED, Refusal},
+    refusal::{BAD_TARGET, NO_ROUTE, OVERLOADED, Refusal},
     sticky::Affinity,
     table::Table,
     task::{Failure, Lease, Task},

@@ -4,7 +4,8 @@ use hyper::header::HeaderValue;
 use shoal_common::route::{Route, passwords};
 
 use crate::{
-    compress, guard,
+    download::compress,
+    guard,
     head::{
         self, Sender,
         tests::{FORGED, JUDGED},

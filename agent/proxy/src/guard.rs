@@ -11,9 +11,9 @@ use shoal_common::route::{Guard, is_below};
 use std::{net::IpAddr, sync::Arc};
 
 use crate::{
-    clients::Holder,
+    budget::Holder,
     head::{decoded, without_prefix},
-    own::Refusal,
+    refusal::Refusal,
     shared::Shared,
     table::{Route, Site},
 };

@@ -12,7 +12,7 @@ use hyper::{
 use shoal_common::route::{CHALLENGE_PATH, TRACE_HEADER};
 use std::borrow::Cow;
 
-use crate::own::Refusal;
+use crate::refusal::Refusal;
 
 pub(crate) static FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");

@@ -6,16 +6,10 @@ use hyper::{
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 
-use crate::download::Content;
-
-/// Why a request gets no answer of a task. The text goes to the client and into the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Refusal(pub(crate) StatusCode, pub(crate) &'static str);
-
-pub(crate) const NO_ROUTE: Refusal = Refusal(StatusCode::NOT_FOUND, "No route has this name and path.\n");
-pub(crate) const BAD_TARGET: Refusal = Refusal(StatusCode::BAD_REQUEST, "The name and the path make no URL.\n");
-pub(crate) const OVERLOADED: Refusal =
-    Refusal(StatusCode::SERVICE_UNAVAILABLE, "The proxy lacked memory for this request.\n");
+use crate::{
+    download::Content,
+    refusal::{BAD_TARGET, OVERLOADED, Refusal},
+};
 
 impl Refusal {
     pub(crate) fn response(self) -> Response<Content> {

@@ -21,7 +21,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{clients::Holder, own::Refusal};
+use crate::{budget::Holder, refusal::Refusal};
 
 /// Clients are spread over this many queues, each of which has one check at the thread at a time.
 const QUEUES: usize = 256;

@@ -25,7 +25,7 @@ use crate::{
     activity::now_ms,
     budget::Account,
     flow::{Chunk, Flow, Source},
-    own::Refusal,
+    refusal::Refusal,
 };
 
 /// How long the rest of a body is read after its request has been answered.

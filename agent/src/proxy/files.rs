@@ -6,16 +6,18 @@ use shoal_common::{
     file::Content,
 };
 use shoal_proto::pb;
-use std::{fs, io, path::Path, sync::Arc, time::Duration};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
 
-use crate::{
-    Host,
-    files::{self, ANSWER_TIMEOUT, ManagerClient},
-};
+use crate::files::{self, ANSWER_TIMEOUT, ManagerClient};
 
 const FILE: &str = "route-files";
 const RETRY: Duration = Duration::from_millis(250);
@@ -30,10 +32,11 @@ pub(crate) fn load(run_dir: &Path) -> RouteFiles {
 
 /// Keeps `held` equal to the files that the assignment names. An older content stays until its successor has arrived.
 pub(crate) async fn follow(
-    host: Host,
+    run_dir: PathBuf,
     held: watch::Sender<RouteFiles>,
     mut assignments: watch::Receiver<Arc<Assignment>>,
     manager: watch::Receiver<ManagerClient>,
+    ask_for_secrets: impl Fn(),
 ) {
     loop {
         let node = assignments.borrow_and_update().node.as_ref().map(|it| it.proxy.as_ref().map(|it| it.files.clone()));
@@ -49,13 +52,13 @@ pub(crate) async fn follow(
             }
             let is_complete = all.iter().map(|(file, _)| file).eq(&wanted);
             if all != *before {
-                if let Err(error) = store(host.run_dir(), &all) {
+                if let Err(error) = store(&run_dir, &all) {
                     tracing::warn!(%error, "cannot keep the files of routes; the next daemon needs a manager for them");
                 }
                 held.send_replace(Arc::new(all));
             }
             if !is_complete {
-                host.ask_for_secrets();
+                ask_for_secrets();
                 sleep(RETRY).await;
                 continue;
             }

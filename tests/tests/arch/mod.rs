@@ -352,10 +352,10 @@ fn assert_none(wrong: Vec<String>) {
 const MAY_SPAWN: &[(&str, &str)] = &[
     ("agent/dns/src/server.rs", "the resolver's process: one container, served again after a panic"),
     ("agent/kernel/src/monitor.rs", "notifications from one namespace: the periodic checks remain"),
-    ("agent/proxy/src/body.rs", "the proxy's process: the rest of one body"),
+    ("agent/proxy/src/answer.rs", "the proxy's process: one WebSocket"),
     ("agent/proxy/src/connection.rs", "the proxy's process: one client"),
-    ("agent/proxy/src/forward.rs", "the proxy's process: one WebSocket"),
     ("agent/proxy/src/task.rs", "the proxy's process: the connections to one task"),
+    ("agent/proxy/src/upload.rs", "the proxy's process: the rest of one body"),
     ("agent/src/proxy/server.rs", "the proxy's process: one daemon, which replaces a process that does not answer"),
     ("agent/runtime/src/log/reader.rs", "one reader of a log: the stream ends with it"),
     ("agent/runtime/src/runtime.rs", "one container's start, and the noticing of ends, whose panic ends the daemon"),

@@ -15,9 +15,9 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use super::Content;
 use crate::{
     budget::Charge,
-    download::Content,
     flow::Flow,
     head::{has_token, tokens},
 };

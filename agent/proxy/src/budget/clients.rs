@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use crate::budget::Account;
+use super::Account;
 
 /// Making a ranking visits all connections, so it is used for 1 ms for each so many of them, up to a limit. An old one lacks
 /// the connections that have grown since, and a modest visitor would be refused or closed in their place.
