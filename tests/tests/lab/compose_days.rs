@@ -155,7 +155,8 @@ fn the_commands_follow_dependencies_and_end_no_work_in_silence() -> anyhow::Resu
 fn slow_a_silent_client_ends_its_command_and_a_silent_host_fails_every_stop() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let project = Project::new(lab, "\nservices: {web: *usual}")?;
-        let frozen = "shoal up; setsid shoal compose run -T web sh -c 'echo runs; exec sleep 4321' </dev/zero >runs 2>&1 &
+        let frozen =
+            "shoal up; setsid shoal compose run -T web sh -c 'echo runs; exec sleep 4321' </dev/zero >runs 2>&1 &
                       until grep -q runs runs; do sleep 0.1; done; kill -STOP $!";
         project.run(frozen)?.success()?;
         project.worker_ends("sleep 4321", TIMEOUT * 2)?;

@@ -50,7 +50,7 @@ pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
                 continue;
             }
             let checks = service.spec.iter().flat_map(|it| &it.container).flat_map(|it| &it.health);
-            let health = match task.state().filter(|_| state == "running") {
+            let health = match task.state().filter(|it| !task.is_unknown && !has_ended && *it >= TaskState::Starting) {
                 Some(TaskState::Unhealthy) => "unhealthy",
                 _ if checks.clone().all(|it| it.test.len() <= 1) => "",
                 Some(TaskState::Running) => "healthy",
