@@ -73,6 +73,7 @@ pub(crate) struct Checker {
 
 impl Checker {
     pub(crate) fn start() -> io::Result<Self> {
+        #[allow(clippy::disallowed_methods, reason = "each job holds one of the QUEUES")]
         let (jobs, waiting) = mpsc::channel();
         thread::Builder::new().name("passwords".to_owned()).spawn(move || waiting.into_iter().for_each(run))?;
         Ok(Self { jobs, queues: (0..QUEUES).map(|_| Arc::default()).collect(), hasher: RandomState::new() })
