@@ -50,7 +50,7 @@ impl State {
             let Some(service) = self.services.get(&id).filter(|_| self.level >= Level::PROVES_RELEASES) else {
                 continue;
             };
-            // The other service must not answer visitors whom this route would refuse.
+            // The other service must not answer requests that this route would refuse.
             let guard = |route: &Route| Some(route.options.guard.clone()).filter(|guard| !guard.is_open());
             let covered = service.spec.routes.iter().filter(|route| {
                 self.covering_route(service, route)
