@@ -14,6 +14,7 @@ mod resources;
 mod restart;
 mod sidecar;
 mod snapshots;
+pub mod stop;
 mod tuning;
 mod update;
 

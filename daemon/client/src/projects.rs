@@ -1,7 +1,10 @@
 //! What Compose does with a whole project: it stops and starts services, and deletes their volumes.
 
 use futures::future::join_all;
-use shoal_common::{Name, NodeId, label};
+use shoal_common::{
+    Name, NodeId, label,
+    service::stop::{GLOBAL, LAST_TASKS, NO_HOST, STOPPED},
+};
 use shoal_proto::pb::{self, service_spec::Mode};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,14 +15,8 @@ use tonic::{Code, Status};
 
 use crate::{Client, state::TaskExt as _, volumes, wait::tasks};
 
-/// The label of a stopped service. Its value is the number of replicas that a start brings back.
-pub const STOPPED: &str = "shoal.stopped";
-/// On a service whose stop is not confirmed: a line for each host that had a task then, with its id, the task and its name.
-const LAST_TASKS: &str = "shoal.stopped.tasks";
-/// How many hosts that label names. Silent ones come first.
+/// How many hosts the label [`LAST_TASKS`] names. Silent ones come first.
 const LAST_TASKS_MAX: usize = 64;
-/// A global service has no number of replicas, so it stops by a constraint that no host meets.
-const NO_HOST: &str = "node.labels.shoal-stopped==true";
 const HOST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a host may take to delete the containers of ended tasks, and to learn that their volumes are free.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -51,7 +48,7 @@ pub fn stop(spec: &mut pb::ServiceSpec) {
             _ = spec.labels.insert(STOPPED.to_owned(), std::mem::take(replicas).to_string())
         }
         Some(Mode::Global(_)) | None => {
-            if spec.labels.insert(STOPPED.to_owned(), "global".to_owned()).is_none() {
+            if spec.labels.insert(STOPPED.to_owned(), GLOBAL.to_owned()).is_none() {
                 spec.placement.get_or_insert_default().constraints.push(NO_HOST.to_owned());
             }
         }

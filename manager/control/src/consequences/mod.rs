@@ -41,7 +41,10 @@ impl Consequences {
             found.warnings.extend(networks::of_network(&new.spec));
         }
         for row in before.deploys.diff(&after.deploys) {
-            let Some(name) = sides(&row)[1].map(|_| key_of(&row)) else { continue };
+            let (name, [old, Some(new)]) = (key_of(&row), sides(&row)) else { continue };
+            if old.is_some_and(|old| old.is_same_apart_from_outcomes(new)) {
+                continue;
+            }
             writers::check(name, before, after, &mut found);
             found.warnings.extend(schedules::of_stack(name, before, after));
         }
@@ -54,7 +57,7 @@ fn fits_nowhere(old: Option<&Service>, new: &Service, state: &State) -> Option<S
     let (name, placement) = (&new.spec.name, &new.spec.placement);
     let is_new = old.is_none_or(|old| old.spec.placement.constraints != placement.constraints);
     let fits = || state.nodes.values().any(|node| !node.left && unmet(node, placement).is_none());
-    (new.spec.mode == Mode::Global && is_new && !fits())
+    (new.spec.mode == Mode::Global && is_new && !new.spec.is_stopped() && !fits())
         .then(|| format!("no host meets the constraints of the global service {name}, so it runs nowhere"))
 }
 

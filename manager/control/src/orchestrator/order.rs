@@ -77,6 +77,10 @@ fn has_come(service: &Service, until: Milestone, state: &State) -> bool {
     if service.has_completed_before() {
         return true;
     }
+    // Nothing would end the wait for a stopped server. But a stopped migration may have done only half of its work.
+    if service.spec.is_stopped() {
+        return until != Milestone::Completed;
+    }
     let wanted = match service.spec.mode {
         Mode::Replicated { replicas } => replicas as usize,
         Mode::Global => 1,
@@ -88,6 +92,7 @@ fn has_come(service: &Service, until: Milestone, state: &State) -> bool {
     match until {
         Milestone::Started => {
             in_state(&[TaskState::Starting, TaskState::Running, TaskState::Complete]) >= wanted.min(1)
+                || newest.values().any(|task| task.may_recover)
         }
         Milestone::Healthy => in_state(&[TaskState::Running]) >= wanted.min(1),
         Milestone::Completed => {

@@ -6,7 +6,10 @@ use shoal_common::{
     directory::DataKind,
     label::{CREATE_ONCE, ONE_HOST, STACK},
     node::Liveness,
-    service::{Mount, Protocol, Publish, PublishMode, ServiceSpec, UpdateOrder},
+    service::{
+        Milestone, Mode, Mount, Protocol, Publish, PublishMode, RestartCondition, ServiceSpec, UpdateOrder,
+        stop::{GLOBAL, NO_HOST, STOPPED},
+    },
     task::{Slot, TaskState},
 };
 use shoal_control::Consequences;
@@ -362,7 +365,7 @@ fn a_schedule_is_kept_or_its_loss_is_named() {
 fn run(lab: &mut Lab, base: &ServiceSpec) -> ServiceId {
     let id = lab.create(&shoal_common::one_off::name(base.name.as_str(), 1), 1, |spec| {
         (spec.container, spec.job) = (base.container.clone(), Some(Default::default()));
-        spec.restart.condition = shoal_common::service::RestartCondition::None;
+        spec.restart.condition = RestartCondition::None;
         spec.container.labels.insert(shoal_common::label::ONE_OFF.to_owned(), base.name.to_string());
     });
     lab.settle();
@@ -441,7 +444,7 @@ fn a_service_that_has_done_its_work_holds_up_no_prune_and_no_rollback_repeats_it
     let (mut lab, mailer) = (Lab::new(1), service("shop_mailer", 1, vec![]));
     let migrate = |image| {
         let mut spec = with_image(image, service("shop_migrate", 1, vec![]));
-        spec.restart.condition = shoal_common::service::RestartCondition::OnFailure;
+        spec.restart.condition = RestartCondition::OnFailure;
         spec
     };
     for image in ["first", "second"] {
@@ -468,8 +471,118 @@ fn a_one_off_gets_no_empty_volume_in_the_place_of_one_on_another_host() {
     lab.settle_in_time();
     let photos = Mount { target: "/photos".to_owned(), ..mount("photos") };
     let mut backup = service("shop_backup-run-000001", 1, vec![mount("rows"), photos]);
-    (backup.job, backup.restart.condition) = (Some(Default::default()), shoal_common::service::RestartCondition::None);
+    (backup.job, backup.restart.condition) = (Some(Default::default()), RestartCondition::None);
     backup.labels.remove(STACK);
     backup.container.labels.insert(shoal_common::label::ONE_OFF.to_owned(), "shop_backup".to_owned());
     has(&change(&mut lab, Command::CreateService { spec: Box::new(backup) }).unwrap_err(), "needs one host");
+}
+
+/// Stops a service as `compose stop` does.
+fn stop(lab: &mut Lab, name: &str) {
+    lab.update(id(lab, name), |spec| match &mut spec.mode {
+        Mode::Replicated { replicas } => {
+            _ = spec.labels.insert(STOPPED.to_owned(), std::mem::take(replicas).to_string())
+        }
+        Mode::Global => {
+            spec.labels.insert(STOPPED.to_owned(), GLOBAL.to_owned());
+            spec.placement.constraints.push(NO_HOST.parse().unwrap());
+        }
+    });
+    lab.settle_in_time();
+}
+
+fn go_back(lab: &mut Lab, to: Option<u64>) {
+    assert_eq!(change(lab, Command::RollBackStack { name: "shop".parse().unwrap(), to }).unwrap(), "");
+    lab.settle_in_time();
+}
+
+fn images(lab: &Lab, name: &str) -> Vec<String> {
+    lab.running(id(lab, name)).iter().map(|task| task.spec.container.image.clone()).collect()
+}
+
+/// Deploys `first`, and `shop_web` with the same image, which waits for it.
+fn up_before_web(lab: &mut Lab, first: &ServiceSpec, until: Milestone) {
+    let mut command = deploy(&[first, &with_image(&first.container.image, spec("shop_web", 1))], true);
+    if let Command::DeployStack { spec, .. } = &mut command {
+        spec.services[1].after.push((first.name.clone(), until));
+    }
+    change(lab, command).unwrap();
+    lab.settle_in_time();
+}
+
+fn migration(image: &str, is_job: bool) -> ServiceSpec {
+    let mut spec = with_image(image, spec("shop_migrate", 1));
+    (spec.job, spec.restart.condition) = (is_job.then(Default::default), RestartCondition::None);
+    spec
+}
+
+fn end_migration(lab: &mut Lab, state: TaskState) {
+    lab.report(lab.in_slot(id(lab, "shop_migrate"), 1).id, state);
+    lab.settle_in_time();
+}
+
+#[test]
+fn a_rollback_keeps_a_service_stopped_and_a_start_gives_the_old_version() {
+    for (mode, label, to) in [(Mode::Replicated { replicas: 2 }, "2", None), (Mode::Global, GLOBAL, Some(1))] {
+        let mut lab = Lab::new(2);
+        let mailer = |image| ServiceSpec { mode, ..with_image(image, spec("shop_mailer", 1)) };
+        for image in ["old", "new"] {
+            up_before_web(&mut lab, &mailer(image), Milestone::Started);
+        }
+        stop(&mut lab, "shop_mailer");
+        go_back(&mut lab, to);
+        assert_eq!([images(&lab, "shop_mailer"), images(&lab, "shop_web")].concat(), ["old"]);
+        lab.update(id(&lab, "shop_mailer"), |spec| {
+            assert_eq!(spec.labels.remove(STOPPED).unwrap(), label);
+            (spec.mode, spec.placement.constraints) = (mode, vec![]);
+        });
+        lab.settle_in_time();
+        assert_eq!(images(&lab, "shop_mailer"), ["old"; 2]);
+        // The stop is no part of the release that the rollback has made.
+        up_before_web(&mut lab, &mailer("next"), Milestone::Started);
+        go_back(&mut lab, None);
+        assert_eq!(images(&lab, "shop_mailer"), ["old"; 2]);
+    }
+}
+
+#[test]
+fn a_rollback_repeats_a_pruned_job_only_if_that_version_had_not_completed() {
+    for is_job in [true, false] {
+        let mut lab = Lab::new(1);
+        for (image, end) in [("a", TaskState::Complete), ("b", TaskState::Failed), ("c", TaskState::Complete)] {
+            up_before_web(&mut lab, &migration(image, is_job), Milestone::Completed);
+            end_migration(&mut lab, end);
+        }
+        up(&mut lab, &[&with_image("d", spec("shop_web", 1))]);
+        assert!(lab.state.find_service("shop_migrate").is_none());
+        for (to, running) in [(None, &["c"][..]), (Some(1), &["a"]), (Some(2), &["b", "a"])] {
+            go_back(&mut lab, to);
+            assert_eq!([images(&lab, "shop_migrate"), images(&lab, "shop_web")].concat(), running, "{is_job} {to:?}");
+        }
+    }
+}
+
+#[test]
+fn a_completion_outlasts_a_stop_but_not_a_new_start_as_a_worker() {
+    for runs_again in [false, true] {
+        let mut lab = Lab::new(1);
+        up(&mut lab, &[&migration("old", false)]);
+        end_migration(&mut lab, TaskState::Complete);
+        if runs_again {
+            lab.update(id(&lab, "shop_migrate"), |spec| spec.forced += 1);
+            lab.settle_in_time();
+        }
+        stop(&mut lab, "shop_migrate");
+        up(&mut lab, &[&migration("new", false)]);
+        go_back(&mut lab, None);
+        assert_eq!(images(&lab, "shop_migrate").len(), usize::from(runs_again));
+    }
+}
+
+#[test]
+fn a_stopped_job_does_not_count_as_completed() {
+    let mut lab = Lab::new(1);
+    up_before_web(&mut lab, &migration("new", true), Milestone::Completed);
+    stop(&mut lab, "shop_migrate");
+    assert_eq!([images(&lab, "shop_migrate"), images(&lab, "shop_web")].concat(), [""; 0]);
 }

@@ -1,13 +1,13 @@
 //! Records the deploys of a stack, and rolls it back by deploying a spec that it had before.
 
-use shoal_common::{Invalid, Level, Name};
+use shoal_common::{Invalid, Level, Name, file::FileMount, service::ServiceSpec};
 use std::sync::Arc;
 
-use super::{Entry, not_found};
+use super::{Entry, not_found, version::has_same_tasks};
 use crate::{
     command::{Command, Proposal, StackSpec},
     reply::{Did, Outcome, Rejection, Reply},
-    state::{Deploy, Deploys, Release, Service, Stack, State},
+    state::{Deploy, Deploys, Release, Service, Stack, State, Task},
 };
 
 impl State {
@@ -16,7 +16,7 @@ impl State {
         let reply = self.deploy(entry, name, &self.stack_with_guards(name, &before.spec), Some(&before.left), true)?;
         let services = before.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
         for id in services.filter(|it| it.spec_version == entry.index).map(|it| it.id).collect::<Vec<_>>() {
-            self.keep_completion(id);
+            self.keep_completion(id, before.completed.contains(&self.services[&id].spec.name));
         }
         Ok(reply)
     }
@@ -92,6 +92,51 @@ impl State {
         if let Some(deploys) = stack.and_then(|stack| self.deploys.get_mut(stack)) {
             deploys.has_gone_back = true;
         }
+    }
+
+    /// Call this before a service is changed or removed, because only its tasks show that it has completed.
+    pub(super) fn remember_completion(&mut self, service: &Service) {
+        let counts = self.level >= Level::LISTS_RELEASES && service.can_complete() && !service.is_scheduled();
+        let Some(stack) = service.owner.as_ref().map(|owner| &owner.stack).filter(|_| counts) else { return };
+        // A worker that has ended with 0 once, and was started again, must return with a rollback.
+        let serves = |task: &Task| task.is_serving() && task.spec_version == service.spec_version;
+        let runs_on = service.spec.job.is_none() && self.tasks_of_service(service.id).any(serves);
+        if !runs_on && !self.has_completed(service, service.spec_version) {
+            return;
+        }
+        let name = &service.spec.name;
+        let is_outdated =
+            |it: &Arc<Deploy>| it.completed.contains(name) == runs_on && self.gives(&it.spec, &service.spec);
+        let outdated = Vec::from_iter(self.deploys.get(stack).into_iter().flat_map(Deploys::all).map(is_outdated));
+        if !outdated.contains(&true) {
+            return;
+        }
+        let all = self.deploys.get_mut(stack).into_iter().flat_map(Deploys::all_mut);
+        for (deploy, _) in all.zip(outdated).filter(|(_, is_outdated)| *is_outdated) {
+            let completed = &mut Arc::make_mut(deploy).completed;
+            if runs_on {
+                completed.remove(name);
+            } else {
+                completed.insert(name.clone());
+            }
+        }
+    }
+
+    /// Whether the stack gives a service the work that it has with `spec`. A stack's spec has no ids of networks and no versions of
+    /// files, so the content of the files counts.
+    fn gives(&self, stack: &StackSpec, spec: &ServiceSpec) -> bool {
+        let bare = |spec: &ServiceSpec| {
+            let mut spec = ServiceSpec { networks: Vec::new(), ..spec.clone() };
+            spec.files_mut().for_each(|file| file.version = 0);
+            spec
+        };
+        let has_content = |mount: &FileMount| {
+            let given = stack.files.iter().find(|it| (it.kind, &it.name) == (mount.kind, &mount.name));
+            let had = self.files.get(&(mount.kind, mount.name.clone())).and_then(|it| it.versions.get(&mount.version));
+            given.zip(had).is_none_or(|(given, had)| given.content == had.content)
+        };
+        let own = stack.services.iter().find(|own| own.spec.name == spec.name);
+        own.is_some_and(|own| has_same_tasks(&bare(&own.spec), &bare(spec))) && spec.files().all(has_content)
     }
 
     /// Adds to a partial spec what the stack still has of its last good deploy, so that a rollback to it brings all of that back.

@@ -103,6 +103,7 @@ impl State {
         }
         let before = service.clone();
         self.remember_rollback(&before);
+        self.remember_completion(&before);
         if old.needs_new_tasks(spec) {
             let live = self.version_of_live_tasks(&before, spec);
             service.spec_version = live.unwrap_or(entry.index);
@@ -141,7 +142,7 @@ impl State {
         let has_new_version = service.spec_version != before.spec_version;
         self.services.insert(id, service);
         if rollback && has_new_version && before.spec.forced == spec.forced {
-            self.keep_completion(id);
+            self.keep_completion(id, false);
         }
         if lease_of(&before.spec) != lease_of(spec) {
             self.settle_leases(id);
@@ -158,6 +159,7 @@ impl State {
 
     pub(super) fn remove_service(&mut self, entry: Entry, id: ServiceId) -> Outcome {
         let service = self.services.remove(&id).ok_or_else(|| not_found("service", id))?;
+        self.remember_completion(&service);
         for (network, vip) in &service.vips {
             self.release_vip(*network, &service.spec.name, *vip);
         }

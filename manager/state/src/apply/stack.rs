@@ -74,6 +74,9 @@ impl State {
             let mut wanted = service.clone();
             if let Some(present) = present.filter(|_| self.level >= Level::TAKES_OVER) {
                 wanted.spec.snapshots = snapshot_policy(&service.spec, &present.spec, is_rollback);
+                if is_rollback {
+                    wanted.spec.keep_stop_of(&present.spec);
+                }
             }
             let (id, did) = self.deploy_service(entry, &wanted)?;
             inheritance.map_or(Ok(()), |from| self.inherit(id, from))?;
@@ -109,7 +112,7 @@ impl State {
         }
         if spec.is_release() {
             let spec = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
-            self.record_deploy(name, Deploy { spec, left, since: entry.at }, has_failed);
+            self.record_deploy(name, Deploy { spec, left, since: entry.at, completed: Default::default() }, has_failed);
         }
         self.stacks.insert(name.clone(), Arc::new(stack));
         Ok(Reply::Stack(changes))

@@ -60,13 +60,13 @@ impl State {
     }
 
     /// Marks a job that was just rolled back as complete, if it has completed with that spec before. Its work is done,
-    /// and an old migration would fail on the newer schema.
-    pub(super) fn keep_completion(&mut self, id: ServiceId) {
+    /// and an old migration would fail on the newer schema. `is_recorded` says that its stack knows of that completion.
+    pub(super) fn keep_completion(&mut self, id: ServiceId, is_recorded: bool) {
         let Some(job) = self.services.get(&id).filter(|job| self.counts_as_job(job) && !job.is_scheduled()) else {
             return;
         };
         let mut same = job.earlier.iter().filter(|earlier| has_same_tasks(&earlier.spec, &job.spec));
-        if same.any(|earlier| earlier.has_completed || self.has_completed(job, earlier.spec_version))
+        if (is_recorded || same.any(|earlier| earlier.has_completed || self.has_completed(job, earlier.spec_version)))
             && let Some(job) = self.services.get_mut(&id)
         {
             job.completed = Some(job.spec_version);

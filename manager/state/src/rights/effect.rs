@@ -151,8 +151,8 @@ impl<'a> Rights<'a> {
         before
             .deploys
             .diff(deploys)
-            // The update of one service may record that the stack's release had failed.
-            .filter(|row| !matches!(sides(row), [Some(old), Some(new)] if old.is_same_apart_from_failure(new)))
+            // The update of one service may record that the stack's release had failed, or that a job had completed.
+            .filter(|row| !matches!(sides(row), [Some(old), Some(new)] if old.is_same_apart_from_outcomes(new)))
             .try_for_each(|row| self.may_touch(Object::Stack(key_of(&row).as_str()), "stack"))?;
         before.services.diff(services).try_for_each(|row| effect.service(sides(&row)))?;
         before

@@ -1,8 +1,8 @@
 //! The last deploys of a stack, for its rollback.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::Timestamp;
-use std::sync::Arc;
+use shoal_common::{Name, Timestamp};
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::Stack;
 use crate::{command::StackSpec, reply::StackChange};
@@ -22,14 +22,25 @@ pub struct Deploys {
 }
 
 impl Deploys {
-    pub(crate) fn is_same_apart_from_failure(&self, other: &Self) -> bool {
-        let Self { present, before, releases, has_gone_back: _ } = self;
-        (present, before, releases) == (&other.present, &other.before, &other.releases)
+    /// Whether both differ only in what has failed or completed. The change of a single service records that.
+    pub fn is_same_apart_from_outcomes(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|deploys| {
+            let mut bare = Self { has_gone_back: false, ..deploys.clone() };
+            bare.all_mut().filter(|it| !it.completed.is_empty()).for_each(|it| Arc::make_mut(it).completed.clear());
+            bare
+        });
+        own == other
     }
 
     /// The deploys to which the stack can return, and the present one.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Deploy>> {
         self.before.iter().chain([&self.present]).chain(self.releases.iter().flat_map(|release| &release.deploy))
+    }
+
+    /// In the order of [`Self::all`].
+    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut Arc<Deploy>> {
+        let restorable = self.releases.iter_mut().filter(|release| release.deploy.is_some());
+        self.before.iter_mut().chain([&mut self.present]).chain(restorable.flat_map(|it| &mut Arc::make_mut(it).deploy))
     }
 }
 
@@ -67,4 +78,7 @@ pub struct Deploy {
     /// The stack's objects that this deploy's file omitted and that were not pruned. A rollback to this deploy keeps them.
     pub left: Stack,
     pub since: Timestamp,
+    /// Its jobs that had completed when they were changed or removed. Empty before level 7.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub completed: BTreeSet<Name>,
 }

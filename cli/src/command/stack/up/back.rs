@@ -132,7 +132,7 @@ async fn take_back(
                 }
                 spec.mode = before.spec.as_ref().and_then(|spec| spec.mode).or(spec.mode);
                 let stopped =
-                    before.spec.iter().filter_map(|it| it.labels.get_key_value(shoal_client::projects::STOPPED));
+                    before.spec.iter().filter_map(|it| it.labels.get_key_value(shoal_common::service::stop::STOPPED));
                 spec.labels.extend(stopped.map(|(key, value)| (key.clone(), value.clone())));
                 Ok(services::roll_back(spec, &found.earlier, Some(to))?)
             };
