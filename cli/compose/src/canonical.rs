@@ -4,7 +4,7 @@ use shoal_common::Invalid;
 use std::collections::BTreeSet;
 
 use crate::{
-    Position,
+    Position, Surroundings,
     diagnostic::Report,
     limits::Budget,
     literal,
@@ -43,6 +43,11 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
+    pub(crate) fn of(around: &Surroundings) -> Self {
+        let home = around.environment.get("HOME").filter(|home| !home.is_empty()).cloned();
+        Self { path: around.directory.clone(), home }
+    }
+
     pub(crate) fn resolve(&self, path: &str) -> String {
         if path.is_empty() {
             return String::new();

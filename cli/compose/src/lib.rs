@@ -47,6 +47,7 @@ mod stack;
 mod tests;
 mod tree;
 mod up;
+mod up_config;
 
 use shoal_common::Invalid;
 use std::{collections::BTreeMap, io};
@@ -58,6 +59,7 @@ pub use model::*;
 pub use shape::{Key, Verdict};
 pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack, service_name};
 
+use canonical::Directory;
 use sources::Loader;
 use tree::Node;
 
@@ -107,6 +109,7 @@ pub struct Loaded {
     /// The environment together with the files of variables.
     pub variables: BTreeMap<String, String>,
     tree: Node,
+    directory: Directory,
 }
 
 impl Loaded {
@@ -115,9 +118,9 @@ impl Loaded {
         emit::yaml(&self.tree, emit::Dollars::Doubled)
     }
 
-    /// Like [`Self::to_yaml`], for the dialect of `shoal up`: with `build`, and without what Shoal has concluded.
+    /// Like [`Self::to_yaml`], for the dialect of `shoal up`: with `build`, and with the relative paths of mounts.
     pub fn to_compose_yaml(&self) -> String {
-        emit::yaml(&up::without_conclusions(self.tree.clone()), emit::Dollars::Doubled)
+        up_config::yaml(self.tree.clone(), &self.directory, self.variables.get("PWD").map_or("", String::as_str))
     }
 
     /// Turns the error for a service's spec into a diagnostic. It points to the refused value if the file contains it.
@@ -153,7 +156,7 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
     }
     match (project, loader.report.finish()) {
         (Some(project), notes) if notes.iter().all(|d| d.severity == Severity::Note) => {
-            Ok(Loaded { project, notes, inactive, variables: loader.variables, tree })
+            Ok(Loaded { project, notes, inactive, variables: loader.variables, tree, directory: Directory::of(around) })
         }
         (_, diagnostics) => Err(diagnostics),
     }

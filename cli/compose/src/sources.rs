@@ -80,10 +80,7 @@ impl<'a> Loader<'a> {
     /// The files of `-c` as one tree in canonical form.
     pub(crate) fn merged(&mut self, files: &[Source]) -> Node {
         let start = Position { file: files.first().map_or("", |file| &file.name).into(), line: 1, column: 1 };
-        let directory = Directory {
-            path: self.around.directory.clone(),
-            home: self.around.environment.get("HOME").filter(|home| !home.is_empty()).cloned(),
-        };
+        let directory = Directory::of(self.around);
         let scope = Scope { directory, variables: Rc::new(self.variables.clone()) };
         let (files, mut open) = (self.admitted(files), Vec::new());
         let mut tree = self.files(files, &scope, &mut open).unwrap_or_else(|| Node::new(Value::Null, &start));

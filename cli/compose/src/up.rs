@@ -12,12 +12,12 @@ use crate::{
 };
 
 /// The keys under which the model finds what the table of keys does not have.
-const BUILD: &str = "x-shoal build";
-const LOCAL_TARGETS: &str = "x-shoal local targets";
-const CHOICES: &str = "x-shoal up";
-const HOME_TARGETS: &str = "x-shoal home targets";
-const PWD_TARGETS: &str = "x-shoal pwd targets";
-const CREATED_TARGETS: &str = "x-shoal created targets";
+pub(crate) const BUILD: &str = "x-shoal build";
+pub(crate) const LOCAL_TARGETS: &str = "x-shoal local targets";
+pub(crate) const CHOICES: &str = "x-shoal up";
+pub(crate) const HOME_TARGETS: &str = "x-shoal home targets";
+pub(crate) const PWD_TARGETS: &str = "x-shoal pwd targets";
+pub(crate) const CREATED_TARGETS: &str = "x-shoal created targets";
 
 const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
 
@@ -90,20 +90,6 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
             network.take("driver");
         }
     }
-}
-
-/// Gives the keys that [`translate`] has added the names of a file, or drops them.
-pub(crate) fn without_conclusions(mut tree: Node) -> Node {
-    for service in tree.slot("services").keys().values_mut() {
-        let keys = service.keys();
-        keys.retain(|key, _| {
-            ![LOCAL_TARGETS, HOME_TARGETS, PWD_TARGETS, CREATED_TARGETS, CHOICES].contains(&key.as_str())
-        });
-        if let Some(build) = keys.remove(BUILD) {
-            keys.insert("build".to_owned(), build);
-        }
-    }
-    tree
 }
 
 /// A link is a dependency too. One that would close a circle stays only a name, because earlier releases deployed such files.
