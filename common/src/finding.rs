@@ -285,8 +285,8 @@ codes! {
         "All replicas of a service run on one host, although another host would take one. They would fail together.",
         "shoal service rebalance NAME";
     Unhealthy: Warning,
-        "A standalone container fails its health check, or a sidecar of a task keeps exiting.",
-        "see 'shoal inspect NAME' for a container, or the logs of the sidecar that the message names";
+        "A standalone container or a task of a Compose project fails its health check, or a sidecar of a task keeps exiting.",
+        "see 'shoal inspect NAME' for a container, or the logs of the task or sidecar that the message names";
     Paused: Warning,
         "A container is paused. The kernel still accepts its connections, but no program answers them.",
         "shoal unpause NAME";

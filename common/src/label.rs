@@ -33,6 +33,8 @@ pub const SENT_FILES: &str = "shoal.sent-files";
 pub const NEVER_PULLS: &str = "shoal.never-pulls";
 /// On a service: in each of its tasks, its names lead to that task and not to the VIP, also before the task is healthy.
 pub const RESOLVE_SELF: &str = "shoal.resolve-self";
+/// On a service of `shoal up`: its unhealthy tasks are replaced, as those of other services are.
+pub const REPLACE_UNHEALTHY: &str = "shoal.replace-unhealthy";
 /// On a service: paths that its mounts create only if no host that may run it has them, one in each line.
 pub const CREATE_ONCE: &str = "shoal.create-once";
 /// On the container of a one-off command: the name of the service whose data it uses.

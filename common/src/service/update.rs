@@ -29,7 +29,8 @@ pub struct UpdatePolicy {
     /// With start-first, each slot that has proven the new version adds `parallelism`, so the batches double.
     #[serde(skip_serializing_if = "is_default")]
     pub doubles: bool,
-    /// A task that has never been healthy gets `timeout` to become so, whatever its health check's retries are.
+    /// Health counts as under Compose. A new task gets `timeout` to become healthy, whatever its check's retries are. A task that
+    /// becomes unhealthy runs on. While no task is healthy, names, VIPs and published ports lead to the others.
     #[serde(skip_serializing_if = "is_default")]
     pub waits_for_health: bool,
     /// A slot keeps a version that has started on its data, even if it fails. It may have converted the files.

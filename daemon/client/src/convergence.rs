@@ -25,6 +25,8 @@ use crate::state::TaskExt as _;
 pub const SETTLE: Duration = Duration::from_secs(1);
 /// If tasks are pending or blocked with a reason and nothing changes for this long, the service cannot be placed for now.
 pub const STUCK: Duration = Duration::from_secs(10);
+/// The longest wait for the next health check of a task that runs on unhealthy.
+const NEXT_CHECK_MAX: Duration = Duration::from_secs(40);
 /// The service counts as failing after this many tasks of one slot have failed.
 pub const FAILURES: usize = 3;
 
@@ -123,6 +125,8 @@ pub struct Watch {
     waiting: Vec<String>,
     /// The verdict on a slot for which the restart policy allows no further attempt.
     given_up: Option<Verdict>,
+    /// The verdict on a task that runs on unhealthy, and the time until its next check. The change may have mended the cause.
+    unhealthy: Option<(Verdict, Duration)>,
     under_way: bool,
     enough_failures: usize,
 }
@@ -168,6 +172,7 @@ impl Watch {
             summary: Summary::default(),
             waiting: vec![],
             given_up: None,
+            unhealthy: None,
             under_way: true,
             enough_failures: FAILURES,
         }
@@ -252,6 +257,10 @@ impl Watch {
             task: t.task.name.clone(),
             failures: t.task.failures.max(1) as usize,
             why: format!("{}; {}", why_ended(t.task), t.task.reason),
+        });
+        self.unhealthy = blocked.iter().find(|t| t.state == TaskState::Unhealthy && stays(t)).map(|t| {
+            let why = format!("{}; {}", t.message(), t.task.reason);
+            (Verdict::Failing { task: t.task.name.clone(), failures: 1, why }, next_check(service))
         });
         self.under_way = tasks.iter().any(|t| !(t.state.is_terminal() || stays(&t) || t.task.is_blocked))
             || !service.waits_for.is_empty()
@@ -435,9 +444,11 @@ impl Watch {
             None => STUCK,
         };
         if !self.waiting.is_empty() && !self.under_way && self.whole_since.is_none() {
-            let remaining = left(self.moved, STUCK);
+            let stuck = || (Verdict::Stuck { why: self.waiting.clone() }, Duration::ZERO);
+            let (verdict, more) = self.unhealthy.clone().unwrap_or_else(stuck);
+            let remaining = left(self.moved, STUCK + more);
             if remaining.is_zero() {
-                return Verdict::Stuck { why: self.waiting.clone() };
+                return verdict;
             }
             again = again.min(remaining);
         }
@@ -450,6 +461,11 @@ impl Watch {
         }
         Verdict::Waiting { again }
     }
+}
+
+fn next_check(service: &pb::Service) -> Duration {
+    let interval_ms = || Some(service.spec.as_ref()?.container.as_ref()?.health.as_ref()?.interval_ms);
+    interval_ms().filter(|ms| *ms > 0).map_or(NEXT_CHECK_MAX, Duration::from_millis).min(NEXT_CHECK_MAX)
 }
 
 /// A task with its enums parsed. A task in a state that this version does not know is ignored.

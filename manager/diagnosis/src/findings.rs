@@ -383,8 +383,11 @@ impl Findings<'_> {
                 ["", SIDECARS_RUN_AGAIN].contains(&&*task.status.message) || task.status.host_note().is_some();
             task.is_serving() && !task.sidecars.is_empty() && !is_fine
         };
-        if service.specs().any(|spec| !spec.sidecars.is_empty())
-            && let Some(task) = state.tasks_of_service(service.id).find(has_failing_sidecar)
+        // Nothing replaces such a task of a Compose project.
+        let runs_on = service.spec.update.waits_for_health;
+        if (runs_on || service.specs().any(|spec| !spec.sidecars.is_empty()))
+            && let Some(task) =
+                state.tasks_of_service(service.id).find(|it| (runs_on && it.may_recover) || has_failing_sidecar(it))
         {
             self.add(Code::Unhealthy, task.node, name, format!("{}: {}", task.name(), task.status.message));
         }

@@ -23,6 +23,7 @@ fn is_at_rest(state: &State, service: &Service) -> bool {
     let stays = |task: &Task| {
         let node = task.node.and_then(|node| state.nodes.get(&node));
         task.spec_version == service.spec_version
+            && !task.may_recover
             && node.is_none_or(|node| node.is_schedulable() && meets_constraints(node, &service.spec.placement))
     };
     let mut ended: BTreeSet<Slot> = tasks().filter(|task| !task.is_live()).map(|task| task.slot).collect();

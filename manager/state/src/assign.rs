@@ -222,7 +222,7 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
             .and_then(|name| alias(name))
             .into_iter()
             .collect(),
-        serving: task.gets_traffic(),
+        serving: state.leads_clients_to(task),
         early: task.spec.resolve_early && task.is_live() && !task.gets_traffic(),
         keeps_name: state.level >= Level::JUDGES_HOSTS && task.keeps_name(),
         is_host: false,
@@ -303,7 +303,8 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
         others.map(|(at, it)| (*at, FormerIngress { ports: it.ingress.clone(), tasks: BTreeMap::new() })).collect();
     row.encrypted = encrypts_mesh(state, service.spec.networks.iter().map(|attachment| attachment.network));
     for task in state.tasks_of_service(service.id) {
-        let Some((node, serves)) = task.ingress_backend() else { continue };
+        let last_resort = task.node.filter(|_| state.is_last_resort(task)).map(|node| (node, true));
+        let Some((node, serves)) = last_resort.or_else(|| task.ingress_backend()) else { continue };
         let Some(node) = state.nodes.get(&node) else { continue };
         let host = row.hosts.entry(node.id).or_insert_with(|| {
             row.own.extend(own_addresses(node));

@@ -34,6 +34,8 @@ struct Stale {
     endpoints: BTreeSet<(NetworkId, WorkloadId)>,
     underlays: BTreeSet<(NetworkId, NodeId)>,
     ingress: BTreeSet<ServiceId>,
+    /// The services that have changed, or one of whose tasks has.
+    services: BTreeSet<ServiceId>,
     tunnels: BTreeSet<NodeId>,
     managers: bool,
     mesh_peers: BTreeSet<NodeId>,
@@ -120,6 +122,16 @@ impl State {
         for row in before.services.diff(&self.services) {
             self.service(before, sides(&row), &mut touched, &mut stale);
             touched.all |= visible.update_paths(self, key(&row));
+            stale.services.insert(key(&row));
+        }
+        for service in std::mem::take(&mut stale.services) {
+            let [was, is] = [before, self].map(|state| state.needs_last_resort(service));
+            if was != is {
+                stale.endpoints.extend(self.endpoints_of_service(service));
+            }
+            if (was || is) && self.publishing.contains(&service) {
+                stale.ingress.insert(service);
+            }
         }
         for row in before.removed.diff(&self.removed) {
             touched.networks.extend(both(sides(&row)).flat_map(|service| service.networks()));
@@ -286,6 +298,7 @@ impl State {
             touched.nodes.extend(both(sides).filter_map(|task| task.node));
         }
         stale.endpoints.extend(both(sides).flat_map(|task| task.endpoints.iter().map(|e| (e.network, task.id))));
+        stale.services.extend(both(sides).map(|task| task.service));
         let [was, is] = sides
             .map(|task| task.and_then(|task| Some((task.ingress_backend()?, &task.route_ports, task.may_recover))));
         if was != is {

@@ -9,6 +9,7 @@ mod directory;
 mod file;
 mod history;
 mod lan;
+mod last_resort;
 mod logs;
 mod machine;
 mod network;

@@ -160,3 +160,39 @@ fn a_task_gets_traffic_while_it_is_healthy_and_is_replaced_otherwise() -> anyhow
         lab.shoal("m1", ["service", "rm", "bad", "web"])?.success().map(drop)
     })
 }
+
+/// `db` becomes healthy only when a client has set it up. Its mark is in the container, so a restart would lose it.
+const SET_UP_BY_CLIENT: &str = r#"
+x-usual: &usual {image: page, pull_policy: never, stop_grace_period: 1s}
+services:
+  db:
+    <<: *usual
+    restart: unless-stopped
+    command: [busybox, nc, -ll, -p, "80", -e, sh, -c, 'echo client >>/mark; touch /ready; wc -l </mark']
+    healthcheck: {test: "test -e /ready", interval: 1s, retries: 1}
+    ports: ["8080:80"]
+    deploy: {placement: {constraints: [node.role==worker]}}
+  setup:
+    <<: *usual
+    command: [sh, -c, 'sleep 1 | busybox nc db 80']
+    restart: "no"
+    depends_on: [db]
+    deploy: {placement: {constraints: [node.role==manager]}}
+"#;
+
+#[test]
+fn under_up_an_unhealthy_task_is_reached_and_runs_on() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        lab.import("page")?;
+        let (dir, timeout) = (lab.dir("m1")?, Duration::from_secs(60));
+        std::fs::write(dir.join("compose.yaml"), SET_UP_BY_CLIENT)?;
+        let run = |line: &str| lab.exec("m1", ["sh", "-ec", &format!("cd '{}'; {line}", dir.display())])?.success();
+        run("shoal up; shoal compose exec -T db rm /ready")?;
+        eventually("doctor reports it", timeout, || run("shoal doctor | grep 'health check failed'"))?;
+        let said = run("! shoal up 2>&1")?;
+        ensure!(said.contains("shoal compose restart"), "{said}");
+        let clients = run("sleep 1 | busybox nc 127.0.0.1 8080")?;
+        ensure!(clients.trim() == "2", "{clients}");
+        Ok(())
+    })
+}

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use shoal_common::Timestamp;
+use shoal_common::{Timestamp, label::REPLACE_UNHEALTHY};
 use shoal_state::{Service, TaskChange};
 
 use super::{
@@ -26,11 +26,7 @@ pub(super) fn restart_next(service: &Service, slots: &[SlotHistory<'_, '_>], now
         for view in slot.live().filter(is_unhealthy) {
             match serves(slot) {
                 true => draft.push(TaskChange::EndUnhealthy { task: view.task.id }),
-                // Under Compose, a failing check only informs. A task that nothing would replace is better than none.
-                false if service.spec.update.waits_for_health && !may_be_repeated(service, view, slot) => {
-                    let why = "it is unhealthy, and goes on because its restart policy allows no other task";
-                    draft.explain(view.task.id, true, || why.to_owned());
-                }
+                false if runs_on(service, view, slot) => {}
                 false => waiting.push(view.task),
             }
         }
@@ -61,4 +57,21 @@ pub(super) fn restart_next(service: &Service, slots: &[SlotHistory<'_, '_>], now
             None => "unhealthy tasks are restarted one at a time".to_owned(),
         });
     }
+}
+
+/// Call this only if nothing is being replaced, because a blocked task would refuse a drain and the move of a volume.
+pub(super) fn explain_kept(service: &Service, slots: &[SlotHistory<'_, '_>], draft: &mut Draft) {
+    for slot in slots.iter().filter(|slot| service.spec.update.waits_for_health && slot.successor().is_none()) {
+        for view in slot.live().filter(|view| view.task.may_recover && !view.silent && runs_on(service, *view, slot)) {
+            draft.explain(view.task.id, true, || "it runs on, and 'shoal compose restart' replaces it".to_owned());
+        }
+    }
+}
+
+/// Under Compose, a failing check only informs: a program may fail it because it is busy with work that must not be cut off. On a
+/// stalled host, the program may also have ended. Even then, a task that nothing would replace is better than none.
+fn runs_on(service: &Service, view: TaskView<'_>, slot: &SlotHistory<'_, '_>) -> bool {
+    let needs_another = service.spec.labels.get(REPLACE_UNHEALTHY).is_some_and(|value| value == "true")
+        || view.node.is_some_and(|node| node.description.stall().is_some());
+    service.spec.update.waits_for_health && !(needs_another && may_be_repeated(service, view, slot))
 }

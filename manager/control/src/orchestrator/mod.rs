@@ -186,6 +186,9 @@ fn adapt<'a>(
     let waits = others_wait || slots.are_too_few || standings.iter().any(|it| *it != Standing::Settled);
 
     let Replacer { draft: mut tentative, budget, .. } = replacer;
+    if tentative.asked == 0 && state.preparations_of_service(service.id).next().is_none() {
+        health::explain_kept(service, &staying, draft);
+    }
     let judged: Vec<(&Trial, Standing)> = trials.iter().zip(standings).collect();
     let update = update.filter(Update::is_under_way);
     match update.and_then(|update| update.stop_for_failures(&judged)) {

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use shoal_common::{
     ServiceId, TaskId,
-    service::{Mode, ServiceSpec},
+    label::REPLACE_UNHEALTHY,
+    service::{Mode, RestartCondition, ServiceSpec},
     task::TaskState,
 };
+use shoal_state::assignment;
 
 use crate::lab::Lab;
 
@@ -92,13 +94,55 @@ fn a_slot_that_was_given_up_earlier_keeps_no_other_from_its_restart() {
 }
 
 #[test]
-fn under_up_no_unhealthy_task_is_ended_that_nothing_would_replace() {
-    for (is_of_up, left) in [(true, 3), (false, 2)] {
-        let (mut lab, web, _) = all_unhealthy(|spec| {
-            spec.update.waits_for_health = is_of_up;
-            spec.restart.condition = shoal_common::service::RestartCondition::None;
+fn under_up_an_unhealthy_task_is_ended_only_on_request_and_if_another_may_follow() {
+    use RestartCondition::{Any, None};
+    for (is_of_up, label, condition, stays) in [
+        (true, "false", Any, true),
+        (true, "true", Any, false),
+        (true, "true", None, true),
+        (false, "false", None, false),
+    ] {
+        let (mut lab, web, tasks) = all_unhealthy(|spec| {
+            (spec.update.waits_for_health, spec.restart.condition) = (is_of_up, condition);
+            spec.labels.insert(REPLACE_UNHEALTHY.to_owned(), label.to_owned());
         });
         live(&mut lab, web, 5, TaskState::Running);
-        assert_eq!(lab.live(web).len(), left);
+        assert_eq!(Vec::from_iter(lab.live(web).iter().map(|task| task.id)) == tasks, stays, "{label} {condition:?}");
     }
+}
+
+#[test]
+fn under_up_clients_reach_unhealthy_tasks_only_while_there_is_no_healthy_one() {
+    for is_of_up in [true, false] {
+        let mut lab = Lab::new(1);
+        let blue = lab.network("blue", "10.0.1.0/24");
+        let db =
+            lab.create("db", 2, |spec| (spec.update.waits_for_health, spec.networks) = (is_of_up, vec![blue.clone()]));
+        lab.lead_on();
+        let tasks = [1, 2].map(|slot| lab.in_slot(db, slot).clone());
+        for (at, state, expected) in [
+            (0, TaskState::Starting, [is_of_up, false]),
+            (1, TaskState::Starting, [is_of_up; 2]),
+            (1, TaskState::Running, [false, true]),
+            (1, TaskState::Unhealthy, [is_of_up; 2]),
+            (0, TaskState::Running, [true, false]),
+        ] {
+            lab.report(tasks[at].id, state);
+            let rows = &assignment(&lab.state, tasks[0].node.unwrap()).unwrap().endpoints[&blue.network];
+            assert_eq!(tasks.each_ref().map(|task| rows[&task.id].serving), expected, "{at} {state:?}");
+        }
+    }
+}
+
+#[test]
+fn a_task_that_runs_on_unhealthy_blocks_no_drain() {
+    let (mut lab, web, tasks) = all_unhealthy(|spec| spec.update.waits_for_health = true);
+    let is_blocked = |lab: &Lab| {
+        shoal_control::explain(lab.service(web), &lab.state, lab.now).get(&tasks[0]).is_some_and(|it| it.is_blocked)
+    };
+    assert!(is_blocked(&lab));
+    lab.availability(lab.state.tasks[&tasks[0]].node.unwrap().0, shoal_common::node::Availability::Drain);
+    assert!(!is_blocked(&lab));
+    lab.lead_on();
+    assert!(!is_blocked(&lab));
 }

@@ -38,8 +38,8 @@ impl Expected {
     }
 }
 
-fn is_named(task: &Task) -> bool {
-    task.gets_traffic() || (task.spec.resolve_early && task.is_live() && task.node.is_some())
+fn is_named(state: &State, task: &Task) -> bool {
+    state.leads_clients_to(task) || (task.spec.resolve_early && task.is_live() && task.node.is_some())
 }
 
 /// The aliases and the name of a service. On each network, the newest version that is attached to it gives the aliases.
@@ -85,8 +85,8 @@ pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Ex
         let vips = service.vips.iter().filter(|(network, _)| own.contains(network) && wanted == name);
         let mut addresses: Vec<IpAddr> =
             vips.flat_map(|(_, vip)| [vip.v4.map(IpAddr::from), vip.v6.map(IpAddr::from)]).flatten().collect();
-        let counts = if addresses.is_empty() { is_named } else { Task::gets_traffic };
-        let serving = || state.tasks_of_service(service.id).filter(|task| counts(task));
+        let counts = if addresses.is_empty() { is_named } else { State::leads_clients_to };
+        let serving = || state.tasks_of_service(service.id).filter(|task| counts(state, task));
         let what = format!("the {} of {}", if addresses.is_empty() { "tasks" } else { "VIP" }, service.spec.name);
         if addresses.is_empty() {
             addresses.extend(serving().flat_map(|task| on_own(&task.endpoints)));
@@ -102,7 +102,7 @@ pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Ex
         name.split_once('.').and_then(|(service, _)| state.find_service(service)).filter(|it| rights.sees(*it));
     let tasks = of_task.into_iter().flat_map(|service| state.tasks_of_service(service.id));
     let tasks =
-        tasks.filter(|task| task.is_live() && task.name() == name).map(|task| (&task.endpoints, is_named(task)));
+        tasks.filter(|task| task.is_live() && task.name() == name).map(|task| (&task.endpoints, is_named(state, task)));
     let containers =
         || state.containers.values().filter(|it| it.spec.name.as_str() == name && rights.sees(Object::Named(name)));
     if let Some(owner) = containers().find_map(|it| state.containers.get(&it.spec.networking.shared()?)) {

@@ -118,7 +118,7 @@ pub fn through_host_access(state: &State, rights: Rights<'_>, from: &End, name: 
     let service = state.find_service(name).filter(|it| from.namespace.is_none() && rights.sees(*it))?;
     let network =
         from.networks(state).into_iter().find(|id| service.spec.networks.iter().any(|it| it.network == *id))?;
-    let tasks = state.tasks_of_service(service.id).filter(|it| it.gets_traffic()).flat_map(|it| &it.endpoints);
+    let tasks = state.tasks_of_service(service.id).filter(|it| state.leads_clients_to(it)).flat_map(|it| &it.endpoints);
     let addresses: Vec<IpAddr> = match service.vips.get(&network) {
         Some(vip) => vip.v4.into_iter().map(IpAddr::V4).collect(),
         None => tasks.filter(|it| it.network == network).filter_map(|it| it.v4.map(IpAddr::V4)).collect(),
@@ -134,7 +134,7 @@ pub(crate) fn no_backend(state: &State, service: &Service) -> String {
 
 /// The tasks to which the VIPs and the published ports of a service lead. There is at least one.
 fn with_traffic<'a>(state: &'a State, service: &Service) -> Result<Vec<(&'a Task, End)>, Verdict> {
-    let tasks = state.tasks_of_service(service.id).filter(|task| task.gets_traffic());
+    let tasks = state.tasks_of_service(service.id).filter(|task| state.leads_clients_to(task));
     let ends: Vec<_> = tasks.filter_map(|task| Some((task, End::of_task(state, task)?))).collect();
     if ends.is_empty() { Err(without_backend(service, no_backend(state, service))) } else { Ok(ends) }
 }

@@ -137,7 +137,7 @@ impl Task {
         self.gets_traffic() && self.contact.is_known()
     }
 
-    /// Whether DNS names, VIPs and published ports lead to the task.
+    /// Whether the task is healthy, and so gets clients. See also [`super::State::leads_clients_to`].
     pub fn gets_traffic(&self) -> bool {
         self.desired == DesiredState::Running
             && self.status.state == TaskState::Running

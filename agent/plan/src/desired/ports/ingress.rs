@@ -5,6 +5,7 @@ use shoal_common::{
     ServiceId, WorkloadId,
     assignment::{IngressAssignment, IngressHost, IngressIndex, TaskAssignment},
     port::{BoundTo, IngressPort, Protocol},
+    task::DesiredState,
 };
 use std::net::{IpAddr, SocketAddr};
 
@@ -84,13 +85,16 @@ impl Ports {
 
     /// The tasks of this host that serve the port. Each is reached at the target that its own version names.
     fn here(&mut self, cx: &Context<'_>, service: &Service<'_>, port: &IngressPort, ip: Ip) -> Vec<LocalTarget> {
+        // The managers also count unhealthy tasks, if the service may use them and has no healthy one.
+        let is_last_resort =
+            service.index.serving(port, cx.node.id) > 0 && !service.tasks.iter().any(|(_, task)| task.gets_traffic());
         service
             .tasks
             .iter()
             .filter_map(|(id, task)| {
                 let target = service.index.target(port, task.spec_version)?;
                 self.inwards(cx, *id, target, ip == Ip::V4, Way::Published(port.protocol))
-                    .filter(|_| task.gets_traffic())
+                    .filter(|_| task.gets_traffic() || (is_last_resort && task.desired == DesiredState::Running))
             })
             .collect()
     }
