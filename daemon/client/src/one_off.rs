@@ -7,7 +7,8 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_proto::pb::{self, service_spec::Mode};
-use tokio::time::Instant;
+use std::{future::pending, sync::OnceLock};
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::{
@@ -57,6 +58,8 @@ fn spec(base: pb::ServiceSpec, random: u32) -> Result<pb::ServiceSpec, Status> {
 pub struct OneOff<'c> {
     client: &'c Client,
     pub name: String,
+    /// The final state of its task, once this client has seen it.
+    end: OnceLock<TaskState>,
 }
 
 impl<'c> OneOff<'c> {
@@ -65,7 +68,7 @@ impl<'c> OneOff<'c> {
         let (name, revision) = (spec.name.clone(), shoal_proto::SPEC_REVISION);
         let request = pb::CreateServiceRequest { spec: Some(spec), request_id: request_id(), revision };
         client.control().create_service(request).await?;
-        Ok(Self { client, name })
+        Ok(Self { client, name, end: OnceLock::new() })
     }
 
     /// Waits until the task has a host. It gives up before the leader does, so that it can say why.
@@ -105,9 +108,29 @@ impl<'c> OneOff<'c> {
         }
     }
 
+    /// Runs `session`, and notes meanwhile how the task ends. The leader removes it a minute after that, and the reader of the output
+    /// may pause for longer.
+    pub async fn watch_during<T>(&self, session: impl Future<Output = T>) -> T {
+        let watch = async {
+            while self.end.get().is_none() {
+                sleep(CLIENT_TIMEOUT / 12).await;
+                // The next round asks again.
+                let _ = self.task().await;
+            }
+            pending().await
+        };
+        tokio::select! {
+            ended = session => ended,
+            never = watch => never,
+        }
+    }
+
     /// Waits until the managers know that the program has ended, and so where it has written. Returns whether the cluster has
     /// ended it: a program may exit with 0 at its stop signal.
     pub async fn was_cut_short(&self) -> bool {
+        if let Some(end) = self.end.get() {
+            return *end == TaskState::Shutdown;
+        }
         let deadline = Instant::now() + CLIENT_TIMEOUT / 3;
         loop {
             match self.task().await {
@@ -125,6 +148,10 @@ impl<'c> OneOff<'c> {
 
     /// The first task, or an empty one until that exists.
     async fn task(&self) -> Result<pb::Task, Status> {
-        Ok(tasks(self.client, &self.name, "").await?.into_iter().min_by_key(|task| task.id).unwrap_or_default())
+        let task = tasks(self.client, &self.name, "").await?.into_iter().min_by_key(|task| task.id).unwrap_or_default();
+        if let Some(end) = task.state().filter(|state| state.is_terminal()) {
+            self.end.get_or_init(|| end);
+        }
+        Ok(task)
     }
 }

@@ -26,7 +26,8 @@ pub(in crate::command) async fn attend(
     // The first output waits meanwhile, so that Ctrl-C ends a long pull, and a failed start shows its reason.
     unless_interrupted(async { Ok(one_off.started(|it| out::note(it)).await?) }).await?;
     let signals = (!tty).then(Signals::listen).transpose()?;
-    let ending = session::pass_signals(client, &found, &mut session.follow_in_background(), signals).await?;
+    let mut following = session.follow_in_background();
+    let ending = one_off.watch_during(session::pass_signals(client, &found, &mut following, signals)).await?;
     if !ending.has_ended && ending.code == ExitCode::SUCCESS {
         return Err(Failure::usage(
             "the command ends without its terminal: start it with --detach to leave it running",
