@@ -32,8 +32,12 @@ pub enum MountPoint {
     Directory,
 }
 
-/// Returns an image with one layer, and the digest that it has as an upload. This blocks.
-pub fn pack_files(path: &Path, points: &MountPoints) -> io::Result<(Digest, LocalImage)> {
+/// Returns an image with one layer, and the digest that it has as an upload. `is_sent` chooses among the paths inside. This blocks.
+pub fn pack_files(
+    path: &Path,
+    points: &MountPoints,
+    is_sent: &dyn Fn(&Path) -> bool,
+) -> io::Result<(Digest, LocalImage)> {
     let dir = tempfile::tempdir()?;
     let (layer, stand_ins) = (dir.path().join("layer"), dir.path().join("points"));
     for (below, point) in points {
@@ -47,7 +51,7 @@ pub fn pack_files(path: &Path, points: &MountPoints) -> io::Result<(Digest, Loca
             File::create(stand_in)?;
         }
     }
-    write(path, &stand_ins, BufWriter::new(File::create(&layer)?))?;
+    write(path, &stand_ins, is_sent, BufWriter::new(File::create(&layer)?))?;
     let mut sha256 = Sha256::new();
     io::copy(&mut File::open(&layer)?, &mut sha256)?;
     let config = format!(r#"{{"rootfs":{{"type":"layers","diff_ids":["{}"]}}}}"#, Digest(sha256.finalize().into()));
@@ -55,7 +59,7 @@ pub fn pack_files(path: &Path, points: &MountPoints) -> io::Result<(Digest, Loca
 }
 
 /// Whatever `stand_ins` has and `root` lacks is added.
-fn write(root: &Path, stand_ins: &Path, to: impl io::Write) -> io::Result<()> {
+fn write(root: &Path, stand_ins: &Path, is_sent: &dyn Fn(&Path) -> bool, to: impl io::Write) -> io::Result<()> {
     // Only the root may be reached through a link, as with a bind mount.
     let mut waiting = vec![(root.to_owned(), PathBuf::from(SENT_ENTRY), fs::metadata(root)?)];
     let (mut archive, mut files, mut bytes) = (Writer::new(to), 0, 0);
@@ -69,7 +73,8 @@ fn write(root: &Path, stand_ins: &Path, to: impl io::Write) -> io::Result<()> {
             let entry = entry(&path, name.clone(), &about)?;
             if about.is_dir() {
                 let more = fs::read_dir(stand_ins.join(name.iter().skip(1).collect::<PathBuf>())).into_iter().flatten();
-                let inside = more.chain(fs::read_dir(&path)?).map(|it| it.map(|it| (it.file_name(), it)));
+                let sent = fs::read_dir(&path)?.filter(|it| it.iter().all(|it| is_sent(&it.path())));
+                let inside = more.chain(sent).map(|it| it.map(|it| (it.file_name(), it)));
                 for (own, it) in inside.collect::<Result<BTreeMap<_, _>, _>>()?.into_iter().rev() {
                     waiting.push((it.path(), name.join(own), it.metadata()?));
                 }
@@ -107,7 +112,7 @@ mod tests {
             fs::write(dir.path().join(name), content)?;
             fs::set_permissions(dir.path().join(name), Permissions::from_mode(*mode))?;
         }
-        pack_files(dir.path(), &[("b".into(), MountPoint::File)].into()).map(|(digest, _)| digest)
+        pack_files(dir.path(), &[("b".into(), MountPoint::File)].into(), &|_| true).map(|(digest, _)| digest)
     }
 
     #[test]

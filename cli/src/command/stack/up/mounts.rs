@@ -15,7 +15,7 @@ use std::{
 };
 
 use super::{
-    found::find,
+    found::{find, is_copied, local_databases},
     layout::{Deployed, Found, Layout, Local, Place},
     names::Names,
 };
@@ -43,14 +43,27 @@ pub(super) async fn settle(
     let mut layout =
         Layout::plan(&locals, names, deployed, may_copy).map_err(|wrong| Failure::usage(wrong.join("\n")))?;
     layout.apply(specs).map_err(|why| Failure::usage(why.to_string()))?;
-    let (mut points, mut packed) = (mount_points(specs), Vec::new());
+    let (mut points, mut packed, mut notes) = (mount_points(specs), Vec::new(), std::mem::take(&mut layout.notes));
     for (path, local) in locals.iter().filter(|(path, _)| layout.sends(path)) {
         let place = &layout.places[path.as_path()];
         let (shown, points) = (layout.shown(path), points.remove(path).unwrap_or_default());
         let (path, is_missing) = (path.clone(), local.found == Found::Nothing);
         let is_empty = is_missing && points.is_empty();
+        let is_copy = *place != Place::Sent;
+        let databases = if is_copy { local_databases(&path) } else { Vec::new() };
+        notes.extend(databases.iter().map(|it| {
+            let shown = names.shown(it, local.is_home);
+            format!(
+                "warning: {shown} looks like a database, so it is not sent; 'shoal compose cp' gives it to the tasks"
+            )
+        }));
         let pack = move || {
-            if is_missing { pack_files(tempfile::tempdir()?.path(), &points) } else { pack_files(&path, &points) }
+            let is_sent = |it: &Path| !is_copy || is_copied(it, &databases);
+            if is_missing {
+                pack_files(tempfile::tempdir()?.path(), &points, &is_sent)
+            } else {
+                pack_files(&path, &points, &is_sent)
+            }
         };
         let (digest, image) =
             blocking(pack).await.map_err(|why| Failure::usage(format!("cannot send {shown}: {}", why.message)))?;
@@ -79,7 +92,7 @@ pub(super) async fn settle(
             }
         }
     }
-    Ok((packed, layout.notes))
+    Ok((packed, notes))
 }
 
 /// The paths of this machine that the services mount.
