@@ -65,6 +65,11 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
         says("echo row | shoal compose exec -T db tee /rows/a /files/a /unnamed/a", "row")?;
         says("shoal compose cp live.yaml web:/tmp/c && shoal compose exec --index 2 web grep -c MODE /tmp/c", "1")?;
         says("shoal compose cp db:/rows/a ../copied && cat ../copied", "row")?;
+        says(
+            "chown 12:34 ../copied && shoal compose cp ../copied db:/own && shoal compose exec db stat -c %u:%g /own",
+            "12:34",
+        )?;
+        says("shoal compose cp -a db:/own ../own && stat -c %u:%g ../own", "0:0")?;
         run("shoal compose exec db sh -c 'exit 7'")?.failure(7)?;
         for (line, status, advice) in
             [("logs web", 3, "compose logs web"), ("restart shop_web.1", 4, "-p shop restart web")]
@@ -100,6 +105,11 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
         for host in lab.hosts() {
             ensure!(lab.exec(host, ["pgrep", "httpd"])?.stdout.is_empty());
         }
+        for (paths, directory) in [("live.yaml db:/rows", "/rows"), ("db:/rows/live.yaml ..", "..")] {
+            let said = run(&format!("shoal compose cp {paths}"))?.failure(4)?;
+            run(&said.trim().lines().last().unwrap_or_default().replace("DIRECTORY", directory))?.success()?;
+        }
+        says("cmp live.yaml ../live.yaml && shoal compose run db rm /rows/live.yaml", "")?;
         says(
             "cd / && shoal compose -p shop start >&2 && shoal compose -p shop ps --format '{{.Service}}'",
             "agent agent db web web",

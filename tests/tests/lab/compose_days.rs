@@ -79,7 +79,13 @@ fn edits_reach_a_writable_directory_and_no_write_of_a_task_is_lost() -> anyhow::
         project.says("rm app/broken; WORD=w shoal compose run -T web cat /run/secrets/word </dev/null", "w")?;
         let said = project.run("shoal down -v")?.success()?;
         ensure!(said.contains("volume shop_slot-1 removed") && !said.contains("copy"), "{said}");
+        // The program has run on this machine too.
+        project
+            .run("cd app; mkdir __pycache__; touch manage.py db.sqlite3 db.sqlite3-wal __pycache__/a.pyc")?
+            .success()?;
         let said = project.run("WORD=w shoal up 2>&1")?.success()?;
+        ensure!(said.contains("./app/db.sqlite3 looks like a database"), "{said}");
+        project.says(&format!("{web} ls /code"), "both code manage.py own static")?;
         ensure!(said.contains(r#"a task has written "/code/both""#), "{said}");
         project.says(&read, "3 task task 2 2 live")
     })
@@ -131,6 +137,17 @@ services:
     stop_grace_period: 30s
     volumes: ["SAVED:/saved"]
     depends_on: [db]
+  migrate:
+    <<: *usual
+    profiles: [release]
+    command: [sh, -c, 'trap "exit 0" TERM; echo began >>/saved/log; test -e /saved/go || sleep 8765 & wait']
+    volumes: ["SAVED:/saved"]
+  site:
+    <<: *usual
+    profiles: [release]
+    command: [sh, -c, 'echo serves >>/saved/log; exec idle']
+    volumes: ["SAVED:/saved"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
 "#;
 
 #[test]
@@ -142,6 +159,18 @@ fn the_commands_follow_dependencies_and_end_no_work_in_silence() -> anyhow::Resu
         project.says("shoal compose ps --format '{{.Service}}:{{.Health}}'", "app: db:healthy")?;
         project.says("shoal compose logs --no-log-prefix --tail 1 app | grep -o ERROR", "ERROR")?;
         project.run("echo row | shoal compose exec -T db tee /rows/row")?.success()?;
+
+        let has_logged =
+            |lines: &str| eventually(lines, TIMEOUT, || project.says(&format!("cat '{}/log'", saved.display()), lines));
+        project.run("shoal up --detach site")?.success()?;
+        has_logged("began")?;
+        project.run("shoal compose stop migrate site")?.success()?;
+        project.worker_ends("sleep 8765", TIMEOUT)?;
+        fs::write(saved.join("go"), "")?;
+        project
+            .run("shoal compose start migrate site; shoal compose stop migrate; shoal compose start migrate")?
+            .success()?;
+        has_logged("began began serves")?;
 
         let said = project.run("shoal compose run -d db sleep 4321; ! shoal down 2>&1")?.success()?;
         ensure!(said.contains("has not ended: shop_db-run-"), "{said}");
@@ -155,11 +184,19 @@ fn the_commands_follow_dependencies_and_end_no_work_in_silence() -> anyhow::Resu
 fn slow_a_silent_client_ends_its_command_and_a_silent_host_fails_every_stop() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let project = Project::new(lab, "\nservices: {web: *usual}")?;
-        let frozen =
-            "shoal up; setsid shoal compose run -T web sh -c 'echo runs; exec sleep 4321' </dev/zero >runs 2>&1 &
+        let frozen = "setsid shoal compose run -T web sh -c 'echo runs; exec sleep 4321' </dev/zero >runs 2>&1 &
                       until grep -q runs runs; do sleep 0.1; done; kill -STOP $!";
+        // Meanwhile, the reader of another command pauses until the managers have forgotten that command.
+        let paused = "({ shoal compose run -T web sh -c 'sleep 1; head -c 100000 /dev/zero' && touch succeeded; } |
+                       { head -c 1 >began; until [ -e go ]; do sleep 0.1; done; wc -c >rest; }) </dev/null >/dev/null 2>&1 &
+                      until [ -s began ]; do sleep 0.1; done; shoal service ls --format '{{.Name}}' | grep run-";
+        let name = project.run(&format!("shoal up >&2; {paused}"))?.success()?;
         project.run(frozen)?.success()?;
         project.worker_ends("sleep 4321", TIMEOUT * 2)?;
+        eventually("the job is removed", TIMEOUT, || {
+            project.run(&format!("shoal service inspect {name}"))?.failure(3)
+        })?;
+        eventually("the paused command succeeds", TIMEOUT, || project.says("touch go; cat succeeded rest", "99999"))?;
 
         lab.lab(["kill", "w1"])?.success()?;
         for _ in 0..2 {

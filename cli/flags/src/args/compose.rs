@@ -174,7 +174,7 @@ pub struct Run {
 
 #[derive(Debug, Args)]
 pub struct Cp {
-    /// Keep the owners of the files, and their set-user-ID bits
+    /// Has no effect: files keep their owners in a container, and are yours on this machine
     #[arg(short, long)]
     pub archive: bool,
     /// If SOURCE is a symbolic link, copy its target

@@ -13,6 +13,7 @@ use shoal_flags::args::{
 };
 use std::{
     io::{IsTerminal as _, stdin, stdout},
+    path::Path,
     process::ExitCode,
 };
 
@@ -23,7 +24,7 @@ use crate::{
         logs,
     },
     connection::Connection,
-    failure::Failure,
+    failure::{Exit, Failure},
     out,
 };
 use life::{Also, Files};
@@ -97,7 +98,19 @@ async fn copy(daemon: &Connection, project: &Project, a: &Cp) -> Result<(), Fail
         (None, Some(destination)) => (destination, false),
         _ => return Err(Failure::usage("exactly one of SOURCE and DESTINATION has to be SERVICE:PATH")),
     };
-    let containers = project.containers(key, a.index).await?;
+    let containers = match project.containers(key, a.index).await {
+        Err(why) if why.exit == Exit::Conflict && a.index.is_none() => {
+            let line = copy_by_one_off(key, if is_source { path } else { &a.source }, is_source);
+            let advice = "start it, or reach its named volumes and directories with tar in a new container";
+            return Err(Failure { message: format!("no task of {key} runs: {advice}:\n    {line}"), ..why });
+        }
+        found => found?,
+    };
+    if a.archive && !is_source {
+        out::note(format!(
+            "the files keep their owners despite --archive; 'shoal compose exec -u 0 {key} chown' changes them"
+        ));
+    }
     if a.source == "-" && containers.len() > 1 {
         return Err(Failure::usage(format!(
             "{key} has several tasks, and stdin reaches only one: choose it with --index"
@@ -106,9 +119,23 @@ async fn copy(daemon: &Connection, project: &Project, a: &Cp) -> Result<(), Fail
     for container in &containers[..if is_source { 1 } else { containers.len() }] {
         let there = format!("{container}:{path}");
         let (source, destination) = if is_source { (there, a.destination.clone()) } else { (a.source.clone(), there) };
-        let (archive, follow_link) = (a.archive, a.follow_link);
+        // Docker keeps the numeric owners on the way into a container, and never on the way out.
+        let (archive, follow_link) = (!is_source, a.follow_link);
         let copy = container::Cp { archive, follow_link, quiet: true, on: On::default(), source, destination };
         run_in_container(daemon, &Container::Cp(copy)).await?;
     }
     Ok(())
+}
+
+/// A command line that copies `source` out of a service that has no container, or into it.
+fn copy_by_one_off(key: &str, source: &str, is_in_service: bool) -> String {
+    let source = Path::new(if is_in_service { "/" } else { "." }).join(source);
+    let (directory, name) = source.parent().zip(source.file_name().map(Path::new)).unwrap_or((&source, Path::new(".")));
+    let [directory, name] =
+        [directory, name].map(|it| shlex::try_quote(&it.to_string_lossy()).unwrap_or_default().into_owned());
+    let tar = format!("shoal compose run --no-deps -T -u 0 --entrypoint tar {key}");
+    match is_in_service {
+        true => format!("{tar} -cC {directory} {name} | tar -xC DIRECTORY"),
+        false => format!("tar -cC {directory} {name} | {tar} -xC DIRECTORY"),
+    }
 }

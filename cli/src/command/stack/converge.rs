@@ -1,7 +1,7 @@
 //! Waits for all services of a deploy at once.
 
 use futures::{StreamExt as _, stream};
-use shoal_client::{Client, convergence::Watch, services, state::Outcome};
+use shoal_client::{Client, convergence::Watch, projects::is_stopped, services, state::Outcome};
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
@@ -60,6 +60,16 @@ impl Accepted {
         let pruned = services(&[Outcome::Removed, Outcome::Leaving]);
         let names = in_order(&changed | &kept, &dependencies);
         let found = if names.is_empty() { Vec::new() } else { services::list(client, &names).await? };
+        for (name, service) in names.iter().zip(&found) {
+            if service.has_completed_before && changed.contains(name) {
+                out::note(format!(
+                    "{name} had completed, so it does not run again; 'shoal service update --force {name}' repeats it"
+                ));
+            }
+            if service.wanted == 0 && service.spec.as_ref().is_some_and(is_stopped) {
+                out::note(format!("{name} stays stopped; 'shoal compose start' starts it with this version"));
+            }
+        }
         clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
         Ok(Self { services: names.into_iter().zip(found).collect(), changed, pruned, dependencies })
     }

@@ -3,6 +3,7 @@
 use futures::future::{join_all, try_join_all};
 use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
 use shoal_common::label::SENT_FILES;
+use shoal_compose::Condition;
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,25 +26,40 @@ use crate::{
     progress::follow::follow,
 };
 
-/// The services with these keys, in the order of their start. A job without a schedule is left out: a start would repeat it.
-async fn lasting(project: &Project, keys: &[String]) -> Result<Vec<pb::ServiceSpec>, Failure> {
+fn runs_once(spec: &pb::ServiceSpec) -> bool {
+    spec.job.as_ref().is_some_and(|job| job.schedule.is_empty())
+}
+
+/// The services with these keys, in the order of their start. A job without a schedule is left out once it has ended by itself: a
+/// start would repeat it.
+async fn unfinished(project: &Project, keys: &[String]) -> Result<Vec<pb::ServiceSpec>, Failure> {
     let mut names = project.services(keys)?;
     // An inactive profile may have a tool that resets the data.
     names.retain(|it| {
         !keys.is_empty() || project.file.as_ref().is_none_or(|file| file.project.services.contains_key(it))
     });
     let found = if names.is_empty() { Vec::new() } else { services::list(&project.client, &names).await? };
-    let (once, lasting): (Vec<_>, Vec<_>) = found
-        .into_iter()
-        .filter_map(|it| it.spec)
-        .partition(|it| it.job.as_ref().is_some_and(|job| job.schedule.is_empty()));
-    for spec in once.iter().filter(|_| !keys.is_empty()) {
-        out::note(format!(
-            "{0} runs once, so it is left alone; 'shoal service update --force {0}' repeats it",
-            spec.name
-        ));
+    let mut specs = Vec::new();
+    for service in &found {
+        let Some(spec) = &service.spec else { continue };
+        let name = &spec.name;
+        let is_over = runs_once(spec)
+            && !projects::is_stopped(spec)
+            && service.waits_for.is_empty()
+            && (has_completed(service) || has_ended(spec, &tasks(&project.client, name, "").await?));
+        if !is_over {
+            specs.push(spec.clone());
+        } else if !keys.is_empty() {
+            out::note(format!(
+                "{name} has ended, so it is left alone; 'shoal service update --force {name}' repeats it"
+            ));
+        }
     }
-    Ok(lasting)
+    Ok(specs)
+}
+
+fn has_completed(service: &pb::Service) -> bool {
+    service.spec.as_ref().is_some_and(runs_once) && service.completed >= service.wanted.max(1)
 }
 
 /// Does `work` for all services at once, except that each waits for those that it depends on. With `is_reverse`, it waits for
@@ -74,18 +90,12 @@ pub(super) async fn stop(project: &Project, keys: &[String]) -> Result<(), Failu
         stop_one(client, spec).await?;
         out::line(format!("service {} stopped", spec.name))
     };
-    let mut failures = in_order(project, &lasting(project, keys).await?, true, stop).await;
-    let (names, mut jobs) = (project.services(keys)?, project.running_jobs().await?);
-    jobs.retain(|it| it.job.iter().all(|job| job.schedule.is_empty()) && names.contains(&it.name));
-    let runs_on =
-        |it: &pb::ServiceSpec| format!("{0} still runs: wait for its end, or run 'shoal service rm {0}'", it.name);
-    failures.extend(jobs.iter().map(|it| Failure::new(Exit::NotConverged, runs_on(it))));
-    report_all(failures)
+    report_all(in_order(project, &unfinished(project, keys).await?, true, stop).await)
 }
 
 /// Stops the services that depend on others, so that they can finish their work while those still run.
 pub(super) async fn stop_dependents(project: &Project) -> Result<(), Failure> {
-    let mut specs = lasting(project, &[]).await?;
+    let mut specs = unfinished(project, &[]).await?;
     specs.retain(|spec| project.dependencies(&spec.name).next().is_some());
     // The removal follows in any case, and is refused for the same reasons.
     let failures = in_order(project, &specs, true, |spec| stop_one(&project.client, spec)).await;
@@ -95,8 +105,11 @@ pub(super) async fn stop_dependents(project: &Project) -> Result<(), Failure> {
 
 async fn stop_one(client: &Client, spec: &pb::ServiceSpec) -> Result<(), Failure> {
     let before = tasks(client, &spec.name, "").await?;
-    let stop = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
-        projects::stop(spec);
+    let stop = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
+        // A job may have completed while the services that depend on it were stopping.
+        if !has_completed(found) {
+            projects::stop(spec);
+        }
         projects::note_last_tasks(spec, &before);
         Ok::<_, Failure>(())
     };
@@ -139,7 +152,7 @@ pub(super) async fn start(project: &Project, keys: &[String], also: Also, files:
     }
     let (named, keys) =
         (project.services(keys)?, &if also == Also::All { keys.to_vec() } else { project.with_dependencies(keys) });
-    let (client, all) = (&project.client, lasting(project, keys).await?);
+    let (client, all) = (&project.client, unfinished(project, keys).await?);
     let due = all.iter().map(|it| is_due(client, it, if named.contains(&it.name) { also } else { Also::EndedServers }));
     let due = try_join_all(Vec::from_iter(due)).await?;
     let specs = &Vec::from_iter(all.into_iter().zip(due).filter_map(|(spec, is_due)| is_due.then_some(spec)));
@@ -150,8 +163,29 @@ pub(super) async fn start(project: &Project, keys: &[String], also: Also, files:
         Ok(edited) => (edited, None),
         Err(why) => (Edited::default(), Some(Failure { message: format!("edited files were not sent: {why}"), ..why })),
     };
-    let failures = in_order(project, specs, false, |spec| start_one(client, spec, also, &edited, versions)).await;
+    let edited = &edited;
+    let start = |spec| async move {
+        await_jobs(project, spec, specs).await?;
+        start_one(client, spec, also, edited, versions).await
+    };
+    let failures = in_order(project, specs, false, start).await;
     report_all(failures.into_iter().chain(unsent).collect())
+}
+
+/// Waits for those of the `started` jobs whose completion the service needs.
+async fn await_jobs(project: &Project, spec: &pb::ServiceSpec, started: &[pb::ServiceSpec]) -> Result<(), Failure> {
+    let own = project.file.as_ref().and_then(|file| file.project.services.get(&spec.name));
+    let is_needed =
+        |job: &str| own.and_then(|it| it.depends_on.get(job)).is_some_and(|it| it.condition == Condition::Completed);
+    for job in started {
+        if runs_once(job) && is_needed(&job.name) {
+            let found = services::one(&project.client, &job.name).await?;
+            follow(&project.client, &job.name, found.id, found.version, &Wait { quiet: true, ..Wait::default() })
+                .await
+                .map_err(|why| Failure { message: format!("{} was not started: {why}", spec.name), ..why })?;
+        }
+    }
+    Ok(())
 }
 
 async fn is_due(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Result<bool, Failure> {
@@ -195,7 +229,7 @@ async fn start_one(
 ) -> Result<(), Failure> {
     let start = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
         // A changed secret has begun to replace the tasks already.
-        let needs_force = !projects::is_stopped(spec) || found.has_completed_before;
+        let needs_force = !projects::is_stopped(spec) || (found.has_completed_before && spec.job.is_none());
         spec.forced += u64::from(needs_force && versions.get(&found.id) == Some(&found.spec_version));
         projects::start(spec);
         edited.put_into(spec);
