@@ -16,7 +16,10 @@ use std::{
 
 use crate::{
     activity::now_ms,
-    download::{Content, Download, compress},
+    download::{
+        Content, Download, compress,
+        read_ahead::{self, ReadAhead},
+    },
     exchange::{Client, Exchange},
     flow::{Flow, Source},
     forward::{NO_ANSWER, NO_TASK},
@@ -204,9 +207,16 @@ impl Exchange {
             tokio::spawn(tunnel::run(ends, Arc::clone(&self.client.account)));
         }
         let response = response.map(|body| Flow::new(body, source, &self.client.account));
-        Ok(match takes_gzip {
+        let response = match takes_gzip {
             Some(is_accepted) => compress::apply(response, is_accepted),
             None => response.map(Content::OfTask),
+        };
+        let is_buffered =
+            source == Source::Task { is_h2: false } && !self.options.as_ref().is_some_and(|it| it.is_unbuffered);
+        Ok(match self.client.shared.spool.as_ref().filter(|_| is_buffered && read_ahead::is_useful(&response)) {
+            Some(spool) => response
+                .map(|body| Content::ReadAhead(ReadAhead::new(body, spool.clone(), &self.client.account).into())),
+            None => response,
         })
     }
 

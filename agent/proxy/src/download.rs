@@ -1,6 +1,7 @@
 //! The body of an answer on its way to the client.
 
 pub(crate) mod compress;
+pub(crate) mod read_ahead;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
@@ -11,10 +12,11 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use self::compress::Compressed;
+use self::{compress::Compressed, read_ahead::ReadAhead};
 use crate::{
     exchange::Exchange,
     flow::{Chunk, Flow},
+    task::Lease,
 };
 
 #[derive(Debug)]
@@ -23,6 +25,30 @@ pub(crate) enum Content {
     Own(Bytes),
     OfTask(Flow),
     Compressed(Box<Compressed>),
+    ReadAhead(Box<ReadAhead>),
+}
+
+/// The next part of a body. `None` at its end.
+type Part = Option<io::Result<Frame<Bytes>>>;
+
+impl Content {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Part> {
+        match self {
+            Self::Own(text) => Poll::Ready((!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text))))),
+            Self::OfTask(flow) => flow.poll_frame(cx).map_err(io::Error::other),
+            Self::Compressed(body) => body.poll_frame(cx),
+            Self::ReadAhead(body) => body.poll_frame(cx),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Own(text) => SizeHint::with_exact(text.len() as u64),
+            Self::OfTask(flow) => flow.body.size_hint(),
+            Self::Compressed(_) => SizeHint::default(),
+            Self::ReadAhead(body) => body.size_hint(),
+        }
+    }
 }
 
 /// It is small, because hyper copies it many times.
@@ -38,11 +64,7 @@ impl Body for Download {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Chunk>>>> {
         let Self { content, exchange } = &mut *self;
-        let frame = match content {
-            Content::Own(text) => (!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text)))),
-            Content::OfTask(flow) => ready!(flow.poll_frame(cx)).map(|frame| frame.map_err(io::Error::other)),
-            Content::Compressed(body) => ready!(body.poll_frame(cx)),
-        };
+        let frame = ready!(content.poll_frame(cx));
         match &frame {
             Some(Ok(frame)) if frame.is_data() => exchange.bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
             Some(Err(error)) => {
@@ -56,18 +78,13 @@ impl Body for Download {
 
     fn is_end_stream(&self) -> bool {
         match &self.content {
-            Content::Own(text) => text.is_empty(),
             Content::OfTask(flow) => flow.body.is_end_stream(),
-            Content::Compressed(_) => false,
+            Content::Own(_) | Content::Compressed(_) | Content::ReadAhead(_) => self.size_hint().exact() == Some(0),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.content {
-            Content::Own(text) => SizeHint::with_exact(text.len() as u64),
-            Content::OfTask(flow) => flow.body.size_hint(),
-            Content::Compressed(_) => SizeHint::default(),
-        }
+        self.content.size_hint()
     }
 }
 
@@ -75,5 +92,9 @@ impl Body for Download {
 impl Drop for Download {
     fn drop(&mut self) {
         self.exchange.is_complete |= self.size_hint().exact() == Some(0) || self.is_end_stream();
+        // The task may have ended its answer long ago, and be about to close the idle connection.
+        if matches!(&self.content, Content::ReadAhead(body) if body.has_begun()) {
+            self.exchange.lease.iter_mut().for_each(Lease::close);
+        }
     }
 }

@@ -7,6 +7,7 @@
 //! - `answer` takes one request through its steps. `head`, `table` and `visitor` only compute what it needs.
 //! - `guard`, `passwords`, `compress` and `sticky` are the options of a route.
 //! - `forward` carries a request to a task, over the connections of `task`. Its bodies are `upload` and `download`.
+//! - [`spool`] keeps the answers for slow clients.
 //! - [`access`], `exchange`, `meter` and `sample` record what has happened.
 //! - [`check`] sends a task the request that proves it.
 
@@ -38,6 +39,7 @@ mod refusal;
 mod sample;
 mod shared;
 mod socket;
+pub mod spool;
 mod sticky;
 mod table;
 mod task;
@@ -64,6 +66,7 @@ pub use sample::{Sample, TaskAnswers};
 
 use access::AccessLog;
 use shared::Shared;
+use spool::Spool;
 use table::Table;
 
 #[derive(Debug, Clone, Copy)]
@@ -84,7 +87,7 @@ pub struct Proxy {
 impl Proxy {
     /// Starts the threads that serve connections. Each has its own connections to tasks, so a request never changes its
     /// thread. They run until the process ends.
-    pub fn start(threads: usize, limits: Limits, log: AccessLog) -> io::Result<Self> {
+    pub fn start(threads: usize, limits: Limits, log: AccessLog, spool: Option<Spool>) -> io::Result<Self> {
         let worker = |_| {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let handle = runtime.handle().clone();
@@ -94,7 +97,7 @@ impl Proxy {
             Ok(handle)
         };
         let workers = (0..threads.max(1)).map(worker).collect::<io::Result<_>>()?;
-        Ok(Self { shared: Arc::new(Shared::new(limits, log)?), workers })
+        Ok(Self { shared: Arc::new(Shared::new(limits, log, spool)?), workers })
     }
 
     pub fn configure(&self, config: Config) {

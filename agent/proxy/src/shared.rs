@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::{
     Limits, access::AccessLog, budget::Budget, certificates::Certificates, files::Files, passwords::Checker,
-    table::Table,
+    spool::Spool, table::Table,
 };
 
 #[derive(Debug)]
@@ -19,6 +19,7 @@ pub(crate) struct Shared {
     pub(crate) files: Files,
     pub(crate) passwords: Checker,
     pub(crate) log: AccessLog,
+    pub(crate) spool: Option<Spool>,
     pub(crate) is_retiring: AtomicBool,
     /// The connections that may still be accepted.
     pub(crate) free: Arc<Semaphore>,
@@ -26,7 +27,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(limits: Limits, log: AccessLog) -> io::Result<Self> {
+    pub(crate) fn new(limits: Limits, log: AccessLog, spool: Option<Spool>) -> io::Result<Self> {
         let table = watch::Sender::default();
         let certificates = Arc::new(Certificates::new(table.subscribe()).map_err(io::Error::other)?);
         Ok(Self {
@@ -36,6 +37,7 @@ impl Shared {
             files: Files::default(),
             passwords: Checker::start()?,
             log,
+            spool,
             is_retiring: AtomicBool::new(false),
             free: Arc::new(Semaphore::new(limits.connections)),
             budget: Arc::new(Budget::new(limits)),

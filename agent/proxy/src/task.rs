@@ -125,7 +125,7 @@ impl Task {
             drivers.execute(connection);
             return Ok(Connection::H2(sender, guard));
         }
-        let handshake = limits::of_task().handshake(TokioIo::new(Upstream(stream)));
+        let handshake = limits::of_task().handshake(TokioIo::new(Upstream::new(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         drivers.execute(connection.with_upgrades());
         Ok(Connection::H1(sender, guard))
@@ -204,6 +204,10 @@ impl Lease {
             self.connection = Some(connected?);
         }
         Ok(())
+    }
+
+    pub(crate) fn close(&mut self) {
+        self.connection = None;
     }
 
     pub(crate) async fn send(&mut self, request: Request<Upload>) -> Result<Response<Incoming>, Failure> {

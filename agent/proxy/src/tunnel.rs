@@ -22,7 +22,7 @@ pub(crate) async fn run((client, task): (OnUpgrade, OnUpgrade), account: Arc<Acc
         let mut client = TokioIo::new(client);
         client.write_all(&read_buf).await.and(client.flush().await).ok()?;
         drop(read_buf);
-        tokio::io::copy_bidirectional(&mut client, &mut io.into_inner().0).await.ok()
+        tokio::io::copy_bidirectional(&mut client, &mut io.into_inner().stream).await.ok()
     };
     let overdue = async {
         while !account.activity.is_overdue(now_ms()) {

@@ -5,6 +5,7 @@ use shoal_common::route::HTTPS_PORT;
 use shoal_proxy::{
     Limits, Proxy,
     access::{self, AccessLog},
+    spool::{self, Spool},
 };
 use shoal_rt::mutex::lock;
 use std::{
@@ -42,6 +43,7 @@ pub(super) fn run(socket: &Path, log_dir: &Path, cgroup_parent: &str, memory_byt
     confine::close_inherited()?;
     confine::limit_memory(cgroup_parent, memory_bytes);
     let log = access::open(log_dir).inspect_err(|error| tracing::warn!(%error, "the proxy keeps no access log")).ok();
+    let spool = spool::open(log_dir).inspect_err(|error| tracing::warn!(%error, "the proxy spools no answers")).ok();
     let control = net::UnixListener::bind(socket)?;
     control.set_nonblocking(true)?;
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
@@ -52,7 +54,7 @@ pub(super) fn run(socket: &Path, log_dir: &Path, cgroup_parent: &str, memory_byt
     confine::drop_privileges(socket.parent().unwrap_or(socket))?;
     let log = log.map_or(Ok(AccessLog::default()), AccessLog::start)?;
     let limits = Limits { connections: usize::try_from(connections).unwrap_or(usize::MAX), memory_bytes };
-    let proxy = Proxy::start(threads, limits, log)?;
+    let proxy = Proxy::start(threads, limits, log, spool.map(Spool::start).transpose()?)?;
     let server = Arc::new(Server { proxy, memory_bytes, listening: Mutex::default() });
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let control = UnixListener::from_std(control)?;

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use shoal_common::{file::Content, route::Route};
-use shoal_proxy::{Backend, Config, KeyPair, Limits, Proxy, Share, Site};
+use shoal_proxy::{
+    Backend, Config, KeyPair, Limits, Proxy, Share, Site,
+    spool::{self, Spool},
+};
 use std::{net::SocketAddr, sync::Arc};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -26,8 +29,10 @@ impl Front {
     }
 
     pub(crate) fn at(socket: std::net::TcpListener, is_tls: bool) -> Self {
+        let spool = Spool::start(spool::open(env!("CARGO_TARGET_TMPDIR").as_ref()).unwrap()).unwrap();
         let proxy =
-            Proxy::start(1, Limits { connections: 10_000, memory_bytes: 64 << 20 }, Default::default()).unwrap();
+            Proxy::start(1, Limits { connections: 10_000, memory_bytes: 64 << 20 }, Default::default(), Some(spool))
+                .unwrap();
         Self { accepting: tokio::spawn(proxy.clone().serve(socket.try_clone().unwrap(), is_tls)), proxy, socket }
     }
 

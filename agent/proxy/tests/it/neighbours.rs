@@ -8,7 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use shoal_proxy::{Backend, Config};
 use std::{convert::Infallible, time::Duration};
 use tokio::{
-    io::AsyncReadExt as _,
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::{sleep, timeout},
 };
 
@@ -200,4 +200,43 @@ async fn an_upload_that_its_task_never_reads_ends_with_its_request() {
         };
         assert!(timeout(STUCK, is_free).await.is_ok(), "h2c: {is_h2c}");
     }
+}
+
+#[tokio::test]
+async fn a_task_is_rid_of_its_answers_before_slow_clients_read_them() {
+    let (front, (task, backend)) = (Front::start(false), Task::listen().await);
+    front.lead_to([backend]);
+    let body = |first: u64| Vec::from_iter((first..first + 1_500_001).flat_map(u64::to_le_bytes));
+    // The second round uses the space that the first has freed. One answer of each breaks off.
+    for round in [[(1, 0), (2, 0), (3, 1)], [(4, 1), (5, 0), (6, 0)]] {
+        let mut clients = Vec::new();
+        for (first, missing) in round {
+            let (client, body) = (front.ask("GET", "connection: close\r\n\r\n").await, body(first));
+            let (mut server, _) = task.next().await;
+            server
+                .say(&format!(
+                    "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
+                    body.len() + missing
+                ))
+                .await;
+            timeout(STUCK, server.0.write_all(&body)).await.unwrap().unwrap();
+            clients.push((client, body, missing));
+        }
+        for (mut client, body, missing) in clients {
+            let mut got = Vec::new();
+            client.hear("\r\n\r\n").await;
+            timeout(STUCK, client.0.read_to_end(&mut got)).await.unwrap().unwrap();
+            assert!(body.starts_with(&got) && (missing > 0 || got.len() == body.len()), "{} bytes", got.len());
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_connection_of_an_upload_that_was_given_up_is_reset() {
+    let (front, (task, backend)) = (Front::start(false), Task::listen().await);
+    front.route(&[("host=shop.test,port=80,timeout=1s", &[backend])], Config::default());
+    let length = 8 << 20;
+    let _client = front.ask("POST", &format!("content-length: {length}\r\n\r\n{}", "x".repeat(length))).await;
+    let (server, _) = task.next().await;
+    timeout(STUCK, server.0.ready(tokio::io::Interest::ERROR)).await.unwrap().unwrap();
 }

@@ -8,10 +8,12 @@ use libseccomp::{ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, S
 use nix::libc;
 
 /// The calls that may have any arguments. Some exist on only one architecture.
-const CALLS: [&str; 6] = [
+const CALLS: [&str; 7] = [
     // Connections, and the log's files.
     "accept4 close connect fstat ftruncate getpeername getsockname getsockopt lseek newfstatat read readv recvfrom recvmsg \
      sendmsg sendto setsockopt shutdown statx write writev",
+    // The spool.
+    "fallocate fdatasync fstatfs pread64 pwrite64",
     // Waiting.
     "clock_nanosleep epoll_create1 epoll_ctl epoll_pwait epoll_pwait2 epoll_wait eventfd2 futex nanosleep poll ppoll \
      restart_syscall sched_yield",

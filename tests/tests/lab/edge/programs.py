@@ -29,6 +29,14 @@ CHROMIUM_FLAGS = [
 ]
 
 
+def one_worker_of_gunicorn_serves_beside_a_slow_download(_lab):
+    with connect(M1, 443, name="shop.test") as client, client.makefile("rb") as stream:
+        client.sendall(b"GET /export HTTP/1.1\r\nHost: shop.test\r\n\r\n")
+        assert wire.line(stream) == "HTTP/1.1 200 OK"
+        assert [fetch("https://shop.test/").status for _ in range(8)] == [200] * 8
+        assert wire.body(stream, wire.fields(stream))[0] == b"".join(b"%08d" % part * 1024 for part in range(1536))
+
+
 def one_worker_of_gunicorn_serves_beside_a_slow_upload(_lab):
     data = bytes(range(250)) * 800
     digest = hashlib.sha256(data).hexdigest()

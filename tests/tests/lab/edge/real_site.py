@@ -30,6 +30,7 @@ with ThreadPoolExecutor() as pool:
     lab.take(
         differences.the_manual_lists_each_difference_from_nginx,
         programs.one_worker_of_gunicorn_serves_beside_a_slow_upload,
+        programs.one_worker_of_gunicorn_serves_beside_a_slow_download,
         programs.grpc_answers_beside_stalled_and_quiet_streams,
         programs.socket_io_needs_sticky_sessions,
         programs.chromium_follows_a_redirect_gives_a_password_and_decompresses,

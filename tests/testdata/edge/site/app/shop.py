@@ -11,6 +11,9 @@ def site(request, start):
     if request["PATH_INFO"].endswith("/page"):
         start("200 OK", [("Content-Type", "text/html"), ("Content-Length", str(len(PAGE)))])
         return [PAGE]
+    if request["PATH_INFO"] == "/export":
+        start("200 OK", [("Content-Type", "application/zip")])
+        return (b"%08d" % part * 1024 for part in range(1536))
     seen = {name: value for name, value in request.items() if name.startswith(("HTTP_", "PATH_"))}
     start("200 OK", [("Content-Type", "application/json")])
     return [json.dumps({**seen, "sha256": hashlib.sha256(body).hexdigest()}).encode()]

@@ -1,0 +1,168 @@
+//! Keeps blocks of answers on the disk until their clients take them.
+//!
+//! The proxy cannot open files, so all answers share one. It has no name, and so ends with the process. One thread does all
+//! reads and writes, so that a slow disk stops no other request.
+
+use crc32c::crc32c;
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, fstatfs};
+use std::{
+    fs::File,
+    io,
+    os::unix::fs::FileExt as _,
+    path::Path,
+    sync::{Arc, mpsc},
+    thread,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+pub(crate) const BLOCK_BYTES: usize = 64 << 10;
+/// The most that all answers have together: 2 GiB.
+const MAX_BLOCKS: u64 = 32 << 10;
+/// They also have at most this part of the space that would else be free.
+const FREE_SHARE: u64 = 4;
+/// How many writes may wait for the disk. Each other job belongs to a block, so these two limit the queue.
+const MAX_WRITES: usize = 16;
+/// Unwritten pages count against the proxy's memory limit, so the file is synced after 8 MiB.
+const SYNC_BLOCKS: u64 = 128;
+
+/// Creates the file in this directory.
+pub fn open(dir: &Path) -> io::Result<File> {
+    let file = rustix::fs::open(dir, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?;
+    // TMPFS_MAGIC of statfs(2).
+    if fstatfs(&file)?.f_type == 0x0102_1994 {
+        return Err(io::Error::other(format!("{} is in memory", dir.display())));
+    }
+    Ok(file.into())
+}
+
+#[derive(Debug, Clone)]
+pub struct Spool {
+    jobs: mpsc::Sender<Job>,
+    writes: Arc<Semaphore>,
+}
+
+/// [`BLOCK_BYTES`] of the file. Dropping it frees them.
+#[derive(Debug)]
+pub(crate) struct Block {
+    offset: u64,
+    /// A page that the disk has failed to write reads as zeros later, without an error.
+    checksum: u32,
+    jobs: mpsc::Sender<Job>,
+}
+
+pub(crate) type Read = oneshot::Receiver<io::Result<Vec<u8>>>;
+
+#[derive(Debug)]
+enum Job {
+    Write { bytes: Vec<u8>, held: u64, done: oneshot::Sender<Block>, _permit: OwnedSemaphorePermit },
+    Read { offset: u64, checksum: u32, done: oneshot::Sender<io::Result<Vec<u8>>> },
+    Free { offset: u64 },
+}
+
+impl Spool {
+    /// Starts the thread, which runs until the process ends.
+    pub fn start(file: File) -> io::Result<Self> {
+        let (jobs, queue) = mpsc::channel();
+        let mut disk = Disk { file, jobs: jobs.clone(), free: Vec::new(), used: 0, written: 0 };
+        thread::Builder::new()
+            .name("spool".to_owned())
+            .spawn(move || queue.into_iter().for_each(|job| disk.run(job)))?;
+        Ok(Self { jobs, writes: Arc::new(Semaphore::new(MAX_WRITES)) })
+    }
+
+    /// Stores one more block for an answer that has `held` of them. `None` if there is no room for it, or the disk fails.
+    pub(crate) async fn write(&self, held: usize, bytes: impl FnOnce() -> Option<Vec<u8>>) -> Option<Block> {
+        let (permit, (done, block)) = (Arc::clone(&self.writes).acquire_owned().await.ok()?, oneshot::channel());
+        self.jobs.send(Job::Write { bytes: bytes()?, held: held as u64, done, _permit: permit }).ok()?;
+        block.await.ok()
+    }
+}
+
+impl Block {
+    pub(crate) fn read(self) -> Read {
+        let (done, read) = oneshot::channel();
+        let _ = self.jobs.send(Job::Read { offset: self.offset, checksum: self.checksum, done });
+        read
+    }
+}
+
+impl Drop for Block {
+    fn drop(&mut self) {
+        let _ = self.jobs.send(Job::Free { offset: self.offset });
+    }
+}
+
+struct Disk {
+    file: File,
+    jobs: mpsc::Sender<Job>,
+    /// The offsets of the holes in the file.
+    free: Vec<u64>,
+    used: u64,
+    written: u64,
+}
+
+impl Disk {
+    fn run(&mut self, job: Job) {
+        match job {
+            Job::Write { bytes, held, done, _permit } => {
+                if let Some(block) = (!done.is_closed()).then(|| self.write(&bytes, held)).flatten() {
+                    drop(done.send(block));
+                }
+            }
+            Job::Read { offset, checksum, done } => {
+                let mut bytes = vec![0; BLOCK_BYTES];
+                let read = self.file.read_exact_at(&mut bytes, offset);
+                let whole = Some(bytes).filter(|bytes| crc32c(bytes) == checksum);
+                drop(done.send(
+                    read.and_then(|()| whole.ok_or_else(|| io::Error::other("the proxy's disk has lost a part"))),
+                ));
+            }
+            Job::Free { offset } => {
+                let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+                // Without a hole, the space is still used again.
+                let _ = fallocate(&self.file, flags, offset, BLOCK_BYTES as u64);
+                self.free.push(offset);
+                self.used -= 1;
+            }
+        }
+    }
+
+    fn write(&mut self, bytes: &[u8], held: u64) -> Option<Block> {
+        let disk = fstatfs(&self.file).ok()?;
+        let available = disk.f_bavail.saturating_mul(disk.f_frsize.unsigned_abs()) / BLOCK_BYTES as u64;
+        if !has_room(held, self.used, available) {
+            return None;
+        }
+        let offset = self.free.pop().unwrap_or(self.used * BLOCK_BYTES as u64);
+        let block = Block { offset, checksum: crc32c(bytes), jobs: self.jobs.clone() };
+        (self.used, self.written) = (self.used + 1, self.written + 1);
+        self.file.write_all_at(bytes, block.offset).ok()?;
+        if self.written.is_multiple_of(SYNC_BLOCKS) {
+            self.file.sync_data().ok()?;
+        }
+        Some(block)
+    }
+}
+
+/// An answer leaves as many blocks to others as it holds itself. `available` are those that the disk has free.
+fn has_room(held: u64, used: u64, available: u64) -> bool {
+    used + held < MAX_BLOCKS.min((available + used) / FREE_SHARE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_answer_takes_half_of_the_room_and_all_leave_most_of_a_small_disk() {
+        for (disk, expected) in [(1 << 30, [16_384, 8192, 4096]), (64, [8, 4, 2]), (3, [0; 3])] {
+            let mut used = 0;
+            let taken = [(); 3].map(|()| {
+                let held = (0..MAX_BLOCKS).find(|held| !has_room(*held, used + held, disk - used - held)).unwrap();
+                used += held;
+                held
+            });
+            assert_eq!(taken, expected);
+        }
+    }
+}
