@@ -9,14 +9,16 @@ use shoal_common::{
 use shoal_diagnosis::trace::url::{Answer, Unanswered, Url};
 use shoal_rt::connect::root_cause;
 use shoal_state::{Node, State};
-use std::{net::IpAddr, time::Duration};
-use tokio::time::{sleep, timeout};
+use std::{net::IpAddr, sync::OnceLock, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A proxy holds a request for 10 s if no task takes it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
 /// How long an order waits for the proxies. It goes ahead after that, because DNS may not lead to the missing ones.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long it waits for a proxy that gives no answer at all, once another one is ready.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_POLL: Duration = Duration::from_millis(200);
 /// How many proxies are asked.
 const MAX_ASKED: usize = 16;
@@ -82,15 +84,45 @@ async fn first_bytes(state: &State, node: &Node, url: &Url) -> Option<prost::byt
 /// Waits until the proxies answer challenges for the name with this thumbprint.
 pub(crate) async fn answer_challenges(state: &State, host: &HostName, thumbprint: &str) {
     let url = &Url { is_tls: false, host: host.clone(), path: format!("{CHALLENGE_PATH}ready") };
-    let mut all = Vec::new();
-    for node in asked(state) {
+    let is_ready = |node| async move { Some(first_bytes(state, node, url).await?.ends_with(thumbprint.as_bytes())) };
+    if !become_ready(asked(state).collect(), is_ready).await {
+        tracing::warn!(%host, "some proxies do not answer the challenges for this name; ordering its certificate anyway");
+    }
+}
+
+/// Whether all proxies become ready in time. `is_ready` gives `None` if a proxy does not answer.
+async fn become_ready<P: Copy, F: Future<Output = Option<bool>>>(proxies: Vec<P>, is_ready: impl Fn(P) -> F) -> bool {
+    let (first_ready, is_ready, mut all) = (&OnceLock::new(), &is_ready, Vec::new());
+    for proxy in proxies {
         all.push(async move {
-            while first_bytes(state, node, url).await.is_none_or(|it| !it.ends_with(thumbprint.as_bytes())) {
-                sleep(READY_POLL).await;
+            loop {
+                match timeout(CONNECT_TIMEOUT, is_ready(proxy)).await.ok().flatten() {
+                    Some(true) => break,
+                    None if first_ready.get().is_some_and(|at: &Instant| at.elapsed() >= SILENCE_TIMEOUT) => {
+                        return false;
+                    }
+                    Some(false) | None => sleep(READY_POLL).await,
+                }
             }
+            first_ready.get_or_init(Instant::now);
+            true
         });
     }
-    if timeout(READY_TIMEOUT, join_all(all)).await.is_err() {
-        tracing::warn!(%host, "some proxies do not answer the challenges for this name; ordering its certificate anyway");
+    timeout(READY_TIMEOUT, join_all(all)).await.is_ok_and(|all| !all.contains(&false))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_proxy_delays_an_order_only_briefly_if_another_is_ready() {
+        for (answers, seconds) in
+            [([Some(true); 2], 0), ([Some(true), None], 5), ([Some(true), Some(false)], 30), ([None; 2], 30)]
+        {
+            let began = Instant::now();
+            let are_ready = become_ready(answers.into(), std::future::ready).await;
+            assert_eq!((are_ready, began.elapsed().as_secs()), (seconds == 0, seconds));
+        }
     }
 }
