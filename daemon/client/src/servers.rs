@@ -4,6 +4,7 @@
 //! first.
 
 mod address;
+mod packages;
 pub mod probe;
 mod server;
 mod trial;
@@ -55,7 +56,7 @@ pub enum Error {
         "context {0} already exists, and leads to other servers: choose another name, or run 'shoal context rm {0}'"
     )]
     OtherContext(Name),
-    #[error("cannot read {}: {}", .0.display(), .1)]
+    #[error("cannot use {}: {}", .0.display(), .1)]
     Package(PathBuf, io::Error),
     #[error("cannot run ssh: {0}")]
     Ssh(io::Error),
@@ -74,13 +75,14 @@ pub async fn examine(
     packages: &[PathBuf],
     attendance: Attendance,
 ) -> Result<Vec<Server>, Error> {
+    let mut files = Vec::new();
     for path in packages {
-        std::fs::File::open(path).map_err(|error| Error::Package(path.clone(), error))?;
+        files.extend(packages::at(path).map_err(|error| Error::Package(path.clone(), error))?);
     }
     let (mut servers, mut problems) = (Vec::<Server>::new(), Vec::new());
     for to in all {
         attendance.note(&format!("checking {to}"));
-        match Server::examine(to, packages, attendance).await {
+        match Server::examine(to, &files, attendance).await {
             Ok(server) => servers.push(server),
             Err(problem) => problems.push(problem),
         }

@@ -41,7 +41,7 @@ END
 awk '/^```sh$/ { to = "block-" ++n; next } /^```.*title=/ { split($0, head, "\""); to = "shop/" head[2]; next }
      /^```$/ { to = ""; next } to { print >to }' "$repo/docs/tutorial.md"
 sed -i "s|\$| --acme-directory https://192.0.2.1:14000/dir --acme-ca $work/pebble.pem|" block-1
-cp package/*.deb shop/shoal.deb
+cp -r package shop/release
 # block NUMBER TEXT: runs a block, whose output must have the text.
 block() { (cd shop && sh -e "../block-$1") >"said-$1" 2>&1; local status=$?; cat "said-$1"; grep -m1 -- "$2" "said-$1" && return "$status"; }
 
@@ -78,7 +78,7 @@ tasks() { shoal stack ps shop -q -f desired-state=running; }
 before=$(tasks)
 until [ -e stop ]; do curl -sSf -m 30 https://shop.example.com 2>&1 || echo failed; sleep 1; done >asked &
 client=$!
-check "cluster upgrade" shoal cluster upgrade --package next/*.deb --yes
+check "cluster upgrade" shoal cluster upgrade --package next --yes
 touch stop && wait $client
 check "all hosts have the new package" each sh -c 'dpkg-query --show shoal | grep 9.0.0 && ! ls /run/*.deb'
 check "no task was replaced" [ "$(tasks)" = "$before" ]

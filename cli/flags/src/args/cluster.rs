@@ -54,7 +54,7 @@ pub struct Servers {
     /// The servers. The user must be root, or may use sudo without a password
     #[arg(required = true, value_name = "ssh://[USER@]HOST[:PORT]")]
     pub hosts: Vec<String>,
-    /// Shoal's Debian package; repeatable, once for each architecture (default: the servers have Shoal already)
+    /// The directory of a release, or a Debian package; repeatable (default: the servers have Shoal already)
     #[arg(long, value_name = "FILE")]
     pub package: Vec<PathBuf>,
     /// The network over which the servers reach each other, such as 10.0.0.0/16 (default: a private one that works, or else
@@ -118,8 +118,8 @@ pub struct Upgrade {
     /// Compare all hosts. The exit status is 0 if the next host may be upgraded now, and 5 if it has to wait
     #[arg(long)]
     pub check: bool,
-    /// Install this Debian package on each host, at the ssh address in its label shoal.ssh; repeatable, once for each
-    /// architecture
+    /// Install this release on each host, at the ssh address in its label shoal.ssh: its directory, or a Debian package;
+    /// repeatable
     #[arg(long, value_name = "FILE", conflicts_with_all = ["check", "format"])]
     pub package: Vec<PathBuf>,
     /// Do not ask before the last host, after which there may be no way back

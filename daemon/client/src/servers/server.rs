@@ -105,7 +105,7 @@ impl Server {
     async fn stage(&mut self, packages: &[PathBuf], architecture: &str) -> Result<(), Error> {
         // A package's name usually has its architecture, so the right one is sent first.
         let mut packages = Vec::from_iter(packages);
-        packages.sort_by_key(|path| !path.to_string_lossy().contains(architecture));
+        packages.sort_by_key(|path| !path.file_name().unwrap_or_default().to_string_lossy().contains(architecture));
         let mut found = Vec::new();
         for path in packages {
             let file = tokio::fs::File::open(path).await.map_err(|error| Error::Package(path.clone(), error))?;
