@@ -7,6 +7,8 @@ mod sources;
 use std::{
     env, fs, io,
     path::{Path, PathBuf},
+    process::Command,
+    time::UNIX_EPOCH,
 };
 
 use sha2::{Digest as _, Sha256};
@@ -26,6 +28,7 @@ fn main() -> io::Result<()> {
     }
     let name: String = digest.finalize().iter().take(6).map(|byte| format!("{byte:02x}")).collect();
     println!("cargo::rustc-env=SHOAL_BUILD={name}");
+    name_commit(&root);
     let mut page = String::new();
     for file in files.iter().filter(|file| file.parent().is_some_and(|dir| dir.ends_with("ui/page"))) {
         page += &format!("({:?}, include_bytes!({file:?})),", file.file_name().unwrap_or_default());
@@ -37,4 +40,21 @@ fn main() -> io::Result<()> {
         println!("cargo::rustc-link-arg-bin=shoal-supervisor=-no-pie");
     }
     Ok(())
+}
+
+/// A new commit alone builds nothing again, so the name may be that of an earlier commit with the same sources.
+#[allow(clippy::disallowed_methods, reason = "a build script runs Git")]
+fn name_commit(root: &Path) {
+    // deploy/dist.sh changes this variable with each commit.
+    println!("cargo::rerun-if-env-changed=SHOAL_HEAD");
+    // Without the directory, Git could find a repository into which these sources were unpacked.
+    let git = |args: &[&str]| {
+        let ended = Command::new("git").arg("--git-dir=.git").args(args).current_dir(root).output().ok()?;
+        ended.status.success().then(|| String::from_utf8_lossy(&ended.stdout).trim().to_owned())
+    };
+    let commit = git(&["describe", "--always", "--dirty", "--exclude=*", "--abbrev=12"]).unwrap_or_default();
+    let time = git(&["log", "-1", "--no-show-signature", "--format=%ct"]).filter(|_| !commit.ends_with("-dirty"));
+    let now = || UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().to_string();
+    println!("cargo::rustc-env=SHOAL_COMMIT={commit}");
+    println!("cargo::rustc-env=SHOAL_BUILD_TIME={}", time.unwrap_or_else(now));
 }

@@ -36,7 +36,7 @@ pub(crate) fn internal() -> Option<ExitCode> {
         return Some(status(stdio::as_docker(argv)));
     }
     Some(match argv.next()?.to_str()? {
-        SupervisorProgram::BUILD_VERB => status(out::line(BUILD)),
+        SupervisorProgram::BUILD_VERB => status(out::line(BUILD.digest)),
         SupervisorProgram::VERB => match (argv.next(), argv.next()) {
             (Some(dir), None) => shoal_runtime::supervise(Path::new(&dir)),
             _ => end(&Failure::usage("supervise DIR is an internal command: only the daemon runs it")),

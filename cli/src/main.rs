@@ -27,8 +27,11 @@ use connection::Connection;
 use failure::{Exit, Failure};
 use std::process::ExitCode;
 
-/// A digest of the sources of this program (`build.rs`).
-const BUILD: &str = env!("SHOAL_BUILD");
+use shoal_common::build::Build;
+
+/// `build.rs` finds these values.
+const BUILD: Build =
+    Build { digest: env!("SHOAL_BUILD"), commit: env!("SHOAL_COMMIT"), time: env!("SHOAL_BUILD_TIME") };
 
 fn main() -> ExitCode {
     #[cfg(feature = "host")]

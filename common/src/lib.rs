@@ -5,6 +5,7 @@
 //! and the data plane share.
 
 pub mod assignment;
+pub mod build;
 mod chain;
 pub mod condition;
 pub mod container;

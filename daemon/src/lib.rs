@@ -27,7 +27,10 @@ use nix::{
     sys::resource::{Resource, getrlimit, setrlimit},
 };
 use shoal_agent::{Host, HostConfig};
-use shoal_common::user::{Access, Principal};
+use shoal_common::{
+    build::Build,
+    user::{Access, Principal},
+};
 use shoal_manager::access::Gate;
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
@@ -71,7 +74,7 @@ const AUDIT: &str = "audit";
 
 /// Runs until SIGTERM, SIGINT or a shutdown.
 /// `build` names the sources of this program. `release` returns the free memory of the calling thread to the kernel.
-pub fn run(args: &Daemon, socket: &Path, build: &'static str, release: fn()) -> anyhow::Result<()> {
+pub fn run(args: &Daemon, socket: &Path, build: Build, release: fn()) -> anyhow::Result<()> {
     shoal_rt::telemetry::init();
     raise_open_files();
     let runtimes = Runtimes::start(release)?;
@@ -152,17 +155,17 @@ async fn forget(config: &Config) -> anyhow::Result<()> {
     membership::forget(config, &host).await
 }
 
-async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow::Result<()> {
+async fn serve(config: Config, threads: Threads, build: Build) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut shutting_down = signal(SignalKind::from_raw(shutdown::SIGNAL as i32))?;
-    let (host, _lock) = open_with(&config, SupervisorProgram::find(Path::new(OWN_PROGRAM), build).await).await?;
+    let (host, _lock) = open_with(&config, SupervisorProgram::find(Path::new(OWN_PROGRAM), build.digest).await).await?;
     if let Some(bridge) = &config.default_bridge {
         host.may_have_bridge(bridge).await?;
     }
     let tasks = Tasks::new(Fatal::default());
     let (to_users, users) = tokio::sync::mpsc::channel(1);
-    let cluster = Arc::new(Cluster::new(config.clone(), host, tasks.fatal().clone(), threads.clone(), to_users));
+    let cluster = Arc::new(Cluster::new(config.clone(), build, host, tasks.fatal().clone(), threads.clone(), to_users));
     // Image garbage collection starts before the agent, whose first pulls may need free space.
     let (shutdown, collecting) = (tasks.shutdown(), cluster.disk().clone().run());
     tasks.forever("collector of images", async move { shutdown.run_until_cancelled(collecting).await.unwrap_or(()) });
@@ -199,7 +202,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
         .add_service(Wrapped(forwarder.clone(), shoal_agent::local_containers_service(cluster.host().clone())))
         .add_service(Wrapped(forwarder, disk::service(cluster.disk().clone())))
         .add_service(
-            LocalNodeServer::new(local::Local { cluster: Arc::clone(&cluster), build })
+            LocalNodeServer::new(local::Local { cluster: Arc::clone(&cluster) })
                 .max_decoding_message_size(MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(MAX_MESSAGE_BYTES),
         );
@@ -228,7 +231,8 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
         tasks.forever("server for clients of Mesos-DNS", serving);
     }
     if let Some(at) = config.metrics_listen {
-        let (shutdown, serving) = (tasks.shutdown(), http::metrics::serve(Arc::clone(&cluster), diagnosis, build, at));
+        let (shutdown, serving) =
+            (tasks.shutdown(), http::metrics::serve(Arc::clone(&cluster), diagnosis, build.digest, at));
         tasks.forever("server of metrics", async move { shutdown.run_until_cancelled(serving).await.unwrap_or(()) });
     }
     if let Some(at) = config.docker_api.clone() {

@@ -20,7 +20,6 @@ use crate::{
 
 pub(crate) struct Local {
     pub(crate) cluster: Arc<Cluster>,
-    pub(crate) build: &'static str,
 }
 
 impl Local {
@@ -197,7 +196,8 @@ impl LocalNode for Local {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         let mut reply = pb::StatusReply {
             version: shoal_common::VERSION.to_owned(),
-            build: self.build.to_owned(),
+            build: self.cluster.build.digest.to_owned(),
+            commit: self.cluster.build.commit.to_owned(),
             level: shoal_common::Level::KNOWN.0,
             hostname,
             state: "inactive".to_owned(),

@@ -340,17 +340,20 @@ struct Version {
     version: String,
     /// Distinguishes builds of the same version. Empty for a daemon of the first two releases.
     build: String,
+    /// Empty for a build outside of a Git repository, and for a daemon before 0.3.
+    commit: String,
     /// The highest feature level that the build knows. It is 0 for a daemon of the first two releases.
     feature_level: u32,
 }
 
 impl std::fmt::Display for Version {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { version, build, feature_level } = self;
+        let Self { version, build, commit, feature_level } = self;
+        let commit = if commit.is_empty() { String::new() } else { format!(", commit {commit}") };
         if build.is_empty() {
             f.pad(version)
         } else {
-            write!(f, "{version} (build {build}, feature level {feature_level})")
+            write!(f, "{version} (build {build}, feature level {feature_level}{commit})")
         }
     }
 }
@@ -358,13 +361,14 @@ impl std::fmt::Display for Version {
 pub(super) async fn version(daemon: &Connection, format: &Format) -> Result<(), Failure> {
     let client = Version {
         version: shoal_common::VERSION.to_owned(),
-        build: crate::BUILD.to_owned(),
+        build: crate::BUILD.digest.to_owned(),
+        commit: crate::BUILD.commit.to_owned(),
         feature_level: shoal_common::Level::KNOWN.0,
     };
     let answer = async { Ok::<_, Failure>(daemon.client().await?.local().status(pb::StatusRequest {}).await?) };
     let (server, failed) = match answer.await.map(tonic::Response::into_inner) {
-        Ok(pb::StatusReply { version, build, level, .. }) => {
-            (Some(Version { version, build, feature_level: level }), None)
+        Ok(pb::StatusReply { version, build, commit, level, .. }) => {
+            (Some(Version { version, build, commit, feature_level: level }), None)
         }
         // As in Docker: print the client's version, but exit with an error so that scripts notice the missing daemon.
         Err(f) => (None, Some(Failure { exit: Exit::General, ..f })),

@@ -32,7 +32,7 @@ pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         return install(client, a).await;
     } else if !a.check {
         return Err(Failure::usage(
-            "give --package FILE to upgrade all hosts over ssh, or --check to see which one is next",
+            "give --package with a release's directory to upgrade all hosts over ssh, or --check to see which one is next",
         ));
     }
     let check = examine(client).await?;
@@ -166,9 +166,9 @@ fn words(check: &Check) -> Result<(), Failure> {
             (problem, _) => problem.to_owned(),
         };
         let (version, level) = (host.engine_version.clone(), host.level.to_string());
-        vec![host.hostname.clone(), host.role.as_str().to_owned(), version, level, state]
+        vec![host.hostname.clone(), host.role.as_str().to_owned(), version, level, state, host.build.clone()]
     });
-    out::table(&["HOSTNAME", "ROLE", "VERSION", "LEVEL", "STATE"], cells.collect())?;
+    out::table(&["HOSTNAME", "ROLE", "VERSION", "LEVEL", "STATE", "BUILD"], cells.collect())?;
     out::line("")?;
     check.notes.iter().try_for_each(out::line)?;
     match (check.ready, check.next.as_str()) {

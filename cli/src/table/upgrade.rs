@@ -6,6 +6,7 @@
 
 use serde::Serialize;
 use shoal_client::state::NodeExt as _;
+use shoal_common::build::NodeVersion;
 use shoal_docker::text::some_id;
 use shoal_proto::pb;
 
@@ -56,6 +57,10 @@ pub(crate) struct UpgradeRow {
     pub(crate) hostname: String,
     pub(crate) role: Turn,
     pub(crate) engine_version: String,
+    /// The digest of its sources. Empty before 0.3.
+    pub(crate) build: String,
+    #[serde(skip)]
+    build_time: u64,
     /// The feature level that this version knows.
     pub(crate) level: u32,
     /// Whether no other host runs a newer version.
@@ -79,6 +84,7 @@ impl UpgradeRow {
             pb::Liveness::Ready if behind > BEHIND => format!("still lacks {behind} entries of the log"),
             pb::Liveness::Ready => String::new(),
         };
+        let version = NodeVersion::parse(&description.version);
         Self {
             id: some_id("node", n.id),
             hostname: description.hostname,
@@ -87,7 +93,9 @@ impl UpgradeRow {
                 pb::Role::Worker => Turn::Worker,
                 pb::Role::Manager | pb::Role::Unspecified => Turn::Manager,
             },
-            engine_version: description.version,
+            engine_version: version.number.to_owned(),
+            build: version.digest.to_owned(),
+            build_time: version.time,
             level: description.level,
             newest: false,
             problem,
@@ -99,9 +107,15 @@ impl UpgradeRow {
     }
 
     /// A sort key in which later versions compare as greater.
-    fn age(&self) -> (u32, Vec<u64>, &str) {
+    fn age(&self) -> (u32, Vec<u64>, &str, u64, &str) {
         let numbers = self.engine_version.split(|c: char| !c.is_ascii_digit());
-        (self.level, numbers.filter_map(|number| number.parse().ok()).collect(), &self.engine_version)
+        (
+            self.level,
+            numbers.filter_map(|number| number.parse().ok()).collect(),
+            &self.engine_version,
+            self.build_time,
+            &self.build,
+        )
     }
 }
 
@@ -113,13 +127,16 @@ pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
     let level = level.unwrap_or_else(lowest);
     let mut hosts: Vec<UpgradeRow> = nodes.iter().map(|n| UpgradeRow::of(n, furthest, level)).collect();
     hosts.sort_by_key(|host| host.role);
-    let newest =
-        hosts.iter().map(UpgradeRow::age).max().map(|(level, numbers, text)| (level, numbers, text.to_owned()));
-    let Some((known, _, version)) = newest else {
+    let newest = hosts
+        .iter()
+        .map(UpgradeRow::age)
+        .max()
+        .map(|(level, _, text, _, build)| (level, text.to_owned(), build.to_owned()));
+    let Some((known, version, build)) = newest else {
         return Check { ready: false, next: String::new(), reasons: vec![], notes: vec![], level: 0, nodes: vec![] };
     };
     for host in &mut hosts {
-        host.newest = host.engine_version == version && host.level == known;
+        host.newest = host.engine_version == version && host.build == build && host.level == known;
     }
 
     let all_equal = hosts.iter().all(|host| host.newest);
@@ -213,6 +230,23 @@ mod tests {
 
     fn cluster(levels: [u32; 5]) -> Vec<pb::Node> {
         (1..).zip(["m1", "m2", "m3", "w1", "w2"].into_iter().zip(levels)).map(|(id, (n, l))| node(id, n, l)).collect()
+    }
+
+    #[test]
+    fn builds_of_one_version_differ_by_their_sources_and_the_later_one_is_the_goal() {
+        for (builds, next) in [
+            ([("9", "f"), ("10", "a"), ("9", "f")], "m3"),
+            ([("9", "f"), ("10", "a"), ("10", "a")], "m1"),
+            ([("9", "a"), ("10", "a"), ("11", "a")], ""),
+        ] {
+            let mut nodes = cluster([7; 5]);
+            for (node, (time, digest)) in nodes.iter_mut().zip(builds) {
+                node.description.as_mut().unwrap().version =
+                    shoal_common::build::Build { digest, commit: "", time }.node_version();
+            }
+            let check = check(&nodes[..3], Some(7));
+            assert_eq!((&*check.next, &*check.nodes[0].engine_version), (next, shoal_common::VERSION));
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
+    build::NodeVersion,
     condition::Condition,
     node::{Availability, Liveness, Role},
     service::generic::Offer,
@@ -54,7 +55,7 @@ pub fn row(n: &pb::Node) -> Row {
         },
         availability: capital(&word::<pb::Availability, Availability>(n.availability)),
         manager_status: manager_status(n).to_owned(),
-        engine_version: description.version,
+        engine_version: NodeVersion::parse(&description.version).number.to_owned(),
         is_self: n.is_self,
         role: word::<pb::Role, Role>(n.role),
         raft: n.raft.clone(),
@@ -208,7 +209,7 @@ pub fn inspected(n: &pb::Node) -> Node {
                 memory_bytes: capacity.memory_bytes,
                 generic_resources: things(&description.generic),
             },
-            engine: Engine { engine_version: description.version },
+            engine: Engine { engine_version: NodeVersion::parse(&description.version).number.to_owned() },
         },
         is_self: n.is_self,
         raft: n.raft.clone(),

@@ -23,7 +23,7 @@ impl Cluster {
         self.host.kernel().translate(control_addr.ip(), origin.local);
         let described = self.host.describe(hostname.to_string_lossy().into_owned(), control_addr, control_addr.ip());
         let (default_bridge, generic) = (self.config.default_bridge.clone(), self.config.generic.clone());
-        Ok(NodeDescription { default_bridge, generic, ..described.await? })
+        Ok(NodeDescription { default_bridge, generic, version: self.build.node_version(), ..described.await? })
     }
 
     /// Describes this host when its daemon starts in a cluster. The host switches to the configured address if that

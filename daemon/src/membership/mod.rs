@@ -18,6 +18,7 @@ use anyhow::Context;
 use shoal_agent::{Disk, Guests, Host};
 use shoal_common::{
     NodeId, Timestamp,
+    build::Build,
     finding::Code,
     node::{Availability, NodeDescription, Role},
 };
@@ -64,6 +65,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const REMOVED: &str = "this host was removed from its cluster: run shoal leave";
 
 pub(crate) struct Cluster {
+    pub(crate) build: Build,
     config: Config,
     host: Host,
     disk: Disk,
@@ -107,6 +109,7 @@ pub(crate) struct Standing {
 impl Cluster {
     pub(crate) fn new(
         config: Config,
+        build: Build,
         host: Host,
         fatal: Fatal,
         threads: Threads,
@@ -117,7 +120,7 @@ impl Cluster {
         let joined = config.joined();
         let disk = Disk::new(host.clone(), config.image_marks, move || joined.try_exists().unwrap_or(true));
         let blobs = Blobs::new(config.uploads_dir(), config.upload_quota_bytes);
-        Self { config, host, disk, blobs, slot, handle, heard, fatal, threads, users, active }
+        Self { build, config, host, disk, blobs, slot, handle, heard, fatal, threads, users, active }
     }
 
     pub(crate) fn handle(&self) -> ManagerHandle {

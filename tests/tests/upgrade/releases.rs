@@ -45,6 +45,20 @@ fn has_all_of(file: &str, now: &BTreeSet<String>) -> anyhow::Result<()> {
 }
 
 #[test]
+fn no_release_has_the_version_of_this_workspace() -> anyhow::Result<()> {
+    for release in releases()? {
+        let outputs = fs::read_to_string(release.join("outputs.json"))?;
+        let version = outputs.split(r#""ServerVersion": ""#).nth(1).and_then(|rest| rest.split('"').next());
+        ensure!(
+            version.is_some_and(|it| it != env!("CARGO_PKG_VERSION")),
+            "{} has the version {version:?}: raise the one in Cargo.toml",
+            release.display()
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn no_rpc_or_field_of_a_release_is_gone_or_has_changed() -> anyhow::Result<()> {
     has_all_of("api.txt", &surface::api(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto"))?)
 }
