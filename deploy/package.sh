@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a Debian package, or an rpm: package.sh [--rpm] [--arm64] [PROGRAM]
 # PROGRAM is a build of shoal; default: builds one with the profile `release`. The package also has the shoal-supervisor
-# beside it.
+# and the THIRD-PARTY-LICENSES beside it.
 # Leaves the package, its digest and install.sh in target/package (or PACKAGE_DIR), so that install.sh can download
 # from a copy of this directory. Prints the package's path.
 # The package is for this machine's architecture. With --arm64, another machine builds it for arm64.
@@ -19,25 +19,11 @@ cd "$(dirname "$0")/.."
 . deploy/deps.sh
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-target=
-emulator=
-if [ "$machine" != "$(uname -m)" ]; then
-    target=aarch64-unknown-linux-gnu
-    emulator=qemu-aarch64-static
-    # The libraries that the program needs, as on the machines where it will run.
-    if ! dpkg-query --show libseccomp2:arm64 libc6-dev-arm64-cross >/dev/null 2>&1 || ! have $emulator || ! have aarch64-linux-gnu-gcc; then
-        dpkg --add-architecture arm64
-        install_packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static {libc6,libgcc-s1,libseccomp2}:arm64 >&2
-    fi
-    # Of libseccomp-dev, only one architecture can be installed.
-    ln -s /usr/lib/aarch64-linux-gnu/libseccomp.so.2 "$work/libseccomp.so"
-    export LIBSECCOMP_LIB_PATH=$work CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
-fi
+. deploy/cross.sh
 if [ -z "$program" ]; then
-    deps build >&2
-    [ -d "$("${RUSTC:-rustc}" --print target-libdir ${target:+--target $target})" ] || rustup target add $target >&2
-    cargo build --locked --release --bin shoal --bin shoal-supervisor ${target:+--target $target} >&2
-    program=${CARGO_TARGET_DIR:-target}${target:+/$target}/release/shoal
+    build release --bin shoal --bin shoal-supervisor
+    deploy/licenses.sh >"$programs/THIRD-PARTY-LICENSES"
+    program=$programs/shoal
 fi
 program() { $emulator "$program" "$@"; }
 built=$(program --version </dev/null 2>/dev/null) || built=
@@ -69,7 +55,9 @@ put() { install -D -m "$1" "$2" "$root$3"; }
 put 755 "$program" /usr/bin/shoal
 [ -z "$supervisor" ] || put 755 "$supervisor" /usr/lib/shoal/shoal-supervisor
 # A debug build consists mostly of symbols.
-strip "$root/usr/bin/shoal" ${supervisor:+"$root/usr/lib/shoal/shoal-supervisor"} 2>/dev/null || true
+"${binutils}strip" "$root/usr/bin/shoal" ${supervisor:+"$root/usr/lib/shoal/shoal-supervisor"} 2>/dev/null || true
+licenses=$(dirname "$program")/THIRD-PARTY-LICENSES
+[ ! -e "$licenses" ] || put 644 "$licenses" /usr/share/shoal/THIRD-PARTY-LICENSES
 put 644 deploy/package/shoal.service /usr/lib/systemd/system/shoal.service
 put 644 deploy/package/shoal-shutdown.service /usr/lib/systemd/system/shoal-shutdown.service
 put 644 deploy/package/00-shoal.network /usr/lib/systemd/network/00-shoal.network

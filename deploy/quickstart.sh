@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# Starts a cluster of five hosts on this machine and shows that it works: quickstart.sh [--keep]
+# Starts a cluster of five hosts on this machine and shows that it works: quickstart.sh [--keep] [ARCHIVE]
 # Installs what is missing, builds, and runs checks; each prints a line, and the last line counts them. Removes
 # everything at the end, unless --keep is given. Only the installation needs root. SHOAL=PROGRAM uses an existing build.
+# With the tar archive of a release, or as the copy in that archive, it needs no compiler.
 set -uo pipefail
+from=$PWD
 cd "$(dirname "$0")/.."
 . deploy/deps.sh
 . deploy/checks.sh
@@ -20,11 +22,16 @@ build() {
 }
 
 keep=no
-case "${1:-}" in
-    '') ;;
-    --keep) keep=yes ;;
-    *) echo "usage: quickstart.sh [--keep]" >&2; exit 2 ;;
-esac
+[ "${1:-}" != --keep ] || { keep=yes; shift; }
+[ $# -le 1 ] && [[ ${1:-} != -* ]] || { echo "usage: quickstart.sh [--keep] [ARCHIVE]" >&2; exit 2; }
+release=
+[ -e Cargo.toml ] || release=$PWD
+if [ $# -eq 1 ]; then
+    release=$PWD/target/unpacked
+    rm -rf "$release" && mkdir -p "$release" || exit 1
+    (cd "$from" && tar --strip-components=1 -xf "$1" -C "$release") && [ -x "$release/shoal-supervisor" ] && "$release/shoal" --version ||
+        { echo "quickstart: cannot use $1; expected a release's shoal-VERSION-linux-$(uname -m).tar.gz" >&2; exit 2; }
+fi
 if [ -n "${SHOAL:-}" ]; then
     shoal=$SHOAL
     # The lab's hosts find the program by this name.
@@ -32,6 +39,10 @@ if [ -n "${SHOAL:-}" ]; then
         echo "quickstart: SHOAL is \"$shoal\"; expected the path of a program called shoal" >&2
         exit 2
     fi
+elif [ -n "$release" ]; then
+    echo "== tools"
+    deps lab || exit 1
+    shoal=$release/shoal
 else
     echo "== compilers and tools"
     deps build lab || exit 1

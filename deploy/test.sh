@@ -177,6 +177,7 @@ fi
 if is full; then step_with micromamba newer counted tests/scripts/newer.sh; fi
 if is ci full || changed '^(Cargo\.lock|deny\.toml)'; then step_with micromamba audit deploy/audit.sh; fi
 if is ci full || changed '^cli/src/ui/|\.py$'; then step_with micromamba page deploy/lint-page.sh; fi
+if is ci full || changed '^\.github/'; then step_with micromamba workflows deploy/lint-workflows.sh; fi
 
 step lint linted
 # The simulation has a build of its own, and uses all cores.
