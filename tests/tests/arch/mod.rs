@@ -2,6 +2,7 @@
 //! dependency between crates is a design decision, which is made by changing these tables.
 
 mod affected;
+mod campaigns;
 mod client;
 mod cycles;
 mod docs;
@@ -161,7 +162,7 @@ const IMPURE: &[&str] = &[
 /// External crates that only these crates may import, so that the others can be read without knowing them.
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("openraft", &["shoal-raft"]),
-    ("crc32c", &["shoal-raft"]),
+    ("crc32c", &["shoal-proxy", "shoal-raft"]),
     ("sled", &["shoal-agent", "shoal-raft"]),
     ("rtnetlink", &["shoal-kernel"]),
     ("netlink-packet-route", &["shoal-kernel"]),
@@ -354,6 +355,7 @@ const MAY_SPAWN: &[(&str, &str)] = &[
     ("agent/kernel/src/monitor.rs", "notifications from one namespace: the periodic checks remain"),
     ("agent/proxy/src/answer.rs", "the proxy's process: one WebSocket"),
     ("agent/proxy/src/connection.rs", "the proxy's process: one client"),
+    ("agent/proxy/src/download/read_ahead.rs", "the proxy's process: one answer, which ends it"),
     ("agent/proxy/src/task.rs", "the proxy's process: the connections to one task"),
     ("agent/proxy/src/upload.rs", "the proxy's process: the rest of one body"),
     ("agent/src/proxy/server.rs", "the proxy's process: one daemon, which replaces a process that does not answer"),

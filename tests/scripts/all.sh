@@ -1,0 +1,63 @@
+#!/usr/bin/env bash
+# Runs all that a release needs, which takes hours: all.sh [--list] [PART…]
+# The parts are in campaigns.txt. They try the files of deploy/dist.sh, which runs first. A part that has passed at this commit
+# does not run again, so the same command continues after a break or a failure. The logs are in target/campaigns/COMMIT.
+# RELEASE=DIRECTORY tries the files of a release that exists.
+set -uo pipefail
+[ -z "${RELEASE:-}" ] || RELEASE=$(realpath -e "$RELEASE") || exit 2
+cd "$(dirname "$0")" || exit
+repo=$(realpath ../..)
+# shellcheck source=deploy/steps.sh
+. "$repo/deploy/steps.sh"
+
+declare -A commands
+parts=()
+while read -r name command; do
+    parts+=("$name")
+    commands[$name]=$command
+done < <(grep '^[a-z]' campaigns.txt)
+only_lists=no
+[ "${1:-}" != --list ] || { only_lists=yes; shift; }
+for part; do
+    [ -n "${commands[$part]:-}" ] || { echo "all: there is no part $part; the parts are: ${parts[*]}" >&2; exit 2; }
+done
+[ $# -gt 0 ] || set -- "${parts[@]}"
+
+# Results of other sources, or of other files, must not count.
+state=$(git rev-parse --short=12 HEAD) || exit
+differences=$(git diff HEAD; [ -z "${RELEASE:-}" ] || cat "$RELEASE/SHA256SUMS") || exit
+logs=$repo/target/campaigns/$state${differences:+-$(sha256sum <<<"$differences" | cut -c1-8)}
+if [ $only_lists = yes ]; then
+    for part; do
+        result="not run"
+        [ ! -e "$logs/$part.log" ] || result="not passed"
+        [ ! -e "$logs/$part.passed" ] || result=passed
+        printf '%-17s %s\n' "$part" "$result"
+    done
+    exit
+fi
+
+mkdir -p "$logs/release" || exit
+export archive=$logs/release.tar.gz release=$logs/release/shoal
+if [ ! -e "$logs/release.passed" ]; then
+    files=${RELEASE:-$("$repo/deploy/dist.sh")} || exit
+    cp "$files"/shoal-[0-9]*-linux-"$(uname -m)".tar.gz "$archive" && tar --strip-components=1 -xf "$archive" -C "$logs/release" || exit
+    touch "$logs/release.passed"
+fi
+# The newest of the recorded releases.
+last=$(basename -a ../testdata/releases/* | git rev-list --max-count=1 --stdin) || exit
+export last
+
+# shellcheck disable=SC2317 # `step` calls it
+run() {
+    bash -c "${commands[$1]}" </dev/null >"$logs/$1.log" 2>&1 && touch "$logs/$1.passed" && return
+    tail -n 20 "$logs/$1.log"
+    return 1
+}
+
+trap 'exit 130' INT TERM
+for part; do
+    if [ -e "$logs/$part.passed" ]; then echo "== $part: has passed before"; else step "$part" run "$part"; fi
+done
+echo "all: $(($# - ${#failed[@]})) of $# parts passed${failed[*]:+; failed: ${failed[*]}}; the logs are in $logs"
+[ ${#failed[@]} -eq 0 ]
