@@ -22,7 +22,10 @@ const EXTENSIONS: [(&str, &str); 21] = [
     ("on-change", "[the signal that announces new content, in place of a new task](../stacks.md#secrets-and-configs)"),
     ("policy", "[the mode of the network's policy](../policy.md)"),
     ("rebalance", "[whether tasks move to hosts that become available](../services.md#rebalance)"),
-    ("replace-after", "[how long a host may be silent before its tasks are replaced](../services.md), or `never`"),
+    (
+        "replace-after",
+        "[how long a host may be silent before its tasks are replaced](../availability.md#a-host-is-silent), or `never`",
+    ),
     ("resolve-early", "[whether tasks have names before they are healthy](../services.md#clustered-applications)"),
     ("routes", "[the names under which every host serves it over HTTPS](../routes.md)"),
     ("schedule", "[when a job runs](../services.md#scheduled-jobs-cron)"),
