@@ -121,8 +121,8 @@ impl Exchange {
         }
         let mut shows_only_status = false;
         if site.has_guards {
-            let guards = guard::of(site, route, head.uri.path())?;
-            match Box::pin(guard::check(&self.client.shared, &guards, self.visitor, &mut head.headers)).await {
+            self.guards = guard::of(site, route, head.uri.path())?;
+            match Box::pin(guard::check(&self.client.shared, &self.guards, self.visitor, &mut head.headers)).await {
                 Ok(()) => {}
                 // The managers have to see whether a guarded route works, and have no password.
                 Err(_) if is_traced && head.method == Method::GET && route.is_checked_at(&head.uri) => {
@@ -170,7 +170,10 @@ impl Exchange {
             head::ask_for_websocket(&mut head.headers);
         }
         let options = self.options.as_deref();
-        let takes_gzip = options.is_some_and(|it| it.compresses).then(|| compress::is_accepted(&head.headers));
+        // HTTP/1.0 has no chunks, so only its length shows that an answer has broken off.
+        let takes_gzip = options
+            .is_some_and(|it| it.compresses)
+            .then(|| head.version != Version::HTTP_10 && compress::is_accepted(&head.headers));
         let affinity = sticky_path.as_ref().map(|_| Affinity::of(self.visitor.unwrap_or(*peer), &head.headers));
         options.and_then(|it| it.max_body_bytes).map_or(Ok(()), |bytes| body.limit(bytes))?;
         let (table, now) = match table {

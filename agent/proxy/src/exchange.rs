@@ -1,7 +1,7 @@
 //! The record of one request, from its head to the end of its answer. It is counted and logged when it is dropped.
 
 use hyper::{Method, StatusCode, Uri, header::HeaderValue};
-use shoal_common::route::Options;
+use shoal_common::route::{Guard, Options};
 use std::{borrow::Cow, net::IpAddr, sync::Arc, time::Instant};
 
 use crate::{
@@ -45,6 +45,8 @@ pub(crate) struct Exchange {
     pub(crate) meter: Option<Arc<Meter>>,
     /// `None` if the route has none.
     pub(crate) options: Option<Arc<Options>>,
+    /// The guards that the request has met.
+    pub(crate) guards: Vec<Arc<Guard>>,
     pub(crate) lease: Option<Lease>,
     pub(crate) charge: Option<Charge>,
     pub(crate) status: Option<StatusCode>,
@@ -64,6 +66,7 @@ impl Exchange {
             is_https: client.is_tls,
             meter: None,
             options: None,
+            guards: Vec::new(),
             lease: None,
             charge: None,
             status: None,

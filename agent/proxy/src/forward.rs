@@ -18,7 +18,7 @@ use crate::{
     activity::{millis, now_ms},
     budget::Reservation,
     exchange::Exchange,
-    head,
+    guard, head,
     refusal::{BAD_TARGET, NO_ROUTE, OVERLOADED, Refusal},
     sticky::Affinity,
     table::Table,
@@ -39,6 +39,8 @@ static PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 pub(crate) const NO_TASK: Refusal =
     Refusal(StatusCode::SERVICE_UNAVAILABLE, "No task of this route takes the request.\n");
 pub(crate) const NO_ANSWER: Refusal = Refusal(StatusCode::BAD_GATEWAY, "The task has given no valid answer.\n");
+const NEW_GUARD: Refusal =
+    Refusal(StatusCode::SERVICE_UNAVAILABLE, "The route has got a new guard during the request.\n");
 const TOO_LATE: Refusal =
     Refusal(StatusCode::GATEWAY_TIMEOUT, "The task has not answered within the route's timeout.\n");
 
@@ -133,8 +135,12 @@ impl Exchange {
         now: u64,
         has_failed: bool,
     ) -> Result<Option<String>, Refusal> {
-        let site = head::name(authority).and_then(|name| table.site(&name));
-        let route = site.and_then(|site| site.route(&head::comparable(self.uri.path()))).ok_or(NO_ROUTE)?;
+        let site = head::name(authority).and_then(|name| table.site(&name)).ok_or(NO_ROUTE)?;
+        let route = site.route(&head::comparable(self.uri.path())).ok_or(NO_ROUTE)?;
+        // This table may be newer than the one by which the request was admitted.
+        if site.has_guards && !guard::of(site, route, self.uri.path())?.iter().all(|it| self.guards.contains(it)) {
+            return Err(NEW_GUARD);
+        }
         let chance = rand::random();
         let among = |is_usable: &dyn Fn(&Task) -> bool| match affinity {
             Some(affinity) => route.choose_for(affinity, is_usable),

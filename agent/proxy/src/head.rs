@@ -160,6 +160,8 @@ pub(crate) fn strip(headers: &mut HeaderMap, unwanted: impl Fn(&str) -> bool) {
     }
     let is_usual = |token: &&[u8]| token.eq_ignore_ascii_case(b"keep-alive") || token.eq_ignore_ascii_case(b"close");
     let listed = tokens(headers, CONNECTION).filter(|token| !is_usual(token)).flat_map(HeaderName::from_bytes);
+    // A balancer may pass on its visitor's `Connection`, which must not remove what the balancer says about that visitor.
+    let listed = listed.filter(|name| !speaks_for_a_proxy(name.as_str()));
     let is_of_hop = |name: &str| {
         matches!(name, "connection" | "keep-alive" | "proxy-connection" | "te" | "transfer-encoding" | "upgrade")
     };
@@ -191,7 +193,7 @@ pub(crate) fn for_task(headers: &mut HeaderMap, authority: &HeaderValue, sender:
     strip(headers, |name| {
         // A CGI program would take `Proxy` for its own setting. This proxy answers `Expect` itself.
         ["proxy", "proxy-authorization", EXPECT.as_str(), HOST.as_str(), TRACE_HEADER].contains(&name)
-            || (speaks_for_a_proxy(name) && (!sender.is_trusted || name.contains('_')))
+            || (speaks_for_a_proxy(name) && (!sender.is_trusted || name.contains(['_', '.'])))
     });
     if wants_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));

@@ -95,3 +95,25 @@ async fn a_challenge_passes_and_a_trace_learns_only_the_status_of_the_check() {
         assert_eq!(front.status(NAME, head).await, 403, "{head}");
     }
 }
+
+#[tokio::test]
+async fn a_request_that_was_held_back_does_not_pass_a_later_guard() {
+    let (front, task) = (Front::start(false), [Task::echo("web").await]);
+    for (later, status) in [("host=shop.test,port=80,allow=192.0.2.0/24", "503"), ("shop.test:81", "200")] {
+        front.route(&[("shop.test:80", &task)], Config::default());
+        let mut client = front.ask("POST", "expect: 100-continue\r\ncontent-length: 1\r\n\r\n").await;
+        client.hear("100 Continue\r\n\r\n").await;
+        front.route(&[(later, &task)], Config::default());
+        client.say("x").await;
+        assert!(client.hear("\r\n").await.contains(status), "{later}");
+    }
+}
+
+#[tokio::test]
+async fn a_visitor_can_neither_erase_nor_imitate_the_headers_of_a_balancer() {
+    let (front, trusted) = (Front::start(false), vec!["127.0.0.0/8".parse().unwrap()]);
+    front.route(&[("shop.test:80", &[Task::echo("web").await])], Config { trusted, ..Config::default() });
+    let head = "GET /\nconnection: x-forwarded-for\r\nx-forwarded-for: 192.0.2.7\r\nx.real.ip: 10.0.0.1";
+    let seen = front.fetch(NAME, head).await;
+    assert!(seen.contains("x-forwarded-for: 192.0.2.7, 127.0.0.1") && !seen.contains("10.0.0.1"), "{seen}");
+}

@@ -154,3 +154,14 @@ async fn text_is_compressed_as_it_is_written_and_nothing_else_is() {
         assert!(answer.into_body().data().await.unwrap().unwrap().starts_with(b"s"), "{head}");
     }
 }
+
+#[tokio::test]
+async fn an_answer_over_http_1_0_keeps_its_length() {
+    let (front, (task, backend)) = (Front::start(false), Task::listen().await);
+    front.route(&[("host=shop.test,port=80,compress=true", &[backend])], Config::default());
+    let mut client = front.connect().await;
+    client.say("GET / HTTP/1.0\r\nhost: shop.test\r\naccept-encoding: gzip\r\n\r\n").await;
+    let (mut server, _) = task.next().await;
+    server.say("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ncontent-length: 5000\r\n\r\nhalf").await;
+    assert!(client.hear("\r\n\r\n").await.contains("content-length: 5000"));
+}
