@@ -55,6 +55,10 @@ impl Activity {
         self.is_h2.store(true, Relaxed);
     }
 
+    pub(crate) fn is_h2(&self) -> bool {
+        self.is_h2.load(Relaxed)
+    }
+
     /// Lets the connection outlast a route's timeout, so that its client learns of it.
     pub(crate) fn allow_silence(&self, timeout: Duration) {
         self.idle_limit_ms.fetch_max(millis(timeout + CHECK_EVERY), Relaxed);

@@ -5,13 +5,14 @@ use socket2::SockRef;
 use std::{
     io::{self, IoSlice},
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
     sync::OwnedSemaphorePermit,
+    time::{Sleep, sleep},
 };
 
 use crate::{
@@ -24,6 +25,8 @@ use crate::{
 const BLOCKED_BYTES: u64 = 2 * UNSENT_BYTES as u64 + (64 << 10);
 /// The buffers that an idle connection has anyway can take this much.
 const USUAL_BURST_BYTES: usize = 4 << 10;
+/// How long a client of HTTP/2 may take to receive the last bytes and to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// It holds the connection's admission, also after an upgrade.
 pub(crate) struct Socket {
@@ -35,13 +38,23 @@ pub(crate) struct Socket {
     burst: usize,
     longest_burst: usize,
     is_blocked: bool,
+    closing: Option<Pin<Box<Sleep>>>,
     _admission: (Admission, OwnedSemaphorePermit),
 }
 
 impl Socket {
     pub(crate) fn new(stream: TcpStream, unread: Bytes, admission: Admission, permit: OwnedSemaphorePermit) -> Self {
         let buffers = admission.0.account.charge(0);
-        Self { stream, unread, buffers, burst: 0, longest_burst: 0, is_blocked: false, _admission: (admission, permit) }
+        Self {
+            stream,
+            unread,
+            buffers,
+            burst: 0,
+            longest_burst: 0,
+            is_blocked: false,
+            closing: None,
+            _admission: (admission, permit),
+        }
     }
 
     fn charge(&mut self) {
@@ -64,7 +77,7 @@ impl AsyncRead for Socket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         if self.unread.is_empty() {
-            std::task::ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+            ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         } else {
             let count = self.unread.len().min(buf.remaining());
             buf.put_slice(&self.unread[..count]);
@@ -103,8 +116,23 @@ impl AsyncWrite for Socket {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
+    /// A client of HTTP/2 sends WINDOW_UPDATE while it receives. A closed socket would answer that with a reset, and drop its
+    /// unsent data (RFC 9112 §9.6).
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        let Self { stream, closing, buffers, .. } = &mut *self;
+        if closing.is_none() {
+            ready!(Pin::new(&mut *stream).poll_shutdown(cx))?;
+            *closing = buffers.account.activity.is_h2().then(|| Box::pin(sleep(CLOSE_TIMEOUT)));
+        }
+        while closing.as_mut().is_some_and(|timeout| timeout.as_mut().poll(cx).is_pending()) {
+            let mut bytes = [0; USUAL_BURST_BYTES];
+            let mut discarded = ReadBuf::new(&mut bytes);
+            ready!(Pin::new(&mut *stream).poll_read(cx, &mut discarded))?;
+            if discarded.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -114,5 +142,35 @@ impl Drop for Socket {
         if self.buffers.account.evicted.is_cancelled() {
             let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Limits, budget::Budget};
+    use std::sync::Arc;
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+        sync::Semaphore,
+    };
+
+    #[tokio::test]
+    async fn a_client_of_http_2_that_writes_while_it_reads_gets_the_last_bytes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let admission = Arc::new(Budget::new(Limits { connections: 100, memory_bytes: 64 << 20 })).admit(None).unwrap();
+        admission.0.account.activity.begin_h2();
+        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        let mut socket = Socket::new(listener.accept().await.unwrap().0, Bytes::new(), admission, permit);
+        let server =
+            tokio::spawn(async move { socket.write_all(&vec![0; 8 << 20]).await.and(socket.shutdown().await) });
+        for _ in 0..1024 {
+            client.write_all(b"more").await.unwrap();
+            client.read_exact(&mut [0; 8 << 10]).await.unwrap();
+        }
+        drop(client);
+        server.await.unwrap().unwrap();
     }
 }
