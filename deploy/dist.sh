@@ -31,11 +31,9 @@ take() {
     "${binutils}objcopy" --strip-all --add-gnu-debuglink="$symbols/$3" "$programs/$1" "$2/$1"
 }
 
-# With the daemon selected both times, the two builds share their dependencies.
-packages=(--package shoal --package shoal-daemon)
-build "${PROFILE:-dist}" "${packages[@]}" --bin shoal --no-default-features
+build "${PROFILE:-dist}" --package shoal --bin shoal --no-default-features
 take shoal "$client" shoal-client.debug
-build "${PROFILE:-dist}" "${packages[@]}" --bin shoal --bin shoal-supervisor
+build "${PROFILE:-dist}" --package shoal --bin shoal --bin shoal-supervisor
 take shoal "$host" shoal.debug
 take shoal-supervisor "$host" shoal-supervisor.debug
 
