@@ -61,7 +61,7 @@ pub(crate) async fn answer(client: Arc<Client>, request: Request<Incoming>) -> R
         response.headers_mut().entry(STRICT_TRANSPORT_SECURITY).or_insert(value);
     }
     if is_traced {
-        let task = exchange.lease.as_ref().and_then(|lease| lease.task.name.parse().ok());
+        let task = exchange.task().and_then(|task| task.name.parse().ok());
         response.headers_mut().insert(&head::TRACE, task.unwrap_or(HeaderValue::from_static("")));
     }
     exchange.status = Some(response.status());
@@ -216,11 +216,13 @@ impl Exchange {
         };
         let is_buffered =
             source == Source::Task { is_h2: false } && !self.options.as_ref().is_some_and(|it| it.is_unbuffered);
-        Ok(match self.client.shared.spool.as_ref().filter(|_| is_buffered && read_ahead::is_useful(&response)) {
-            Some(spool) => response
-                .map(|body| Content::ReadAhead(ReadAhead::new(body, spool.clone(), &self.client.account).into())),
-            None => response,
-        })
+        Ok(
+            match self.client.shared.spool.as_ref().filter(|_| is_buffered && read_ahead::is_useful(&response)).cloned()
+            {
+                Some(spool) => response.map(|body| Content::ReadAhead(ReadAhead::new(body, spool, self).into())),
+                None => response,
+            },
+        )
     }
 
     fn refuse(&mut self, refusal: Refusal) -> Response<Content> {

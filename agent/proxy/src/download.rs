@@ -16,7 +16,6 @@ use self::{compress::Compressed, read_ahead::ReadAhead};
 use crate::{
     exchange::Exchange,
     flow::{Chunk, Flow},
-    task::Lease,
 };
 
 #[derive(Debug)]
@@ -92,9 +91,5 @@ impl Body for Download {
 impl Drop for Download {
     fn drop(&mut self) {
         self.exchange.is_complete |= self.size_hint().exact() == Some(0) || self.is_end_stream();
-        // The task may have ended its answer long ago, and be about to close the idle connection.
-        if matches!(&self.content, Content::ReadAhead(body) if body.has_begun()) {
-            self.exchange.lease.iter_mut().for_each(Lease::close);
-        }
     }
 }

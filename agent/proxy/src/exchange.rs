@@ -10,7 +10,7 @@ use crate::{
     budget::{Account, Charge},
     meter::Meter,
     shared::Shared,
-    task::Lease,
+    task::{Lease, Task},
 };
 
 /// The status in the log for a client that has left before the answer, as in nginx.
@@ -48,6 +48,8 @@ pub(crate) struct Exchange {
     /// The guards that the request has met.
     pub(crate) guards: Vec<Arc<Guard>>,
     pub(crate) lease: Option<Lease>,
+    /// The task of a lease that was handed over.
+    answered_by: Option<Arc<Task>>,
     pub(crate) charge: Option<Charge>,
     pub(crate) status: Option<StatusCode>,
     pub(crate) bytes: u64,
@@ -68,6 +70,7 @@ impl Exchange {
             options: None,
             guards: Vec::new(),
             lease: None,
+            answered_by: None,
             charge: None,
             status: None,
             bytes: 0,
@@ -75,6 +78,15 @@ impl Exchange {
             error: None,
             client,
         })
+    }
+
+    pub(crate) fn task(&self) -> Option<&Arc<Task>> {
+        self.lease.as_ref().map(|lease| &lease.task).or(self.answered_by.as_ref())
+    }
+
+    pub(crate) fn hand_over_lease(&mut self) -> Option<Lease> {
+        self.answered_by = self.task().cloned();
+        self.lease.take()
     }
 
     fn why_failed(&self) -> &str {
@@ -110,7 +122,7 @@ impl Drop for Exchange {
             bytes: self.bytes,
             micros: u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
             service: &meter.service,
-            task: self.lease.as_ref().map_or("", |lease| &lease.task.name),
+            task: self.task().map_or("", |task| &task.name),
             error: self.why_failed(),
         });
     }

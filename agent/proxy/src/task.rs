@@ -206,10 +206,6 @@ impl Lease {
         Ok(())
     }
 
-    pub(crate) fn close(&mut self) {
-        self.connection = None;
-    }
-
     pub(crate) async fn send(&mut self, request: Request<Upload>) -> Result<Response<Incoming>, Failure> {
         let failure = |mut error: TrySendError<Request<Upload>>| match error.take_message() {
             Some(request) => Failure::Unsent(Box::new(request)),

@@ -23,9 +23,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Content, Part};
 use crate::{
-    budget::{Account, Charge},
+    budget::{Charge, Holder},
+    exchange::Exchange,
     limits::RECEIVE_BYTES,
     spool::{BLOCK_BYTES, Block, Read, Spool},
+    task::Lease,
 };
 
 /// Most answers have passed after this time, and so need no copy and no disk.
@@ -57,6 +59,7 @@ struct Buffer {
     queue: Mutex<Queue>,
     /// Notified when the client has taken a part.
     taken: Notify,
+    visitor: Holder,
 }
 
 /// The client gets `stored`, then `newest`, and then `end`.
@@ -64,6 +67,8 @@ struct Buffer {
 struct Queue {
     /// The client reads this itself, until [`Buffer::fill`] takes it.
     source: Option<Content>,
+    /// It ends with the source, because a server may keep its worker for as long as the connection.
+    lease: Option<Lease>,
     stored: VecDeque<Block>,
     newest: Vec<u8>,
     /// Trailers, an error or nothing, once the source has ended.
@@ -73,23 +78,21 @@ struct Queue {
 }
 
 impl ReadAhead {
-    pub(crate) fn new(source: Content, spool: Spool, account: &Arc<Account>) -> Self {
-        let (left_bytes, charge) = (source.size_hint().exact(), account.charge(0));
+    pub(crate) fn new(source: Content, spool: Spool, exchange: &mut Exchange) -> Self {
+        let (lease, visitor) = (exchange.hand_over_lease(), Holder::of(exchange.visitor));
+        let (left_bytes, charge) = (source.size_hint().exact(), exchange.client.account.charge(0));
         let queue = Queue {
             source: Some(source),
+            lease,
             stored: VecDeque::new(),
             newest: Vec::new(),
             end: None,
             client: None,
             charge,
         };
-        let buffer = Arc::new(Buffer { queue: Mutex::new(queue), taken: Notify::new() });
+        let buffer = Arc::new(Buffer { queue: Mutex::new(queue), taken: Notify::new(), visitor });
         let filler = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&buffer).fill(spool)));
         Self { buffer, reading: None, left_bytes, _filler: filler }
-    }
-
-    pub(crate) fn has_begun(&self) -> bool {
-        lock(&self.buffer.queue).source.is_none()
     }
 
     pub(crate) fn size_hint(&self) -> SizeHint {
@@ -147,7 +150,7 @@ impl Buffer {
         let mut queue = lock(&self.queue);
         match part.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
             Some(data) => queue.newest.extend_from_slice(data),
-            None => queue.end = Some(part),
+            None => (queue.end, queue.lease) = (Some(part), None),
         }
         queue.update_charge();
         queue.client.take().into_iter().for_each(Waker::wake);
@@ -160,8 +163,8 @@ impl Buffer {
 
     /// Moves one block to the disk, unless the client takes it first. If the spool has no room, it only waits.
     async fn store(&self, spool: &Spool) {
-        let held = lock(&self.queue).stored.len();
-        let written = spool.write(held, || lock(&self.queue).newest.get(..BLOCK_BYTES).map(<[u8]>::to_vec)).await;
+        let written =
+            spool.write(self.visitor, || lock(&self.queue).newest.get(..BLOCK_BYTES).map(<[u8]>::to_vec)).await;
         let Some(block) = written else { return sleep(RETRY_PAUSE).await };
         let mut queue = lock(&self.queue);
         if !queue.newest.is_empty() {

@@ -213,13 +213,11 @@ async fn a_task_is_rid_of_its_answers_before_slow_clients_read_them() {
         for (first, missing) in round {
             let (client, body) = (front.ask("GET", "connection: close\r\n\r\n").await, body(first));
             let (mut server, _) = task.next().await;
-            server
-                .say(&format!(
-                    "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
-                    body.len() + missing
-                ))
-                .await;
+            server.say(&format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len() + missing)).await;
             timeout(STUCK, server.0.write_all(&body)).await.unwrap().unwrap();
+            if missing == 0 {
+                assert_eq!(timeout(STUCK, server.rest()).await.unwrap(), "", "the connection is closed too");
+            }
             clients.push((client, body, missing));
         }
         for (mut client, body, missing) in clients {
