@@ -174,7 +174,11 @@ fn the_default_bridge_keeps_teams_apart(teams: &Teams<'_>) -> anyhow::Result<()>
     eventually("his own container reaches it", SETTLE_TIMEOUT, || {
         has(&teams.bob(&format!("exec --node w1 bank_peer {get}"))?, "his")
     })?;
-    teams.user("ana", &format!("exec --node w1 shop_x {get}"))?.failure(TIMED_OUT)?;
+    let blocked = teams.user("ana", &format!("exec --node w1 shop_x {get}"))?;
+    // The kernel gives up on ARP after 3 s too.
+    if !blocked.stderr.contains("No route to host") {
+        blocked.failure(TIMED_OUT)?;
+    }
     has(&teams.sh(&format!("shoal trace shop_x {his}:80"))?.stdout, "different teams")?;
     has(&teams.ana("exec --node w1 shop_x timeout 10 wget -qO- 172.31.0.101:8081")?, "his")?;
     for name in ["pay.example.test", "shop_x"] {
