@@ -31,11 +31,11 @@ take() {
     "${binutils}objcopy" --strip-all --add-gnu-debuglink="$symbols/$3" "$programs/$1" "$2/$1"
 }
 
-build "${PROFILE:-dist}" --package shoal --bin shoal --no-default-features
-take shoal "$client" shoal-client.debug
 build "${PROFILE:-dist}" --package shoal --bin shoal --bin shoal-supervisor
 take shoal "$host" shoal.debug
 take shoal-supervisor "$host" shoal-supervisor.debug
+build "${PROFILE:-dist}" --package shoal --bin shoal --no-default-features
+take shoal "$client" shoal-client.debug
 
 deploy/licenses.sh >"$work/THIRD-PARTY-LICENSES"
 cp deploy/{quickstart,checks,deps}.sh "$host/deploy"
