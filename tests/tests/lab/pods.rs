@@ -68,6 +68,13 @@ fn the_containers_of_a_pod_share_an_address_that_outlives_them() -> anyhow::Resu
         ensure!(listed.is_empty(), "{listed}");
         lab.shoal("w1", ["pod", "start", "shop"])?.success()?;
         eventually("the pod works after a stop", SETTLE_TIMEOUT, works)?;
+
+        // A prune removes the stopped containers, which frees their names. The pod keeps its network and its port.
+        lab.shoal("w1", ["pod", "stop", "shop"])?.success()?;
+        lab.shoal("w1", ["system", "prune", "-f"])?.success()?;
+        run("web", &["serve"])?;
+        run("side", &["serve", "81"])?;
+        eventually("the pod works after a prune", SETTLE_TIMEOUT, works)?;
         ensure!(address()? == before, "the address has changed");
 
         lab.shoal("w1", ["pod", "rm", "-f", "shop"])?.success()?;

@@ -111,11 +111,11 @@ fn output_reaches_syslog_and_journald_and_stays_in_the_log() -> anyhow::Result<(
         lab.import("page")?;
         let got = lab.dir("m1")?.join("received");
         let receiver = format!(
-            "import select, socket as s\n\
+            "import select, time, socket as s\n\
              a = [s.socket(s.AF_UNIX, s.SOCK_DGRAM), s.socket(s.AF_INET, s.SOCK_DGRAM)]\n\
              a[0].bind('/run/systemd/journal/socket'); a[1].bind(('127.0.0.1', 5514))\n\
              out = open({got:?}, 'wb', 0)\n\
-             while True: out.write(select.select(a, [], [])[0][0].recv(65536))"
+             while True: out.write(select.select(a, [], [])[0][0].recv(65536)); time.sleep(0.02)"
         );
         let start = "mkdir -p /run/systemd/journal; setsid python3 -c \"$0\" </dev/null >/dev/null 2>&1 &";
         lab.exec("m1", ["sh", "-c", start, &receiver])?.success()?;
@@ -139,6 +139,14 @@ fn output_reaches_syslog_and_journald_and_stays_in_the_log() -> anyhow::Result<(
             shoal(lab, "run --rm --log-driver syslog --log-opt syslog-address=tcp://127.0.0.1:9 page echo third")?
                 == "third\n"
         );
-        Ok(())
+        // The receiver takes 50 lines a second. A container that waited for it would need minutes for the lines that no queue holds.
+        let flood = "yes $(printf %01000d 0) | head -n 16000; touch /out/done";
+        sh(lab, "m1", &format!("shoal run -d --name flood --log-driver journald -v out:/out page sh -c '{flood}'"))?;
+        eventually("the container has written all lines, and the receiver has some", DETECTION_TIMEOUT, || {
+            ensure!(lab.data("m1")?.join("volumes/out/done").exists(), "the container still writes");
+            let lines = std::fs::read_to_string(&got)?.matches("CONTAINER_NAME=flood\n").count();
+            ensure!((1..8000).contains(&lines), "the receiver has {lines} lines");
+            Ok(())
+        })
     })
 }

@@ -61,6 +61,7 @@ fn slow_certificates_come_when_they_can_and_never_get_worse() -> anyhow::Result<
         site.is_trusted("issuer.pem", "shop.example")?;
         a_renewal_gives_a_new_key(site).context("a renewal")?;
         secrets_are_read_or_refused(site).context("secrets")?;
+        a_worker_has_keys_only_in_memory(site).context("keys")?;
         a_probe_hastens_the_order(site).context("the probe")?;
         a_ca_for_tests_replaces_nothing(site, &account).context("another CA")
     })
@@ -124,6 +125,27 @@ fn secrets_are_read_or_refused(site: &Site<'_>) -> anyhow::Result<()> {
     site.sh(&add("own.example"))?;
     let serial = site.sh("openssl x509 -noout -serial -in next.crt")?;
     eventually("the new secret is served", SETTLE_TIMEOUT, || has(&site.shown("own.example", "serial")?, serial.trim()))
+}
+
+/// w1 serves `next.key`. A line of that key is searched as text, and as the array of numbers that JSON makes of bytes.
+fn a_worker_has_keys_only_in_memory(site: &Site<'_>) -> anyhow::Result<()> {
+    let key = fs::read_to_string(site.0.dir("m1")?.join("next.key"))?;
+    let line = key.lines().nth(2).context("a line of the key")?;
+    let numbers = Vec::from_iter(line.bytes().map(|byte| byte.to_string())).join(",");
+    let files_in = |places: &str| {
+        site.on("w1", &format!("grep -rlsF --devices=skip -e '{line}' -e '{numbers}' {places} || true"))?.success()
+    };
+    // This also shows that the search can find the key.
+    eventually("the key is in a tmpfs", SETTLE_TIMEOUT, || {
+        let files = files_in("/run/shoal")?.replace('\n', " ");
+        let types = site.on("w1", &format!("stat -f -c %T {files}"))?.success()?;
+        ensure!(types.lines().all(|it| it == "tmpfs"), "{files}: {types}");
+        Ok(())
+    })?;
+    let (data, dir) = (site.0.data("w1")?, site.0.dir("w1")?);
+    let on_disk = files_in(&format!("'{}' '{}/daemon.log'", data.display(), dir.display()))?;
+    ensure!(on_disk.is_empty(), "the key is in {on_disk}");
+    Ok(())
 }
 
 fn a_probe_hastens_the_order(site: &Site<'_>) -> anyhow::Result<()> {

@@ -127,6 +127,34 @@ pub(super) fn survive(lab: &Lab, storage: &mut Storage<'_>, step: Step, victim: 
     bail!("the step was never seen")
 }
 
+/// Stops the process that copies while the task is frozen. The pause then lasts until the daemon ends it, which is long enough
+/// for several health checks to fail. No other snapshot may be under way on w1.
+pub(super) fn a_long_pause_ends_and_fails_no_health_check(lab: &Lab) -> anyhow::Result<()> {
+    let create = "shoal service create -q --update-monitor 0s --no-resolve-image --name checked \
+                  --constraint node.hostname==w1 --mount src=checked,dst=/a --health-cmd 'echo >>/a/checks' \
+                  --health-interval 500ms --health-timeout 3s --health-retries 2 page sh -c \
+                  \"trap 'touch /a/stopped; exit' TERM; while :; do touch /a/ballast; usleep 20000; done\"";
+    ask(lab, create)?;
+    let volume = lab.data("w1")?.join("volumes/checked");
+    let checks = || Ok::<_, anyhow::Error>(std::fs::metadata(volume.join("checks"))?.len());
+    eventually("a pause is prolonged", SETTLE_TIMEOUT, || {
+        ask(lab, "rm -f ended; shoal exec checked.1 dd if=/dev/urandom of=/a/ballast bs=1M count=40")?;
+        thread::scope(|scope| {
+            let command = scope.spawn(|| sh(lab, "m1", "shoal snapshot create checked; touch ended"));
+            let held = sh(lab, "w1", &hold(lab, "w1", Step::Frozen));
+            command.join().map_err(|_| anyhow!("the command has panicked"))??;
+            held?.success()
+        })
+    })?;
+    let before = checks()?;
+    eventually("health checks run again", SETTLE_TIMEOUT, || {
+        ensure!(checks()? >= before + 4);
+        Ok(())
+    })?;
+    ensure!(!volume.join("stopped").exists(), "the task was stopped");
+    ask(lab, "shoal service rm checked").map(drop)
+}
+
 #[test]
 #[ignore = "needs rclone, and takes long: tests/scripts/snapshots.sh faults"]
 fn everybody_dies_at_every_step() -> anyhow::Result<()> {

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context as _, ensure};
 use shoal_tests::{Lab, Shape, eventually, in_lab};
 
-use super::{SETTLE_TIMEOUT, ask, has, sh};
+use super::{SETTLE_TIMEOUT, ask, faults, has, sh};
 
 /// A shell drops the blank.
 const KEYS: &str = "export RESTIC_PASSWORD=a-long-random-password \n";
@@ -32,6 +32,7 @@ fn slow_a_restore_gives_nothing_up_and_can_be_undone() -> anyhow::Result<()> {
         lab.import("page")?;
         fs::write(lab.dir("m1")?.join("keys"), KEYS)?;
         ask(lab, "shoal snapshot setup $PWD/repository --env-file keys")?;
+        faults::a_long_pause_ends_and_fails_no_health_check(lab).context("a long pause")?;
         let create = "shoal service create -q --update-monitor 0s --no-resolve-image --constraint node.role==worker";
         ask(lab, &format!("{create} --name db --snapshot-every 1h --mount src=rows,dst=/d page sh -c \"{TASK}\""))?;
         ask(lab, &format!("{create} --name other --mount src=other,dst=/d page sh -c \"{TASK}\""))?;
