@@ -45,18 +45,13 @@ fn name(path: &str) -> String {
     path.strip_prefix(OF_A_SERVICE).map_or_else(|| format!("top-level `{path}`"), |key| format!("`{key}`"))
 }
 
-/// One row for all keys for which `of` gives the same text.
+/// One row for each key for which `of` gives a text. The keys of a service come first, in the order of the alphabet.
 fn rows(title: &str, of: impl Fn(&Key) -> Option<&'static str>) -> String {
-    let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for key in KEYS {
-        if let Some(why) = of(key) {
-            keys.entry(why).or_default().push(key.path);
-        }
-    }
+    let mut keys = Vec::from_iter(KEYS.iter().filter_map(|key| Some((key.path, of(key)?))));
+    keys.sort_by_key(|(path, _)| (!path.starts_with(OF_A_SERVICE), *path));
     let mut text = format!("\n## {title}\n\n| Key | |\n|---|---|\n");
-    for (why, keys) in keys {
-        let keys: Vec<String> = keys.into_iter().map(name).collect();
-        writeln!(text, "| {} | {why} |", keys.join(", ")).unwrap();
+    for (path, why) in keys {
+        writeln!(text, "| {} | {why} |", name(path)).unwrap();
     }
     text
 }

@@ -37,12 +37,14 @@ fn reason(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
 #[test]
 fn every_command_and_flag_of_docker_is_there_or_explained() {
     let cli = Cli::command();
-    let (mut works, mut refused, mut unexplained) = (String::new(), BTreeMap::<&str, Vec<String>>::new(), Vec::new());
+    let (mut works, mut unexplained) = (String::new(), Vec::new());
+    // Readers look for a command or a flag, so these order the rows.
+    let (mut refused_commands, mut refused_flags) = (BTreeMap::new(), BTreeMap::<(&str, &str), Vec<String>>::new());
     for line in DOCKER.lines() {
         let (name, known) = line.split_once(':').unwrap();
         let Some(command) = find(&cli, name) else {
             match [name].into_iter().chain(name.split(' ')).find_map(|word| reason(VERBS, word)) {
-                Some(why) => refused.entry(why).or_default().push(format!("`{name}`")),
+                Some(why) => _ = refused_commands.insert(name, why),
                 None => unexplained.push(name.to_owned()),
             }
             continue;
@@ -53,7 +55,7 @@ fn every_command_and_flag_of_docker_is_there_or_explained() {
             let long = format!("--{flag}");
             match (has(command, flag), reason(&refusals, &long)) {
                 (true, _) => there.push(format!("`{long}`")),
-                (false, Some(why)) => refused.entry(why).or_default().push(format!("`{name} {long}`")),
+                (false, Some(why)) => refused_flags.entry((flag, why)).or_default().push(format!("`{name}`")),
                 (false, None) => unexplained.push(format!("{name} {long}")),
             }
         }
@@ -62,10 +64,15 @@ fn every_command_and_flag_of_docker_is_there_or_explained() {
     assert!(unexplained.is_empty(), "{}", unexplained.join("\n"));
     let mut text =
         "# Docker's commands and flags\n\nA test writes this page: it compares the help texts of Docker 28 with Shoal's. \
-         `container run` and the like are the same as `run`.\n\n## Refused, and what to do instead\n\n| | |\n|---|---|\n"
+         `container run` and the like are the same as `run`.\n\n## Refused, and what to do instead\n\n| Command | |\n|---|---|\n"
             .to_owned();
-    for (why, what) in refused {
-        writeln!(text, "| {} | {why} |", what.join(", ")).unwrap();
+    for (name, why) in refused_commands {
+        writeln!(text, "| `{name}` | {why} |").unwrap();
+    }
+    text += "\n| Flag | Of | |\n|---|---|---|\n";
+    for ((flag, why), mut commands) in refused_flags {
+        commands.sort();
+        writeln!(text, "| `--{flag}` | {} | {why} |", commands.join(", ")).unwrap();
     }
     write!(text, "\n## Supported\n\n| Command | Flags |\n|---|---|\n{works}").unwrap();
     if std::env::var_os("SHOAL_WRITE_GUIDE").is_some() {
