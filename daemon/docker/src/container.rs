@@ -6,12 +6,15 @@ mod inspect;
 mod summary;
 
 use serde::Serialize;
+use shoal_common::container::{Phase, Wanted};
 use shoal_proto::pb;
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     merged::Merged,
+    phase,
     text::{approximately, listed, some_id, time},
+    wanted,
 };
 pub use api::*;
 pub use inspect::*;
@@ -82,18 +85,18 @@ fn health(status: &pb::RunStatus) -> &str {
 fn status(c: &pb::Container, ago: impl Fn(u64) -> String) -> String {
     let s = c.status.clone().unwrap_or_default();
     let code = s.exit_code.map(|code| format!(" ({code})")).unwrap_or_default();
-    match (c.wanted.as_str(), s.phase.as_str()) {
-        ("removed", _) => "Removal In Progress".to_owned(),
-        (_, "running" | "restarting") if c.host_down => "Unknown (its host is down)".to_owned(),
-        (_, "running") => match s.health.as_str() {
+    match (wanted(c), phase(&s)) {
+        (Some(Wanted::Removed), _) => "Removal In Progress".to_owned(),
+        (_, Some(Phase::Running | Phase::Restarting)) if c.host_down => "Unknown (its host is down)".to_owned(),
+        (_, Some(Phase::Running)) => match s.health.as_str() {
             "" => format!("Up {}", ago(s.since_ms)),
             "starting" => format!("Up {} (health: starting)", ago(s.since_ms)),
             health => format!("Up {} ({health})", ago(s.since_ms)),
         },
-        (_, "restarting") => format!("Restarting{code} {} ago", ago(s.since_ms)),
-        (_, "exited") if s.exit_code.is_none() && s.message.is_empty() => "Created".to_owned(),
-        (_, "exited") => format!("Exited{code} {} ago", ago(s.since_ms)),
-        ("running", _) => "Starting".to_owned(),
+        (_, Some(Phase::Restarting)) => format!("Restarting{code} {} ago", ago(s.since_ms)),
+        (_, Some(Phase::Exited)) if s.exit_code.is_none() && s.message.is_empty() => "Created".to_owned(),
+        (_, Some(Phase::Exited)) => format!("Exited{code} {} ago", ago(s.since_ms)),
+        (Some(Wanted::Running), _) => "Starting".to_owned(),
         (_, _) => "Created".to_owned(),
     }
 }

@@ -30,7 +30,11 @@ pub mod unset;
 pub mod volume;
 
 use serde::Serialize;
-use shoal_common::name::Labels;
+use shoal_common::{
+    container::{Phase, Wanted},
+    name::Labels,
+};
+use shoal_proto::pb;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -56,6 +60,16 @@ pub struct Platform {
 /// Serializes as `{}`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Empty {}
+
+/// `None` if a newer daemon has sent a word that this version does not know.
+fn phase(status: &pb::RunStatus) -> Option<Phase> {
+    status.phase.parse().ok()
+}
+
+/// `None` if a newer daemon has sent a word that this version does not know.
+fn wanted(container: &pb::Container) -> Option<Wanted> {
+    container.wanted.parse().ok()
+}
 
 /// Builds a set as Go writes it: an object whose values are `{}`.
 fn set_of(names: &[String]) -> BTreeMap<String, Empty> {

@@ -1,13 +1,16 @@
 //! Pods.
 
 use serde::Serialize;
+use shoal_common::container::{Phase, Wanted};
 use shoal_proto::pb;
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     Labels,
     container::{EndpointSettings, NodeRef, PortMap, inspected as of_container, ports},
+    phase,
     text::{approximately, some_id, time},
+    wanted,
 };
 
 /// A row of `pod ls`.
@@ -28,7 +31,7 @@ pub struct Row {
 
 pub fn row(pod: &pb::Container, members: &[pb::Container], now_ms: u64) -> Row {
     let ago = |ms: u64| approximately(Duration::from_millis(now_ms.saturating_sub(ms)));
-    let run = members.iter().filter(|c| phase(c) == "running").count();
+    let run = members.iter().filter(|c| c.status.as_ref().and_then(phase) == Some(Phase::Running)).count();
     let addresses = pod.endpoints.iter().flat_map(|e| [e.v4.clone(), e.v6.clone()]).filter(|ip| !ip.is_empty());
     Row {
         id: some_id("task", pod.id),
@@ -42,20 +45,16 @@ pub fn row(pod: &pb::Container, members: &[pb::Container], now_ms: u64) -> Row {
     }
 }
 
-fn phase(c: &pb::Container) -> &str {
-    c.status.as_ref().map_or("", |status| status.phase.as_str())
-}
-
 fn status(pod: &pb::Container, ago: impl Fn(u64) -> String) -> String {
     let status = pod.status.clone().unwrap_or_default();
-    match (pod.wanted.as_str(), status.phase.as_str()) {
-        ("removed", _) => "Removal In Progress".to_owned(),
-        (_, "running") if pod.host_down => "Unknown (its host is down)".to_owned(),
-        ("stopped", "running") => "Stopping".to_owned(),
-        (_, "running") => format!("Up {}", ago(status.since_ms)),
-        (_, "exited") if status.unstarted => format!("Failed: {}", status.message),
-        ("running", _) => "Starting".to_owned(),
-        (_, "exited") => format!("Stopped {} ago", ago(status.since_ms)),
+    match (wanted(pod), phase(&status)) {
+        (Some(Wanted::Removed), _) => "Removal In Progress".to_owned(),
+        (_, Some(Phase::Running)) if pod.host_down => "Unknown (its host is down)".to_owned(),
+        (Some(Wanted::Stopped), Some(Phase::Running)) => "Stopping".to_owned(),
+        (_, Some(Phase::Running)) => format!("Up {}", ago(status.since_ms)),
+        (_, Some(Phase::Exited)) if status.unstarted => format!("Failed: {}", status.message),
+        (Some(Wanted::Running), _) => "Starting".to_owned(),
+        (_, Some(Phase::Exited)) => format!("Stopped {} ago", ago(status.since_ms)),
         (_, _) => "Created".to_owned(),
     }
 }
@@ -100,7 +99,7 @@ pub fn inspected(pod: &pb::Container, members: &[pb::Container]) -> Pod {
             id: some_id("task", c.id),
             name: spec.name,
             image: spec.container.unwrap_or_default().image,
-            state: phase(c).to_owned(),
+            state: c.status.clone().unwrap_or_default().phase,
         }
     };
     Pod {

@@ -4,7 +4,7 @@ mod endpoints;
 mod respell;
 
 use serde::Serialize;
-use shoal_common::{network::BridgeOptions, service::Propagation};
+use shoal_common::{container::Phase, network::BridgeOptions, service::Propagation};
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::{
     Empty, Labels,
     merged::Merged,
     mount::Mount,
-    set_of,
+    phase, set_of,
     text::{NEVER, nanos, some_id, time},
     tuning::HostTuning,
     unset,
@@ -268,7 +268,7 @@ pub fn inspected(
     let mut exposed_ports = set_of(&[merged.exposed_ports, spec.exposed.clone()].concat());
     exposed_ports.extend(spec.ports.iter().chain(&c.ports).map(|p| (port_name(p), Empty {})));
     // As in Docker, only a container that runs on networks of its own has ports.
-    let open = exposed_ports.keys().filter(|_| status.phase == "running" && spec.stack == "own");
+    let open = exposed_ports.keys().filter(|_| phase(&status) == Some(Phase::Running) && spec.stack == "own");
     let ports = open
         .chain(published.keys())
         .map(|port| (port.clone(), published.get(port).cloned().unwrap_or_default()))
@@ -336,15 +336,17 @@ fn hostname(c: &pb::Container, name: &str) -> String {
 }
 
 fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: Option<&pb::ContainerStats>) -> State {
-    let (started_ms, finished_ms) = match status.phase.as_str() {
+    let (started_ms, finished_ms) = match phase(status) {
         // After a restart, the end of the previous run is no longer known.
-        "running" => (status.since_ms, 0),
-        "created" => (0, 0),
-        _ => (described.map_or(0, |described| described.started_at_ms), status.since_ms),
+        Some(Phase::Running) => (status.since_ms, 0),
+        Some(Phase::Created) => (0, 0),
+        Some(Phase::Restarting | Phase::Exited | Phase::Removed) | None => {
+            (described.map_or(0, |described| described.started_at_ms), status.since_ms)
+        }
     };
     let [started_at, finished_at] =
         [started_ms, finished_ms].map(|ms| if ms == 0 { NEVER.to_owned() } else { time(ms) });
-    let runs = status.phase == "running";
+    let runs = phase(status) == Some(Phase::Running);
     let paused = described.is_some_and(|described| described.paused);
     // While a container runs, the message is about its health check.
     let (error, output) = if runs { ("", &*status.message) } else { (&*status.message, "") };
@@ -353,7 +355,7 @@ fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: O
         status: if paused { "paused".to_owned() } else { status.phase.clone() },
         running: runs,
         paused,
-        restarting: status.phase == "restarting",
+        restarting: phase(status) == Some(Phase::Restarting),
         oom_killed: described.is_some_and(|described| described.oom_killed),
         pid: running.map_or(0, |now| now.pid),
         exit_code: status.exit_code.unwrap_or(0),

@@ -1,9 +1,10 @@
 //! Small answers to requests that change something.
 
 use serde::Serialize;
+use shoal_common::container::{Phase, Wanted};
 use shoal_proto::pb;
 
-use crate::text::size;
+use crate::{phase, text::size, wanted};
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -35,13 +36,15 @@ impl Exit {
 
     /// `last` is the container as the managers knew it at the end of the wait.
     pub fn of(last: Option<&pb::Container>) -> Self {
-        let Some((status, wanted)) = last.and_then(|last| Some((last.status.as_ref()?, last.wanted.as_str()))) else {
+        let Some((status, wanted)) = last.and_then(|last| Some((last.status.as_ref()?, wanted(last)))) else {
             return Self::failed("the container was removed, and its exit code is not known");
         };
-        let status_code = match (status.exit_code, status.phase.as_str(), wanted) {
+        let status_code = match (status.exit_code, phase(status), wanted) {
             (Some(code), _, _) => code,
-            (None, "running", "removed") => Self::KILLED,
-            (None, "running", _) => return Self::failed("the container runs again, and its exit code is not known"),
+            (None, Some(Phase::Running), Some(Wanted::Removed)) => Self::KILLED,
+            (None, Some(Phase::Running), _) => {
+                return Self::failed("the container runs again, and its exit code is not known");
+            }
             // The container has never had a process.
             (None, _, _) => 0,
         };
