@@ -8,30 +8,27 @@
 //! A task of a silent host does not count as running, and no wait expects its end. If nothing can replace it, a release
 //! or an unchanged service converges without it, as long as another task runs.
 
-use shoal_common::{
-    Timestamp,
-    service::{RestartCondition, UpdatePolicy, UpdateState},
-    task::TaskState,
-};
-use shoal_proto::pb;
+mod observe;
+mod reported;
+mod summary;
+
+use shoal_common::{Timestamp, service::UpdateState};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use crate::state::TaskExt as _;
+use reported::Slot;
+pub use reported::why_ended;
+pub(crate) use reported::{monitor, restart};
+pub use summary::{Summary, TaskLine};
 
 /// How long all tasks must keep running if the service has no new tasks.
 pub const SETTLE: Duration = Duration::from_secs(1);
 /// If tasks are pending or blocked with a reason and nothing changes for this long, the service cannot be placed for now.
 pub const STUCK: Duration = Duration::from_secs(10);
-/// The longest wait for the next health check of a task that runs on unhealthy.
-const NEXT_CHECK_MAX: Duration = Duration::from_secs(40);
 /// The service counts as failing after this many tasks of one slot have failed.
 pub const FAILURES: usize = 3;
-
-const REPEATS: &str = "its command ends with 0 and is started again and again; to run it once, make the service a job \
-                       (mode replicated-job), or set its restart condition to on-failure";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
@@ -63,35 +60,6 @@ pub enum Verdict {
     Removed,
     /// The user's `--timeout` has passed.
     TimedOut,
-}
-
-/// The progress of a service, as a command shows it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Summary {
-    pub name: String,
-    pub spec_version: u64,
-    pub done: u32,
-    pub wanted: u32,
-    /// Old tasks that have not ended yet.
-    pub leaving: u32,
-    pub tasks: Vec<TaskLine>,
-    /// The ids of the tasks that run.
-    pub running: BTreeSet<u64>,
-    /// What the update waits for, if the tasks do not show it.
-    pub update: String,
-    /// The tasks that stay because their slots cannot go on, by reason.
-    pub blocked: BTreeMap<String, Vec<String>>,
-    /// Describes each replica that the wait does without.
-    pub stranded: Vec<String>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TaskLine {
-    pub name: String,
-    pub node: String,
-    pub state: TaskState,
-    /// Why the task waits, or why its predecessor failed.
-    pub message: String,
 }
 
 #[derive(Debug, Clone)]
@@ -129,12 +97,6 @@ pub struct Watch {
     unhealthy: Option<(Verdict, Duration)>,
     under_way: bool,
     enough_failures: usize,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Slot {
-    Replica(u32),
-    Node(u64),
 }
 
 /// The state of the update, as the managers report it.
@@ -193,220 +155,6 @@ impl Watch {
         &self.summary
     }
 
-    pub fn observe(&mut self, reply: &pb::WatchServiceReply, now: Timestamp) {
-        let Some(service) = &reply.service else {
-            self.removed = true;
-            return;
-        };
-        if service.version < self.at_least {
-            return;
-        }
-        // A global service wants no task on a silent host.
-        let counts = |t: &ParsedTask<'_>| !t.task.is_unknown || (t.wanted && matches!(t.slot, Slot::Replica(_)));
-        let counts = |t: &ParsedTask<'_>| counts(t) && !(service.has_completed_before && t.state.is_terminal());
-        let mut tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).filter(counts).collect();
-        let stranded = self.take_stranded(service, &mut tasks);
-        let wanted = service.wanted.saturating_sub(count(stranded.len()));
-        self.note_failures(service, &tasks);
-
-        let only_moves = self.only_moves;
-        let current = |t: &&ParsedTask<'_>| only_moves || t.task.spec_version == service.spec_version;
-        let mut latest: BTreeMap<Slot, &ParsedTask<'_>> = BTreeMap::new();
-        for t in tasks.iter().filter(current).filter(|t| t.wanted || t.state == TaskState::Complete) {
-            let newest = latest.entry(t.slot).or_insert(t);
-            if t.task.id > newest.task.id {
-                *newest = t;
-            }
-        }
-        let ends_well = restart(service) != RestartCondition::Any;
-        let is_job = service.spec.as_ref().is_some_and(|spec| spec.job.is_some());
-        let has_ended_well =
-            |t: &ParsedTask<'_>| t.state == TaskState::Complete && t.task.created_ms >= service.updated_ms;
-        let repeats = !ends_well && !is_job && tasks.iter().filter(current).any(has_ended_well);
-        let done = latest.values().filter(|t| match t.state {
-            TaskState::Running => !is_job && !t.task.is_unknown,
-            TaskState::Complete => ends_well,
-            _ => false,
-        });
-        let done = count(done.count());
-        let live_current = count(tasks.iter().filter(current).filter(|t| t.wanted && !t.state.is_terminal()).count());
-        let stays = |t: &&ParsedTask<'_>| t.wanted && current(t);
-        let leaving = count(tasks.iter().filter(|t| !(t.state.is_terminal() || stays(t))).count());
-        self.note_update(service);
-        let updates = self.update.as_ref().is_some_and(|update| update.state.is_under_way());
-        let whole =
-            done >= wanted && live_current <= service.wanted && leaving == 0 && !updates && !service.is_rebalancing;
-        let running = latest.values().filter(|t| t.state == TaskState::Running).map(|t| t.task.id).collect();
-        let same = running == self.running;
-        let begun = match self.is_kept {
-            true => latest.values().map(|t| t.since()).max().unwrap_or_default().min(now),
-            false => now,
-        };
-        self.whole_since = whole.then(|| self.whole_since.filter(|_| same).unwrap_or(begun));
-        self.running = running;
-        self.settle = self.settle(service, &tasks);
-
-        let pending: Vec<&&ParsedTask<'_>> =
-            latest.values().filter(|t| t.state == TaskState::Pending && !t.message().is_empty()).collect();
-        self.waiting = pending.iter().map(|t| format!("{}: {}", t.task.name, t.message())).collect();
-        let (ended, blocked): (Vec<&ParsedTask<'_>>, Vec<_>) =
-            tasks.iter().filter(|t| t.task.is_blocked).partition(|t| t.state.is_terminal());
-        let has_pending = !self.waiting.is_empty();
-        self.waiting.extend(blocked.iter().map(|t| format!("{}: {}", t.task.name, t.task.reason)));
-        self.given_up = ended.first().map(|t| Verdict::Failing {
-            task: t.task.name.clone(),
-            failures: t.task.failures.max(1) as usize,
-            why: format!("{}; {}", why_ended(t.task), t.task.reason),
-        });
-        self.unhealthy = blocked.iter().find(|t| t.state == TaskState::Unhealthy && stays(t)).map(|t| {
-            let why = format!("{}; {}", t.message(), t.task.reason);
-            (Verdict::Failing { task: t.task.name.clone(), failures: 1, why }, next_check(service))
-        });
-        self.under_way = tasks.iter().any(|t| !(t.state.is_terminal() || stays(&t) || t.task.is_blocked))
-            || !service.waits_for.is_empty()
-            || latest.values().filter(|t| !t.task.is_blocked).any(|t| {
-                matches!(t.state, TaskState::Assigned | TaskState::Preparing | TaskState::Starting)
-                    || (t.state == TaskState::Pending && t.message().is_empty())
-            });
-
-        let fingerprint = Some(reply.tasks.iter().map(|t| (t.id, state_number(t), t.desired)).collect());
-        if fingerprint != self.fingerprint {
-            self.fingerprint = fingerprint;
-            self.moved = now;
-        }
-        self.summary = Summary {
-            name: service.spec.as_ref().map(|s| s.name.clone()).unwrap_or_default(),
-            spec_version: service.spec_version,
-            done: done.min(service.wanted),
-            wanted: service.wanted,
-            leaving: leaving - count(blocked.iter().filter(|t| !stays(t)).count()),
-            tasks: latest.values().map(|t| self.line(t)).collect(),
-            running: self.running.clone(),
-            update: match service.waits_for.as_str() {
-                _ if service.has_completed_before => {
-                    "the job had completed with this version, and is not run again".to_owned()
-                }
-                _ if repeats => REPEATS.to_owned(),
-                why if !why.is_empty() && !has_pending && blocked.is_empty() => why.to_owned(),
-                _ => self.update_line(leaving > 0 || done < wanted),
-            },
-            stranded,
-            blocked: blocked.iter().fold(BTreeMap::new(), |mut all, t| {
-                all.entry(t.task.reason.clone()).or_default().push(t.task.name.clone());
-                all
-            }),
-        };
-    }
-
-    /// Removes the tasks of silent or failing hosts that the wait does without, and describes those whose slots have no other task.
-    fn take_stranded(&self, service: &pb::Service, tasks: &mut Vec<ParsedTask<'_>>) -> Vec<String> {
-        let is_release = service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms);
-        let is_live = |t: &ParsedTask<'_>| t.wanted && !t.state.is_terminal() && !t.task.is_unknown;
-        if !(self.is_kept || is_release) || !tasks.iter().any(|t| is_live(t) && t.state == TaskState::Running) {
-            return Vec::new();
-        }
-        // The task of a silent host may have been given up already, and no other host fits.
-        let lost = BTreeSet::from_iter(tasks.iter().filter(|t| t.state == TaskState::Orphaned).map(|t| t.slot));
-        let has_no_host =
-            |t: &ParsedTask<'_>| t.state == TaskState::Pending && !t.message().is_empty() && lost.contains(&t.slot);
-        let silent =
-            Vec::from_iter(tasks.extract_if(.., |t| (t.task.is_unknown && t.task.is_blocked) || has_no_host(t)));
-        let filled = BTreeSet::from_iter(tasks.iter().filter(|t| is_live(t)).map(|t| t.slot));
-        let alone = silent.iter().filter(|t| !filled.contains(&t.slot));
-        let described = alone.map(|t| {
-            let why = if t.task.is_unknown { &t.task.reason } else { t.message() };
-            (t.slot, format!("{} does not serve: {why}", t.task.name))
-        });
-        let mut described = BTreeMap::from_iter(described);
-        for node in service.update.iter().filter(|_| is_release && !self.is_kept).flat_map(|it| &it.excused_nodes) {
-            described.extend(tasks.extract_if(.., |t| t.slot == Slot::Node(*node)).map(|t| {
-                (t.slot, format!("{} already failed before this update, which did not wait for it", t.task.name))
-            }));
-        }
-        described.into_values().collect()
-    }
-
-    fn note_update(&mut self, service: &pb::Service) {
-        // A state that this version does not know is ignored.
-        let read =
-            |update: &pb::UpdateStatus| Some(Update { state: update.state.parse().ok()?, why: update.message.clone() });
-        self.update = service.update.as_ref().filter(|_| !self.only_moves).and_then(read);
-        if service.version == self.at_least {
-            self.rolls_back = self.update.as_ref().is_some_and(|update| update.state.is_rollback());
-        }
-    }
-
-    fn settle(&mut self, service: &pb::Service, tasks: &[ParsedTask<'_>]) -> Duration {
-        let is_watched = service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms);
-        let is_older = |t: &&ParsedTask<'_>| t.state == TaskState::Running && t.task.created_ms < service.updated_ms;
-        let unchanged =
-            self.unchanged.get_or_insert_with(|| tasks.iter().filter(is_older).map(|t| t.task.id).collect());
-        if !self.is_kept && is_watched && self.update.as_ref().is_some_and(|update| !update.state.is_under_way()) {
-            return Duration::ZERO;
-        }
-        if !self.is_kept && (is_watched || self.running.is_subset(unchanged)) {
-            return SETTLE;
-        }
-        monitor(service).max(SETTLE)
-    }
-
-    /// Says what the update waits for. `is_visible` means that the list of tasks shows that already.
-    fn update_line(&self, is_visible: bool) -> String {
-        match &self.update {
-            Some(Update { state: UpdateState::RollbackStarted, why }) if !self.rolls_back => {
-                format!("the update has failed and is rolled back: {why}")
-            }
-            Some(update) if update.state.is_under_way() && !is_visible => {
-                "the new tasks run, and are watched for failures".to_owned()
-            }
-            Some(_) | None => String::new(),
-        }
-    }
-
-    /// Counts failures here, because the managers forget ended tasks after a while.
-    fn note_failures(&mut self, service: &pb::Service, tasks: &[ParsedTask<'_>]) {
-        let policy = service.spec.as_ref().and_then(|s| s.restart.as_ref());
-        let (condition, attempts) = (restart(service), policy.map_or(0, |policy| policy.max_attempts));
-        self.enough_failures = match (condition, attempts) {
-            (RestartCondition::None, _) => 1,
-            (_, 0) => FAILURES,
-            (_, n) => FAILURES.min(usize::try_from(n).unwrap_or(FAILURES).saturating_add(1)),
-        };
-        let failed = tasks.iter().filter(|t| {
-            t.task.spec_version == service.spec_version && matches!(t.state, TaskState::Failed | TaskState::Rejected)
-        });
-        // Scaling creates no new spec version. Tasks of this version may have failed before the scaling, which is not its fault.
-        let is_fresh = service.spec_version == service.version && !self.only_moves;
-        let is_well = |t: &&ParsedTask<'_>| t.wanted && t.state == TaskState::Running || t.state == TaskState::Complete;
-        let well: BTreeSet<Slot> = tasks.iter().filter(is_well).map(|t| t.slot).collect();
-        let is_busy = |t: &&ParsedTask<'_>| t.wanted && !t.state.is_terminal() || t.state == TaskState::Complete;
-        let busy: BTreeSet<Slot> = tasks.iter().filter(is_busy).map(|t| t.slot).collect();
-        for t in failed {
-            if self.is_kept && well.contains(&t.slot) {
-                continue;
-            }
-            // The restart policy may have given up on the slot. Then this failure is the last one, and has to count.
-            let may_be_final = (condition == RestartCondition::None || attempts > 0) && !busy.contains(&t.slot);
-            if self.fingerprint.is_none() && !is_fresh && !self.is_kept && !may_be_final {
-                self.old_failures.insert(t.task.id);
-            } else if !self.old_failures.contains(&t.task.id) {
-                let ended = Ended { name: t.task.name.clone(), why: why_ended(t.task) };
-                self.failures.entry(t.slot).or_default().insert(t.task.id, ended);
-            }
-        }
-    }
-
-    fn line(&self, t: &ParsedTask<'_>) -> TaskLine {
-        let mut message = t.message().to_owned();
-        if message.is_empty()
-            && let Some((_, before)) = self.failures.get(&t.slot).and_then(|f| f.last_key_value())
-            && t.state != TaskState::Running
-        {
-            message = format!("the previous task failed: {}", before.why);
-        }
-        TaskLine { name: t.task.name.clone(), node: t.task.node_name.clone(), state: t.state, message }
-    }
-
     pub fn verdict(&self, now: Timestamp) -> Verdict {
         if self.removed {
             return Verdict::Removed;
@@ -461,66 +209,6 @@ impl Watch {
         }
         Verdict::Waiting { again }
     }
-}
-
-fn next_check(service: &pb::Service) -> Duration {
-    let interval_ms = || Some(service.spec.as_ref()?.container.as_ref()?.health.as_ref()?.interval_ms);
-    interval_ms().filter(|ms| *ms > 0).map_or(NEXT_CHECK_MAX, Duration::from_millis).min(NEXT_CHECK_MAX)
-}
-
-/// A task with its enums parsed. A task in a state that this version does not know is ignored.
-#[derive(Debug)]
-struct ParsedTask<'a> {
-    task: &'a pb::Task,
-    slot: Slot,
-    state: TaskState,
-    wanted: bool,
-}
-
-impl<'a> ParsedTask<'a> {
-    fn of(task: &'a pb::Task) -> Option<Self> {
-        let slot = match task.slot?.slot? {
-            pb::slot::Slot::Replica(n) => Slot::Replica(n),
-            pb::slot::Slot::Node(n) => Slot::Node(n),
-        };
-        Some(Self { task, slot, state: task.state()?, wanted: task.is_wanted() })
-    }
-
-    fn message(&self) -> &'a str {
-        self.task.status.as_ref().map_or("", |s| &s.message)
-    }
-
-    fn since(&self) -> Timestamp {
-        Timestamp(self.task.status.as_ref().map_or(0, |s| s.since_ms))
-    }
-}
-
-pub fn why_ended(task: &pb::Task) -> String {
-    let status = task.status.clone().unwrap_or_default();
-    match (status.message.as_str(), status.exit_code) {
-        ("", Some(code)) => format!("ended with exit code {code}"),
-        ("", None) => task.state().map(|state| state.to_string()).unwrap_or_default(),
-        (message, _) => message.to_owned(),
-    }
-}
-
-/// How long a new task of the service is watched for failure.
-pub(crate) fn monitor(service: &pb::Service) -> Duration {
-    let monitor = service.spec.as_ref().and_then(|spec| spec.update.as_ref()).and_then(|update| update.monitor_ms);
-    monitor.map_or(UpdatePolicy::default().monitor, Duration::from_millis)
-}
-
-pub(crate) fn restart(service: &pb::Service) -> RestartCondition {
-    let policy = service.spec.as_ref().and_then(|spec| spec.restart.as_ref());
-    policy.and_then(|policy| policy.condition.parse().ok()).unwrap_or(RestartCondition::Any)
-}
-
-fn state_number(t: &pb::Task) -> i32 {
-    t.status.as_ref().map_or(0, |s| s.state)
-}
-
-fn count(n: usize) -> u32 {
-    u32::try_from(n).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

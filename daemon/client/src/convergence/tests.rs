@@ -1,5 +1,5 @@
 use super::*;
-use pb::{DesiredState as D, TaskState as S};
+use shoal_proto::pb::{self, DesiredState as D, TaskState as S};
 
 const T0: Timestamp = Timestamp(1_000_000);
 
