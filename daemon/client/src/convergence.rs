@@ -77,8 +77,6 @@ pub struct Watch {
     whole_since: Option<Timestamp>,
     /// How long all tasks must keep running before the service counts as converged.
     settle: Duration,
-    /// The tasks that run.
-    running: BTreeSet<u64>,
     /// The tasks that already ran before the change.
     unchanged: Option<BTreeSet<u64>>,
     update: Option<Update>,
@@ -124,7 +122,6 @@ impl Watch {
             failures: BTreeMap::new(),
             whole_since: None,
             settle: SETTLE,
-            running: BTreeSet::new(),
             unchanged: None,
             update: None,
             rolls_back: false,

@@ -64,15 +64,15 @@ impl Watch {
         let updates = self.update.as_ref().is_some_and(|update| update.state.is_under_way());
         let whole =
             done >= wanted && live_current <= service.wanted && leaving == 0 && !updates && !service.is_rebalancing;
-        let running = latest.values().filter(|t| t.state == TaskState::Running).map(|t| t.task.id).collect();
-        let same = running == self.running;
+        let running: BTreeSet<u64> =
+            latest.values().filter(|t| t.state == TaskState::Running).map(|t| t.task.id).collect();
+        let same = running == self.summary.running;
         let begun = match self.is_kept {
             true => latest.values().map(|t| t.since()).max().unwrap_or_default().min(now),
             false => now,
         };
         self.whole_since = whole.then(|| self.whole_since.filter(|_| same).unwrap_or(begun));
-        self.running = running;
-        self.settle = self.settle(service, &tasks);
+        self.settle = self.settle(service, &tasks, &running);
 
         let pending: Vec<&&ParsedTask<'_>> =
             latest.values().filter(|t| t.state == TaskState::Pending && !t.message().is_empty()).collect();
@@ -109,7 +109,7 @@ impl Watch {
             wanted: service.wanted,
             leaving: leaving - count(blocked.iter().filter(|t| !stays(t)).count()),
             tasks: latest.values().map(|t| self.line(t)).collect(),
-            running: self.running.clone(),
+            running,
             update: match service.waits_for.as_str() {
                 _ if service.has_completed_before => {
                     "the job had completed with this version, and is not run again".to_owned()
@@ -128,7 +128,7 @@ impl Watch {
 
     /// Removes the tasks of silent or failing hosts that the wait does without, and describes those whose slots have no other task.
     fn take_stranded(&self, service: &pb::Service, tasks: &mut Vec<ParsedTask<'_>>) -> Vec<String> {
-        let is_release = service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms);
+        let is_release = is_changed_by_update(service);
         let is_live = |t: &ParsedTask<'_>| t.wanted && !t.state.is_terminal() && !t.task.is_unknown;
         if !(self.is_kept || is_release) || !tasks.iter().any(|t| is_live(t) && t.state == TaskState::Running) {
             return Vec::new();
@@ -164,15 +164,15 @@ impl Watch {
         }
     }
 
-    fn settle(&mut self, service: &pb::Service, tasks: &[ParsedTask<'_>]) -> Duration {
-        let is_watched = service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms);
+    fn settle(&mut self, service: &pb::Service, tasks: &[ParsedTask<'_>], running: &BTreeSet<u64>) -> Duration {
+        let is_watched = is_changed_by_update(service);
         let is_older = |t: &&ParsedTask<'_>| t.state == TaskState::Running && t.task.created_ms < service.updated_ms;
         let unchanged =
             self.unchanged.get_or_insert_with(|| tasks.iter().filter(is_older).map(|t| t.task.id).collect());
         if !self.is_kept && is_watched && self.update.as_ref().is_some_and(|update| !update.state.is_under_way()) {
             return Duration::ZERO;
         }
-        if !self.is_kept && (is_watched || self.running.is_subset(unchanged)) {
+        if !self.is_kept && (is_watched || running.is_subset(unchanged)) {
             return SETTLE;
         }
         monitor(service).max(SETTLE)
@@ -234,6 +234,11 @@ impl Watch {
         }
         TaskLine { name: t.task.name.clone(), node: t.task.node_name.clone(), state: t.state, message }
     }
+}
+
+/// Whether the last change of the service has started an update.
+fn is_changed_by_update(service: &pb::Service) -> bool {
+    service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms)
 }
 
 fn state_number(t: &pb::Task) -> i32 {
