@@ -1,14 +1,14 @@
 //! What the page of one service shows besides the overview: its deploys, its data and its schedule.
 
 use serde_json::{Value, json};
-use shoal_client::{Client, services, volumes};
+use shoal_client::{Client, services, state::ClaimExt as _, volumes};
 use shoal_proto::pb;
 use tonic::Status;
 
 pub(super) async fn details(client: &Client, name: &str) -> Result<Value, Status> {
     let found = services::one(client, name).await?;
     let claims = volumes::claims(client, "").await?;
-    let own = claims.iter().filter(|it| it.slot.split_once('.').is_some_and(|(service, _)| service == name));
+    let own = claims.iter().filter(|it| it.service() == name);
     let claim = |it: &pb::Claim| json!({ "Task": it.slot, "Volume": it.volume, "Host": it.host, "State": it.state });
     let image =
         |spec: &Option<pb::ServiceSpec>| spec.as_ref().and_then(|it| it.container.as_ref()).map(|it| it.image.clone());

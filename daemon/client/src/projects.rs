@@ -13,7 +13,12 @@ use std::{
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
-use crate::{Client, state::TaskExt as _, volumes, wait::tasks};
+use crate::{
+    Client,
+    state::{ClaimExt as _, TaskExt as _},
+    volumes,
+    wait::tasks,
+};
 
 /// How many hosts the label [`LAST_TASKS`] names. Silent ones come first.
 const LAST_TASKS_MAX: usize = 64;
@@ -105,10 +110,8 @@ pub async fn volumes(
     services: &BTreeSet<String>,
     declared: &BTreeSet<String>,
 ) -> Result<Vec<HostVolume>, Status> {
-    let is_unnamed = |claim: &pb::Claim| {
-        claim.slot.rsplit_once('.').is_some_and(|(service, _)| services.contains(service))
-            && claim.volume.starts_with(&format!("{}-", claim.slot))
-    };
+    let is_unnamed =
+        |claim: &pb::Claim| services.contains(claim.service()) && claim.volume.starts_with(&format!("{}-", claim.slot));
     let mut claims = volumes::claims(client, "").await?;
     claims.retain(|claim| declared.contains(&claim.volume) || is_unnamed(claim));
     // A volume that no task has written to has no claim.

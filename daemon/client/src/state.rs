@@ -155,6 +155,8 @@ impl NodeExt for pb::Node {
 }
 
 pub trait ClaimExt {
+    /// The name of the service whose slot has the data.
+    fn service(&self) -> &str;
     /// Whether no host reports the claimed volume instance.
     fn is_missing(&self) -> bool;
     /// Whether the data is a directory of the host, and not a volume.
@@ -164,6 +166,10 @@ pub trait ClaimExt {
 }
 
 impl ClaimExt for pb::Claim {
+    fn service(&self) -> &str {
+        self.slot.rsplit_once('.').map_or("", |(service, _)| service)
+    }
+
     fn is_missing(&self) -> bool {
         self.state == "missing"
     }

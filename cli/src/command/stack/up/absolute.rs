@@ -1,5 +1,6 @@
 //! Mounts with absolute paths: those that begin with `$PWD`, and those that Compose would create.
 
+use shoal_client::state::ClaimExt as _;
 use shoal_common::{
     docker_socket::DockerSocket,
     label::CREATE_ONCE,
@@ -47,7 +48,7 @@ fn bound(mount: &Mount) -> Option<&Path> {
 fn is_claimed(spec: &Spec, path: &Path, deployed: &Deployed) -> bool {
     deployed.claims.iter().any(|claim| {
         let claimed = Path::new(&claim.volume);
-        let is_own = claim.slot.rsplit_once('.').is_some_and(|(service, _)| service == spec.name.as_str());
+        let is_own = claim.service() == spec.name.as_str();
         claimed == path || (is_own && claimed.is_absolute() && claimed.file_name() == path.file_name())
     })
 }

@@ -4,7 +4,12 @@
 //! `stack rollback` therefore ends on the last good release too.
 
 use futures::future::join_all;
-use shoal_client::{Client, services, state::TaskExt as _, volumes, wait::tasks};
+use shoal_client::{
+    Client, services,
+    state::{ClaimExt as _, TaskExt as _},
+    volumes,
+    wait::tasks,
+};
 use shoal_common::{
     route::Route,
     service::{Mount, MountSource, ServiceSpec, UpdateState},
@@ -107,8 +112,7 @@ async fn take_back(
     let now = &services::one(client, name).await?;
     let (tasks, claims) = tokio::try_join!(tasks(client, name, ""), volumes::claims(client, ""))?;
     // Claims also cover the volumes that only an image names, and mounts cover network file systems.
-    let is_own =
-        |claim: &pb::Claim| claim.used && claim.slot.rsplit_once('.').is_some_and(|(service, _)| service == name);
+    let is_own = |claim: &pb::Claim| claim.used && claim.service() == name;
     let spec = ServiceSpec::<String>::try_from(deployed.spec.clone().unwrap_or_default())?;
     // An edit of sent files is undone by sending the old ones. Only another program may convert what it finds beside them.
     let has_same_image = before.spec.iter().flat_map(|it| &it.container).any(|it| it.image == spec.container.image);
