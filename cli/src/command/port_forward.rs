@@ -2,8 +2,8 @@
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use shoal_client::{Client, containers::port::forward, services, state::TaskExt as _, wait::tasks};
-use shoal_common::task::TaskState;
 use shoal_flags::args::port_forward::PortForward;
+use shoal_proto::pb;
 use std::net::Ipv4Addr;
 use tokio::net::{TcpListener, TcpStream};
 use tonic::{Code, Status};
@@ -48,8 +48,7 @@ pub(super) async fn run(client: &Client, a: &PortForward) -> Result<(), Failure>
 /// A task that is not healthy is better than none: the user may have come to repair it.
 async fn serve(client: &Client, service: &str, port: u16, local: TcpStream) -> Result<(), Status> {
     let mut tasks = tasks(client, service, "").await?;
-    let runs = |state| matches!(state, TaskState::Starting | TaskState::Running | TaskState::Unhealthy);
-    tasks.retain(|task| task.is_wanted() && !task.is_unknown && task.state().is_some_and(runs));
-    let task = tasks.iter().min_by_key(|task| (task.state() != Some(TaskState::Running), task.id));
+    tasks.retain(pb::Task::runs);
+    let task = tasks.iter().min_by_key(|task| (!task.serves(), task.id));
     forward(client, task.ok_or_else(|| Status::unavailable(format!("no task of {service} runs")))?, port, local).await
 }

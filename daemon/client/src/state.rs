@@ -90,6 +90,8 @@ pub trait TaskExt {
     fn replica(&self) -> Option<u32>;
     /// Whether it is known to run, and is meant to.
     fn serves(&self) -> bool;
+    /// Like [`Self::serves`], but it need not be healthy. A user can enter such a task.
+    fn runs(&self) -> bool;
 
     /// Whether it may have a container on its host.
     fn is_up(&self) -> bool {
@@ -119,6 +121,11 @@ impl TaskExt for pb::Task {
 
     fn serves(&self) -> bool {
         self.is_wanted() && !self.is_unknown && self.state() == Some(TaskState::Running)
+    }
+
+    fn runs(&self) -> bool {
+        let has_process = matches!(self.state(), Some(TaskState::Starting | TaskState::Running | TaskState::Unhealthy));
+        self.is_wanted() && !self.is_unknown && has_process
     }
 }
 

@@ -1,7 +1,7 @@
 //! A project's file together with what the cluster has of it.
 
 use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
-use shoal_common::{Name, label::ONE_OFF, task::TaskState};
+use shoal_common::{Name, label::ONE_OFF};
 use shoal_compose::{Stack, service_name};
 use shoal_docker::task::row;
 use shoal_flags::args::stack;
@@ -117,11 +117,8 @@ impl Project {
         for service in self.services(&[key.to_owned()])? {
             all.extend(tasks(&self.client, &service, "").await?);
         }
-        all.retain(|task| {
-            let runs = matches!(task.state(), Some(TaskState::Starting | TaskState::Running | TaskState::Unhealthy));
-            runs && task.is_wanted() && !task.is_unknown && index.is_none_or(|it| row(task, 0).slot == it.to_string())
-        });
-        all.sort_by_cached_key(|task| (task.state() != Some(TaskState::Running), row(task, 0).order));
+        all.retain(|task| task.runs() && index.is_none_or(|it| row(task, 0).slot == it.to_string()));
+        all.sort_by_cached_key(|task| (!task.serves(), row(task, 0).order));
         if all.is_empty() {
             let which = index.map_or_else(|| "no task".to_owned(), |index| format!("no replica {index}"));
             return Err(Failure::new(Exit::Conflict, format!("{which} of {key} runs: see 'shoal compose ps --all'")));
