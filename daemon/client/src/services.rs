@@ -15,6 +15,11 @@ pub async fn list(client: &Client, names: &[String]) -> Result<Vec<pb::Service>,
     Ok(client.control().list_services(request).await?.into_inner().services)
 }
 
+/// Lists the services with these names, and none if there are no names.
+pub async fn named(client: &Client, names: &[String]) -> Result<Vec<pb::Service>, Status> {
+    if names.is_empty() { Ok(Vec::new()) } else { list(client, names).await }
+}
+
 pub async fn one(client: &Client, name: &str) -> Result<pb::Service, Status> {
     let found = list(client, &[name.to_owned()]).await?.into_iter().next();
     found.ok_or_else(|| Status::not_found(format!("there is no service {name}")))

@@ -59,7 +59,7 @@ impl Accepted {
         let (changed, kept) = (services(&[Outcome::Created, Outcome::Changed]), services(&[Outcome::Kept]));
         let pruned = services(&[Outcome::Removed, Outcome::Leaving]);
         let names = in_order(&changed | &kept, &dependencies);
-        let found = if names.is_empty() { Vec::new() } else { services::list(client, &names).await? };
+        let found = services::named(client, &names).await?;
         for (name, service) in names.iter().zip(&found) {
             if service.has_completed_before && changed.contains(name) {
                 out::note(format!(

@@ -106,7 +106,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     let mut is_refuted = failures.iter().any(|(name, why)| goes_back(name, why));
     if failures.is_empty() {
         deployed =
-            services::list(&client, &Vec::from_iter(accepted.services.iter().map(|(name, _)| name.clone()))).await?;
+            services::named(&client, &Vec::from_iter(accepted.services.iter().map(|(name, _)| name.clone()))).await?;
     }
     if failures.is_empty() && !a.wait.detach {
         failures = verify::faults(&client, &accepted, &deployed, &converged, &answered).await;

@@ -38,7 +38,7 @@ async fn unfinished(project: &Project, keys: &[String]) -> Result<Vec<pb::Servic
     names.retain(|it| {
         !keys.is_empty() || project.file.as_ref().is_none_or(|file| file.project.services.contains_key(it))
     });
-    let found = if names.is_empty() { Vec::new() } else { services::list(&project.client, &names).await? };
+    let found = services::named(&project.client, &names).await?;
     let mut specs = Vec::new();
     for service in &found {
         let Some(spec) = &service.spec else { continue };

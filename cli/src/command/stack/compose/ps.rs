@@ -32,7 +32,7 @@ struct Row {
 
 pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
     let (names, mut rows) = (project.services(&a.services.keys)?, Vec::new());
-    let found = if names.is_empty() { Vec::new() } else { services::list(&project.client, &names).await? };
+    let found = services::named(&project.client, &names).await?;
     for (name, service) in names.iter().zip(&found) {
         let (mut tasks, mut slots) = (tasks(&project.client, name, "").await?, BTreeSet::new());
         tasks.sort_by_key(|task| Reverse(task.id));
