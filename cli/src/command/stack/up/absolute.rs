@@ -19,7 +19,7 @@ pub(super) fn keep_deployed(specs: &[Spec], stack: &mut Stack, deployed: &Deploy
     for spec in specs {
         let targets = &stack.project.services[spec.name.as_str()].pwd_targets;
         for mount in spec.mounts().filter(|it| targets.contains(&it.target)) {
-            let had = deployed.service(spec).and_then(|it| it.mounts().find(|it| it.target == mount.target));
+            let had = deployed.mount_at(spec, &mount.target);
             if let Some(path) = bound(mount).filter(|_| had.is_none_or(|had| bound(had).is_some())) {
                 open.push((spec, mount, path, had.is_some() || is_claimed(spec, path, deployed)));
             }

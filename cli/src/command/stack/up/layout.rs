@@ -44,6 +44,11 @@ impl Deployed {
         self.specs.iter().find(|it| it.name == spec.name)
     }
 
+    /// What the deployed service mounts at this path.
+    pub(super) fn mount_at(&self, spec: &Spec, target: &str) -> Option<&Mount> {
+        self.service(spec)?.mounts().find(|mount| mount.target == target)
+    }
+
     fn mounts_of(&self, volume: &str) -> impl Iterator<Item = &Mount> {
         self.specs.iter().flat_map(Spec::mounts).filter(move |mount| mount.kept_source() == Some(volume))
     }

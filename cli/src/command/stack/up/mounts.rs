@@ -80,7 +80,7 @@ pub(super) async fn settle(
         }
         let source = MountSource::Sent(upload);
         for (index, at) in &local.users {
-            let had = deployed.service(&specs[*index]).and_then(|it| it.mounts().find(|mount| mount.target == *at));
+            let had = deployed.mount_at(&specs[*index], at);
             if is_empty && had.is_some_and(|had| had.source != source) {
                 let name = &specs[*index].name;
                 return Err(Failure::usage(format!(

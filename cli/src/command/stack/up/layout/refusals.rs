@@ -47,7 +47,7 @@ impl Layout<'_> {
     /// Refuses a new volume where the deployed service has sent files that this machine lacks, or the volume of a path that the
     /// project no longer has. The user may have moved the directory, or the project's file.
     pub(super) fn refuse_replacement(&self, path: &Path, spec: &Spec, target: &str) -> Result<(), Invalid> {
-        let had = self.deployed.service(spec).and_then(|it| it.mounts().find(|it| it.target == target));
+        let had = self.deployed.mount_at(spec, target);
         let is_new = self.places[path].volume().is_some_and(|name| !self.deployed.volumes().contains(name));
         let Some(had) = had.filter(|_| is_new) else { return Ok(()) };
         let is_left =
