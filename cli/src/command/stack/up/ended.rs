@@ -18,9 +18,7 @@ pub(super) async fn start_again(
 ) -> Result<(), Failure> {
     for (name, service) in &mut accepted.services {
         let has_same_tasks = present.iter().any(|was| (was.id, was.spec_version) == (service.id, service.spec_version));
-        let is_short = service.running + service.completed < service.wanted || service.running == 0;
-        let Some(spec) = service.spec.as_ref().filter(|_| has_same_tasks && is_short && service.next_run_ms == 0)
-        else {
+        let Some(spec) = service.spec.as_ref().filter(|_| has_same_tasks && service.next_run_ms == 0) else {
             continue;
         };
         let is_done = spec.job.is_some() && (service.has_completed_before || service.completed >= service.wanted);
