@@ -79,9 +79,7 @@ pub(crate) async fn watched(
     stranded.iter().for_each(|replica| show.warn(replica));
     let is_of_service = !matches!(verdict, Verdict::Removed | Verdict::TimedOut);
     let Err(mut failure) = ended_as(name, verdict, remedy, &mut show) else { return Ok(running) };
-    if let Some((task, lines)) = last_words(client, name, spec_version.unwrap_or_default()).await {
-        failure.message += &format!("\nthe last lines of {task}:\n    {}", lines.join("\n    "));
-    }
+    failure.message += &last_words(client, name, spec_version.unwrap_or_default()).await;
     Err(Unconverged { failure, is_of_service })
 }
 

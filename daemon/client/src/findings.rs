@@ -41,9 +41,9 @@ async fn add_to(client: &Client, finding: &mut pb::Finding) {
     finding.output = lines.into_iter().flatten().flatten().map(text).collect();
 }
 
-/// The name and the last lines of the task that shows best why a version of a service does not run: the newest that has
-/// failed, or else one that has not become ready.
-pub async fn last_words(client: &Client, service: &str, spec_version: u64) -> Option<(String, Vec<String>)> {
+/// Text to append to an error: the last lines of the task that shows best why a version of a service does not run. That is the
+/// newest that has failed, or else one that has not become ready. The text is empty if there are no such lines.
+pub async fn last_words(client: &Client, service: &str, spec_version: u64) -> String {
     let search = async {
         let mut tasks = crate::wait::tasks(client, service, "").await.ok()?;
         let has_failed = |task: &pb::Task| matches!(task.state(), Some(TaskState::Failed | TaskState::Unhealthy));
@@ -51,9 +51,10 @@ pub async fn last_words(client: &Client, service: &str, spec_version: u64) -> Op
         tasks.retain(|task| task.spec_version == spec_version && (has_failed(task) || is_unready(task)));
         let task = tasks.into_iter().max_by_key(|task| (has_failed(task), task.id))?;
         let lines = task_lines(client, &TaskId(task.id).to_string(), LAST_WORDS).await.ok()?;
-        (!lines.is_empty()).then(|| (task.name, lines.into_iter().map(text).collect()))
+        let lines = Vec::from_iter(lines.into_iter().map(text));
+        (!lines.is_empty()).then(|| format!("\nthe last lines of {}:\n    {}", task.name, lines.join("\n    ")))
     };
-    timeout(LOGS_TIMEOUT * 2, search).await.ok()?
+    timeout(LOGS_TIMEOUT * 2, search).await.ok().flatten().unwrap_or_default()
 }
 
 fn text(line: Vec<u8>) -> String {

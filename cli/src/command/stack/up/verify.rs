@@ -188,8 +188,5 @@ async fn later_failure(client: &Client, name: &str, deployed: &pb::Service, conv
         sleep(ASK_EVERY).await;
     };
     let why = format!("service {name} has failed since its start: {}: {}", task.name, why_ended(&task));
-    Some(match last_words(client, name, deployed.spec_version).await {
-        Some((task, lines)) => format!("{why}\nthe last lines of {task}:\n    {}", lines.join("\n    ")),
-        None => why,
-    })
+    Some(why + &last_words(client, name, deployed.spec_version).await)
 }
