@@ -100,7 +100,7 @@ impl Cluster {
             // quorum needs, so it stays.
             if !own.is_ok_and(|own| own.consensus.leadership().borrow().has_members()) {
                 withdraw(&credentials, &agent, Some(manager)).await;
-                self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))?;
+                self.clear().await.map_err(failed)?;
                 return Err(Status::unavailable(why));
             }
             *active = Some(self.again(credentials).await.map_err(failed)?);

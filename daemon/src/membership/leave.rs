@@ -80,7 +80,7 @@ impl Cluster {
         if self.is_copy() {
             kept_log::renew_volume_ids(&self.host, kept.as_deref()).map_err(failed)?;
         }
-        self.clear().await.map(|()| warnings).map_err(|why| failed(anyhow::Error::msg(why)))
+        self.clear().await.map(|()| warnings).map_err(failed)
     }
 
     fn is_copy(&self) -> bool {
@@ -137,9 +137,9 @@ impl Cluster {
     }
 
     /// Removes everything that makes this host a member. After a crash, the next start of the daemon continues with it.
-    pub(super) async fn clear(&self) -> Result<(), String> {
+    pub(super) async fn clear(&self) -> anyhow::Result<()> {
         self.handle.set_member(false);
-        erase(&self.config, &self.host).await.map_err(|error| format!("{error:#}"))?;
+        erase(&self.config, &self.host).await?;
         // Clear the fault: it was about the log that was just removed.
         self.handle.set_fault(None);
         Ok(())
@@ -152,7 +152,7 @@ impl Cluster {
             let aside = durable::set_aside(&dir).map_err(failed)?;
             tracing::warn!(kept = %aside.display(), "moved this host's Raft log aside");
         }
-        self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))
+        self.clear().await.map_err(failed)
     }
 }
 

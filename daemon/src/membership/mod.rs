@@ -182,7 +182,7 @@ impl Cluster {
                 (identity, self.entered(joined).context("cannot record that this host is in its cluster")?)
             }
             (Some(_), Some(_)) => {
-                self.clear().await.map_err(anyhow::Error::msg)?;
+                self.clear().await?;
                 return Ok(None);
             }
             (Some(_), None) => {
@@ -191,7 +191,10 @@ impl Cluster {
             // A crash in the middle of `init`, `join` or `leave` has left these files, and nothing needs them.
             (None, joined) if begun || (joined.is_none() && !self.config.raft_dir().exists()) => {
                 if let Err(error) = self.clear().await {
-                    tracing::warn!(error, "cannot remove everything that an earlier cluster left on this host");
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "cannot remove everything that an earlier cluster left on this host"
+                    );
                 }
                 return Ok(None);
             }
