@@ -2,11 +2,8 @@
 //! by for (its duties), keeps that process running, and reports to the managers which addresses the kernel has.
 
 use shoal_rt::clock::tick;
-use std::{io, process::Stdio, time::Duration};
-use tokio::{
-    process::{Child, Command},
-    sync::watch,
-};
+use std::{io, time::Duration};
+use tokio::{process::Child, sync::watch};
 
 use crate::{
     Host,
@@ -14,6 +11,7 @@ use crate::{
         VERB,
         orders::{self, Duties},
     },
+    helper,
     surroundings::Surroundings,
 };
 
@@ -72,10 +70,7 @@ impl Launcher {
         }
         self.agent.take_if(|agent| !matches!(agent.try_wait(), Ok(None)));
         if is_needed && self.agent.is_none() && orders::lock(run_dir)?.is_some() {
-            let mut command = Command::new(self.host.program());
-            // The failover agent gets its own process group, so that a signal to the daemon's group does not end it.
-            command.arg0("shoal").arg(VERB).arg(run_dir).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
-            self.agent = Some(self.host.kernel().spawn(&mut command)?);
+            self.agent = Some(self.host.kernel().spawn(helper::command(self.host.program(), VERB).arg(run_dir))?);
         }
         Ok(())
     }

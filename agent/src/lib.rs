@@ -40,7 +40,7 @@ mod fixture;
 pub mod floating;
 mod guests;
 mod health;
-mod helper;
+pub mod helper;
 mod history;
 mod host;
 mod kept_logs;

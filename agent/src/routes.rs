@@ -29,7 +29,7 @@ use crate::proxy::{
     files::RouteFiles,
     wire::{Peer, Reply, Request},
 };
-use crate::{Host, network::progress::Converged, resolver::listening_socket};
+use crate::{Host, helper::Restarts, network::progress::Converged, resolver::listening_socket};
 
 const PING_EVERY: Duration = Duration::from_secs(1);
 /// How often the proxy is asked while the end of a task waits for its requests.
@@ -110,7 +110,8 @@ impl Supervisor {
 
     /// Never returns. When the future is dropped, the proxy goes on.
     pub(crate) async fn run(mut self, mut assignments: watch::Receiver<Arc<Assignment>>) {
-        let mut retry = Backoff::new(RETRY.0, RETRY.1);
+        // Visitors wait during each pause, so one answer of a proxy makes the next pause short again.
+        let mut restarts = Restarts::new(RETRY, Duration::ZERO);
         let (mut source, mut wanted) = (Arc::<Assignment>::default(), None);
         self.adopt().await;
         loop {
@@ -125,7 +126,7 @@ impl Supervisor {
             }
             source = assignment;
             let pause = match &wanted {
-                Some(config) => self.pass(config, source.generation, &mut retry).await,
+                Some(config) => self.pass(config, source.generation, &mut restarts).await,
                 // Without an assignment, a proxy keeps what an earlier daemon has sent it.
                 None if source.node.is_none() => Duration::MAX,
                 None => self.stop().await,
@@ -162,7 +163,7 @@ impl Supervisor {
     }
 
     /// Returns how long to wait for the next pass.
-    async fn pass(&mut self, config: &Arc<Config>, generation: Generation, retry: &mut Backoff) -> Duration {
+    async fn pass(&mut self, config: &Arc<Config>, generation: Generation, restarts: &mut Restarts) -> Duration {
         self.bind().await;
         let before = self.progress.borrow().settled.unwrap_or_default();
         let problem = self.unbound.as_ref().map(|(why, _)| why.clone());
@@ -173,11 +174,14 @@ impl Supervisor {
                 if let Some(current) = self.current.take() {
                     current.peer.kill().await;
                 }
-                (Progress { settled: None, problem: Some(format!("its proxy does not run: {error}")) }, retry.delay())
+                (
+                    Progress { settled: None, problem: Some(format!("its proxy does not run: {error}")) },
+                    restarts.pause(),
+                )
             }
         };
         if progress.settled.is_some() {
-            retry.reset();
+            restarts.note_up();
         }
         if let Some(problem) = progress.problem.as_ref().filter(|_| self.progress.borrow().problem != progress.problem)
         {

@@ -2,15 +2,14 @@
 //! or does not answer.
 
 use shoal_common::chain;
-use shoal_rt::Backoff;
 use std::{
     io,
     path::{Path, PathBuf},
-    process::{ExitStatus, Stdio},
+    process::ExitStatus,
     time::Duration,
 };
 use tokio::{
-    process::{Child, Command},
+    process::Child,
     sync::watch,
     time::{Instant, sleep, timeout},
 };
@@ -19,7 +18,7 @@ use super::{
     handover::Handover,
     wire::{self, BUILD, Connection, Reply, Request},
 };
-use crate::helper::process::Process;
+use crate::helper::{self, Restarts, process::Process};
 
 /// How long a new process may take until it answers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,20 +85,17 @@ enum End {
 impl ResolverSupervisor {
     /// Keeps a resolver running. Never returns.
     pub(super) async fn run(&self) {
-        let mut backoff = Backoff::new(RESTART.0, RESTART.1);
+        let mut restarts = Restarts::new(RESTART, STABLE_AFTER);
         loop {
             match self.connect_or_start().await {
                 Ok((connection, process)) => {
-                    let begun = Instant::now();
+                    restarts.note_up();
                     self.watch(&connection, process).await;
                     self.ended.send_modify(|n| *n += 1);
-                    if begun.elapsed() > STABLE_AFTER {
-                        backoff.reset();
-                    }
                 }
                 Err(error) => self.down(chain(&error)),
             }
-            sleep(backoff.delay()).await;
+            sleep(restarts.pause()).await;
         }
     }
 
@@ -209,17 +205,8 @@ impl ResolverSupervisor {
         Err(Error::Late)
     }
 
-    /// Starts a resolver in its own process group, so that a signal to the daemon's group does not end it.
     fn start(&self) -> io::Result<Child> {
-        // tokio reaps it if it ends before the daemon.
-        Command::new(&self.program)
-            .arg0("shoal")
-            .arg(super::VERB)
-            .args([&self.run_dir, &self.resolv_conf])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .process_group(0)
-            .spawn()
+        helper::command(&self.program, super::VERB).args([&self.run_dir, &self.resolv_conf]).spawn()
     }
 }
 

@@ -3,16 +3,12 @@
 use std::{
     fs, io,
     os::{fd::OwnedFd, unix::net::UnixStream},
-    process::Stdio,
     time::Duration,
 };
-use tokio::{
-    process::Command,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use crate::{
-    Host,
+    Host, helper,
     proxy::{
         self,
         wire::{Peer, Reply, Request},
@@ -33,7 +29,7 @@ pub(super) async fn running(host: &Host) -> Vec<(Peer, Vec<OwnedFd>)> {
     all
 }
 
-/// Starts a proxy in its own process group, so that a signal to the daemon's group does not end it.
+/// Starts a proxy, and waits until it answers.
 pub(super) async fn start(host: &Host) -> io::Result<Peer> {
     let dir = proxy::sockets_dir(host.run_dir());
     fs::create_dir_all(&dir)?;
@@ -44,14 +40,14 @@ pub(super) async fn start(host: &Host) -> io::Result<Peer> {
         }
     }
     let socket = dir.join(format!("{:08x}", rand::random::<u32>()));
-    let mut command = Command::new(host.program());
-    command.arg0("shoal").arg(proxy::VERB).arg(&socket).arg(host.access_log_dir());
+    let mut command = helper::command(host.program(), proxy::VERB);
+    command.arg(&socket).arg(host.access_log_dir());
     command.arg(host.cgroup_parent()).arg(host.proxy_memory_bytes().to_string());
     // The daemon's environment may have the password of an HTTP proxy.
     command
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| ["SHOAL_LOG", "JOURNAL_STREAM"].iter().any(|it| name == it)));
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).process_group(0).spawn()?;
+    let mut child = command.spawn()?;
     let end = Instant::now() + START_TIMEOUT;
     while Instant::now() < end {
         if let Some((peer, _)) = Peer::at(&socket).await {

@@ -1,11 +1,8 @@
 //! Supervises the plugin server: the process that answers the calls of Docker to its network plugin.
 
-use shoal_rt::Backoff;
-use std::{io, process::Stdio, time::Duration};
-use tokio::{
-    process::{Child, Command},
-    time::{Instant, sleep},
-};
+use shoal_agent::helper::{self, Restarts};
+use std::{path::Path, time::Duration};
+use tokio::time::sleep;
 
 use super::docker::{PluginLease, VERB};
 use crate::config::Config;
@@ -22,28 +19,16 @@ pub(crate) async fn supervise(config: Config) {
         PluginLease::of(&config.run_dir).clear();
         return std::future::pending().await;
     };
-    let start = || -> io::Result<Child> {
-        Command::new("/proc/self/exe")
-            .arg0("shoal")
-            .arg(VERB)
-            .args([&config.socket, plugin, &config.run_dir, &config.data_dir])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            // In its own process group, the server survives a signal to the daemon's group.
-            .process_group(0)
-            .spawn()
-    };
-    let mut backoff = Backoff::new(RESTART.0, RESTART.1);
+    let mut command = helper::command(Path::new("/proc/self/exe"), VERB);
+    command.args([&config.socket, plugin, &config.run_dir, &config.data_dir]);
+    let mut restarts = Restarts::new(RESTART, STABLE_AFTER);
     loop {
-        let begun = Instant::now();
-        let ended = match start() {
+        restarts.note_up();
+        let ended = match command.spawn() {
             Ok(mut child) => child.wait().await,
             Err(error) => Err(error),
         };
         tracing::warn!(?ended, "Docker's plugin does not run; starting it again");
-        if begun.elapsed() > STABLE_AFTER {
-            backoff.reset();
-        }
-        sleep(backoff.delay()).await;
+        sleep(restarts.pause()).await;
     }
 }
