@@ -174,15 +174,14 @@ impl Agent {
         forever(owner, "agent: names of volumes", snapshots::settle(host.runtime().clone(), assignment_rx.clone()));
         host.health_report().send_replace(HealthReport::default());
         let certificates = proxy::Certificates::load(host.run_dir());
-        let (files, files_rx) = watch::channel(proxy::files::load(host.run_dir()));
-        let supervisor = routes::Supervisor::new(host.clone(), converged_rx.clone(), &certificates, files_rx);
+        let files = proxy::files::Files::load(host.run_dir());
+        let supervisor = routes::Supervisor::new(host.clone(), converged_rx.clone(), &certificates, files.subscribe());
         let proxy = supervisor.progress();
         let asking = host.clone();
         let ask = move || asking.ask_for_secrets();
-        let fetching = certificates.run(assignment_rx.clone(), manager_rx.clone(), ask.clone());
+        let fetching = proxy::held::follow(certificates, assignment_rx.clone(), manager_rx.clone(), ask.clone());
         forever(owner, "agent: certificates", fetching);
-        let following =
-            proxy::files::follow(host.run_dir().to_owned(), files, assignment_rx.clone(), manager_rx.clone(), ask);
+        let following = proxy::held::follow(files, assignment_rx.clone(), manager_rx.clone(), ask);
         forever(owner, "agent: files of routes", following);
         forever(owner, "agent: proxy", supervisor.run(corrected_rx));
         forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone(), proxy.clone()));

@@ -9,6 +9,7 @@ pub(crate) mod certificates;
 pub(crate) mod config;
 pub(crate) mod confine;
 pub(crate) mod files;
+pub(crate) mod held;
 mod logs;
 mod server;
 pub(crate) mod wire;
