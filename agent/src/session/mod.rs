@@ -239,12 +239,18 @@ impl Session {
         }
         let _manager = ManagerGuard(&self.manager);
         let offer = async {
-            let channel = connect_session(Purpose::Calls, addr, node, &self.credentials).await.ok()?;
-            self.manager
-                .send_replace(Some(DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES)));
+            self.connect_for_calls(node, addr).await.ok()?;
             std::future::pending::<Option<()>>().await
         };
         let _ = timeout(SECRETS_TIME, offer).await;
+    }
+
+    /// Connects to a manager, and shares the client with the rest of the agent. The caller holds a [`ManagerGuard`].
+    async fn connect_for_calls(&self, node: NodeId, addr: SocketAddr) -> Result<DispatcherClient<Channel>, String> {
+        let channel = connect_session(Purpose::Calls, addr, node, &self.credentials).await.map_err(|it| chain(&it))?;
+        let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
+        self.manager.send_replace(Some(client.clone()));
+        Ok(client)
     }
 
     /// Logs why there is no session. A repeated reason is logged only at debug level.
@@ -287,12 +293,10 @@ impl Session {
         let ((owed, owes), (has_calls, mut calls_begun)) = (watch::channel(Generation(0)), watch::channel(false));
         let arrivals = watch::Sender::<Arrivals>::default();
         let calls = async {
-            let channel = match connect_session(Purpose::Calls, addr, node, &self.credentials).await {
-                Ok(channel) => channel,
-                Err(error) => return End::Lost(chain(&error)),
+            let client = match self.connect_for_calls(node, addr).await {
+                Ok(client) => client,
+                Err(why) => return End::Lost(why),
             };
-            let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
-            self.manager.send_replace(Some(client.clone()));
             self.host.standing().set_manager(node, addr);
             has_calls.send_replace(true);
             let assignments = async {
