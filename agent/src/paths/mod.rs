@@ -22,8 +22,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-use mounts::Mounts;
-pub(crate) use mounts::Mounts as MountTable;
+pub(crate) use mounts::Mounts;
 
 /// How often the paths are checked again. Users create and mount directories at any time.
 const CHECK_EVERY: Duration = Duration::from_secs(3);

@@ -11,6 +11,7 @@ use std::{
     os::fd::{AsRawFd as _, OwnedFd},
     path::{Component, Path, PathBuf},
 };
+use tokio::task::spawn_blocking;
 
 /// File systems that several hosts reach, without the prefix `fuse.`. All others count as local: a slot that is tied to
 /// a host for no reason waits, but one that leaves its host for no reason loses its data.
@@ -63,7 +64,18 @@ pub(crate) struct Mounts {
 }
 
 impl Mounts {
-    pub(crate) fn read() -> io::Result<Self> {
+    /// Reads the table and calls `examine` with it, on a thread that may block.
+    pub(crate) async fn with<T: Send + 'static>(
+        examine: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let examined = spawn_blocking(move || Self::read().map(|table| examine(&table))).await;
+        examined
+            .map_err(io::Error::other)
+            .flatten()
+            .map_err(|error| format!("cannot read the mounts of this host: {error}"))
+    }
+
+    pub(super) fn read() -> io::Result<Self> {
         Ok(Self::parse(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?)))
     }
 

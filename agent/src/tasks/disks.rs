@@ -3,12 +3,12 @@
 use shoal_common::{WorkloadId, assignment::Assignment, chain, label, service::VolumeName, writable::Disk};
 use shoal_runtime::{ContainerConfig, ContainerState, Runtime};
 use std::{path::PathBuf, sync::Arc, time::Duration};
-use tokio::{sync::watch, task::spawn_blocking, time::timeout};
+use tokio::{sync::watch, time::timeout};
 
 use super::{activity::Activity, assigned::Assigned, mounts::slot_volumes};
 use crate::{
     containers::{self, task_of},
-    paths::MountTable,
+    paths::Mounts,
 };
 
 /// How often to check again if the runtime reports no change.
@@ -62,9 +62,8 @@ async fn missing_disk(
     if needed.is_empty() {
         return Ok(None);
     }
-    let missing = spawn_blocking(move || {
-        let table = MountTable::read()?;
-        Ok(needed.into_iter().find_map(|(path, disk)| match (disk, path) {
+    Mounts::with(move |table| {
+        needed.into_iter().find_map(|(path, disk)| match (disk, path) {
             (Disk::MountedAt(point), _) if !table.has_point(point.as_ref()) => Some(format!(
                 "waiting for the disk with its data, which is not mounted at {point}; 'shoal volume abandon {slot}' \
                  starts it without that"
@@ -75,10 +74,9 @@ async fn missing_disk(
                 path.display()
             )),
             (Disk::MountedAt(_) | Disk::Network, _) => None,
-        }))
-    });
-    let missing = missing.await.map_err(std::io::Error::other).flatten();
-    missing.map_err(|error| format!("cannot read the mounts of this host: {error}"))
+        })
+    })
+    .await
 }
 
 /// Returns what the container has to wait for, if it cannot have its volumes yet.

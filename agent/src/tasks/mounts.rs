@@ -14,12 +14,12 @@ use shoal_common::{
 };
 use shoal_runtime::{ContainerState, MountSource, Runtime, Volumes, WritableMounts};
 use std::{path::Path, time::Duration};
-use tokio::{task::spawn_blocking, time::Instant};
+use tokio::time::Instant;
 
 use super::assigned::Assigned;
 use crate::{
     containers::{self, task_of},
-    paths::MountTable,
+    paths::Mounts,
     unnamed::SlotVolumes,
 };
 
@@ -106,12 +106,10 @@ pub(super) async fn describe(
 ) -> Result<Vec<WritableMount>, String> {
     let (made, known) = (runtime.writable_mounts(&containers::id(id)), runtime.known_volumes().borrow().clone());
     let sidecar = sidecar_name(assignment, id);
-    let described = spawn_blocking(move || MountTable::read().map(|table| described(&made, sidecar, &known, &table)));
-    let described = described.await.map_err(std::io::Error::other).flatten();
-    described.map_err(|error| format!("cannot read the mounts of this host: {error}"))
+    Mounts::with(move |table| described(&made, sidecar, &known, table)).await
 }
 
-fn described(made: &WritableMounts, sidecar: Option<Name>, known: &Volumes, table: &MountTable) -> Vec<WritableMount> {
+fn described(made: &WritableMounts, sidecar: Option<Name>, known: &Volumes, table: &Mounts) -> Vec<WritableMount> {
     let mount = |target: &Path, behind, volume: Option<&String>| WritableMount {
         at: TaskPath::new(sidecar.clone(), &target.to_string_lossy()),
         behind,
