@@ -18,8 +18,9 @@ pub(super) fn container(host: &Host, assignment: &Assignment, asked: pb::Asked) 
     };
     let image = made_from.map(|made_from| image(runtime.images(), made_from, reference));
     let volume_paths = volume_paths(host, assignment, WorkloadId(container));
+    let wiring = host.wiring(WorkloadId(container));
     let Ok(status) = runtime.status(&id) else {
-        return pb::Description { container, image, volume_paths, ..Default::default() };
+        return pb::Description { container, image, wiring, volume_paths, ..Default::default() };
     };
     let running = matches!(status.state, ContainerState::Running { .. });
     let task = assignment.tasks.get(&WorkloadId(container)).filter(|_| running && status.probe.is_some());
@@ -39,7 +40,7 @@ pub(super) fn container(host: &Host, assignment: &Assignment, asked: pb::Asked) 
         started_at_ms: status.started_at_ms.unwrap_or(0),
         task_health: state.map(|state| health(state).to_string()).unwrap_or_default(),
         settings,
-        wiring: None,
+        wiring,
         file_warnings: if with_settings { runtime.file_warnings(&id) } else { Vec::new() },
         volume_paths,
     }

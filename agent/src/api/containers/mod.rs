@@ -274,11 +274,7 @@ impl node_containers_server::NodeContainers for Sessions {
         let (assignment, host) = (self.host.assignment(), self.host.clone());
         // Describing a container reads and parses a file, which blocks.
         let described = tokio::task::spawn_blocking(move || {
-            let described = |asked: pb::Asked| {
-                let wiring = host.wiring(WorkloadId(asked.container));
-                pb::Description { wiring, ..describe::container(&host, &assignment, asked) }
-            };
-            asked.into_iter().map(described).collect()
+            asked.into_iter().map(|asked| describe::container(&host, &assignment, asked)).collect()
         });
         let containers = described.await.map_err(|e| Status::internal(format!("cannot describe containers: {e}")))?;
         Ok(Response::new(pb::DescribeContainersReply { containers }))
