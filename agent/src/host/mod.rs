@@ -447,8 +447,10 @@ impl Host {
         &self.0.store
     }
 
-    /// Deletes the stored assignment, which is useless in another cluster.
+    /// Deletes the stored assignment, which is useless in another cluster. The announced addresses go with it: they would
+    /// hide the next cluster's managers that have the same ids.
     pub fn delete_stored_assignment(&self) -> Result<(), Error> {
+        self.0.announced.send_modify(BTreeMap::clear);
         Ok(self.0.store.forget()?)
     }
 }

@@ -24,3 +24,35 @@ impl Managers {
         all
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::HostConfig;
+    use std::{path::PathBuf, time::Duration};
+
+    #[tokio::test]
+    async fn an_address_that_was_announced_in_an_earlier_cluster_hides_no_manager_of_the_next() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = HostConfig {
+            snapshot_pause_max: Duration::from_secs(10),
+            data_dir: dir.path().join("data"),
+            run_dir: dir.path().join("run"),
+            cgroup_parent: "none".to_owned(),
+            program: "/bin/false".into(),
+            supervisor: PathBuf::from("/bin/false").into(),
+            proxy_memory_bytes: None,
+            host_ns: None,
+            resolv_conf: "/etc/resolv.conf".into(),
+            dns_listen: None,
+        };
+        let host = Host::open(config).await.unwrap();
+        let at = |last: u8| SocketAddr::from(([192, 0, 2, last], 2377));
+        let managers = Managers { host: host.clone(), first: [(NodeId(1), at(1))].into(), own: (NodeId(2), at(2)) };
+        host.announced().send_replace([(NodeId(1), at(9))].into());
+        let before = managers.addresses();
+        host.delete_stored_assignment().unwrap();
+        nix::mount::umount(&dir.path().join("run/netns")).unwrap();
+        assert_eq!([before[&NodeId(1)], managers.addresses()[&NodeId(1)]], [at(9), at(1)]);
+    }
+}
