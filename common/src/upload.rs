@@ -47,6 +47,37 @@ impl Variant {
     }
 }
 
+/// What an upload needs of an image's configuration (OCI image-spec, `config.md`). Other fields are ignored.
+#[derive(Debug, Deserialize)]
+pub struct Config {
+    #[serde(default)]
+    os: String,
+    #[serde(default)]
+    architecture: String,
+    variant: Option<String>,
+    rootfs: RootFs,
+}
+
+#[derive(Debug, Deserialize)]
+struct RootFs {
+    diff_ids: Option<Vec<Digest>>,
+}
+
+impl Config {
+    /// See [`Variant::platform`].
+    pub fn platform(&self) -> Result<Option<Platform>, Invalid> {
+        if self.os.is_empty() && self.architecture.is_empty() {
+            return Ok(None);
+        }
+        Platform::new(&self.os, &self.architecture, self.variant.as_deref().unwrap_or_default()).map(Some)
+    }
+
+    /// The diff IDs of the layers, the lowest first.
+    pub fn layers(&self) -> &[Digest] {
+        self.rootfs.diff_ids.as_deref().unwrap_or_default()
+    }
+}
+
 impl FromStr for Digest {
     type Err = Invalid;
 

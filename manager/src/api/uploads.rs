@@ -1,11 +1,10 @@
 //! The `Uploads` service: users send images to the managers.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use shoal_common::{
-    Invalid, Level, Platform, Reference,
-    upload::{Blob, CONFIG_MAX_BYTES, Digest, MAX_LAYERS, MAX_PLATFORMS, Variant},
+    Invalid, Level, Reference,
+    upload::{Blob, CONFIG_MAX_BYTES, Config, Digest, MAX_LAYERS, MAX_PLATFORMS, Variant},
     user::Principal,
 };
 use shoal_proto::{
@@ -202,22 +201,6 @@ pub(crate) fn shown(state: &State, image: &Reference) -> Option<pb::Upload> {
     })
 }
 
-/// What a manager reads of an image's configuration.
-#[derive(Deserialize)]
-struct Config {
-    #[serde(default)]
-    os: String,
-    #[serde(default)]
-    architecture: String,
-    variant: Option<String>,
-    rootfs: RootFs,
-}
-
-#[derive(Deserialize)]
-struct RootFs {
-    diff_ids: Option<Vec<Digest>>,
-}
-
 fn too_many(what: &str, count: usize, most: usize) -> Status {
     refused(Invalid::new(what, count, format!("at most {most}")))
 }
@@ -229,8 +212,8 @@ fn variants(configs: &[Vec<u8>], size_of: impl Fn(Digest) -> Option<u64>) -> Res
             return Err(too_many("bytes of the configuration", bytes.len(), CONFIG_MAX_BYTES));
         }
         let damaged = |error| Status::invalid_argument(format!("the configuration of the image is damaged: {error}"));
-        let Config { os, architecture, variant, rootfs } = serde_json::from_slice(bytes).map_err(damaged)?;
-        let layers = rootfs.diff_ids.unwrap_or_default();
+        let config: Config = serde_json::from_slice(bytes).map_err(damaged)?;
+        let layers = config.layers();
         if layers.len() > MAX_LAYERS {
             return Err(too_many("layers", layers.len(), MAX_LAYERS));
         }
@@ -238,11 +221,10 @@ fn variants(configs: &[Vec<u8>], size_of: impl Fn(Digest) -> Option<u64>) -> Res
             Some(bytes) => Ok(Blob { digest, bytes }),
             None => Err(Status::aborted(format!("layer {digest} has not been sent to this manager"))),
         };
-        let platform = || Platform::new(&os, &architecture, &variant.unwrap_or_default()).map_err(refused);
         Ok(Variant {
-            platform: (!os.is_empty() || !architecture.is_empty()).then(platform).transpose()?,
+            platform: config.platform().map_err(refused)?,
             config: Blob { digest: Digest(Sha256::digest(bytes).into()), bytes: bytes.len() as u64 },
-            layers: layers.into_iter().map(layer).collect::<Result<_, _>>()?,
+            layers: layers.iter().copied().map(layer).collect::<Result<_, _>>()?,
         })
     };
     if !(1..=MAX_PLATFORMS).contains(&configs.len()) {

@@ -1,7 +1,9 @@
 //! An image on this machine that is ready to be uploaded.
 
-use serde::Deserialize;
-use shoal_common::{Platform, upload::Digest};
+use shoal_common::{
+    Platform,
+    upload::{Config, Digest},
+};
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 use tempfile::TempDir;
 
@@ -15,34 +17,18 @@ pub struct LocalImage {
     dirs: Vec<Arc<TempDir>>,
 }
 
-#[derive(Deserialize)]
-struct Config {
-    #[serde(default)]
-    os: String,
-    #[serde(default)]
-    architecture: String,
-    variant: Option<String>,
-    rootfs: RootFs,
-}
-
-#[derive(Deserialize)]
-struct RootFs {
-    diff_ids: Option<Vec<Digest>>,
-}
-
 impl LocalImage {
     /// `layers` are files in `dir`, in the order of the configuration.
     pub(super) fn new(config: Vec<u8>, layers: Vec<PathBuf>, dir: Arc<TempDir>) -> io::Result<Self> {
         let damaged = |error| io::Error::other(format!("its configuration is damaged: {error}"));
-        let Config { os, architecture, variant, rootfs } = serde_json::from_slice(&config).map_err(damaged)?;
-        let diff_ids = rootfs.diff_ids.unwrap_or_default();
-        if diff_ids.len() != layers.len() {
+        let read: Config = serde_json::from_slice(&config).map_err(damaged)?;
+        if read.layers().len() != layers.len() {
             return Err(io::Error::other("its configuration and its manifest differ in the number of layers"));
         }
-        let platforms = Platform::new(&os, &architecture, &variant.unwrap_or_default()).into_iter().collect();
+        let platforms = Vec::from_iter(read.platform().unwrap_or_default());
         Ok(Self {
             configs: vec![config],
-            layers: diff_ids.into_iter().zip(layers).collect(),
+            layers: read.layers().iter().copied().zip(layers).collect(),
             platforms,
             dirs: vec![dir],
         })
