@@ -3,7 +3,7 @@
 //! The user's command names them first, and ends most of them. A task that others may need for their move, such as their database,
 //! is left to the orchestrator, which ends it when those have gone.
 
-use shoal_common::{Level, task::Slot};
+use shoal_common::{Level, NodeId, task::Slot};
 use shoal_state::{Command, Node, State, Task, TaskChange};
 
 use crate::{draft::entries, scheduler::filter};
@@ -41,13 +41,17 @@ pub(crate) fn may_end_last(state: &State, node: &Node, task: &Task) -> bool {
 /// Whether a task that is to move shares a network with this one. Its successor has to answer before it ends, and may not be
 /// able to without this task.
 pub(crate) fn is_needed(state: &State, node: &Node, task: &Task) -> bool {
-    // The default bridge has no names, so tasks do not find each other there.
-    let default_bridge = state.default_bridge(node.id);
-    let own = || task.networks.iter().map(|it| it.network).filter(|network| Some(*network) != default_bridge);
-    let shares = |other: &&Task| other.networks.iter().any(|it| own().any(|network| network == it.network));
     let moves =
         |other: &Task| other.is_serving() && is_lasting_replica(state, other) && tie(state, node, other).is_none();
-    task.has_run() && state.tasks_of_node(node.id).filter(shares).any(moves)
+    task.has_run() && neighbours(state, node.id, task).any(moves)
+}
+
+/// The tasks of the node that share a network with this one, which may be among them.
+pub(crate) fn neighbours<'a>(state: &'a State, node: NodeId, task: &'a Task) -> impl Iterator<Item = &'a Task> {
+    // The default bridge has no names, so tasks do not find each other there.
+    let default_bridge = state.default_bridge(node);
+    let is_own = move |network| Some(network) != default_bridge && task.networks.iter().any(|it| it.network == network);
+    state.tasks_of_node(node).filter(move |other| other.networks.iter().any(|it| is_own(it.network)))
 }
 
 fn is_lasting_replica(state: &State, task: &Task) -> bool {

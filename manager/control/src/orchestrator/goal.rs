@@ -16,6 +16,7 @@ use shoal_state::{Data, DataPath, Node, Service, State, Task};
 
 use crate::{
     board::TaskView,
+    drain::neighbours,
     scheduler::{data::is_tied, filter},
 };
 
@@ -95,10 +96,6 @@ impl<'a> Goal<'a> {
 /// Whether a task that cannot leave the host shares a network with this one. It may be its database, which the task would not
 /// reach from elsewhere.
 fn has_tied_neighbour(task: &Task, state: &State) -> bool {
-    // The default bridge has no names, so tasks do not find each other there.
-    let default_bridge = task.node.and_then(|node| state.default_bridge(node));
-    let own = || task.networks.iter().map(|it| it.network).filter(|network| Some(*network) != default_bridge);
-    let shares = |other: &Task| other.networks.iter().any(|it| own().any(|network| network == it.network));
     // A global service, such as a log shipper, is on the next host too.
     let is_elsewhere = |service: &Service| {
         service.spec.mode == Mode::Global
@@ -107,9 +104,9 @@ fn has_tied_neighbour(task: &Task, state: &State) -> bool {
     let stays = |service: &Service| {
         (is_tied(service, state) || service.spec.placement.names_one_host()) && !is_elsewhere(service)
     };
-    let others = task.node.into_iter().flat_map(|node| state.tasks_of_node(node));
+    let others = task.node.into_iter().flat_map(|node| neighbours(state, node, task));
     others
-        .filter(|other| other.is_live() && other.service != task.service && shares(other))
+        .filter(|other| other.is_live() && other.service != task.service)
         .any(|other| state.services.get(&other.service).is_some_and(stays))
 }
 
