@@ -22,7 +22,7 @@ const OLD_ANSWERS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Whether the leader has to look after the service's update.
 pub fn is_followed(service: &Service, state: &State) -> bool {
     state.level >= Level::PROVES_RELEASES
-        && service.update.as_ref().is_some_and(|update| update.state.is_under_way())
+        && service.update_under_way().is_some()
         && (!service.spec.routes.is_empty() || service.spec.container.health.shows_within().is_some())
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn awaits_old_answers(service: &Service, state: &State, now: Timestam
 pub(crate) fn time_to_prove(service: &Service, task: &Task, state: &State) -> Duration {
     let is_on_trial = state.level >= Level::PROVES_RELEASES
         && task.spec_version == service.spec_version
-        && service.update.as_ref().is_some_and(|update| update.state.is_under_way())
+        && service.update_under_way().is_some()
         && !state.has_proven(service, task.slot);
     if is_on_trial { service.spec.watched_for(&service.policy()) } else { service.policy().monitor }
 }

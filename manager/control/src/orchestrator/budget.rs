@@ -88,7 +88,7 @@ impl Budget {
             return;
         };
         let policy = service.policy();
-        let update = service.update.as_ref().filter(|it| it.state.is_under_way() && task.task.id > it.after);
+        let update = service.update_under_way().filter(|it| task.task.id > it.after);
         let time = match update {
             Some(_) => time_to_prove(service, task.task, goal.state).max(policy.delay),
             None if history.tasks().len() > 1 => policy.monitor,

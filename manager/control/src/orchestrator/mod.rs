@@ -215,8 +215,7 @@ fn adapt<'a>(
 /// Whether a blocked slot is without a host that answers, and the present update is not the cause of that.
 fn is_stranded(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
     let is_of_update = |view: &TaskView<'_>| {
-        let update = service.update.as_ref().filter(|update| update.state.is_under_way());
-        update.is_some_and(|it| view.task.status.since >= it.started && view.task.node.is_some())
+        service.update_under_way().is_some_and(|it| view.task.status.since >= it.started && view.task.node.is_some())
     };
     match history.current() {
         Some(task) if task.is_pending() => !history.tasks().iter().any(is_of_update),

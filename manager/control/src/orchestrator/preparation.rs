@@ -32,7 +32,7 @@ pub(super) fn failure(
     draft: &mut Draft,
 ) -> Option<Failure> {
     let (timeout, tried) = (service.policy().timeout, preparation.refused.len() + 1);
-    let is_update = service.update.as_ref().is_some_and(|update| update.state.is_under_way());
+    let is_update = service.update_under_way().is_some();
     let has_tried_own = preparation.node == own || preparation.refused.contains(&own);
     let is_final =
         if is_update { tried >= MAX_REFUSALS_IN_UPDATE || (has_tried_own && tried > 1) } else { tried >= MAX_REFUSALS };

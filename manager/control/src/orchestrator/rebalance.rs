@@ -32,7 +32,7 @@ pub(super) fn next<'a>(
     let has_cause = |(history, goal): &(&SlotHistory<'_, 'a>, Goal<'a>)| {
         history.live().any(|view| view.silent || goal.missed_by(service, &view).is_some())
     };
-    if service.update.as_ref().is_some_and(|update| update.state.is_under_way()) || slots.iter().any(has_cause) {
+    if service.update_under_way().is_some() || slots.iter().any(has_cause) {
         return Some(Next::Wait);
     }
     let tasks = || slots.iter().flat_map(|(history, _)| history.tasks());

@@ -79,7 +79,7 @@ pub(super) fn after(
     if !ended.ended_by_itself() || task.spec_version != version {
         return Replace::Now;
     }
-    let is_earlier = service.update.as_ref().is_some_and(|it| it.state.is_under_way() && task.id <= it.after);
+    let is_earlier = service.update_under_way().is_some_and(|it| task.id <= it.after);
     let retry = match task.status.state {
         TaskState::Complete => policy.condition == RestartCondition::Any,
         TaskState::Failed | TaskState::Rejected if !is_earlier => policy.condition != RestartCondition::None,

@@ -35,6 +35,10 @@ impl Service {
         self.earlier.iter().find(|earlier| !earlier.has_failed).map(|earlier| &earlier.spec)
     }
 
+    pub fn update_under_way(&self) -> Option<&UpdateStatus> {
+        self.update.as_ref().filter(|update| update.state.is_under_way())
+    }
+
     /// The last update, if it is under way or paused.
     pub fn unfinished_update(&self) -> Option<&UpdateStatus> {
         self.update.as_ref().filter(|update| update.state.is_under_way() || update.state.is_paused())

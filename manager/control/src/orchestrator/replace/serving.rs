@@ -53,7 +53,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         if let Some(node) = self.next_to_try(replaced, own, goal, &avoided, &failure) {
             return self.prepare(old, cause, goal, node, refused);
         }
-        let is_update = self.service.update.as_ref().is_some_and(|update| update.state.is_under_way());
+        let is_update = self.service.update_under_way().is_some();
         if !is_update && !self.draft.waits(begun.since, PAUSE, self.now) {
             return self.reserve(old, cause, goal);
         }
