@@ -125,7 +125,7 @@ impl Storage {
     /// The images come first, so that a saved state names none that the repository lacks. The state is saved even if they fail.
     async fn save(&self, repository: &Repository, state: Arc<State>) -> Result<(), String> {
         repository.open().await.map_err(|error| error.to_string())?;
-        let id = state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default();
+        let id = state.cluster_id().to_owned();
         let tags = succession::tags(&state).encode();
         let images = match state.uploads.is_empty() || !self.blobs.dir().exists() {
             true => Ok(()),

@@ -144,7 +144,7 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
 /// Only says which cluster this is, and how current the answer.
 pub fn brief(it: &ClusterSnapshot) -> pb::Overview {
     pb::Overview {
-        cluster: it.state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default(),
+        cluster: it.state.cluster_id().to_owned(),
         index: it.state.applied.0,
         time_ms: it.now.0,
         has_quorum: it.has_quorum,

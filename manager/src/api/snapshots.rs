@@ -141,7 +141,7 @@ impl snapshots_server::Snapshots for Snapshots {
                 "snapshots need this version of Shoal on all hosts: see 'shoal node ls'",
             ));
         }
-        let cluster = asking.state.cluster.as_ref().map(|it| it.settings.id.clone()).unwrap_or_default();
+        let cluster = asking.state.cluster_id().to_owned();
         if asked.must_exist {
             let opened = self.restic.repository(access.of(&RepositoryName::Cluster)).open().await;
             opened.map_err(|error| Status::failed_precondition(format!("cannot use {access}: {error}")))?;

@@ -143,7 +143,7 @@ impl users_server::Users for Users {
             grants,
             ca_sha256: pinned_ca(&state)?.0.to_vec(),
             ca_pem: trusted_pem(&state)?,
-            cluster: state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default(),
+            cluster: state.cluster_id().to_owned(),
         }))
     }
 

@@ -52,7 +52,7 @@ pub enum Error {
 pub fn write(state: &State, taken: Timestamp, mut to: impl Write) -> io::Result<()> {
     let mut sha256 = Sha256::new();
     shoal_raft::write_state(state, &mut sha256)?;
-    let cluster = state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default();
+    let cluster = state.cluster_id().to_owned();
     let sha256 = format!("{:x}", sha256.finalize());
     serde_json::to_writer(&mut to, &Head { format: FORMAT, cluster, index: state.applied, taken, sha256 })?;
     to.write_all(b"\n")?;

@@ -45,7 +45,6 @@ async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, Unanswer
     let client = client_at(&url.host, node.description.control_addr.ip());
     // The certificate is compared with the state afterwards.
     let client = client.redirect(Policy::none()).timeout(ANSWER_TIMEOUT).tls_info(true);
-    let cluster = state.cluster.as_ref().map_or("", |cluster| &cluster.settings.id);
     let unanswered = |error: reqwest::Error| {
         if error.is_timeout() && !error.is_connect() {
             Unanswered::Hangs(ANSWER_TIMEOUT)
@@ -57,7 +56,7 @@ async fn get(state: &State, node: &Node, url: &Url) -> Result<Response, Unanswer
         .build()
         .map_err(unanswered)?
         .get(url.to_string())
-        .header(TRACE_HEADER, cluster)
+        .header(TRACE_HEADER, state.cluster_id())
         .send()
         .await
         .map_err(unanswered)

@@ -474,6 +474,16 @@ impl State {
         }
     }
 
+    /// Empty before the cluster is initialised.
+    pub fn cluster_id(&self) -> &str {
+        self.cluster.as_ref().map_or("", |cluster| &cluster.settings.id)
+    }
+
+    /// The services that the stack has deployed, and that still exist.
+    pub fn services_of_stack<'s>(&'s self, name: &Name) -> impl Iterator<Item = &'s Service> + use<'s> {
+        self.stacks.get(name).into_iter().flat_map(|stack| &stack.services).filter_map(|id| self.services.get(id))
+    }
+
     /// The hostname of a node, or its id if the node is gone.
     pub fn hostname(&self, node: NodeId) -> String {
         self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())

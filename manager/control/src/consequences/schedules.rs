@@ -57,7 +57,7 @@ pub(super) fn of_stack(name: &Name, before: &State, after: &State) -> Vec<String
     // `weakened` has compared a renamed service with its earlier self.
     let is_renamed =
         |old: &Service| present.iter().any(|(_, now)| renamed(now, before).is_some_and(|it| it.id == old.id));
-    let had = before.stacks.get(name).into_iter().flat_map(|it| &it.services).filter_map(|id| before.services.get(id));
+    let had = before.services_of_stack(name);
     let ended = had.filter(is_pruned).filter(|old| old.spec.snapshots.interval().is_some() && !is_renamed(old));
     kept.chain(ended.map(|old| format!("{} is removed, so its volumes get no more snapshots", old.spec.name))).collect()
 }

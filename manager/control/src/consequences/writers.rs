@@ -12,9 +12,10 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Con
         let mut wanted = state.deploys.get(stack).into_iter().flat_map(|it| &it.present.spec.services);
         wanted.any(|it| it.spec.name == service.spec.name)
     };
-    let added = Vec::from_iter(members(stack, after).filter(|it| !before.services.contains_key(&it.id)));
+    let added = Vec::from_iter(after.services_of_stack(stack).filter(|it| !before.services.contains_key(&it.id)));
     let stays = |old: &&Service| in_file(before, old) && !in_file(after, old) && after.services.contains_key(&old.id);
-    let unpruned = Vec::from_iter(members(stack, before).filter(stays).filter(|_| after.level >= Level::TAKES_OVER));
+    let unpruned =
+        Vec::from_iter(before.services_of_stack(stack).filter(stays).filter(|_| after.level >= Level::TAKES_OVER));
     for (new, old) in before.renames_with_unnamed(&Vec::from_iter(added.iter().map(|it| &it.spec)), &unpruned) {
         let why = format!(
             "it would start without the data of {old}, which the file no longer has; if it replaces that service, deploy \
@@ -22,10 +23,10 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Con
         );
         found.refusals.push(Invalid::because("service", new, why));
     }
-    for (old, new) in members(stack, before).flat_map(|old| added.iter().map(move |new| (old, *new))) {
+    for (old, new) in before.services_of_stack(stack).flat_map(|old| added.iter().map(move |new| (old, *new))) {
         handed_on(old, new, before, after, found);
     }
-    for old in members(stack, before).filter(|old| !in_file(after, old) && !added.is_empty()) {
+    for old in before.services_of_stack(stack).filter(|old| !in_file(after, old) && !added.is_empty()) {
         let (name, runs_on) = (&old.spec.name, after.services.contains_key(&old.id));
         let has_just_left = in_file(before, old);
         for new in &added {
@@ -48,7 +49,7 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Con
             }
         }
         let is_mounted = |source: &str| {
-            let wanted = members(stack, after).filter(|it| in_file(after, it));
+            let wanted = after.services_of_stack(stack).filter(|it| in_file(after, it));
             wanted.flat_map(|it| it.spec.mounts()).any(|mount| mount.claimed_source() == Some(source))
         };
         let left = after.claims_of_service(name).filter(|it| it.counts_for(&old.spec) && !is_mounted(&it.source));
@@ -80,10 +81,6 @@ fn handed_on(old: &Service, new: &Service, before: &State, after: &State, found:
         true => found.refusals.push(Invalid::because("service", name, why)),
         false => found.warnings.push(why),
     }
-}
-
-fn members<'s>(stack: &Name, state: &'s State) -> impl Iterator<Item = &'s Service> + use<'s> {
-    state.stacks.get(stack).into_iter().flat_map(|it| &it.services).filter_map(|id| state.services.get(id))
 }
 
 fn taken_over(old: &Service, new: &Service, before: &State, after: &State) -> String {

@@ -64,8 +64,7 @@ impl<'s> Group<'s> {
     /// share its storage, so that they need no new spec when it is added.
     pub(crate) fn of(service: &'s Service, state: &'s State) -> Option<Self> {
         let has_label = |it: &Service| it.spec.mounts().any(|mount| is_labelled(&it.spec, mount));
-        let stack = service.owner.as_ref().and_then(|owner| state.stacks.get(&owner.stack));
-        let of_stack = stack.into_iter().flat_map(|stack| &stack.services).filter_map(|id| state.services.get(id));
+        let of_stack = service.owner.iter().flat_map(|owner| state.services_of_stack(&owner.stack));
         local_mounts(&service.spec, state).next()?;
         let labelled = Vec::from_iter(of_stack.chain([service]).filter(|it| has_label(it)).map(|it| it.id));
         labelled.first()?;
