@@ -11,7 +11,7 @@ use super::Entry;
 use crate::{
     command::StackSpec,
     reply::Rejection,
-    state::{Claim, Service, Stack, State, Task},
+    state::{Claim, Service, Stack, State, Task, takeover::names_service},
 };
 
 /// What a new service gets from the pruned services that made way for it.
@@ -98,8 +98,7 @@ impl State {
 
 /// Whether the spec names the claimed data, also as that of a service with another name.
 fn is_mounted_by(claim: &Claim, spec: &ServiceSpec) -> bool {
-    let names_service = claim.source.contains(".Service.") || claim.source.contains(".Task.Name");
-    !claim.is_unnamed() && claim.counts_for(spec) && !names_service
+    !claim.is_unnamed() && claim.counts_for(spec) && !names_service(&claim.source)
 }
 
 /// The policy of snapshots that a service has after a deploy. A rollback keeps the `present` one, and so does a file

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Name, ServiceId, Timestamp,
+    Name, ServiceId, Timestamp, label,
     name::Labels,
     owner::Owner,
     service::{SnapshotPolicy, VolumeName},
@@ -45,11 +45,9 @@ pub(crate) struct UploadOwner {
     pub(crate) forgotten: Option<Timestamp>,
 }
 
-const STACK_LABEL: &str = "com.docker.stack.namespace";
-
 /// The stack that Docker's clients name in the labels of an object.
 pub(crate) fn labelled_stack(labels: &Labels) -> Option<Name> {
-    labels.get(STACK_LABEL)?.parse().ok()
+    labels.get(label::STACK)?.parse().ok()
 }
 
 impl State {

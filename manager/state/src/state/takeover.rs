@@ -143,8 +143,13 @@ fn written(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &Mount)> {
             Bind(_) => mount.directory().filter(|path| !path.ends_with(".sock"))?,
             Anonymous(_) | Sent(_) | Tmpfs => return None,
         };
-        (!source.contains(".Service.") && !source.contains(".Task.Name")).then_some((source, mount))
+        (!names_service(source)).then_some((source, mount))
     })
+}
+
+/// Whether the source of a mount is a template that gives other storage after a rename of its service.
+pub(crate) fn names_service(source: &str) -> bool {
+    source.contains(".Service.") || source.contains(".Task.Name")
 }
 
 /// Whether both have the same image, or may have been built from the same source. That alone shows no rename.
