@@ -5,12 +5,12 @@ use rustls::RootCertStore;
 use serde_json::{Value, json};
 use shoal_common::{Invalid, NodeId, Timestamp, VERSION, text};
 use shoal_diagnosis::notify::message::{self, Event};
-use shoal_rt::clock;
+use shoal_rt::{clock, connect::root_cause};
 use shoal_state::{
     State,
     command::{Hook, SecretUrl},
 };
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
 use crate::outbound;
 
@@ -55,7 +55,7 @@ pub(crate) async fn test(state: &State, here: NodeId, hook: Hook, url: &SecretUr
 
 /// A message with the first of these events, each with its number and time. Also returns the last number that it has.
 pub(crate) fn body(state: &State, here: NodeId, events: Vec<((u64, Timestamp), Event)>) -> (Value, u64) {
-    let cluster = state.cluster.as_ref().map_or("", |cluster| &cluster.settings.id);
+    let cluster = state.cluster_id();
     let (mut stamps, events): (Vec<_>, Vec<_>) = events.into_iter().unzip();
     let (text, count) = message::text(cluster, &state.hostname(here), &events);
     stamps.truncate(count);
@@ -92,9 +92,7 @@ fn reason(error: reqwest::Error) -> String {
         return format!("the receiver does not answer within {} s", TIMEOUT.as_secs());
     }
     let host = error.url().and_then(Url::host_str).map(str::to_owned);
-    let error = error.without_url();
-    let cause = std::iter::successors(Some::<&dyn Error>(&error), |error| (*error).source()).last();
-    let cause = cause.map(ToString::to_string).unwrap_or_default();
+    let cause = root_cause(&error.without_url());
     // Errors of TLS name the host, and some services have their secret there.
     let cause = host.iter().fold(cause, |cause, host| cause.replace(host, "(its host)"));
     text::cut(format!("cannot reach the receiver: {cause}"), REASON_MAX_BYTES)

@@ -201,8 +201,7 @@ pub(super) fn trusted_pem(state: &State) -> Result<String, Refusal> {
         let der = ca::certificate_der(&cluster.settings).map_err(|e| Refusal::BadCertificate(e.to_string()))?;
         roots.push(der);
     }
-    let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
-    Ok(roots.into_iter().map(|der| pem::encode_config(&pem::Pem::new("CERTIFICATE", der), lines)).collect())
+    Ok(roots.iter().map(|der| routes::pem::encode_certificate(der)).collect())
 }
 
 fn settings(state: &State) -> Result<&ClusterSettings, Rejection> {

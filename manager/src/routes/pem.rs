@@ -20,6 +20,7 @@ use time::{Duration, OffsetDateTime};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time};
 
 use blocks::Blocks;
+pub(crate) use blocks::encode_certificate;
 
 const SELF_SIGNED_LIFE: Duration = Duration::days(365);
 /// The limit of a chain together with its key.
@@ -69,7 +70,7 @@ pub(crate) fn read(host: &HostName, source: CertificateSource, pem: &[u8]) -> Re
         key: Content(blocks::encode_key(key).into_bytes()),
         not_before: at(validity.not_before),
         not_after: at(not_after),
-        chain: chain.iter().map(|it| blocks::encode_certificate(it.der)).collect(),
+        chain: chain.iter().map(|it| encode_certificate(it.der)).collect(),
         suggested_renewal: None,
     })
 }

@@ -2,6 +2,7 @@
 //! UTF-16, or with text between them. A block that is cut off is an error, because clients may need it.
 
 use data_encoding::BASE64;
+use pem::{EncodeConfig, LineEnding, Pem};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 #[derive(Default)]
@@ -64,7 +65,7 @@ impl Blocks {
     }
 }
 
-pub(super) fn encode_certificate(der: &[u8]) -> String {
+pub(crate) fn encode_certificate(der: &[u8]) -> String {
     encode("CERTIFICATE", der)
 }
 
@@ -78,6 +79,5 @@ pub(super) fn encode_key(key: &PrivateKeyDer<'_>) -> String {
 }
 
 fn encode(label: &str, der: &[u8]) -> String {
-    let lines: String = der.chunks(48).map(|line| BASE64.encode(line) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
+    pem::encode_config(&Pem::new(label, der), EncodeConfig::new().set_line_ending(LineEnding::LF))
 }
