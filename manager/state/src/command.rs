@@ -10,6 +10,7 @@ mod restore;
 mod route;
 mod settings;
 mod snapshot;
+mod stack;
 mod upload;
 mod user;
 
@@ -21,7 +22,7 @@ use std::{
 };
 
 use shoal_common::{
-    Alias, Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Timestamp, UnlockKey, WorkloadId,
+    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Timestamp, UnlockKey, WorkloadId,
     container::{Attachment, RunSpec},
     file::{Content, FileKind, FileName},
     floating::FloatingSpec,
@@ -33,7 +34,7 @@ use shoal_common::{
     policy::{ObservedFlow, PolicyMode},
     quota::Resource,
     registry::{RegistryName, RegistrySettings, Repositories},
-    service::{Milestone, ServiceSpec},
+    service::ServiceSpec,
     tunnel::Turn,
     user::{Actor, Stacks},
     views::Views,
@@ -49,6 +50,7 @@ pub use restore::{PlannedVolume, RestorePlan, SnapshotOwner};
 pub use route::{AcmeAccount, Certificate, CertificateSource, RouteChange};
 pub use settings::{ClusterSettings, Encryption};
 pub use snapshot::{Cause, Location, SnapshotChange, Upkeep};
+pub use stack::{FileSpec, StackNetwork, StackService, StackSpec};
 pub use upload::UploadChange;
 pub use user::UserChange;
 
@@ -453,54 +455,6 @@ impl Command {
             labels_remove: Vec::new(),
         }
     }
-}
-
-/// The desired contents of a stack. Names include the stack's prefix: `shop_db`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct StackSpec {
-    pub networks: Vec<NetworkSpec>,
-    pub files: Vec<FileSpec>,
-    pub services: Vec<StackService>,
-    /// The policy modes to set. Networks that are not listed keep theirs.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub policies: BTreeMap<Name, PolicyMode>,
-    /// Whether this is only a part of the stack's file. The rest stays as it is, and belongs to this release too.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_partial: bool,
-    /// Whether this part only adds what a one-off needs.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_for_one_off: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct FileSpec {
-    pub kind: FileKind,
-    pub name: FileName,
-    pub labels: Labels,
-    pub content: Content,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub template: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct StackService {
-    /// The spec without its networks, because some of them may not exist yet.
-    pub spec: ServiceSpec,
-    /// The networks, each with the service's aliases in it.
-    pub networks: Vec<(StackNetwork, Vec<Alias>)>,
-    /// The services of the same stack that this one waits for, and the state that each must reach.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub after: Vec<(Name, Milestone)>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StackNetwork {
-    /// One of [`StackSpec::networks`].
-    Own(Name),
-    Existing(NetworkId),
 }
 
 /// What a program asks for when it reserves addresses.

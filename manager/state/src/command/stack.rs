@@ -1,0 +1,61 @@
+//! What a deploy asks for.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+use shoal_common::{
+    Alias, Name, NetworkId,
+    file::{Content, FileKind, FileName},
+    name::Labels,
+    network::NetworkSpec,
+    policy::PolicyMode,
+    service::{Milestone, ServiceSpec},
+};
+
+/// The desired contents of a stack. Names include the stack's prefix: `shop_db`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StackSpec {
+    pub networks: Vec<NetworkSpec>,
+    pub files: Vec<FileSpec>,
+    pub services: Vec<StackService>,
+    /// The policy modes to set. Networks that are not listed keep theirs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub policies: BTreeMap<Name, PolicyMode>,
+    /// Whether this is only a part of the stack's file. The rest stays as it is, and belongs to this release too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
+    /// Whether this part only adds what a one-off needs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_one_off: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FileSpec {
+    pub kind: FileKind,
+    pub name: FileName,
+    pub labels: Labels,
+    pub content: Content,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub template: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StackService {
+    /// The spec without its networks, because some of them may not exist yet.
+    pub spec: ServiceSpec,
+    /// The networks, each with the service's aliases in it.
+    pub networks: Vec<(StackNetwork, Vec<Alias>)>,
+    /// The services of the same stack that this one waits for, and the state that each must reach.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<(Name, Milestone)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StackNetwork {
+    /// One of [`StackSpec::networks`].
+    Own(Name),
+    Existing(NetworkId),
+}
