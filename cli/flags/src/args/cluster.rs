@@ -55,7 +55,7 @@ pub struct Servers {
     #[arg(required = true, value_name = "ssh://[USER@]HOST[:PORT]")]
     pub hosts: Vec<String>,
     /// The directory of a release, or a Debian package; repeatable (default: the servers have Shoal already)
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "PATH")]
     pub package: Vec<PathBuf>,
     /// The network over which the servers reach each other, such as 10.0.0.0/16 (default: a private one that works, or else
     /// the public one)
@@ -120,7 +120,7 @@ pub struct Upgrade {
     pub check: bool,
     /// Install this release on each host, at the ssh address in its label shoal.ssh: its directory, or a Debian package;
     /// repeatable
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["check", "format"])]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["check", "format"])]
     pub package: Vec<PathBuf>,
     /// Do not ask before the last host, after which there may be no way back
     #[arg(short, long, requires = "package")]
