@@ -33,6 +33,7 @@ take() {
 
 build "${PROFILE:-dist}" --package shoal --bin shoal --bin shoal-supervisor
 take shoal "$host" shoal.debug
+[[ $(LC_ALL=C readelf --file-header "$host/shoal") =~ Type:\ +DYN ]] || { echo "dist: shoal is not position-independent" >&2; exit 1; }
 take shoal-supervisor "$host" shoal-supervisor.debug
 build "${PROFILE:-dist}" --package shoal --bin shoal --no-default-features
 take shoal "$client" shoal-client.debug

@@ -15,9 +15,8 @@ use std::{
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The anonymous memory of a supervisor of the debug build. `lab::counts` adds the daemon's share of a container.
 const SUPERVISOR_MAX_KIB: u64 = 600;
-/// The types of an ELF file for a fixed address, and for any (elf(5)).
+/// The type of an ELF file for a fixed address (elf(5)). `deploy/dist.sh` checks that a release's `shoal` has the other type.
 const ET_EXEC: u16 = 2;
-const ET_DYN: u16 = 3;
 
 struct Host<'l> {
     lab: &'l Lab,
@@ -29,7 +28,6 @@ pub(super) fn check(deb: &Path) -> anyhow::Result<()> {
     let root = tempfile::tempdir()?;
     ensure!(Command::new("dpkg-deb").arg("--extract").arg(deb).arg(root.path()).status()?.success());
     let (shoal, supervisor) = (root.path().join("usr/bin/shoal"), root.path().join("usr/lib/shoal/shoal-supervisor"));
-    ensure!(elf_type(&shoal)? == ET_DYN, "shoal is not position-independent");
     ensure!(elf_type(&supervisor).context("is shoal-supervisor built?")? == ET_EXEC);
 
     let lab = Lab::up_of(&shoal, Shape { managers: 1, workers: 0 })?;
