@@ -207,12 +207,12 @@ echo "== a path breaks"
 read -r _ far far_address _ < <(running web | tail -n1)
 near=$(running client | awk -v h="$far" '$2 != h { print $1; exit }')
 check "a trace to web arrives" within 20 ask trace "$near" web:80
-# A rule of routing stands for a firewall, so that the lab needs no nft.
-on "$far" ip rule add ipproto udp dport 4789 blackhole
+# A rule of routing stands for a firewall, so that the lab needs no nft. A minimal Debian has no names for protocols; 17 is UDP.
+on "$far" ip rule add ipproto 17 dport 4789 blackhole
 broken() { ask trace "$near" "$far_address:80" >"$work/trace"; [ $? = 10 ] && grep -q "FAIL .* $far" "$work/trace"; }
 check "$far sends no VXLAN any more, and the trace names it" within 20 broken
 sed 's/^/      /' "$work/trace"
-on "$far" ip rule del ipproto udp dport 4789 blackhole
+on "$far" ip rule del ipproto 17 dport 4789 blackhole
 
 echo "== a route"
 check "web gets the name web.localhost" ask service update --detach --route web.localhost:80 web
