@@ -51,7 +51,7 @@ missing_for_test() {
     have podman || echo podman
     have containerd && have ctr || echo containerd
     have runc || echo runc
-    ldconfig -p | grep -q libdevmapper || echo libdevmapper1.02.1
+    ldconfig -p | grep libdevmapper >/dev/null || echo libdevmapper1.02.1
     have iptables || echo iptables
     # A client of Docker's API: tests/tests/lab/engine.rs.
     /usr/bin/python3 -c 'import docker' 2>/dev/null || echo python3-docker
@@ -76,7 +76,7 @@ missing_for_test() {
     have git || echo git
     have ssh && have ssh-keygen || echo openssh-client
     # For the sshd that `deps` unpacks.
-    ldconfig -p | grep -q libwrap.so || echo libwrap0
+    ldconfig -p | grep libwrap.so >/dev/null || echo libwrap0
     # A CA, and clients of routes.
     have pebble || echo pebble
     have wrk || echo wrk
@@ -85,8 +85,8 @@ missing_for_test() {
     /usr/bin/python3 -c 'import socketio' 2>/dev/null || echo python3-socketio
     /usr/bin/python3 -c 'import requests' 2>/dev/null || echo python3-requests
     # For the HAProxy that `deps` unpacks.
-    ldconfig -p | grep -q liblua5.3.so || echo liblua5.3-0
-    ldconfig -p | grep -q libopentracing-c-wrapper.so || echo libopentracing-c-wrapper0
+    ldconfig -p | grep liblua5.3.so >/dev/null || echo liblua5.3-0
+    ldconfig -p | grep libopentracing-c-wrapper.so >/dev/null || echo libopentracing-c-wrapper0
     # For the tutorial's images. The database's own package is only unpacked.
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || echo python3-psycopg2
     [ -e "/usr/lib/$(uname -m)-linux-gnu/libxml2.so.2" ] || echo libxml2
