@@ -38,12 +38,16 @@ if [ $only_lists = yes ]; then
 fi
 
 mkdir -p "$logs/release" || exit
-export archive=$logs/release.tar.gz release=$logs/release/shoal
+# As in test.sh, so that all parts share its build.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-0}
 if [ ! -e "$logs/release.passed" ]; then
     files=${RELEASE:-$("$repo/deploy/dist.sh")} || exit
-    cp "$files"/shoal-[0-9]*-linux-"$(uname -m)".tar.gz "$archive" && tar --strip-components=1 -xf "$archive" -C "$logs/release" || exit
+    cp -rT "$files" "$logs/files" || exit
+    tar --strip-components=1 -xf "$logs"/files/shoal-[0-9]*-linux-"$(uname -m)".tar.gz -C "$logs/release" || exit
     touch "$logs/release.passed"
 fi
+archive=$(echo "$logs"/files/shoal-[0-9]*-linux-"$(uname -m)".tar.gz)
+export RELEASE=$logs/files archive release=$logs/release/shoal
 # The newest of the recorded releases.
 last=$(basename -a ../testdata/releases/* | git rev-list --max-count=1 --stdin) || exit
 export last

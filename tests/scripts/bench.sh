@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures figures on this machine, which should have nothing else to do. Compare ratios, not absolute values.
-# It builds the profile of the packages, `release`. PROFILE names another one.
+# It builds the profile `release`, or PROFILE. SHOAL=PROGRAM measures that program instead, such as the one in a release's archive.
 #
 #   tests/scripts/bench.sh                                    the small benchmarks of the crates, then every row below
 #   tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
@@ -12,6 +12,7 @@
 #
 # For example: tests/scripts/bench.sh overlay=100,200,400,800 writes --peer etcd
 set -euo pipefail
+[ -z "${SHOAL:-}" ] || SHOAL=$(realpath -e "$SHOAL")
 cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 if [ "$(id -u)" -ne 0 ]; then
@@ -21,7 +22,16 @@ fi
 deps
 profile=${PROFILE:-release}
 built=target/$profile
-cargo build --locked --profile "$profile" --quiet -p shoal -p shoal-tests --bins
+if [ -z "${SHOAL:-}" ]; then
+    cargo build --locked --profile "$profile" --quiet -p shoal -p shoal-tests --bins
+else
+    [ $# -gt 0 ] || { echo "bench: with SHOAL, name the rows: the benchmarks of the crates measure this checkout" >&2; exit 2; }
+    cargo build --locked --profile "$profile" --quiet -p shoal-tests --bins
+    # shoal-bench runs the program that lies beside it.
+    mkdir -p target/bench
+    cp -f "$built/shoal-bench" "$SHOAL" "$SHOAL-supervisor" target/bench
+    built=target/bench
+fi
 if [ "${1:-}" = list ]; then
     "$built/shoal-bench" || true
     exit
@@ -42,7 +52,7 @@ fi
 if [ "${1:-}" = proxy ]; then
     peers=$PWD/target/proxies
     [ -e "$peers/bin/traefik" ] || micromamba create -y -q -p "$peers" -c conda-forge traefik=3
-    ldconfig -p | grep -q libopentracing-c || install_packages liblua5.3-0 libopentracing-c-wrapper0
+    ldconfig -p | grep libopentracing-c >/dev/null || install_packages liblua5.3-0 libopentracing-c-wrapper0
     for peer in nginx haproxy caddy; do compgen -G "$peers/usr/*bin/$peer" >/dev/null || (docker_files=$peers && unpack $peer); done
     exec tests/bench/proxy.sh "$built/shoal" "$peers"
 fi

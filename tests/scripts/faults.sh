@@ -11,5 +11,5 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 deps
-cargo build --locked --quiet -p shoal -p shoal-tests --bin shoal --example faults
+cargo build --locked --quiet --workspace --bin shoal --example faults
 exec "$(realpath "${CARGO_TARGET_DIR:-target}")/debug/examples/faults" "${@:-10}"

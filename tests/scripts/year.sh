@@ -21,7 +21,7 @@ steps=${2:-200}
 if [ -z "${SHOAL:-}" ]; then
     deps build
     cd "$repo"
-    cargo build --locked --quiet -p shoal -p shoal-tests --bin shoal --example year
+    cargo build --locked --quiet --workspace --bin shoal --example year
     SHOAL=${CARGO_TARGET_DIR:-target}/debug/shoal
 fi
 
