@@ -14,7 +14,7 @@ install_debian() {
     local root=$work/root
     echo "debian: installing Debian $suite into $debian" >&2
     mmdebstrap --quiet --variant=minbase --include=$packages "$suite" "$root"
-    printf '/dev/vda / ext4 defaults 0 1\n/dev/vdb /files ext4 defaults 0 0\n' >"$root/etc/fstab"
+    printf '/dev/vda / ext4 defaults 0 1\n/dev/vdb /files ext4 x-systemd.device-timeout=900 0 0\n' >"$root/etc/fstab"
     mkdir "$root/files"
     echo debian >"$root/etc/hostname"
     printf '[Match]\nName=en*\n[Network]\nDHCP=yes\n' >"$root/etc/systemd/network/uplink.network"
