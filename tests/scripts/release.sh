@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# release.sh --build COMMIT   builds the program of a commit, and prints its path
+# release.sh --build COMMIT   builds the program of a commit, and prints its path; the sources stay beside it
 # release.sh COMMIT           records what that release has promised in tests/testdata/releases/COMMIT, for the tests
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -19,7 +19,9 @@ if [ ! -x "$program" ]; then
     mkdir -p "$sources"
     # Releases share their compiled dependencies. With the time of its commit, a changed file could pass for compiled.
     git archive "$commit" | tar -xm -C "$sources"
-    (cd "$sources" && CARGO_TARGET_DIR=$releases/target cargo build --locked --quiet -p shoal --bin shoal)
+    # Without optimisation, which takes too long, but like a release in all else.
+    (cd "$sources" && CARGO_TARGET_DIR=$releases/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 \
+        CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false cargo build --locked --quiet -p shoal --bin shoal)
     cp "$releases/target/debug/shoal" "$program"
 fi
 if [ "$1" = --build ]; then
