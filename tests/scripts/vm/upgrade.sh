@@ -23,7 +23,8 @@ tasks() { shoal stack ps shop -q -f desired-state=running | sort; }
 certificate() { openssl s_client -connect 192.0.2.11:443 -servername shop.example.com </dev/null 2>/dev/null | openssl x509 -noout -serial; }
 
 echo "== a cluster of $1"
-cp "$(COMPRESSION=none PACKAGE_DIR=$work/old "$sources/deploy/package.sh" "$old")" shop/shoal.deb || exit 1
+# Without compression, it would not fit into the /run of a machine.
+cp "$(COMPRESSION=zstd PACKAGE_DIR=$work/old "$sources/deploy/package.sh" "$old")" shop/shoal.deb || exit 1
 mv shop/release new && cp -r old shop/release
 check "cluster create" as_before block 1 'is the current context'
 [ "$failed" -eq 0 ] || finish
