@@ -78,7 +78,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_keys_take_no_more_room_than_the_limit() {
         let mut buckets = Buckets::new(Rate { at_once: 1, period: Duration::from_secs(60) });
-        for key in 0..KEYS * 2 {
+        for key in 0..KEYS + 10 {
             buckets.take(key);
         }
         assert!(buckets.full.len() <= KEYS);

@@ -29,7 +29,8 @@ const CACHED_BYTES: usize = 2 << 20;
 
 /// Limits of one message to a follower that is far behind. They are far below the size that a message may have.
 const ENTRIES_AT_ONCE: u64 = 512;
-const BYTES_AT_ONCE: usize = 8 << 20;
+/// A test without optimisation would take minutes to encrypt the real amount.
+const BYTES_AT_ONCE: usize = if cfg!(test) { 256 << 10 } else { 8 << 20 };
 
 /// Clones share the log.
 #[derive(Debug, Clone)]

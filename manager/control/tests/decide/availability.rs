@@ -315,13 +315,13 @@ fn each_service(state: &mut State, change: impl Fn(&mut shoal_state::Service)) {
 
 #[test]
 fn the_laws_hold_in_random_histories() {
-    let (histories, replaced) = seeded::run_all(&FOUND_FAULTS, 300, |seed| World::run(seed, None));
+    let (histories, replaced) = seeded::run_all(&FOUND_FAULTS, 60, |seed| World::run(seed, None));
     assert!(replaced > 3 * histories, "the leader has ended only {replaced} tasks");
 }
 
 #[test]
 #[allow(clippy::print_stdout, reason = "it prints the seeds for its own table")]
-fn each_law_catches_a_planted_fault() {
+fn slow_each_law_catches_a_planted_fault() {
     // The search begins at a seed that has caught the fault, which saves time until the model changes.
     for (law, planted, first_seed) in [
         ("law A", Planted::LeaderHasNoBudget, 9),

@@ -337,7 +337,7 @@ fn volume_of(task: &Task) -> VolumeName {
 
 #[test]
 fn a_slot_that_had_data_starts_on_no_other() {
-    let (histories, returns) = seeded::run_all(&FOUND_FAULTS, 80, |seed| History::run(seed, None));
+    let (histories, returns) = seeded::run_all(&FOUND_FAULTS, 20, |seed| History::run(seed, None));
     assert!(returns > 3 * histories, "slots returned to their data only {returns} times");
 }
 

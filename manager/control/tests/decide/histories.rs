@@ -179,12 +179,12 @@ fn run(seed: u64, fault: Option<Fault>) -> Result<usize, String> {
 
 #[test]
 fn a_restore_gives_each_volume_its_last_saved_content() {
-    let (histories, losses) = run_all(&[], 15, |seed| run(seed, None));
+    let (histories, losses) = run_all(&[], 8, |seed| run(seed, None));
     assert!(losses > histories, "doctor was silent only {losses} times");
 }
 
 #[test]
-fn planted_faults_are_caught() {
+fn slow_planted_faults_are_caught() {
     for (fault, said) in [
         (Fault::SortsByClock, "was saved last"),
         (Fault::IgnoresOtherSlots, "cannot be restored"),

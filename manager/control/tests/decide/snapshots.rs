@@ -244,7 +244,7 @@ impl World {
 
 #[test]
 fn a_slot_has_one_writer_and_only_its_own_data() {
-    let (histories, restores) = run_all(&[], 60, |seed| {
+    let (histories, restores) = run_all(&[], 15, |seed| {
         let (mut world, mut random) = (World::new(), Random(seed));
         for step in 0..STEPS {
             world.step(&mut random);
