@@ -131,7 +131,7 @@ impl<'u> Update<'u> {
             || (policy.max_attempts > 0 && failed.len() > policy.max_attempts as usize);
         let has_passed = proven.is_some()
             || own().any(|view| self.has_done_its_work(view))
-            || (restart::has_completed(self.service, history) && is_new(&history.last()) && !self.is_server())
+            || (restart::has_completed(self.service, history) && is_new(&history.last()) && !self.service.is_server())
             // A slot that has never had a host was no better off before.
             || history.tasks().iter().all(|view| view.task.node.is_none()) && history.current().is_some();
         let progress = match serving {
@@ -170,7 +170,7 @@ impl<'u> Update<'u> {
     /// from time to time, and a host may reboot.
     fn has_done_its_work(&self, view: &TaskView<'_>) -> bool {
         view.ended_by_itself()
-            && !(self.is_server() && restart::is_complete(self.service, view))
+            && !(self.service.is_server() && restart::is_complete(self.service, view))
             && !matches!(view.task.status.state, TaskState::Failed | TaskState::Rejected)
             && lifetime(view).is_some_and(|ran| ran >= self.watch)
     }
@@ -178,12 +178,7 @@ impl<'u> Update<'u> {
     fn has_failed(&self, view: &TaskView<'_>) -> bool {
         view.task.status.state == TaskState::Unhealthy
             || is_attempt(self.service.spec_version, view)
-                && (self.is_server() || !restart::is_complete(self.service, view))
-    }
-
-    /// Whether clients expect the service to go on, so that an exit with 0 is no success.
-    fn is_server(&self) -> bool {
-        !self.service.spec.routes.is_empty() || !self.service.spec.publish.is_empty()
+                && (self.service.is_server() || !restart::is_complete(self.service, view))
     }
 
     /// Pauses the update or rolls it back, if more slots have failed than the policy tolerates.

@@ -147,14 +147,21 @@ fn pending_routes_follow_changes_and_depend_on_no_hosts_silence() {
 
 #[test]
 fn a_server_that_exits_with_0_replaces_no_task() {
-    let (mut lab, web) = updating(2, |spec| {
-        spec.routes = vec!["host=a.test,port=80,check=none".parse().unwrap()];
-        spec.restart.condition = shoal_common::service::RestartCondition::OnFailure;
-    });
-    let new = lab.running(web).into_iter().find(|task| task.spec.container.image == "new").unwrap().id;
-    lab.report(new, TaskState::Complete);
-    lab.settle_in_time();
-    assert_eq!((lab.update_status(web).0, lab.running(web).len(), new_ones(&lab, web)), (UpdateState::Paused, 2, 0));
+    let servers: [fn(&mut ServiceSpec); 2] = [
+        |spec| spec.routes = vec!["host=a.test,port=80,check=none".parse().unwrap()],
+        |spec| spec.container.health.test = Some(shoal_common::health::HealthTest::Shell("pg_isready".to_owned())),
+    ];
+    for server in servers {
+        let (mut lab, web) = updating(2, |spec| {
+            server(spec);
+            spec.restart.condition = shoal_common::service::RestartCondition::OnFailure;
+        });
+        let new = lab.running(web).into_iter().find(|task| task.spec.container.image == "new").unwrap().id;
+        lab.report(new, TaskState::Complete);
+        lab.settle_in_time();
+        let found = (lab.update_status(web).0, lab.running(web).len(), new_ones(&lab, web));
+        assert_eq!(found, (UpdateState::Paused, 2, 0));
+    }
 }
 
 #[test]
