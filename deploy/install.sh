@@ -1,13 +1,25 @@
 #!/bin/sh
 # Installs Shoal on this Debian host, or upgrades it: install.sh [--package FILE.deb | --program FILE | --from URL]
-# Default: the newest package next to this script or in target/package. --program packages a build of shoal first.
+# Default: the highest version next to this script, or in a copy of the source, in target/package. --program packages a
+# build of shoal first.
 # --from downloads from a copy of target/package, and checks the digest:
 #     curl -fsS URL/install.sh | sh -s -- --from URL
 # It can run again at any time. Containers keep running. install.sh --check only checks the host, on any Linux.
+# install.sh --check FILE.deb also checks that package, and installs nothing.
 set -eu
 
 fail() { echo "install: $*" >&2; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
+
+# These commands are for this host's daemon, whatever context root uses.
+unset SHOAL_HOST SHOAL_CONTEXT
+export SHOAL_CONFIG=/nonexistent
+settings=/etc/shoal/daemon.toml
+
+is_member() {
+    data=$(sed -n "s/^ *data-dir *= *[\"']\([^\"']*\).*/\1/p" $settings 2>/dev/null) || true
+    [ -e "${data:-/var/lib/shoal}/cluster.json" ]
+}
 
 # --- Can this host run Shoal? Each line says what is wrong, and what to do.
 
@@ -53,7 +65,7 @@ preflight() {
         warn "the clock is not synchronised, and certificates need the right time: install systemd-timesyncd or chrony"
     fi
     # In a cluster, Shoal has these ports itself.
-    if [ ! -e /var/lib/shoal/cluster.json ] && have ss; then
+    if ! is_member && have ss; then
         port TCP 2377 "$(ss -Hltnp 'sport = :2377')" "Docker Swarm" "choose another one with listen-addr in /etc/shoal/daemon.toml"
         port UDP 4789 "$(ss -Hlunp 'sport = :4789')" "Docker Swarm" "choose another one with shoal init --data-path-port"
         for web in 80 443; do
@@ -80,11 +92,19 @@ port() {
 
 # --- The package
 
-newest() {
-    here=$(dirname "$0")
-    name=shoal_*_$architecture.deb
-    # shellcheck disable=SC2012,SC2086  # our own file names
-    ls -t "$here"/$name "$here"/../target/package/$name 2>/dev/null | head -n1
+beside() {
+    dir=$(dirname "$0")
+    [ ! -e "$dir/package.sh" ] || [ ! -e "$dir/../Cargo.toml" ] || dir=$dir/../target/package
+    # In a directory such as /tmp, any user could have put a package.
+    owner=$(stat -c %u "$0" 2>/dev/null) || owner=0
+    package=$(find "$dir/" -maxdepth 1 -name "shoal_*_$architecture.deb" \( -uid 0 -o -uid "$owner" \) 2>/dev/null | sort -V | tail -n1)
+    [ -n "$package" ] ||
+        fail "$dir has no package for $architecture that belongs to root or to this script's owner: run package.sh, or see --package"
+    [ ! -e "$dir/SHA256SUMS" ] || check_digest
+}
+
+check_digest() {
+    (cd "${package%/*}" && grep -qxF "$(sha256sum "${package##*/}")" SHA256SUMS) || fail "${package##*/} does not match SHA256SUMS"
 }
 
 download() {
@@ -98,8 +118,8 @@ from() {
     name=$(awk '{ print $2 }' "$work/SHA256SUMS" | grep "^shoal_[^/]*_$architecture.deb\$" | sort -V | tail -n1)
     [ -n "$name" ] || fail "$1/SHA256SUMS names no package for $architecture"
     download "$1/$name" "$work/$name"
-    (cd "$work" && sha256sum --check --status --ignore-missing SHA256SUMS) || fail "$1/$name does not match SHA256SUMS"
     package=$work/$name
+    check_digest
 }
 
 program() {
@@ -116,27 +136,56 @@ check_glibc() {
         fail "the package needs glibc $needed, and this host has $present: run package.sh on a system as old as this one"
 }
 
+# build_of Client|Daemon PROGRAM: prints what `shoal version` says of that side, such as "0.3.0 (build …, feature level 7)".
+build_of() { "$2" version 2>/dev/null </dev/null | sed -n "s/^$1: //p"; }
+level_in() { echo "$1" | sed -n 's/.*feature level \([0-9]*\).*/\1/p' | grep . || echo 0; }
+# The text ends before the feature level, because two commits may have the same sources.
+runs_package() { [ "$(build_of Daemon shoal | cut -d, -f1)" = "${build%%,*}" ]; }
+
+# Runs the package's own program, to learn whether its daemon could replace this host's. Sets `build` and `level`.
+try_package() {
+    check_glibc
+    new=$work/files/usr/bin/shoal
+    dpkg-deb --extract "$package" "$work/files" && [ -e "$new" ] || fail "$package is damaged, or is no package of Shoal"
+    said=$("$new" --version 2>&1 </dev/null) || fail "the package's program does not start on this host: $said"
+    build=$(build_of Client "$new")
+    level=$(level_in "$build")
+    [ ! -e $settings ] || said=$("$new" config check 2>&1 </dev/null) || fail "the new daemon would not start with these settings: $said"
+    # Only a manager knows the cluster's level.
+    needed=$(shoal info 2>/dev/null </dev/null | sed -n 's/^ *Feature level: *//p')
+    [ "$level" -ge "${needed:-0}" ] || fail "the package knows feature level $level, and this host's cluster is at level $needed"
+    if [ -z "$needed" ] && is_member && [ "$level" -lt "$(level_in "$(build_of Client shoal)")" ]; then
+        warn "the package knows only feature level $level: if the cluster's level is higher, this host will apply no more changes"
+    fi
+    rm -r "$work/files"
+}
+
+# A policy-rc.d may keep apt from restarting the daemon, and a changed unit may run another program.
+start_daemon() {
+    systemctl enable --now --quiet shoal && { runs_package || systemctl restart shoal; } ||
+        fail "the daemon does not start: journalctl -u shoal"
+    runs_package || fail "the package is installed, but the daemon that answers is not its build: see 'systemctl cat shoal'"
+}
+
 # apt may not read this script, which can be its standard input.
 apt_install() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --reinstall --allow-downgrades \
         -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$package" </dev/null
 }
 
-usage() { fail "usage: install.sh [--package FILE.deb | --program FILE | --from URL | --check]"; }
+usage() { fail "usage: install.sh [--package FILE.deb | --program FILE | --from URL | --check [FILE.deb]]"; }
 
 main() {
     [ "$(id -u)" = 0 ] || fail "run it as root"
     [ "$*" != --check ] || { preflight; return; }
     have apt-get && [ -d /run/systemd/system ] || fail "this needs Debian with systemd"
     architecture=$(dpkg --print-architecture)
-    work=$(mktemp -d)
+    # /tmp may be mounted with noexec.
+    work=$(mktemp -d /var/lib/install-shoal.XXXXXX)
     trap 'rm -rf "$work"' EXIT
     case "$#${1:-}" in
-        0)
-            package=$(newest)
-            [ -n "$package" ] || fail "there is no package for $architecture here: run package.sh, or see --from"
-            ;;
-        2--package) package=$(realpath "$2") ;;
+        0) beside ;;
+        2--package | 2--check) package=$(realpath "$2") ;;
         2--program) program "$(realpath "$2")" ;;
         2--from) from "${2%/}" ;;
         *) usage ;;
@@ -145,15 +194,15 @@ main() {
     # apt takes a name without a slash for that of a package in its lists.
     package=$(realpath "$package")
 
-    check_glibc
+    try_package
     preflight
+    [ "${1:-}" != --check ] || return 0
     # A fresh machine has no package lists. They are only needed if a library is missing.
     apt_install || { apt-get update -qq && apt_install; } || fail "apt cannot install $package"
-    version=$(shoal --version 2>&1) || fail "the program does not start on this host: $version"
-    systemctl enable --now --quiet shoal || fail "the daemon does not start: journalctl -u shoal"
+    start_daemon
 
-    echo "$version runs on this host."
-    if [ -e /var/lib/shoal/cluster.json ]; then
+    echo "shoal ${build%% *} runs on this host."
+    if is_member; then
         echo "It is in its cluster:  shoal node ls"
     else
         echo "On the first host:     shoal init"
