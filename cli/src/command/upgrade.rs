@@ -2,6 +2,7 @@
 
 use shoal_client::{
     Client,
+    endpoint::ssh::Destination,
     servers::{self, SSH_LABEL, Server},
 };
 use shoal_common::NodeId;
@@ -14,6 +15,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
+use tonic::Code;
 
 use super::show;
 use crate::{
@@ -50,70 +52,112 @@ async fn examine(client: &Client) -> Result<Check, Failure> {
 }
 
 async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
-    let mut waiting = staged(client, &a.package).await?;
-    let done = one_by_one(client, &mut waiting, a.yes).await;
-    for server in waiting.values().filter(|server| server.needs_package) {
+    let is_down = |node: &pb::Node| node.liveness() == pb::Liveness::Down && node.role() == pb::Role::Worker;
+    let (down, up): (Vec<_>, Vec<_>) = shoal_client::nodes::list(client, &[]).await?.into_iter().partition(is_down);
+    leave_out(&down, &a.package).await?;
+    let cluster = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
+    // Ask for it now: after a restart, no manager may be left that could tell it.
+    let unlock_key = match cluster.autolock {
+        true => {
+            Some(client.control().get_unlock_key(pb::GetUnlockKeyRequest { rotate: false }).await?.into_inner().key)
+        }
+        false => None,
+    };
+    let mut all = staged(&up, &a.package, cluster.level.unwrap_or_default()).await?;
+    let level = one_by_one(client, &mut all, unlock_key.as_deref(), a.yes).await;
+    for server in all.values().filter(|server| server.needs_package) {
         server.clean().await;
     }
-    done
+    out::line(format!("{} hosts run this package. The feature level is {}.", all.len(), level?))?;
+    if down.is_empty() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(down.iter().map(hostname)).join(", ");
+    let why = format!("these hosts are down, and were left out: {names}; run this command again when they are back");
+    Err(Failure::new(Exit::NotConverged, why))
 }
 
-/// Checks all hosts, and sends them their packages. Returns them by their ids.
-async fn staged(client: &Client, packages: &[PathBuf]) -> Result<BTreeMap<String, Server>, Failure> {
-    let (mut nodes, mut addresses) = (Vec::new(), Vec::new());
-    for node in shoal_client::nodes::list(client, &[]).await? {
-        let name = node.description.as_ref().map_or("", |it| &it.hostname);
-        if node.liveness() == pb::Liveness::Down && node.role() == pb::Role::Worker {
-            out::note(format!("warning: {name} is down, and is left out: run this command again when it is back"));
-            continue;
-        }
-        let label = node.labels.get(SSH_LABEL).ok_or_else(|| "it is missing".to_owned());
-        addresses.push(label.and_then(|text| servers::destination(text)).map_err(|why| {
-            Failure::usage(format!(
-                "label {SSH_LABEL} of {name}: {why}; run: shoal node update --label-add {SSH_LABEL}=ssh://HOST {name}"
-            ))
-        })?);
-        nodes.push(node);
+fn hostname(node: &pb::Node) -> &str {
+    node.description.as_ref().map_or("", |it| &it.hostname)
+}
+
+fn destination(node: &pb::Node) -> Result<Destination, Failure> {
+    let (name, label) = (hostname(node), node.labels.get(SSH_LABEL).ok_or_else(|| "it is missing".to_owned()));
+    label.and_then(|text| servers::destination(text)).map_err(|why| {
+        Failure::usage(format!(
+            "label {SSH_LABEL} of {name}: {why}; run: shoal node update --label-add {SSH_LABEL}=ssh://HOST {name}"
+        ))
+    })
+}
+
+/// Fails if a worker that is down has the package: an earlier run may have broken it, and would break the next one too.
+async fn leave_out(down: &[pb::Node], packages: &[PathBuf]) -> Result<(), Failure> {
+    let addresses = down.iter().filter_map(|node| destination(node).ok()).collect();
+    if let Some(broken) = servers::with_package(addresses, packages).await?.first() {
+        let why = format!(
+            "no host was changed, because {broken} has this package and is down: see 'journalctl -u shoal' there, or \
+             remove it with 'shoal node rm'"
+        );
+        return Err(Failure::new(Exit::NotConverged, why));
     }
-    let all = servers::examine(addresses, packages, ATTENDED).await?;
-    let others = all.iter().zip(&nodes).filter(|(server, node)| !servers::is_node(server, node));
-    let is_another = |(server, node): (&Server, &pb::Node)| {
-        servers::Error::Server(
-            server.to.clone(),
-            format!("is not {}, whose label {SSH_LABEL} names it", NodeId(node.id)),
-        )
+    down.iter().for_each(|node| out::note(format!("warning: {} is down, and is left out", hostname(node))));
+    Ok(())
+}
+
+/// Checks the hosts, and sends them their packages. Returns them by their ids. `level` is the cluster's feature level.
+async fn staged(nodes: &[pb::Node], packages: &[PathBuf], level: u32) -> Result<BTreeMap<String, Server>, Failure> {
+    let all = servers::examine(nodes.iter().map(destination).collect::<Result<_, _>>()?, packages, ATTENDED).await?;
+    let problem = |(server, node): (&Server, &pb::Node)| {
+        if servers::is_node(server, node) {
+            return server.too_old_for(level);
+        }
+        let why = format!("is not {}, whose label {SSH_LABEL} names it", NodeId(node.id));
+        Some(servers::Error::Server(server.to.clone(), why))
     };
-    servers::refuse(&all, others.map(is_another).collect()).await?;
+    servers::refuse(&all, all.iter().zip(nodes).filter_map(problem).collect()).await?;
     Ok(nodes.iter().map(|node| NodeId(node.id).to_string()).zip(all).collect())
 }
 
-async fn one_by_one(client: &Client, all: &mut BTreeMap<String, Server>, is_confirmed: bool) -> Result<(), Failure> {
+/// Returns the cluster's feature level.
+async fn one_by_one(
+    client: &Client,
+    all: &mut BTreeMap<String, Server>,
+    unlock_key: Option<&str>,
+    is_confirmed: bool,
+) -> Result<u32, Failure> {
     let mut last = None;
     loop {
         let check = ready(client, last.as_deref()).await?;
         let waiting =
             Vec::from_iter(check.nodes.iter().filter(|host| all.get(&host.id).is_some_and(|it| it.needs_package)));
-        let Some(next) = waiting.first() else {
-            return out::line(format!("{} hosts run this package. The feature level is {}.", all.len(), check.level));
-        };
-        // Only a host that has the package shows which level it knows.
-        let may_rise = all.len() == 1 || check.nodes.iter().any(|host| host.level > check.level);
-        if waiting.len() == 1 && may_rise && !is_confirmed {
+        // A manager that is too old for the cluster does not vote, so no other may restart before it.
+        let Some(next) = waiting.iter().min_by_key(|host| host.level >= check.level) else { return Ok(check.level) };
+        let Some(server) = all.get_mut(&next.id) else { continue };
+        if waiting.len() == 1 && server.package_level > Some(check.level) && !is_confirmed {
             confirm_last(&next.hostname)?;
         }
-        let Some(server) = all.get_mut(&next.id) else { continue };
         server.install().await?;
-        let is_back = async || {
-            let status = server.daemon().await?.local().status(pb::StatusRequest {}).await?.into_inner();
-            let why = format!(
-                "{} has not come back from its upgrade: {}{}",
-                status.hostname, status.message, status.unconnected
-            );
-            if status.connected { Ok(()) } else { Err(Failure::new(Exit::NotConverged, why)) }
-        };
-        patiently(is_back).await?;
+        patiently(async || comes_back(server, unlock_key.filter(|_| next.is_manager())).await).await?;
         last = Some(next.id.clone());
     }
+}
+
+async fn comes_back(server: &Server, unlock_key: Option<&str>) -> Result<(), Failure> {
+    let daemon = server.daemon().await?;
+    if let Some(key) = unlock_key {
+        match daemon.local().unlock(pb::UnlockRequest { key: key.to_owned() }).await {
+            // An earlier attempt or its `unlock-command` has unlocked it.
+            Err(status) if status.code() == Code::FailedPrecondition => {}
+            unlocked => drop(unlocked?),
+        }
+    }
+    let status = daemon.local().status(pb::StatusRequest {}).await?.into_inner();
+    if status.connected {
+        return Ok(());
+    }
+    let reasons = Vec::from_iter([status.message, status.unconnected].into_iter().filter(|it| !it.is_empty()));
+    let why = format!("{} has not come back from its upgrade: {}", status.hostname, reasons.join("; "));
+    Err(Failure::new(Exit::NotConverged, why))
 }
 
 /// Waits until the next host may be upgraded. `upgraded` is the id of the host before it.

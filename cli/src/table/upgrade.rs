@@ -102,7 +102,7 @@ impl UpgradeRow {
         }
     }
 
-    fn is_manager(&self) -> bool {
+    pub(crate) fn is_manager(&self) -> bool {
         self.role != Turn::Worker
     }
 

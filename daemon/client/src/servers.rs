@@ -75,10 +75,7 @@ pub async fn examine(
     packages: &[PathBuf],
     attendance: Attendance,
 ) -> Result<Vec<Server>, Error> {
-    let mut files = Vec::new();
-    for path in packages {
-        files.extend(packages::at(path).map_err(|error| Error::Package(path.clone(), error))?);
-    }
+    let files = files(packages)?;
     let (mut servers, mut problems) = (Vec::<Server>::new(), Vec::new());
     for to in all {
         attendance.note(&format!("checking {to}"));
@@ -88,6 +85,21 @@ pub async fn examine(
         }
     }
     refuse(&servers, problems).await.map(|()| servers)
+}
+
+fn files(packages: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
+    let mut files = Vec::new();
+    for path in packages {
+        files.extend(packages::at(path).map_err(|error| Error::Package(path.clone(), error))?);
+    }
+    Ok(files)
+}
+
+/// Of hosts that are down, those that answer ssh and have one of the packages installed.
+pub async fn with_package(down: Vec<Destination>, packages: &[PathBuf]) -> Result<Vec<Destination>, Error> {
+    let files = &files(packages)?;
+    let ask = async |to: Destination| Server::has_package(to.clone(), files).await.then_some(to);
+    Ok(stream::iter(down).map(ask).buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten().collect())
 }
 
 /// Fails if there are problems, and deletes the packages that were sent.
@@ -192,6 +204,8 @@ pub async fn add(
     subnet: Option<IpNet>,
     attendance: Attendance,
 ) -> Result<(), Error> {
+    let level = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().level.unwrap_or_default();
+    refuse(&servers, servers.iter().filter_map(|server| server.too_old_for(level)).collect()).await?;
     prepare(&mut servers, &nodes::list(client, &[]).await?, subnet).await?;
     for (server, address) in servers.iter().zip(joining_addresses(client, &servers, subnet, "", attendance).await?) {
         join(client, server, role, address, attendance).await?;
@@ -220,10 +234,13 @@ fn text(address: Option<IpAddr>) -> String {
     address.map(|ip| ip.to_string()).unwrap_or_default()
 }
 
-/// Whether the server is this node. Another cluster has the same ids, so the address must agree too.
 pub fn is_node(server: &Server, node: &pb::Node) -> bool {
-    let pair = server.member.as_ref().zip(node.description.as_ref());
-    pair.is_some_and(|(own, known)| own.node == node.id && own.advertise_addr == known.control_addr)
+    server.member.as_ref().is_some_and(|status| is_status_of(status, node))
+}
+
+/// Another cluster has the same ids, so the address must agree too.
+fn is_status_of(status: &pb::StatusReply, node: &pb::Node) -> bool {
+    status.node == node.id && node.description.as_ref().is_some_and(|it| it.control_addr == status.advertise_addr)
 }
 
 /// Why the server cannot advertise an address in the subnet. One whose settings name an address keeps that.
@@ -269,7 +286,7 @@ async fn prepare(servers: &mut [Server], nodes: &[pb::Node], subnet: Option<IpNe
             if server.member.is_none() {
                 server.install().await?;
             } else if server.needs_package {
-                server.clean().await;
+                server.keep_version().await;
             }
             server.admit_user().await
         });
@@ -287,7 +304,12 @@ async fn join(
     attendance: Attendance,
 ) -> Result<(), Error> {
     let own = server.daemon().await?;
-    let mut id = own.local().status(pb::StatusRequest {}).await?.into_inner().node;
+    let status = own.local().status(pb::StatusRequest {}).await?.into_inner();
+    let mut id = status.node;
+    // Its daemon may not have run when the server was examined.
+    if id != 0 && !nodes::list(client, &[]).await?.iter().any(|node| is_status_of(&status, node)) {
+        return Err(server.refused("is in another cluster: run 'shoal leave' there"));
+    }
     if id == 0 {
         let request = pb::GetJoinTokenRequest { role: pb::Role::from(role).into(), rotate: false };
         let pb::GetJoinTokenReply { token, manager_addr } =

@@ -21,6 +21,9 @@ const ADMIT: &str = include_str!("admit.sh");
 const STAGED: &str = "/run/shoal-package.deb";
 /// Stores its input as the staged package, and says what that is. It must have no single quote.
 const STAGE: &str = r#"set -e; cat >"$0"; echo "fact package $(dpkg-deb --show --showformat=\${Package}_\${Architecture} "$0")"; [ "$(dpkg-query -W -f \${db:Status-Abbrev}\${Version} shoal 2>/dev/null)" != "ii $(dpkg-deb -f "$0" Version)" ] || ! dpkg-deb -I "$0" md5sums | cmp -s - /var/lib/dpkg/info/shoal.md5sums || echo "fact installed yes""#;
+/// These follow the installer's checks, and use its functions and variables.
+const MEMBER_FACT: &str = "! is_member || echo 'fact member yes'\n";
+const PACKAGE_FACTS: &str = "echo \"fact level $level\"; ! runs_package || echo 'fact runs yes'\n";
 /// How much of a command's output is kept, and how many of its last lines an error shows.
 const OUTPUT_MAX_BYTES: u64 = 1 << 20;
 const SHOWN_LINES: usize = 10;
@@ -60,17 +63,24 @@ pub struct Server {
     pub(super) facts: Facts,
     /// What its daemon says, if it is in a cluster.
     pub member: Option<pb::StatusReply>,
-    /// Whether a package waits there that differs from the installed one.
+    /// Whether a package waits there that is not installed, or that the daemon does not run.
     pub needs_package: bool,
+    /// The highest feature level that the package knows, if one was named.
+    pub package_level: Option<u32>,
     attendance: Attendance,
 }
 
 impl Server {
+    async fn new(to: Destination, attendance: Attendance) -> Self {
+        let (login, facts) = (RootLogin::new(&to, attendance).await, Facts::default());
+        Self { to, login, facts, member: None, needs_package: false, package_level: None, attendance }
+    }
+
     /// Checks that Shoal can run there, and sends the first of the packages that fits. It changes nothing else.
     pub async fn examine(to: Destination, packages: &[PathBuf], attendance: Attendance) -> Result<Self, Error> {
-        let login = RootLogin::new(&to, attendance).await;
-        let mut server = Self { to, login, facts: Facts::default(), member: None, needs_package: false, attendance };
-        let said = server.run("cannot be used", "sh -s -- --check", [FACTS, INSTALL].concat().as_bytes()).await?;
+        let mut server = Self::new(to, attendance).await;
+        let script = [FACTS, INSTALL, MEMBER_FACT].concat();
+        let said = server.run("cannot be used", "sh -s -- --check", script.as_bytes()).await?;
         for warning in said.lines().filter_map(|line| line.strip_prefix("warning")) {
             attendance.note(&format!("warning: {}: {}", server.to, warning.trim()));
         }
@@ -85,7 +95,7 @@ impl Server {
             addresses: facts(&said, "address").filter_map(Address::parse).collect(),
             advertises: fact("advertises").is_some(),
         };
-        if fact("member").is_some() || (packages.is_empty() && fact("shoal").is_some()) {
+        if fact("member").or(fact("daemon")).is_some() || (packages.is_empty() && fact("shoal").is_some()) {
             let status = server.daemon().await?.local().status(pb::StatusRequest {}).await?.into_inner();
             server.member = Some(status).filter(|status| status.state != "inactive");
         }
@@ -97,12 +107,37 @@ impl Server {
             (_, None) => {
                 return Err(server.refused("needs Debian with systemd for a package; or install Shoal there yourself"));
             }
-            (_, Some(architecture)) => server.stage(packages, architecture).await?,
+            (_, Some(architecture)) => {
+                let tried = server.try_package(packages, architecture).await;
+                if !server.needs_package {
+                    server.clean().await;
+                }
+                tried?;
+            }
         }
         Ok(server)
     }
 
-    async fn stage(&mut self, packages: &[PathBuf], architecture: &str) -> Result<(), Error> {
+    /// Whether ssh reaches the server without a question, and finds one of the packages installed. It needs no daemon there.
+    pub(super) async fn has_package(to: Destination, packages: &[PathBuf]) -> bool {
+        let server = Self::new(to, Attendance::Unattended).await;
+        let Ok(said) = server.run("", "sh -s", FACTS.as_bytes()).await else { return false };
+        let is_installed = server.stage(packages, facts(&said, "architecture").next().unwrap_or_default()).await;
+        server.clean().await;
+        is_installed.unwrap_or(false)
+    }
+
+    async fn try_package(&mut self, packages: &[PathBuf], architecture: &str) -> Result<(), Error> {
+        let is_installed = self.stage(packages, architecture).await?;
+        let (line, script) = (format!("sh -s -- --check {STAGED}"), [INSTALL, PACKAGE_FACTS].concat());
+        let said = self.run("cannot use the package", &line, script.as_bytes()).await?;
+        self.package_level = facts(&said, "level").next().and_then(|level| level.parse().ok());
+        self.needs_package = !is_installed || facts(&said, "runs").next().is_none();
+        Ok(())
+    }
+
+    /// Sends the first of the packages that fits, and returns whether it is installed.
+    async fn stage(&self, packages: &[PathBuf], architecture: &str) -> Result<bool, Error> {
         // A package's name usually has its architecture, so the right one is sent first.
         let mut packages = Vec::from_iter(packages);
         packages.sort_by_key(|path| !path.file_name().unwrap_or_default().to_string_lossy().contains(architecture));
@@ -112,22 +147,23 @@ impl Server {
             let said = self.run("cannot take the package", &format!("sh -c '{STAGE}' {STAGED}"), file).await?;
             let package = facts(&said, "package").next().unwrap_or_default();
             if package == format!("shoal_{architecture}") {
-                self.needs_package = facts(&said, "installed").next().is_none();
-                if !self.needs_package {
-                    self.clean().await;
-                }
-                return Ok(());
+                return Ok(facts(&said, "installed").next().is_some());
             }
             found.push(match package.strip_prefix("shoal_") {
                 Some(other) => format!("{} is for {other}", path.display()),
                 None => format!("{} is no Debian package of Shoal", path.display()),
             });
         }
-        self.clean().await;
         Err(self.refused(format!("needs a package for {architecture}, and {}", found.join(", and "))))
     }
 
-    /// Installs the package that was sent, if it is new there. The daemon restarts, and containers keep running.
+    /// Why the server could not work with its package in a cluster of this feature level.
+    pub fn too_old_for(&self, level: u32) -> Option<Error> {
+        let known = self.package_level.filter(|known| *known < level)?;
+        Some(self.refused(format!("would get a package of feature level {known}, but the cluster is at level {level}")))
+    }
+
+    /// Installs the package that was sent, if it is needed there. Afterwards the daemon is of its build. Containers keep running.
     pub async fn install(&mut self) -> Result<(), Error> {
         if self.needs_package {
             self.attendance.note(&format!("{}: installing the package", self.facts.hostname));
@@ -136,6 +172,13 @@ impl Server {
             self.needs_package = false;
         }
         Ok(())
+    }
+
+    /// Deletes the package that was sent to a member of the cluster, and says so.
+    pub(super) async fn keep_version(&self) {
+        let name = &self.facts.hostname;
+        self.attendance.note(&format!("{name}: is in the cluster, and keeps its version: see 'shoal cluster upgrade'"));
+        self.clean().await;
     }
 
     pub(super) async fn admit_user(&self) -> Result<(), Error> {
