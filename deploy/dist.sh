@@ -28,6 +28,7 @@ mkdir -p "$host/deploy/package" "$client" "$symbols"
 # take PROGRAM DIRECTORY SYMBOLS: copies a built program without its symbols, which get a file of this name.
 take() {
     "${binutils}objcopy" --only-keep-debug "$programs/$1" "$symbols/$3"
+    [ -n "$("${binutils}nm" "$symbols/$3")" ] || { echo "dist: $1 was built without symbols" >&2; exit 1; }
     "${binutils}objcopy" --strip-all --add-gnu-debuglink="$symbols/$3" "$programs/$1" "$2/$1"
 }
 

@@ -193,4 +193,5 @@ broken=$(( $(count failed) + $(count 'timed out') ))
 ignored=$(( $(count ignored) + $(count skipped) ))
 echo "test: $passed passed, $broken failed, $ignored ignored;" \
     "$([ ${#failed[@]} -eq 0 ] && echo "no step failed" || echo "failed steps: ${failed[*]}")${skipped[*]:+; skipped steps: ${skipped[*]}}"
-[ ${#failed[@]} -eq 0 ]
+# A release needs every step.
+[ ${#failed[@]} -eq 0 ] && { ! is full || [ ${#skipped[@]} -eq 0 ]; }

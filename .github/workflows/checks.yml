@@ -3,6 +3,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
   schedule:
     # New advisories need no commit.
     - cron: "17 5 * * 1"

@@ -5,6 +5,8 @@ on:
 permissions:
   contents: read
 jobs:
+  checks:
+    uses: ./.github/workflows/checks.yml
   build:
     runs-on: ubuntu-24.04
     container: debian:12
@@ -20,7 +22,7 @@ jobs:
           name: release
           path: target/shoal-*/*
   draft:
-    needs: build
+    needs: [checks, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

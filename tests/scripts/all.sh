@@ -43,6 +43,7 @@ export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO
 if [ ! -e "$logs/release.passed" ]; then
     files=${RELEASE:-$("$repo/deploy/dist.sh")} || exit
     cp -rT "$files" "$logs/files" || exit
+    (cd "$logs/files" && sha256sum --check --quiet SHA256SUMS) || exit
     tar --strip-components=1 -xf "$logs"/files/shoal-[0-9]*-linux-"$(uname -m)".tar.gz -C "$logs/release" || exit
     touch "$logs/release.passed"
 fi
@@ -63,5 +64,7 @@ trap 'exit 130' INT TERM
 for part; do
     if [ -e "$logs/$part.passed" ]; then echo "== $part: has passed before"; else step "$part" run "$part"; fi
 done
+of=$(cat "$logs/files/COMMIT")
+[ "$of" = "$(git rev-parse HEAD)" ] || echo "all: warning: the files are of the commit $of, and not of this one"
 echo "all: $(($# - ${#failed[@]})) of $# parts passed${failed[*]:+; failed: ${failed[*]}}; the logs are in $logs"
 [ ${#failed[@]} -eq 0 ]

@@ -1,5 +1,5 @@
 # Installs, upgrades, removes and purges the package on a Debian with systemd; tests/scripts/package-test.sh runs it. /files
-# has the directory deploy, and the package, a deb or an rpm, in the directories old (version 1.0) and new (1.1).
+# has the directory deploy, and the package, a deb or an rpm, in the directories old (version 0.0) and new.
 set -eu
 trap '[ $? = 0 ] || { echo "FAIL  the next step; the end of the log:"; journalctl -u shoal -n 30 --no-pager; }' EXIT
 
@@ -105,7 +105,7 @@ step "a daemon that makes no progress was replaced after $(($(date +%s) - begin)
 echo '# changed' >>/etc/shoal/daemon.toml
 stopped=$(daemon)
 upgrade
-[ "$(version)" = 1.1 ]
+[ "shoal $(version)" = "$(shoal --version)" ]
 tail -n1 /etc/shoal/daemon.toml | grep -qx '# changed'
 [ "$(daemon)" != "$stopped" ]
 within 30 sh -c 'shoal node ls | grep Leader'
