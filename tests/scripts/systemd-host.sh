@@ -11,7 +11,8 @@ rm -rf ./etc/{systemd/system/*,init.d/*,apt/sources.list*,machine-id,resolv.conf
     ./lib/systemd/{system/*.wants,system-generators}
 echo "$name" >etc/hostname
 tr -d - </proc/sys/kernel/random/uuid >etc/machine-id
-touch etc/resolv.conf
+mkdir etc/apt/sources.list.d
+touch etc/resolv.conf etc/apt/sources.list
 printf '[Unit]\nWants=systemd-journald.service\n' >etc/systemd/system/multi-user.target
 for empty in dev root run srv tmp var/lib; do mount -t tmpfs -o mode=755 tmpfs "$empty"; done
 chmod 1777 tmp
@@ -19,6 +20,8 @@ mkdir -p dev/{pts,shm} files old var/lib/{apt/lists/partial,systemd}
 cp -a /var/lib/dpkg var/lib
 : >var/lib/dpkg/triggers/File
 cp -a /dev/{null,zero,full,random,urandom,tty} dev
+# For WireGuard in user space.
+[ ! -e /dev/net ] || cp -a /dev/net dev
 mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
 ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd

@@ -1,11 +1,12 @@
 # Three bare servers for the tutorial, with Debian, systemd and sshd: `. tests/scripts/vm/shop.sh ARGUMENT…`, as lan.sh. The caller
-# also sets `page`, the path of the tutorial. This machine is the user's laptop. The CA is pebble, and the public images are
-# stand-ins of Debian's Python and PostgreSQL. The project gets the files in RELEASE, or else a package of `shoal`.
+# also sets `page`, the path of the tutorial, and may set `lan`. This machine is the user's laptop. The CA is pebble, and the public
+# images are stand-ins of Debian's Python and PostgreSQL. The project gets the files in RELEASE, or else a package of `shoal`.
 # shellcheck shell=bash disable=SC2034,SC2154 # it shares variables with its callers
 systemd=bare debian_extra=openssh-server,sudo,restic patience=4
 [ -n "${INSIDE_LAN:-}" ] || (. "$repo/deploy/deps.sh" && deps lab test) || exit 1
 [ -z "${RELEASE:-}" ] || RELEASE=$(realpath -e "$RELEASE") || exit 2
-. "$repo/tests/scripts/vm/lan.sh" "$@"
+# shellcheck source=tests/scripts/vm/lan.sh
+. "$repo/tests/scripts/${lan:-vm/lan.sh}" "$@"
 
 mkdir "$work"/{bin,shop} && cd "$work" || exit 1
 export PATH=$work/bin:$PATH SHOAL_CONFIG=$work/config CURL_HOME=$work SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot
@@ -48,10 +49,11 @@ for host in $hosts; do start "$host"; done
 "$repo/tests/scripts/tutorial-images.sh" && "$repo/tests/scripts/pebble.sh" . 192.0.2.1 7776000 shop.example.com=192.0.2.13 || exit 1
 # An emulated manager that starts a container needs more than 100 ms to answer.
 check "each has booted, and has a user with sudo" within 240 each sh -ec "
-    id ops || useradd --create-home --password '*' ops
+    id ops 2>/dev/null || useradd --create-home --password '*' ops
     echo 'ops ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/ops
     for home in /root /home/ops; do mkdir -p \$home/.ssh; echo '$(cat key.pub)' >\$home/.ssh/authorized_keys; done
     grep -q shop /etc/hosts || echo '192.0.2.13 shop.example.com' \$(uname -n) >>/etc/hosts
+    mkdir -p /etc/systemd/system/shoal.service.d
     printf '[Service]\nExecStart=\nExecStart=/usr/bin/shoal daemon --raft-heartbeat 500ms\n' >/etc/systemd/system/shoal.service.d/slow.conf
-    systemctl is-active ssh"
+    ssh-keygen -A && systemctl start ssh"
 [ "$failed" -eq 0 ] || finish

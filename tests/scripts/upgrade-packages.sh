@@ -1,16 +1,18 @@
 #!/usr/bin/env bash
-# Upgrades three virtual machines from an earlier release, under load: upgrade.sh COMMIT [PROGRAM]      (default: target/release/shoal)
+# Upgrades three hosts with systemd from an earlier release, under load: upgrade-packages.sh COMMIT [PROGRAM]      (default: target/release/shoal)
 # That release's package and client make a cluster with its tutorial's shop, a snapshot and a confined user. Then this version's
 # `cluster upgrade` installs the files in RELEASE=DIRECTORY, or else a package of PROGRAM. curl and psql are the judges.
 # shellcheck disable=SC2317 # `check` calls the functions
 set -uo pipefail
-repo=$(cd "$(dirname "$0")/../../.." && pwd)
-[ $# -eq 1 ] || [ $# -eq 2 ] || { echo "usage: upgrade.sh COMMIT [PROGRAM]" >&2; exit 2; }
+repo=$(cd "$(dirname "$0")/../.." && pwd)
+[ $# -eq 1 ] || [ $# -eq 2 ] || { echo "usage: upgrade-packages.sh COMMIT [PROGRAM]" >&2; exit 2; }
 shoal=${2:-$repo/target/release/shoal}
 old=$("$repo/tests/scripts/release.sh" --build "$1") || exit
 sources=${old%/*}/${old##*-}
 page=$sources/docs/tutorial.md
 (. "$repo/deploy/deps.sh" && { have rclone || unpack rclone; }) || exit
+# The earlier program is not optimised, and so too slow for emulated machines.
+lan="systemd-lan.sh"
 # shellcheck source=tests/scripts/vm/shop.sh
 . "$repo/tests/scripts/vm/shop.sh" "$1" "$shoal"
 
@@ -23,8 +25,7 @@ tasks() { shoal stack ps shop -q -f desired-state=running | sort; }
 certificate() { openssl s_client -connect 192.0.2.11:443 -servername shop.example.com </dev/null 2>/dev/null | openssl x509 -noout -serial; }
 
 echo "== a cluster of $1"
-# Without compression, it would not fit into the /run of a machine.
-cp "$(COMPRESSION=zstd PACKAGE_DIR=$work/old "$sources/deploy/package.sh" "$old")" shop/shoal.deb || exit 1
+cp "$(COMPRESSION=none PACKAGE_DIR=$work/old "$sources/deploy/package.sh" "$old")" shop/shoal.deb || exit 1
 mv shop/release new && cp -r old shop/release
 check "cluster create" as_before block 1 'is the current context'
 [ "$failed" -eq 0 ] || finish
