@@ -49,9 +49,8 @@ while [ $SECONDS -lt $end ]; do
     within 30 ask events --since 10m --until 0s --filter type=node >>"$work/found"
 done
 
-# The network that enforces its policy is not probed.
-probes() { ask support -o - | jq -e '[.Overview.Networks[].PathsPassed | select(. > 0)] | select(length == 2) | add'; }
+probes() { ask support -o - | jq -e '[.Overview.Networks[].PathsPassed | select(. > 0)] | select(length == 3) | add'; }
 has_no_finding() { ! grep -E 'Path(Broken|Narrow|DropsTcp|Lossy)|PolicyDrops|CpuThrottled|MemoryNearLimit|ControlPortBlocked' "$work/found"; }
-check "paths of both open networks are probed" within 30 probes
+check "paths of all three networks are probed" within 30 probes
 check "no false finding or condition in $rounds updates, with $((rounds / 3)) leaders killed" has_no_finding
 [ "$failed" -eq 0 ]
