@@ -209,6 +209,7 @@ trap 'exit 130' HUP INT TERM
 mkdir -p "$work/image/bin" "$work/daemon"
 cp "$shoal" "$work/shoal"
 cp "$shoal" "$work/daemon/shoal"
+[ ! -e "$shoal-supervisor" ] || cp "$shoal-supervisor" "$work/daemon/shoal-supervisor"
 cp "$(command -v busybox)" "$work/image/bin/busybox"
 chmod -R a+rX "$work/image"
 tar -cf "$work/image.tar" -C "$work/image" bin
