@@ -11,15 +11,16 @@ set -eu
 fail() { echo "install: $*" >&2; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-# These commands are for this host's daemon, whatever context root uses.
-unset SHOAL_HOST SHOAL_CONTEXT
-export SHOAL_CONFIG=/nonexistent
 settings=/etc/shoal/daemon.toml
+# setting NAME DEFAULT
+setting() { sed -n "s/^[[:space:]]*$1 *= *[\"']\([^\"']*\).*/\1/p" $settings 2>/dev/null | grep . || echo "$2"; }
+data=$(setting data-dir /var/lib/shoal)
+is_member() { [ -e "$data/cluster.json" ]; }
 
-is_member() {
-    data=$(sed -n "s/^ *data-dir *= *[\"']\([^\"']*\).*/\1/p" $settings 2>/dev/null) || true
-    [ -e "${data:-/var/lib/shoal}/cluster.json" ]
-}
+# Commands are for this host's daemon, whatever context root uses.
+unset SHOAL_CONTEXT
+SHOAL_HOST=unix://$(setting socket /run/shoal/shoal.sock)
+export SHOAL_HOST
 
 # --- Can this host run Shoal? Each line says what is wrong, and what to do.
 
@@ -104,7 +105,9 @@ beside() {
 }
 
 check_digest() {
-    (cd "${package%/*}" && grep -qxF "$(sha256sum "${package##*/}")" SHA256SUMS) || fail "${package##*/} does not match SHA256SUMS"
+    name=${package##*/}
+    (cd "${package%/*}" && awk -v name="$name" '$2 == name || $2 == "*" name' SHA256SUMS | sha256sum --check --status 2>/dev/null) ||
+        fail "$name does not match SHA256SUMS"
 }
 
 download() {
@@ -151,13 +154,23 @@ try_package() {
     build=$(build_of Client "$new")
     level=$(level_in "$build")
     [ ! -e $settings ] || said=$("$new" config check 2>&1 </dev/null) || fail "the new daemon would not start with these settings: $said"
-    # Only a manager knows the cluster's level.
-    needed=$(shoal info 2>/dev/null </dev/null | sed -n 's/^ *Feature level: *//p')
-    [ "$level" -ge "${needed:-0}" ] || fail "the package knows feature level $level, and this host's cluster is at level $needed"
-    if [ -z "$needed" ] && is_member && [ "$level" -lt "$(level_in "$(build_of Client shoal)")" ]; then
+    rm -r "$work/files"
+    check_level
+}
+
+# info NAME: prints that line of `shoal info`.
+info() { shoal info 2>/dev/null </dev/null | sed -n "s/^$1: //p"; }
+
+check_level() {
+    # Only a manager with a quorum knows it.
+    needed=$(info 'Feature level')
+    if [ -n "$needed" ]; then
+        [ "$level" -ge "$needed" ] || fail "the package knows feature level $level, and this host's cluster is at level $needed"
+    elif is_member && [ "$level" -lt "$(level_in "$(build_of Client shoal)")" ]; then
+        [ ! -d "$data/raft" ] || fail "the package knows only feature level $level, and this manager cannot tell its cluster's." \
+            "If you are sure that the level has not risen, run: apt install --allow-downgrades $package"
         warn "the package knows only feature level $level: if the cluster's level is higher, this host will apply no more changes"
     fi
-    rm -r "$work/files"
 }
 
 # A policy-rc.d may keep apt from restarting the daemon, and a changed unit may run another program.
@@ -183,6 +196,7 @@ main() {
     # /tmp may be mounted with noexec.
     work=$(mktemp -d /var/lib/install-shoal.XXXXXX)
     trap 'rm -rf "$work"' EXIT
+    trap 'exit 1' HUP INT PIPE TERM
     case "$#${1:-}" in
         0) beside ;;
         2--package | 2--check) package=$(realpath "$2") ;;
@@ -203,7 +217,12 @@ main() {
 
     echo "shoal ${build%% *} runs on this host."
     if is_member; then
-        echo "It is in its cluster:  shoal node ls"
+        standing=$(info Cluster)
+        case $standing in
+            *E-LOCKED*) echo "This manager is locked, and does not vote until you run:  shoal unlock" ;;
+            error:* | *E-LEVEL*) fail "this host does not take part in its cluster: ${standing#*: }" ;;
+            *) echo "It is in its cluster:  shoal node ls" ;;
+        esac
     else
         echo "On the first host:     shoal init"
         echo "On the others:         the command that this prints"

@@ -44,7 +44,11 @@ if [ -d /run/systemd/system ]; then
     ! systemctl --quiet is-active systemd-networkd || networkctl reload || :
     ! systemctl --quiet is-active NetworkManager || systemctl reload NetworkManager || :
     # After an upgrade, the new daemon takes over the running containers.
-    ! systemctl --quiet is-enabled shoal || systemctl restart shoal || :
+    if ! shoal config check >/dev/null; then
+        echo "shoal: the daemon was not restarted. Correct its settings, and run: systemctl restart shoal" >&2
+    elif systemctl --quiet is-enabled shoal || systemctl --quiet is-active shoal; then
+        systemctl restart shoal || :
+    fi
 fi
 
 %preun
