@@ -55,6 +55,9 @@ check "a user with sudo adds a host whose settings lack the last newline" shoal 
 at w1 'shoal init' >/dev/null || exit
 check "a host of another cluster is refused, wherever its data is" fails 1 'in another cluster' "$hosts" shoal node add ssh://w1 --package new
 at w1 'shoal leave --force' >/dev/null && shoal node add ssh://w1 >/dev/null 2>&1 && shoal cluster update --autolock >/dev/null || exit
+key=$(shoal unlock-key --quiet) && at m1 'useradd ops' || exit
+check "a worker is not added as a manager" fails 1 'node promote' "$hosts" shoal node add ssh://w1 --role manager
+check "a locked manager is not restarted for a user with sudo" fails 1 'would lock' "$hosts" shoal node add ssh://ops@m1
 
 echo "== upgrades that must not begin"
 check "a damaged package" fails 1 'is damaged' "$hosts" upgrade cut.deb
@@ -79,6 +82,7 @@ check "the other worker runs the new program" runs_new m2
 echo "== the rest of the upgrade"
 at w1 'systemctl start shoal; printf "#!/bin/sh\nexit 101\n" >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d'
 within 60 eval '! is_down w1' >/dev/null
+check "the level does not rise unasked" fails 5 'with --yes' "$hosts" shoal cluster upgrade --package new </dev/null
 check "a policy keeps apt from restarting the daemon" upgrade new
 check "that host runs the new program too" runs_new w1
 check "the feature level rises" within 60 has_level
@@ -86,11 +90,19 @@ check "the feature level rises" within 60 has_level
 echo "== older packages, and those of other users"
 check "cluster upgrade refuses an older level" fails 1 'feature level' "$hosts" upgrade old
 check "so does the installer on a manager" fails 1 'feature level' m1 at m1 'sh /files/new/install.sh --package /files/old/*.deb'
+check "the installer says that it has locked a manager" at m1 'sh /files/new/install.sh 2>&1 | grep -o "shoal unlock"'
+check "that manager, which knows no level, takes no older one" fails 1 'cannot tell' m1 at m1 'sh /files/new/install.sh --package /files/old/*.deb'
+at m1 "echo $key | shoal unlock" >/dev/null || exit
+at m2 'echo "socket = \"/run/shoal/other.sock\"" >>/etc/shoal/daemon.toml' || exit
 check "the installer takes neither the newest file nor that of another user" at m2 '
     set -e; mkdir -p /tmp/release /tmp/target/package; cd /tmp/release; cp /files/new/* .; cp /files/old/*.deb .
     for dir in . ../target/package; do install -o nobody /files/old/*.deb "$dir/shoal_9_$(dpkg --print-architecture).deb"; done
     sh install.sh >/dev/null'
 check "that host still runs the new program" runs_new m2
+
+at m2 'echo "mut = 1400" >>/etc/shoal/daemon.toml' || exit
+check "dpkg alone restarts no daemon that would reject its settings" fails 0 'not restarted' m2 at m2 'dpkg --install /files/new/*.deb'
+at m2 'sed -i /^mut/d /etc/shoal/daemon.toml'
 
 echo "== purges"
 check "the data directory is a mount point" at m2 'mount --bind /var/lib/shoal /var/lib/shoal && apt-get purge -y -qq shoal >/dev/null 2>&1 &&

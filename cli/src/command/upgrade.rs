@@ -22,7 +22,7 @@ use crate::{
     connection::ATTENDED,
     failure::{Exit, Failure},
     out,
-    table::upgrade::{Check, check},
+    table::upgrade::{Check, UpgradeRow, check},
 };
 
 /// How long a host may take to come back, and the cluster to be ready for the next one.
@@ -125,20 +125,23 @@ async fn one_by_one(
     unlock_key: Option<&str>,
     is_confirmed: bool,
 ) -> Result<u32, Failure> {
-    let mut last = None;
     loop {
-        let check = ready(client, last.as_deref()).await?;
-        let waiting =
-            Vec::from_iter(check.nodes.iter().filter(|host| all.get(&host.id).is_some_and(|it| it.needs_package)));
+        let check = ready(client, all).await?;
+        let waiting = check.nodes.iter().filter(|host| all.get(&host.id).is_some_and(|it| it.needs_package));
         // A manager that is too old for the cluster does not vote, so no other may restart before it.
-        let Some(next) = waiting.iter().min_by_key(|host| host.level >= check.level) else { return Ok(check.level) };
+        let Some(next) = waiting.min_by_key(|host| host.level >= check.level) else { return Ok(check.level) };
         let Some(server) = all.get_mut(&next.id) else { continue };
-        if waiting.len() == 1 && server.package_level > Some(check.level) && !is_confirmed {
+        let level = server.package_level.unwrap_or(next.level);
+        if check.rises_with(next, level) && !is_confirmed {
             confirm_last(&next.hostname)?;
+        } else if level < next.level {
+            let (host, known) = (&next.hostname, next.level);
+            out::note(format!(
+                "warning: {host} goes back from feature level {known} to {level}: read the changelog first"
+            ));
         }
         server.install().await?;
         patiently(async || comes_back(server, unlock_key.filter(|_| next.is_manager())).await).await?;
-        last = Some(next.id.clone());
     }
 }
 
@@ -160,15 +163,15 @@ async fn comes_back(server: &Server, unlock_key: Option<&str>) -> Result<(), Fai
     Err(Failure::new(Exit::NotConverged, why))
 }
 
-/// Waits until the next host may be upgraded. `upgraded` is the id of the host before it.
-async fn ready(client: &Client, upgraded: Option<&str>) -> Result<Check, Failure> {
+/// Waits until the managers are well, and so are the hosts that run the package.
+async fn ready(client: &Client, all: &BTreeMap<String, Server>) -> Result<Check, Failure> {
+    let counts = |host: &UpgradeRow| host.is_manager() || all.get(&host.id).is_some_and(|it| !it.needs_package);
     patiently(async || {
         let check = examine(client).await?;
-        let unwell = check.nodes.iter().find(|host| Some(host.id.as_str()) == upgraded && !host.problem.is_empty());
-        match unwell.map(|host| format!("{} {}", host.hostname, host.problem)).or(check.reasons.first().cloned()) {
-            Some(why) => Err(Failure::new(Exit::NotConverged, format!("the upgrade stops, because {why}"))),
-            None => Ok(check),
-        }
+        let Some(host) = check.nodes.iter().find(|host| counts(host) && !host.problem.is_empty()) else {
+            return Ok(check);
+        };
+        Err(Failure::new(Exit::NotConverged, format!("the upgrade stops, because {} {}", host.hostname, host.problem)))
     })
     .await
 }
@@ -185,8 +188,9 @@ async fn patiently<T>(attempt: impl AsyncFn() -> Result<T, Failure>) -> Result<T
 }
 
 fn confirm_last(host: &str) -> Result<(), Failure> {
-    let warning =
-        format!("{host} is the last host. After it, the feature level may rise, and then no host can go back.");
+    let warning = format!(
+        "{host} is the last host of the old feature level. After it, the level rises, and no host can go back."
+    );
     if stdin().is_terminal() {
         out::note(format!("{warning} Upgrade it? [y/N]"));
         if stdin()

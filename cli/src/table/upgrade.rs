@@ -29,6 +29,14 @@ pub(crate) struct Check {
     pub(crate) nodes: Vec<UpgradeRow>,
 }
 
+impl Check {
+    /// Whether the cluster's feature level rises once this host knows `level`.
+    pub(crate) fn rises_with(&self, host: &UpgradeRow, level: u32) -> bool {
+        let holds_back = |other: &UpgradeRow| other.level <= self.level;
+        level > self.level && holds_back(host) && !self.nodes.iter().any(|it| it.id != host.id && holds_back(it))
+    }
+}
+
 /// The roles of hosts, in the order in which they are upgraded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -261,6 +269,17 @@ mod tests {
         ] {
             let check = check(&cluster(levels), Some(1));
             assert_eq!((check.next.as_str(), check.ready), (next, true), "{levels:?}");
+        }
+    }
+
+    #[test]
+    fn the_level_rises_with_the_last_host_that_holds_it_back() {
+        for (levels, package, rises) in
+            [([2, 1, 2, 2, 2], 2, true), ([2, 1, 2, 2, 1], 2, false), ([2, 1, 2, 2, 2], 1, false), ([2; 5], 3, false)]
+        {
+            let check = check(&cluster(levels), Some(1));
+            let m2 = check.nodes.iter().find(|host| host.hostname == "m2").unwrap();
+            assert_eq!(check.rises_with(m2, package), rises, "{levels:?} {package}");
         }
     }
 

@@ -205,8 +205,16 @@ pub async fn add(
     attendance: Attendance,
 ) -> Result<(), Error> {
     let level = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().level.unwrap_or_default();
-    refuse(&servers, servers.iter().filter_map(|server| server.too_old_for(level)).collect()).await?;
-    prepare(&mut servers, &nodes::list(client, &[]).await?, subnet).await?;
+    let nodes = nodes::list(client, &[]).await?;
+    let problem = |server: &Server| match nodes.iter().find(|node| is_node(server, node)) {
+        Some(node) if role == Role::Manager && node.role() == pb::Role::Worker => {
+            Some(server.refused(format!("is a worker already: run 'shoal node promote {}'", server.facts.hostname)))
+        }
+        Some(_) => None,
+        None => server.too_old_for(level),
+    };
+    refuse(&servers, servers.iter().filter_map(problem).collect()).await?;
+    prepare(&mut servers, &nodes, subnet).await?;
     for (server, address) in servers.iter().zip(joining_addresses(client, &servers, subnet, "", attendance).await?) {
         join(client, server, role, address, attendance).await?;
     }

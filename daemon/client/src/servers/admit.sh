@@ -3,14 +3,19 @@
 set -eu
 if [ -n "${SUDO_USER:-}" ] && [ "$SUDO_USER" != root ]; then
     settings=/etc/shoal/daemon.toml
-    group=$(sed -n 's/^socket-group *= *"\{0,1\}\([^" ]*\).*/\1/p' $settings)
+    group=$(sed -n "s/^[[:space:]]*socket-group *= *[\"']\{0,1\}\([^\"' ]*\).*/\1/p" $settings)
     if [ -z "$group" ]; then
-        # A restart must not reveal an earlier mistake.
-        shoal config check >/dev/null
+        if SHOAL_HOST=unix:///run/shoal/shoal.sock shoal info </dev/null 2>&1 | grep -q '^Managers locked: after'; then
+            echo "that needs a restart, which would lock this manager: set socket-group in $settings yourself, or log in as root" >&2
+            exit 1
+        fi
         group=shoal
         groupadd --system --force $group
-        sed -i '/^#socket-group/d' $settings
-        printf '\nsocket-group = "%s"\n' $group >>$settings
+        changed=$(mktemp)
+        trap 'rm -f "$changed"' EXIT
+        { sed '/^#socket-group/d' $settings && printf '\nsocket-group = "%s"\n' $group; } >"$changed"
+        shoal config check "$changed" >/dev/null
+        cat "$changed" >$settings
         systemctl restart shoal
     fi
     usermod --append --groups "$group" "$SUDO_USER"
