@@ -77,7 +77,8 @@ impl Held {
                 if std::mem::take(&mut self.is_audited) {
                     let held = Assignment { generation: whole.generation, ..self.assignment.clone() };
                     let adds_up = held == whole && self.endpoints == endpoints;
-                    ensure!(adds_up, "the changes up to {} do not add up to the full assignment", whole.generation);
+                    let (last, full) = (self.generation(), whole.generation);
+                    ensure!(adds_up, "the changes up to {last} do not add up to the full assignment of {full}");
                 }
                 self.assignment.replace(whole)?;
                 self.endpoints = endpoints;

@@ -125,19 +125,30 @@ fn one_more(cluster: &Cluster<'_>, hosts: &Hosts<'_>, has_route: bool) -> anyhow
     let wait = |running| hosts.whole(Whole { running, endpoints: 0 }, Instant::now()).map(|_| thread::sleep(PAUSE));
     cluster.create_server("server", hosts.len(), has_route)?;
     wait(hosts.len())?;
-    thread::sleep(DELIVERY);
-    hosts.audit()?;
-    hosts.counts();
+    audit(hosts)?;
     for replicas in hosts.len() + 1..=hosts.len() + ADDED {
         cluster.scale("server", replicas)?;
         wait(replicas)?;
     }
-    thread::sleep(DELIVERY);
-    let bytes = hosts.counts().bytes;
-    hosts.audit()?;
-    anyhow::ensure!(hosts.counts().wrong == 0, "the patches do not add up to the whole rows");
+    let bytes = audit(hosts)?;
     cluster.remove_service("server")?;
     wait(0).map(|()| bytes as f64 / (hosts.len() * ADDED) as f64)
+}
+
+/// Waits until no more changes arrive, and checks that they add up. Returns how many bytes have arrived since the last count.
+fn audit(hosts: &Hosts<'_>) -> anyhow::Result<u64> {
+    let (mut bytes, mut wrong) = (0, 0);
+    loop {
+        thread::sleep(DELIVERY);
+        let more = hosts.counts();
+        (bytes, wrong) = (bytes + more.bytes, wrong + more.wrong);
+        if more.bytes == 0 {
+            break;
+        }
+    }
+    hosts.audit()?;
+    anyhow::ensure!(wrong + hosts.counts().wrong == 0, "the patches do not add up to the whole rows");
+    Ok(bytes)
 }
 
 /// Scales the small service up and down until all is done. Returns how long each call took, in ms.
