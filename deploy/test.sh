@@ -151,7 +151,7 @@ slowest() {
 }
 
 touch "$fetching/began"
-! is ci full || echo "test: from a new clone this takes about 45 minutes on two cores; 'deploy/test.sh --changed' is quicker"
+! is ci full || echo "test: from a new clone this takes up to an hour on two cores; 'deploy/test.sh --changed' is quicker"
 fetch </dev/null >"$fetching/log" 2>&1 &
 fetcher=$!
 
