@@ -94,10 +94,12 @@ port() {
 # --- The package
 
 beside() {
+    # In a pipe, $0 is the shell's name, and says nothing about a directory or an owner.
+    case $0 in *.sh) ;; *) fail "name the package with --from URL or --package FILE" ;; esac
     dir=$(dirname "$0")
     [ ! -e "$dir/package.sh" ] || [ ! -e "$dir/../Cargo.toml" ] || dir=$dir/../target/package
     # In a directory such as /tmp, any user could have put a package.
-    owner=$(stat -c %u "$0" 2>/dev/null) || owner=0
+    owner=$(stat -c %u "$0")
     package=$(find "$dir/" -maxdepth 1 -name "shoal_*_$architecture.deb" \( -uid 0 -o -uid "$owner" \) 2>/dev/null | sort -V | tail -n1)
     [ -n "$package" ] ||
         fail "$dir has no package for $architecture that belongs to root or to this script's owner: run package.sh, or see --package"
@@ -143,7 +145,7 @@ check_glibc() {
 build_of() { "$2" version 2>/dev/null </dev/null | sed -n "s/^$1: //p"; }
 level_in() { echo "$1" | sed -n 's/.*feature level \([0-9]*\).*/\1/p' | grep . || echo 0; }
 # The text ends before the feature level, because two commits may have the same sources.
-runs_package() { [ "$(build_of Daemon shoal | cut -d, -f1)" = "${build%%,*}" ]; }
+runs_package() { [ -n "$build" ] && [ "$(build_of Daemon shoal | cut -d, -f1)" = "${build%%,*}" ]; }
 
 # Runs the package's own program, to learn whether its daemon could replace this host's. Sets `build` and `level`.
 try_package() {
@@ -162,14 +164,15 @@ try_package() {
 info() { shoal info 2>/dev/null </dev/null | sed -n "s/^$1: //p"; }
 
 check_level() {
+    doubt=
     # Only a manager with a quorum knows it.
     needed=$(info 'Feature level')
     if [ -n "$needed" ]; then
         [ "$level" -ge "$needed" ] || fail "the package knows feature level $level, and this host's cluster is at level $needed"
     elif is_member && [ "$level" -lt "$(level_in "$(build_of Client shoal)")" ]; then
         [ ! -d "$data/raft" ] || fail "the package knows only feature level $level, and this manager cannot tell its cluster's." \
-            "If you are sure that the level has not risen, run: apt install --allow-downgrades $package"
-        warn "the package knows only feature level $level: if the cluster's level is higher, this host will apply no more changes"
+            "If you are sure that the level has not risen, install the package's file with 'apt install --allow-downgrades'."
+        doubt="It knows only feature level $level. If 'shoal node ls' shows it as Outdated, install the newer version again."
     fi
 }
 
@@ -221,7 +224,7 @@ main() {
         case $standing in
             *E-LOCKED*) echo "This manager is locked, and does not vote until you run:  shoal unlock" ;;
             error:* | *E-LEVEL*) fail "this host does not take part in its cluster: ${standing#*: }" ;;
-            *) echo "It is in its cluster:  shoal node ls" ;;
+            *) echo "${doubt:-It is in its cluster:  shoal node ls}" ;;
         esac
     else
         echo "On the first host:     shoal init"
