@@ -64,6 +64,9 @@ check "a damaged package" fails 1 'is damaged' "$hosts" upgrade cut.deb
 at w1 'echo "mut = 1400" >>/etc/shoal/daemon.toml'
 check "settings that the new daemon rejects" fails 1 'would not start' "$hosts" upgrade new
 at w1 'sed -i /^mut/d /etc/shoal/daemon.toml'
+at w1 'apt-mark hold shoal' >/dev/null
+check "a hold on the package" fails 1 'unhold' "$hosts" upgrade new
+at w1 'apt-mark unhold shoal' >/dev/null
 
 echo "== upgrades that must stop"
 override m2 'ExecStartPre=/bin/false\n'
@@ -74,7 +77,9 @@ check "a second run does not go on to the next worker" fails 5 'has this package
 at m2 'dpkg-deb --extract /files/old/*.deb /opt/old' && override m2 'ExecStart=\nExecStart=/opt/old/usr/bin/shoal daemon\n'
 at m2 'systemctl restart shoal' && within 60 eval '! is_down m2' >/dev/null
 check "a unit runs another program" fails 1 'is not its build' 'm1 w1' upgrade new
-override m2 ''
+override m2 'ExecStart=\nExecStart=/bin/timeout 8 /usr/bin/shoal daemon\nNotifyAccess=all\n'
+check "a daemon ends seconds after each start" fails 1 'does not stay up' 'm1 w1' upgrade new
+override m2 '' && at m2 'systemctl restart shoal'
 at w1 'systemctl stop shoal' && within 120 is_down w1 >/dev/null
 check "a worker that was down before is left out" fails 5 'were left out: w1' m1 upgrade new
 check "the other worker runs the new program" runs_new m2
@@ -98,6 +103,7 @@ check "the installer takes neither the newest file nor that of another user" at 
     set -e; mkdir -p /tmp/release /tmp/target/package; cd /tmp/release; cp /files/new/* .; cp /files/old/*.deb .
     for dir in . ../target/package; do install -o nobody /files/old/*.deb "$dir/shoal_9_$(dpkg --print-architecture).deb"; done
     sh install.sh >/dev/null'
+check "in a pipe, it takes no package from the current directory" fails 1 'name the package' m2 at m2 'cd /tmp/release && sh <install.sh'
 check "that host still runs the new program" runs_new m2
 
 at m2 'echo "mut = 1400" >>/etc/shoal/daemon.toml' || exit
@@ -107,5 +113,6 @@ at m2 'sed -i /^mut/d /etc/shoal/daemon.toml'
 echo "== purges"
 check "the data directory is a mount point" at m2 'mount --bind /var/lib/shoal /var/lib/shoal && apt-get purge -y -qq shoal >/dev/null 2>&1 &&
     [ -z "$(ls -A /var/lib/shoal)" ]'
+check "the settings are missing" at w1 'rm /etc/shoal/daemon.toml && apt-get remove -y -qq shoal >/dev/null 2>&1 && test -x /var/lib/shoal/removed/shoal'
 check "another data directory stays, and is named" at m1 'apt-get purge -y -qq shoal 2>&1 | grep -o "/srv/shoal remains" && test -e /srv/shoal/raft'
 finish

@@ -27,6 +27,8 @@ use crate::{
 
 /// How long a host may take to come back, and the cluster to be ready for the next one.
 const HOST_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a new daemon has to stay up before the next host is changed.
+const WATCH: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
@@ -125,14 +127,26 @@ async fn one_by_one(
     unlock_key: Option<&str>,
     is_confirmed: bool,
 ) -> Result<u32, Failure> {
+    for server in all.values() {
+        // A manager may be locked already. If this fails, the wait for that manager says so.
+        let _ = unlock(server, unlock_key).await;
+    }
+    let mut last = None;
     loop {
         let check = ready(client, all).await?;
         let waiting = check.nodes.iter().filter(|host| all.get(&host.id).is_some_and(|it| it.needs_package));
         // A manager that is too old for the cluster does not vote, so no other may restart before it.
-        let Some(next) = waiting.min_by_key(|host| host.level >= check.level) else { return Ok(check.level) };
-        let Some(server) = all.get_mut(&next.id) else { continue };
-        let level = server.package_level.unwrap_or(next.level);
-        if check.rises_with(next, level) && !is_confirmed {
+        let next = waiting.min_by_key(|host| host.level >= check.level);
+        let level = next.and_then(|host| all.get(&host.id)?.package_level).unwrap_or_default();
+        let rises = next.is_some_and(|host| check.rises_with(host, level));
+        // At the beginning, and before there is no way back, all hosts with the package count.
+        let only = last.as_ref().filter(|_| !rises);
+        watch(all.iter().filter(|(id, it)| !it.needs_package && only.is_none_or(|last| last == *id)).map(|it| it.1))
+            .await?;
+        let Some((next, server)) = next.and_then(|host| Some((host, all.get_mut(&host.id)?))) else {
+            return Ok(examine(client).await?.level);
+        };
+        if rises && !is_confirmed {
             confirm_last(&next.hostname)?;
         } else if level < next.level {
             let (host, known) = (&next.hostname, next.level);
@@ -141,19 +155,36 @@ async fn one_by_one(
             ));
         }
         server.install().await?;
-        patiently(async || comes_back(server, unlock_key.filter(|_| next.is_manager())).await).await?;
+        patiently(async || comes_back(server, unlock_key).await).await?;
+        last = Some(next.id.clone());
+    }
+}
+
+/// Fails unless the daemons of these servers stay up. One good answer may come between two crashes.
+async fn watch(servers: impl Iterator<Item = &Server>) -> Result<(), Failure> {
+    let servers = Vec::from_iter(servers);
+    if !servers.is_empty() {
+        sleep(WATCH).await;
+    }
+    for server in servers {
+        server.check_daemon_stays().await?;
+    }
+    Ok(())
+}
+
+async fn unlock(server: &Server, key: Option<&str>) -> Result<(), Failure> {
+    let is_manager = server.member.as_ref().is_some_and(|it| it.role() == pb::Role::Manager);
+    let Some(key) = key.filter(|_| is_manager) else { return Ok(()) };
+    match server.daemon().await?.local().unlock(pb::UnlockRequest { key: key.to_owned() }).await {
+        // It is not locked.
+        Err(status) if status.code() == Code::FailedPrecondition => Ok(()),
+        unlocked => Ok(unlocked.map(drop)?),
     }
 }
 
 async fn comes_back(server: &Server, unlock_key: Option<&str>) -> Result<(), Failure> {
+    unlock(server, unlock_key).await?;
     let daemon = server.daemon().await?;
-    if let Some(key) = unlock_key {
-        match daemon.local().unlock(pb::UnlockRequest { key: key.to_owned() }).await {
-            // An earlier attempt or its `unlock-command` has unlocked it.
-            Err(status) if status.code() == Code::FailedPrecondition => {}
-            unlocked => drop(unlocked?),
-        }
-    }
     let status = daemon.local().status(pb::StatusRequest {}).await?.into_inner();
     if status.connected {
         return Ok(());

@@ -135,6 +135,11 @@ pub async fn create(
         Ok(nodes) => nodes,
         Err(problem) => refuse(&servers, vec![problem]).await.map(|()| Vec::new())?,
     };
+    let planned = || servers.iter().enumerate().map(|(index, server)| (server, role(index, servers.len())));
+    // With one of the three left as a worker, the cluster would get two managers.
+    if !nodes.is_empty() && planned().any(|(server, role)| server.member.is_none() && role == Role::Manager) {
+        refuse(&servers, planned().filter_map(|(server, role)| lacks_role(server, role)).collect()).await?;
+    }
     prepare(&mut servers, &nodes, subnet).await?;
     let (first, client) = (&servers[0], servers[0].daemon().await?);
     let addresses = if first.member.is_some() {
@@ -206,12 +211,9 @@ pub async fn add(
 ) -> Result<(), Error> {
     let level = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().level.unwrap_or_default();
     let nodes = nodes::list(client, &[]).await?;
-    let problem = |server: &Server| match nodes.iter().find(|node| is_node(server, node)) {
-        Some(node) if role == Role::Manager && node.role() == pb::Role::Worker => {
-            Some(server.refused(format!("is a worker already: run 'shoal node promote {}'", server.facts.hostname)))
-        }
-        Some(_) => None,
-        None => server.too_old_for(level),
+    let problem = |server: &Server| match nodes.iter().any(|node| is_node(server, node)) {
+        true => lacks_role(server, role),
+        false => server.too_old_for(level),
     };
     refuse(&servers, servers.iter().filter_map(problem).collect()).await?;
     prepare(&mut servers, &nodes, subnet).await?;
@@ -219,6 +221,12 @@ pub async fn add(
         join(client, server, role, address, attendance).await?;
     }
     Ok(())
+}
+
+/// A join does not make a manager of a host that is a worker already.
+fn lacks_role(server: &Server, role: Role) -> Option<Error> {
+    server.member.as_ref().filter(|member| role == Role::Manager && member.role() == pb::Role::Worker)?;
+    Some(server.refused(format!("is a worker already: run 'shoal node promote {}'", server.facts.hostname)))
 }
 
 /// The address that each server advertises in the client's cluster. A member has none, because it keeps its own.

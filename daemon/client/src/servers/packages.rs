@@ -24,8 +24,10 @@ pub(super) fn at(path: &Path) -> io::Result<Vec<PathBuf>> {
         let Some(version) = version_of(&name) else { continue };
         let (file, mut digest) = (path.join(&name), Sha256::new());
         io::copy(&mut File::open(&file)?, &mut digest)?;
-        let expected = format!("{:x}  {name}", digest.finalize());
-        if !sums.lines().any(|line| line == expected) {
+        let digest = digest.finalize();
+        // `sha256sum --binary` writes the star.
+        let expected = [' ', '*'].map(|mode| format!("{digest:x} {mode}{name}"));
+        if !sums.lines().any(|line| expected.iter().any(|it| it == line)) {
             return Err(io::Error::other(format!("{name} does not match {SUMS}: get both from the same release")));
         }
         versions.insert(version.to_owned());
@@ -54,7 +56,7 @@ mod tests {
     fn a_directory_gives_the_intact_packages_of_one_version() {
         let dir = tempfile::tempdir().unwrap();
         let names = ["shoal-1-1.x86_64.rpm", "shoal_1_amd64.deb", "shoal_1_arm64.deb", "shoal_2_amd64.deb"];
-        let sums = names.map(|name| format!("{EMPTY}  {name}\n")).concat();
+        let sums = names.map(|name| format!("{EMPTY}  {name}\n")).concat().replace(" shoal_1_arm", "*shoal_1_arm");
         for (name, content, expected) in [
             (names[0], "", "needs its SHA256SUMS"),
             (SUMS, &sums, "has no package"),

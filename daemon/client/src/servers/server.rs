@@ -20,10 +20,13 @@ const ADMIT: &str = include_str!("admit.sh");
 /// Only root can write there, and a reboot empties it.
 const STAGED: &str = "/run/shoal-package.deb";
 /// Stores its input as the staged package, and says what that is. It must have no single quote.
-const STAGE: &str = r#"set -e; cat >"$0"; echo "fact package $(dpkg-deb --show --showformat=\${Package}_\${Architecture} "$0")"; [ "$(dpkg-query -W -f \${db:Status-Abbrev}\${Version} shoal 2>/dev/null)" != "ii $(dpkg-deb -f "$0" Version)" ] || ! dpkg-deb -I "$0" md5sums | cmp -s - /var/lib/dpkg/info/shoal.md5sums || echo "fact installed yes""#;
+const STAGE: &str = r#"set -e; cat >"$0"; echo "fact package $(dpkg-deb --show --showformat=\${Package}_\${Architecture} "$0")"; [ "$(dpkg-query -W -f \${db:Status-Status}\${Version} shoal 2>/dev/null)" != "installed$(dpkg-deb -f "$0" Version)" ] || ! dpkg-deb -I "$0" md5sums | cmp -s - /var/lib/dpkg/info/shoal.md5sums || echo "fact installed yes""#;
 /// These follow the installer's checks, and use its functions and variables.
 const MEMBER_FACT: &str = "! is_member || echo 'fact member yes'\n";
-const PACKAGE_FACTS: &str = "echo \"fact level $level\"; ! runs_package || echo 'fact runs yes'\n";
+const PACKAGE_FACTS: &str = r#"echo "fact level $level"; ! runs_package || echo "fact runs yes"; echo "fact held $(apt-mark showhold shoal)"
+"#;
+/// Prints an id that differs after each start of the daemon.
+const START_FACT: &str = "echo \"fact start $(systemctl show --property InvocationID --value shoal)\"\n";
 /// How much of a command's output is kept, and how many of its last lines an error shows.
 const OUTPUT_MAX_BYTES: u64 = 1 << 20;
 const SHOWN_LINES: usize = 10;
@@ -67,13 +70,24 @@ pub struct Server {
     pub needs_package: bool,
     /// The highest feature level that the package knows, if one was named.
     pub package_level: Option<u32>,
+    /// Identifies the run of its daemon at the time when that was found to be of the package's build.
+    start: String,
     attendance: Attendance,
 }
 
 impl Server {
     async fn new(to: Destination, attendance: Attendance) -> Self {
         let (login, facts) = (RootLogin::new(&to, attendance).await, Facts::default());
-        Self { to, login, facts, member: None, needs_package: false, package_level: None, attendance }
+        Self {
+            to,
+            login,
+            facts,
+            member: None,
+            needs_package: false,
+            package_level: None,
+            start: String::new(),
+            attendance,
+        }
     }
 
     /// Checks that Shoal can run there, and sends the first of the packages that fits. It changes nothing else.
@@ -129,10 +143,14 @@ impl Server {
 
     async fn try_package(&mut self, packages: &[PathBuf], architecture: &str) -> Result<(), Error> {
         let is_installed = self.stage(packages, architecture).await?;
-        let (line, script) = (format!("sh -s -- --check {STAGED}"), [INSTALL, PACKAGE_FACTS].concat());
+        let (line, script) = (format!("sh -s -- --check {STAGED}"), [INSTALL, PACKAGE_FACTS, START_FACT].concat());
         let said = self.run("cannot use the package", &line, script.as_bytes()).await?;
         self.package_level = facts(&said, "level").next().and_then(|level| level.parse().ok());
-        self.needs_package = !is_installed || facts(&said, "runs").next().is_none();
+        let needs_package = !is_installed || facts(&said, "runs").next().is_none();
+        if needs_package && facts(&said, "held").next().is_some() {
+            return Err(self.refused("has a hold on the package: run 'apt-mark unhold shoal' there"));
+        }
+        (self.needs_package, self.start) = (needs_package, start_in(&said));
         Ok(())
     }
 
@@ -167,11 +185,20 @@ impl Server {
     pub async fn install(&mut self) -> Result<(), Error> {
         if self.needs_package {
             self.attendance.note(&format!("{}: installing the package", self.facts.hostname));
-            let script = format!("{INSTALL}\nrm {STAGED}\n");
-            self.run("cannot install the package", &format!("sh -s -- --package {STAGED}"), script.as_bytes()).await?;
-            self.needs_package = false;
+            let (line, script) =
+                (format!("sh -s -- --package {STAGED}"), format!("{INSTALL}rm {STAGED}\n{START_FACT}"));
+            let said = self.run("cannot install the package", &line, script.as_bytes()).await?;
+            (self.needs_package, self.start) = (false, start_in(&said));
         }
         Ok(())
+    }
+
+    /// Fails if the daemon has started again since it was found to be of the package's build.
+    pub async fn check_daemon_stays(&self) -> Result<(), Error> {
+        if start_in(&self.run("cannot be asked", "sh -s", START_FACT.as_bytes()).await?) == self.start {
+            return Ok(());
+        }
+        Err(self.refused("has the package, but its daemon does not stay up: see 'journalctl -u shoal' there"))
     }
 
     /// Deletes the package that was sent to a member of the cluster, and says so.
@@ -244,6 +271,10 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>) -> String {
         let _: io::Result<u64> = tokio::io::copy(&mut pipe, &mut tokio::io::sink()).await;
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn start_in(output: &str) -> String {
+    facts(output, "start").next().unwrap_or_default().to_owned()
 }
 
 /// The values of a fact. Other lines may come from the start files of the remote shell.
