@@ -131,42 +131,45 @@ async fn one_by_one(
         // A manager may be locked already. If this fails, the wait for that manager says so.
         let _ = unlock(server, unlock_key).await;
     }
-    let mut last = None;
+    if all.values().any(|server| !server.needs_package) {
+        sleep(WATCH).await;
+        check_daemons_stay(all).await?;
+    }
+    let mut is_rise_cleared = false;
     loop {
+        // Nothing may take time between this check and the installation that relies on it.
         let check = ready(client, all).await?;
-        let waiting = check.nodes.iter().filter(|host| all.get(&host.id).is_some_and(|it| it.needs_package));
-        // A manager that is too old for the cluster does not vote, so no other may restart before it.
-        let next = waiting.min_by_key(|host| host.level >= check.level);
-        let level = next.and_then(|host| all.get(&host.id)?.package_level).unwrap_or_default();
-        let rises = next.is_some_and(|host| check.rises_with(host, level));
-        // At the beginning, and before there is no way back, all hosts with the package count.
-        let only = last.as_ref().filter(|_| !rises);
-        watch(all.iter().filter(|(id, it)| !it.needs_package && only.is_none_or(|last| last == *id)).map(|it| it.1))
-            .await?;
-        let Some((next, server)) = next.and_then(|host| Some((host, all.get_mut(&host.id)?))) else {
-            return Ok(examine(client).await?.level);
-        };
-        if rises && !is_confirmed {
-            confirm_last(&next.hostname)?;
-        } else if level < next.level {
-            let (host, known) = (&next.hostname, next.level);
-            out::note(format!(
-                "warning: {host} goes back from feature level {known} to {level}: read the changelog first"
-            ));
+        let waiting = |id: &str| all.get(id).filter(|it| it.needs_package);
+        let Some(next) = check.first_of(|host| waiting(&host.id).is_some()) else { return Ok(check.level) };
+        let level = waiting(&next.id).and_then(|server| server.package_level).unwrap_or_default();
+        if check.rises_with(next, level) && !is_rise_cleared {
+            if !is_confirmed {
+                confirm_last(&next.hostname)?;
+            }
+            // Afterwards there is no way back.
+            check_daemons_stay(all).await?;
+            is_rise_cleared = true;
+        } else if let Some(server) = all.get_mut(&next.id) {
+            replace_daemon(server, next, unlock_key).await?;
         }
-        server.install().await?;
-        patiently(async || comes_back(server, unlock_key).await).await?;
-        last = Some(next.id.clone());
     }
 }
 
-/// Fails unless the daemons of these servers stay up. One good answer may come between two crashes.
-async fn watch(servers: impl Iterator<Item = &Server>) -> Result<(), Failure> {
-    let servers = Vec::from_iter(servers);
-    if !servers.is_empty() {
-        sleep(WATCH).await;
+/// Returns once the new daemon has stayed up for a while. One good answer may come between two crashes.
+async fn replace_daemon(server: &mut Server, host: &UpgradeRow, unlock_key: Option<&str>) -> Result<(), Failure> {
+    let (name, from, to) = (&host.hostname, host.level, server.package_level.unwrap_or_default());
+    if to < from {
+        out::note(format!("warning: {name} goes back from feature level {from} to {to}: read the changelog first"));
     }
-    for server in servers {
+    server.install().await?;
+    patiently(async || comes_back(server, unlock_key).await).await?;
+    sleep(WATCH).await;
+    Ok(server.check_daemon_stays().await?)
+}
+
+/// Fails if a daemon of the package's build has started again.
+async fn check_daemons_stay(all: &BTreeMap<String, Server>) -> Result<(), Failure> {
+    for server in all.values().filter(|server| !server.needs_package) {
         server.check_daemon_stays().await?;
     }
     Ok(())

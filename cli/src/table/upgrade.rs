@@ -30,6 +30,12 @@ pub(crate) struct Check {
 }
 
 impl Check {
+    /// The host whose turn it is, of those that wait. One that is too old for the cluster comes first: if it is a manager, it
+    /// does not vote, so no other may restart before it.
+    pub(crate) fn first_of(&self, waits: impl Fn(&UpgradeRow) -> bool) -> Option<&UpgradeRow> {
+        self.nodes.iter().filter(|host| waits(host)).min_by_key(|host| host.level >= self.level)
+    }
+
     /// Whether the cluster's feature level rises once this host knows `level`.
     pub(crate) fn rises_with(&self, host: &UpgradeRow, level: u32) -> bool {
         let holds_back = |other: &UpgradeRow| other.level <= self.level;
@@ -269,6 +275,20 @@ mod tests {
         ] {
             let check = check(&cluster(levels), Some(1));
             assert_eq!((check.next.as_str(), check.ready), (next, true), "{levels:?}");
+        }
+    }
+
+    #[test]
+    fn of_the_hosts_that_wait_one_below_the_level_comes_first_and_then_the_usual_order_holds() {
+        for (levels, waiting, first) in [
+            ([2; 5], "m1 m3 w1", Some("m3")),
+            ([2; 5], "m1 w1", Some("m1")),
+            ([1, 2, 2, 2, 2], "m1 m2 m3", Some("m1")),
+            ([1, 2, 2, 2, 2], "", None),
+        ] {
+            let check = check(&cluster(levels), Some(2));
+            let found = check.first_of(|host| waiting.contains(&host.hostname));
+            assert_eq!(found.map(|host| host.hostname.as_str()), first, "{levels:?} {waiting}");
         }
     }
 
