@@ -159,16 +159,17 @@ pub async fn create(
     };
     let count = servers.len();
     let cluster = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().id;
-    if stored.is_none_or(|context| context.cluster != cluster) {
+    let mut context = stored.filter(|context| context.cluster == cluster).unwrap_or_else(|| {
         let managers = servers.iter().enumerate().filter(|(index, _)| role(*index, count) == Role::Manager);
-        store.write(
-            name,
-            &Context { cluster, endpoints: managers.map(|(_, it)| Endpoint::Ssh(it.to.clone())).collect() },
-        )?;
-    }
+        Context { cluster, endpoints: managers.map(|(_, it)| Endpoint::Ssh(it.to.clone())).collect() }
+    });
+    // A second run needs it, if one of the joins fails.
+    store.write(name, &context)?;
     for (index, (server, address)) in servers.iter().zip(addresses).enumerate() {
         join(&client, server, role(index, count), address, attendance).await?;
     }
+    context.learn(&nodes::list(&client, &[]).await?);
+    store.write(name, &context)?;
     if proxy.is_none() {
         return Ok((client, None));
     }

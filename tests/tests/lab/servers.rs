@@ -30,8 +30,13 @@ fn servers_become_a_cluster_only_if_all_are_fit_and_a_second_run_continues() -> 
 
         // An earlier run has ended after its first step.
         lab.shoal("m1", ["init"])?.success()?;
-        create("m1 m2 m3")?.success()?;
+        create("m1")?.success()?;
         laptop.sh("shoal node add ssh://root@w2")?.success()?;
+        // That worker would stay one, and leave the cluster with two managers.
+        let said = create("m1 ssh://root@w2 m3")?.failure(1)?;
+        ensure!(said.contains("shoal node promote w2") && said.contains("no server was changed"), "{said}");
+        create("m1 m2 m3")?.success()?;
+        laptop.sh("shoal context inspect prod | grep ssh://root@m3")?.success()?;
         let nodes =
             || laptop.sh("shoal node ls --format '{{.ID}} {{.Hostname}} {{.Status}} {{.ManagerStatus}}'")?.success();
         let first = nodes()?;
