@@ -12,8 +12,8 @@ fail() { echo "install: $*" >&2; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
 settings=/etc/shoal/daemon.toml
-# setting NAME DEFAULT
-setting() { sed -n "s/^[[:space:]]*$1 *= *[\"']\([^\"']*\).*/\1/p" $settings 2>/dev/null | grep . || echo "$2"; }
+# setting NAME DEFAULT: prints a setting that is a text or a number.
+setting() { sed -nE "s/^\s*$1\s*=\s*([\"']([^\"']*)|([0-9]+)).*/\2\3/p" $settings 2>/dev/null | grep . || echo "$2"; }
 data=$(setting data-dir /var/lib/shoal)
 is_member() { [ -e "$data/cluster.json" ]; }
 

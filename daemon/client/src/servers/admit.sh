@@ -1,11 +1,11 @@
 #!/bin/sh
 # Lets the user who has called sudo open the daemon's socket, so that a context can reach this host as that user.
-set -eu
+# It follows deploy/install.sh, and uses its functions and variables.
+# shellcheck disable=SC2154
 if [ -n "${SUDO_USER:-}" ] && [ "$SUDO_USER" != root ]; then
-    settings=/etc/shoal/daemon.toml
-    group=$(sed -n "s/^[[:space:]]*socket-group *= *[\"']\{0,1\}\([^\"' ]*\).*/\1/p" $settings)
+    group=$(setting socket-group '')
     if [ -z "$group" ]; then
-        if SHOAL_HOST=unix:///run/shoal/shoal.sock shoal info </dev/null 2>&1 | grep -q '^Managers locked: after'; then
+        if info 'Managers locked' | grep -q '^after'; then
             echo "that needs a restart, which would lock this manager: set socket-group in $settings yourself, or log in as root" >&2
             exit 1
         fi

@@ -16,13 +16,14 @@ use crate::{
 
 const INSTALL: &str = include_str!("../../../../deploy/install.sh");
 const FACTS: &str = include_str!("facts.sh");
-const ADMIT: &str = include_str!("admit.sh");
 /// Only root can write there, and a reboot empties it.
 const STAGED: &str = "/run/shoal-package.deb";
 /// Stores its input as the staged package, and says what that is. It must have no single quote.
 const STAGE: &str = r#"set -e; cat >"$0"; echo "fact package $(dpkg-deb --show --showformat=\${Package}_\${Architecture} "$0")"; [ "$(dpkg-query -W -f \${db:Status-Status}\${Version} shoal 2>/dev/null)" != "installed$(dpkg-deb -f "$0" Version)" ] || ! dpkg-deb -I "$0" md5sums | cmp -s - /var/lib/dpkg/info/shoal.md5sums || echo "fact installed yes""#;
 /// These follow the installer's checks, and use its functions and variables.
-const MEMBER_FACT: &str = "! is_member || echo 'fact member yes'\n";
+const ADMIT: &str = include_str!("admit.sh");
+const HOST_FACTS: &str = r#"! is_member || echo "fact member yes"; echo "fact advertises $(setting advertise-addr '')"
+"#;
 const PACKAGE_FACTS: &str = r#"echo "fact level $level"; ! runs_package || echo "fact runs yes"; echo "fact held $(apt-mark showhold shoal)"
 "#;
 /// Prints an id that differs after each start of the daemon.
@@ -93,7 +94,7 @@ impl Server {
     /// Checks that Shoal can run there, and sends the first of the packages that fits. It changes nothing else.
     pub async fn examine(to: Destination, packages: &[PathBuf], attendance: Attendance) -> Result<Self, Error> {
         let mut server = Self::new(to, attendance).await;
-        let script = [FACTS, INSTALL, MEMBER_FACT].concat();
+        let script = [FACTS, INSTALL, HOST_FACTS].concat();
         let said = server.run("cannot be used", "sh -s -- --check", script.as_bytes()).await?;
         for warning in said.lines().filter_map(|line| line.strip_prefix("warning")) {
             attendance.note(&format!("warning: {}: {}", server.to, warning.trim()));
@@ -209,7 +210,8 @@ impl Server {
     }
 
     pub(super) async fn admit_user(&self) -> Result<(), Error> {
-        self.run("cannot let its user open the daemon's socket", "sh -s", ADMIT.as_bytes()).await.map(drop)
+        let script = [INSTALL, ADMIT].concat();
+        self.run("cannot let its user open the daemon's socket", "sh -s -- --check", script.as_bytes()).await.map(drop)
     }
 
     /// Deletes the package that was sent. After a failure, the next reboot does that.
