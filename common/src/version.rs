@@ -59,7 +59,7 @@ pub struct Generation(pub u64);
 
 /// A feature level of the replicated log: which commands, and which meanings of them, a manager knows.
 ///
-/// It is raised by an entry of the log once all managers know it; see `manager/state/src/level.rs`.
+/// It is raised by an entry of the log once all hosts know it; see `manager/state/src/level.rs`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(pub u32);
 

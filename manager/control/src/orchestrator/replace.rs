@@ -1,4 +1,4 @@
-//! Takes a slot to its goal. This is the only place that ends the task of a slot that stays.
+//! Takes a slot to its goal, and replaces its task in these steps:
 //!
 //! 1. **Reserve** a host for the next task. If none fits, the old task goes on.
 //! 2. **Prepare** there. If that fails on the hosts that fit, the old task goes on.

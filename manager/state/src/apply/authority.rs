@@ -1,5 +1,5 @@
 //! A rotation of the CA has three steps: trust both, issue from the new one, drop the old one. Each begins when all hosts
-//! have confirmed the one before, so no host ever meets a certificate that it does not trust.
+//! have confirmed the one before, so no host meets a certificate that it does not trust, unless the rotation is forced.
 
 use shoal_common::{
     LogIndex, NodeId,
