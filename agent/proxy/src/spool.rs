@@ -4,7 +4,7 @@
 //! reads and writes, so that a slow disk stops no other request.
 
 use crc32c::crc32c;
-use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, fstatfs};
+use rustix::fs::{Advice, FallocateFlags, Mode, OFlags, fadvise, fallocate, fstatfs};
 use std::{
     collections::{BTreeSet, HashMap},
     fs::File,
@@ -17,7 +17,7 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::budget::Holder;
+use crate::{Limits, budget::Holder};
 
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
 /// The most that all answers have together: 2 GiB.
@@ -28,6 +28,9 @@ const FREE_SHARE: u64 = 4;
 const MAX_WRITES: usize = 16;
 /// Unwritten pages count against the proxy's memory limit, so the file is synced after 8 MiB.
 const SYNC_BLOCKS: u64 = 128;
+/// Cached pages count against that limit too. The kernel cannot free them while it receives a packet, so at the limit it may
+/// drop packets. The cache is therefore emptied when it may have reached this part of the limit.
+const CACHE_SHARE: u64 = 16;
 /// Giving space back may take milliseconds. So it waits for such a pause in the jobs, and then frees at most 8 MiB.
 const PUNCH_AFTER: Duration = Duration::from_millis(20);
 const PUNCH_BYTES: u64 = 8 << 20;
@@ -69,10 +72,10 @@ enum Job {
 
 impl Spool {
     /// Starts the thread, which runs until the process ends.
-    pub fn start(file: File) -> io::Result<Self> {
+    pub fn start(file: File, limits: Limits) -> io::Result<Self> {
         #[allow(clippy::disallowed_methods, reason = "MAX_WRITES and MAX_BLOCKS limit it, and a drop must not wait")]
         let (jobs, queue) = mpsc::channel();
-        let disk = Disk::new(file, jobs.clone());
+        let disk = Disk::new(file, jobs.clone(), limits.memory_bytes / CACHE_SHARE);
         thread::Builder::new().name("spool".to_owned()).spawn(move || disk.serve(&queue))?;
         Ok(Self { jobs, writes: Arc::new(Semaphore::new(MAX_WRITES)) })
     }
@@ -109,11 +112,15 @@ struct Disk {
     held: HashMap<Holder, u64>,
     used: u64,
     written: u64,
+    /// What was read and written since the cache was last emptied.
+    cached_bytes: u64,
+    cache_max_bytes: u64,
 }
 
 impl Disk {
-    fn new(file: File, jobs: mpsc::Sender<Job>) -> Self {
-        Self { file, jobs, freed: BTreeSet::new(), holes: BTreeSet::new(), held: HashMap::new(), used: 0, written: 0 }
+    fn new(file: File, jobs: mpsc::Sender<Job>, cache_max_bytes: u64) -> Self {
+        let (freed, holes, held) = Default::default();
+        Self { file, jobs, freed, holes, held, used: 0, written: 0, cached_bytes: 0, cache_max_bytes }
     }
 
     fn serve(mut self, queue: &mpsc::Receiver<Job>) {
@@ -136,6 +143,14 @@ impl Disk {
         let _ = fallocate(&self.file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, start, end - start);
     }
 
+    fn count_cached_block(&mut self) {
+        self.cached_bytes += BLOCK_BYTES as u64;
+        if self.cached_bytes >= self.cache_max_bytes {
+            self.cached_bytes = 0;
+            let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
+        }
+    }
+
     fn run(&mut self, job: Job) {
         match job {
             Job::Write { bytes, holder, done, _permit } => {
@@ -150,6 +165,7 @@ impl Disk {
                 drop(done.send(
                     read.and_then(|()| whole.ok_or_else(|| io::Error::other("the proxy's disk has lost a part"))),
                 ));
+                self.count_cached_block();
             }
             Job::Free { offset, holder } => {
                 if let Some(held) = self.held.remove(&holder).filter(|held| *held > 1) {
@@ -177,6 +193,7 @@ impl Disk {
         if self.written.is_multiple_of(SYNC_BLOCKS) {
             self.file.sync_data().ok()?;
         }
+        self.count_cached_block();
         Some(block)
     }
 }
@@ -194,7 +211,7 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "the queue gets three jobs")]
     fn blocks_count_for_their_visitor_and_their_space_is_given_back_in_one_piece() {
         let (jobs, queue) = mpsc::channel();
-        let (mut disk, holder) = (Disk::new(tempfile::tempfile().unwrap(), jobs), Holder::of(None));
+        let (mut disk, holder) = (Disk::new(tempfile::tempfile().unwrap(), jobs, u64::MAX), Holder::of(None));
         let space = |disk: &Disk| std::os::unix::fs::MetadataExt::blocks(&disk.file.metadata().unwrap());
         let blocks = [1, 2, 3].map(|byte| disk.write(&vec![byte; BLOCK_BYTES], holder).unwrap());
         assert_eq!(disk.held[&holder], 3);

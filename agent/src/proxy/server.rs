@@ -54,7 +54,7 @@ pub(super) fn run(socket: &Path, log_dir: &Path, cgroup_parent: &str, memory_byt
     confine::drop_privileges(socket.parent().unwrap_or(socket))?;
     let log = log.map_or(Ok(AccessLog::default()), AccessLog::start)?;
     let limits = Limits { connections: usize::try_from(connections).unwrap_or(usize::MAX), memory_bytes };
-    let proxy = Proxy::start(threads, limits, log, spool.map(Spool::start).transpose()?)?;
+    let proxy = Proxy::start(threads, limits, log, spool.map(|file| Spool::start(file, limits)).transpose()?)?;
     let server = Arc::new(Server { proxy, memory_bytes, listening: Mutex::default() });
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let control = UnixListener::from_std(control)?;

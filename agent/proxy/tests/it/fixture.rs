@@ -29,10 +29,9 @@ impl Front {
     }
 
     pub(crate) fn at(socket: std::net::TcpListener, is_tls: bool) -> Self {
-        let spool = Spool::start(spool::open(env!("CARGO_TARGET_TMPDIR").as_ref()).unwrap()).unwrap();
-        let proxy =
-            Proxy::start(1, Limits { connections: 10_000, memory_bytes: 64 << 20 }, Default::default(), Some(spool))
-                .unwrap();
+        let limits = Limits { connections: 10_000, memory_bytes: 64 << 20 };
+        let spool = Spool::start(spool::open(env!("CARGO_TARGET_TMPDIR").as_ref()).unwrap(), limits).unwrap();
+        let proxy = Proxy::start(1, limits, Default::default(), Some(spool)).unwrap();
         Self { accepting: tokio::spawn(proxy.clone().serve(socket.try_clone().unwrap(), is_tls)), proxy, socket }
     }
 

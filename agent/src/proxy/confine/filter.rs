@@ -13,7 +13,7 @@ const CALLS: [&str; 7] = [
     "accept4 close connect fstat ftruncate getpeername getsockname getsockopt lseek newfstatat read readv recvfrom recvmsg \
      sendmsg sendto setsockopt shutdown statx write writev",
     // The spool.
-    "fallocate fdatasync fstatfs pread64 pwrite64",
+    "fadvise64 fallocate fdatasync fstatfs pread64 pwrite64",
     // Waiting.
     "clock_nanosleep epoll_create1 epoll_ctl epoll_pwait epoll_pwait2 epoll_wait eventfd2 futex nanosleep poll ppoll \
      restart_syscall sched_yield",
