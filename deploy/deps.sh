@@ -41,6 +41,7 @@ missing_for_lab() {
 missing_for_test() {
     have nft || echo nftables
     have conntrack || echo conntrack
+    have ethtool || echo ethtool
     have ping || echo iputils-ping
     have sysctl || echo procps
     # For disks whose power is cut and syncs that fail: tests/src/faults.

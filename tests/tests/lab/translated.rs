@@ -35,6 +35,7 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
     in_lab_without_cluster(Shape { managers: 1, workers: 2 }, |lab| {
         lab.at_switch(["sh", "-ec", ROUTER])?.success()?;
         lab.exec("w2", ["sh", "-ec", PUBLIC_HOST])?.success()?;
+        complete_checksums(lab)?;
         let refused = lab.shoal("m1", ["init", "--advertise-addr", "172.31.0.111"])?;
         ensure!(!refused.status.success() && refused.stderr.contains("no link of this host has"), "{refused}");
         let said = lab.shoal("m1", ["init", "--advertise-addr", M1])?;
@@ -82,6 +83,7 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
 
         lab.lab(["power-off", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
+        complete_checksums(lab)?;
         lab.lab(["stop", "w1"])?.success()?;
         let moved = format!(
             "bridge link set dev m1 isolated on
@@ -95,6 +97,13 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
         lab.lab(["start", "w1"])?.success()?;
         all_talk(lab)
     })
+}
+
+/// A real network card does that before a router sees the packet. A veth leaves the inner checksum of VXLAN open, and the router's
+/// NAT then miscalculates the outer one.
+fn complete_checksums(lab: &Lab) -> anyhow::Result<()> {
+    let complete = |host| lab.exec(host, ["ethtool", "--offload", "eth0", "tx", "off"])?.success().map(drop);
+    ["m1", "w1", "w2"].into_iter().try_for_each(complete)
 }
 
 fn shoal(lab: &Lab, line: &str) -> anyhow::Result<String> {
