@@ -44,6 +44,7 @@ upgrade() { shoal cluster upgrade --yes --package "$@"; }
 # override HOST LINES: changes the unit of that host's daemon.
 override() { at "$1" "cd /etc/systemd/system && mkdir -p shoal.service.d && printf '[Service]\n$2' >shoal.service.d/test.conf && systemctl daemon-reload"; }
 has_level() { at m1 'shoal info' | grep -x "Feature level: $(shoal version --format '{{.Client.FeatureLevel}}')"; }
+votes() { shoal node ls --format '{{.Hostname}} {{.Raft}}' | grep -x "$1 voter"; }
 is_down() { shoal node ls --format '{{.Hostname}} {{.Status}}' | grep -x "$1 Down"; }
 
 echo "== a cluster of $1: a manager that is locked, and two workers"
@@ -91,6 +92,12 @@ check "the level does not rise unasked" fails 5 'with --yes' "$hosts" shoal clus
 check "a policy keeps apt from restarting the daemon" upgrade new
 check "that host runs the new program too" runs_new w1
 check "the feature level rises" within 60 has_level
+shoal node promote m2 w1 >/dev/null && within 60 votes w1 >/dev/null && within 60 votes m2 >/dev/null || exit
+at w1 'systemctl restart shoal' || exit
+check "an upgrade unlocks a manager that was locked before" upgrade new
+at m2 'systemctl stop shoal' || exit
+check "a write succeeds with that manager's vote" within 60 shoal node update --label-add written=yes m1
+at m2 "systemctl start shoal && echo $key | shoal unlock" >/dev/null && within 60 shoal node demote m2 w1 >/dev/null || exit
 
 echo "== older packages, and those of other users"
 check "cluster upgrade refuses an older level" fails 1 'feature level' "$hosts" upgrade old
@@ -111,8 +118,12 @@ check "dpkg alone restarts no daemon that would reject its settings" fails 0 'no
 at m2 'sed -i /^mut/d /etc/shoal/daemon.toml'
 
 echo "== purges"
-check "the data directory is a mount point" at m2 'mount --bind /var/lib/shoal /var/lib/shoal && apt-get purge -y -qq shoal >/dev/null 2>&1 &&
+check "the data directory is a mount point" at w1 'mount --bind /srv/shoal /var/lib/shoal && apt-get purge -y -qq shoal >/dev/null 2>&1 &&
     [ -z "$(ls -A /var/lib/shoal)" ]'
-check "the settings are missing" at w1 'rm /etc/shoal/daemon.toml && apt-get remove -y -qq shoal >/dev/null 2>&1 && test -x /var/lib/shoal/removed/shoal'
+demo_image demo.tar && at m2 'export SHOAL_HOST=unix:///run/shoal/other.sock; shoal image import /files/demo.tar demo:1 &&
+    shoal run --detach demo:1 idle' >/dev/null || exit
+check "the settings are missing, and a container outlives the removal" at m2 'rm /etc/shoal/daemon.toml &&
+    apt-get remove -y -qq shoal >/dev/null 2>&1 && pgrep -x sleep'
+check "the purge ends that container" at m2 'apt-get purge -y -qq shoal >/dev/null 2>&1 && ! pgrep -x sleep'
 check "another data directory stays, and is named" at m1 'apt-get purge -y -qq shoal 2>&1 | grep -o "/srv/shoal remains" && test -e /srv/shoal/raft'
 finish
