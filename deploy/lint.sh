@@ -13,7 +13,7 @@ packages=("$@")
 
 # The scripts in deploy/unchecked.txt are older than this check.
 scripts() {
-    find agent deploy tests -name '*.sh' | grep -vxFf deploy/unchecked.txt | xargs shellcheck --external-sources
+    find agent daemon deploy tests -name '*.sh' | grep -vxFf deploy/unchecked.txt | xargs shellcheck --external-sources
 }
 
 step_with shellcheck scripts scripts
@@ -23,7 +23,7 @@ if [ "$*" = --full ]; then
     # The program without its feature `host`. With the whole workspace selected, no dependency is checked again.
     step client cargo clippy --locked --workspace --no-default-features --all-targets --quiet -- -D warnings
     # Include private items, because readers mostly look up those.
-    step docs env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps --document-private-items --quiet
+    step docs env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps --document-private-items --keep-going --quiet
     step examples cargo test --locked --workspace --no-fail-fast --doc --quiet
 fi
 

@@ -13,9 +13,9 @@ if [ -n "${SUDO_USER:-}" ] && [ "$SUDO_USER" != root ]; then
         groupadd --system --force $group
         changed=$(mktemp)
         trap 'rm -f "$changed"' EXIT
-        { sed '/^#socket-group/d' $settings && printf '\nsocket-group = "%s"\n' $group; } >"$changed"
+        { sed '/^#socket-group/d' "$settings" && printf '\nsocket-group = "%s"\n' $group; } >"$changed"
         shoal config check "$changed" >/dev/null
-        cat "$changed" >$settings
+        cat "$changed" >"$settings"
         systemctl restart shoal
     fi
     usermod --append --groups "$group" "$SUDO_USER"

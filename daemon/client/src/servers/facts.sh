@@ -6,7 +6,7 @@ echo "fact reached $(echo "${SSH_CONNECTION:-}" | cut -d' ' -f3)"
 ! command -v shoal >/dev/null || echo "fact shoal yes"
 ! systemctl --quiet is-active shoal 2>/dev/null || echo "fact daemon yes"
 ip -o address show scope global 2>/dev/null | grep -vwE 'temporary|deprecated' | while read -r _ link _ address _; do
-    kind=link
+    kind='link'
     [ ! -d "/sys/class/net/$link/bridge" ] || kind=bridge
     echo "fact address $kind $link $address"
 done

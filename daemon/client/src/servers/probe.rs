@@ -1,6 +1,6 @@
 //! Both ends of a probe: a process on a server that listens where the daemon will, and connects to other servers on request.
 //!
-//! The probe writes a [`Hello`]. Then it answers each line of [`Attempt`]s with a line of [`Outcome`]s, until its input ends.
+//! The probe writes a `Hello`. Then it answers each line of `Attempt`s with a line of `Outcome`s, until its input ends.
 //! All lines are JSON. A client and its servers may be of different releases, so fields can only be added.
 
 use futures::future::join_all;
