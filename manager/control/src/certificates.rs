@@ -1,7 +1,7 @@
 //! Which routed names need a certificate now.
 //!
 //! Every name first gets a self-signed certificate, so that HTTPS answers while the right one is on its way. A certificate
-//! is only ever replaced, so no failure takes one away, and [`judge`] decides on each replacement.
+//! is only ever replaced, so no failure takes one away, and [`judge()`] decides on each replacement.
 
 mod judge;
 
