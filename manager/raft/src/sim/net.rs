@@ -41,8 +41,8 @@ struct Wires {
     /// Cut connections: sender and receiver.
     cut: BTreeSet<(NodeId, NodeId)>,
     weather: Weather,
-    /// How many snapshot streams there have been.
-    snapshots: u64,
+    /// How many snapshot streams there have been. `None` once they break no more.
+    snapshots: Option<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -78,7 +78,8 @@ struct Caller {
 
 impl Net {
     pub(crate) fn new(dice: Dice) -> Self {
-        let wires = Wires { dice, hosts: BTreeMap::new(), cut: BTreeSet::new(), weather: Weather::FAIR, snapshots: 0 };
+        let wires =
+            Wires { dice, hosts: BTreeMap::new(), cut: BTreeSet::new(), weather: Weather::FAIR, snapshots: Some(0) };
         Self(Arc::new(Mutex::new(wires)))
     }
 
@@ -114,6 +115,12 @@ impl Net {
         let mut wires = self.wires();
         wires.cut.clear();
         wires.weather = Weather::FAIR;
+    }
+
+    /// Mends the network for good. With a regular retry, the stream that breaks could else be the same one each time.
+    pub(crate) fn end_faults(&self) {
+        self.mend();
+        self.wires().snapshots = None;
     }
 
     pub(crate) fn weather(&self, weather: Weather) {
@@ -301,8 +308,8 @@ impl Transport for Caller {
         let pieces = pieces.collect().await;
         let breaks = {
             let mut wires = self.net.wires();
-            wires.snapshots += 1;
-            wires.snapshots.is_multiple_of(SNAPSHOT_BREAKS)
+            wires.snapshots = wires.snapshots.map(|count| count + 1);
+            wires.snapshots.is_some_and(|count| count.is_multiple_of(SNAPSHOT_BREAKS))
         };
         self.payload(to, Question::Snapshot { pieces, breaks }).await
     }

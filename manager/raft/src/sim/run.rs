@@ -344,7 +344,7 @@ impl Scenario {
     /// Ends all faults.
     async fn heal(&mut self) {
         oracle::note("all faults end");
-        self.cluster.net.mend();
+        self.cluster.net.end_faults();
         for host in self.cluster.hosts.values_mut() {
             host.disk.calm();
             if let Some((at, _)) = &mut host.back {
