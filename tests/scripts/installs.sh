@@ -93,11 +93,13 @@ check "a policy keeps apt from restarting the daemon" upgrade new
 check "that host runs the new program too" runs_new w1
 check "the feature level rises" within 60 has_level
 shoal node promote m2 w1 >/dev/null && within 60 votes w1 >/dev/null && within 60 votes m2 >/dev/null || exit
-at w1 'systemctl restart shoal' || exit
+# For a while after an unlock, the other managers pass the key on.
+within 120 at w1 'systemctl restart shoal && sleep 5 && shoal info 2>&1 | grep E-LOCKED' >/dev/null || exit
 check "an upgrade unlocks a manager that was locked before" upgrade new
 at m2 'systemctl stop shoal' || exit
 check "a write succeeds with that manager's vote" within 60 shoal node update --label-add written=yes m1
-at m2 "systemctl start shoal && echo $key | shoal unlock" >/dev/null && within 60 shoal node demote m2 w1 >/dev/null || exit
+at m2 "systemctl start shoal; echo $key | shoal unlock" &>/dev/null
+within 60 shoal node demote m2 w1 >/dev/null || exit
 
 echo "== older packages, and those of other users"
 check "cluster upgrade refuses an older level" fails 1 'feature level' "$hosts" upgrade old
