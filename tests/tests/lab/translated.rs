@@ -99,8 +99,8 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
     })
 }
 
-/// A real network card does that before a router sees the packet. A veth leaves the inner checksum of VXLAN open, and the router's
-/// NAT then miscalculates the outer one.
+/// A real network card completes all checksums before a router sees the packet. A veth leaves the inner one of VXLAN open, and
+/// the router's NAT then miscalculates the outer one.
 fn complete_checksums(lab: &Lab) -> anyhow::Result<()> {
     let complete = |host| lab.exec(host, ["ethtool", "--offload", "eth0", "tx", "off"])?.success().map(drop);
     ["m1", "w1", "w2"].into_iter().try_for_each(complete)
