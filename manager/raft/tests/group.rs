@@ -155,6 +155,19 @@ async fn an_entry_that_is_too_large_is_refused_by_any_member_and_deposes_no_lead
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_s_decision_is_not_forwarded_by_a_member_that_does_not_lead() {
+    let mut group = Group::new();
+    group.bootstrap(1).await;
+    group.grow(&[1, 2, 3]).await;
+    let follower = group.member(group.leader().await % 3 + 1);
+    let error = follower.propose_leading(network("decided")).await.unwrap_err();
+    assert!(matches!(error, ProposeError::NoLeader { .. }), "{error}");
+    follower.propose(network("forwarded")).await.unwrap().1.unwrap();
+    let state = follower.read().await.unwrap();
+    assert!(state.find_network("forwarded", None).is_some() && state.find_network("decided", None).is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_the_answer_is_an_error_within_the_deadline() {
     let mut group = Group::new();
     group.bootstrap(1).await;
