@@ -19,7 +19,7 @@ use shoal_proto::{
 use shoal_rt::{
     Credentials, Expect, Identity, Incoming, clock,
     connect::{connect_joiner, connect_raft},
-    incoming,
+    incoming, peer,
 };
 use shoal_state::Command;
 use std::{sync::Arc, time::Duration};
@@ -79,6 +79,28 @@ async fn an_expired_certificate_is_renewed_while_its_node_is_not_up() {
     let own = bootstrap::renewed(&stage.manager).unwrap().unwrap();
     assert_eq!((own.node, own.role), (stage.manager.node, Role::Manager));
     assert_eq!(own.ca, worker.current().ca);
+}
+
+#[tokio::test]
+async fn a_self_signed_certificate_with_the_names_of_a_node_is_not_that_node() {
+    let stage = Stage::set().await;
+    let real = stage.manager.credentials.current();
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params =
+        rcgen::CertificateParams::new([peer::node_name(real.node), peer::MANAGER_NAME.to_owned()]).unwrap();
+    params.distinguished_name.push(rcgen::DnType::CommonName, real.node.to_string());
+    params.distinguished_name.push(rcgen::DnType::OrganizationalUnitName, real.role.to_string());
+    let certificate = params.self_signed(&key).unwrap().der().to_vec();
+    let forged = Identity::new(key.serialize_der(), certificate, real.ca.to_vec()).unwrap();
+    assert_eq!((forged.node, forged.role), (real.node, Role::Manager));
+
+    let renew = async |credentials: &Credentials| {
+        let request = pb::RenewRequest { signing_request_der: ca::signing_request().unwrap().1 };
+        CertificateAuthorityClient::new(stage.channel(credentials).await).renew(request).await
+    };
+    renew(&stage.manager.credentials).await.unwrap();
+    let refused = renew(&Credentials::new(forged)).await.unwrap_err();
+    assert!(matches!(refused.code(), Code::Unauthenticated | Code::PermissionDenied), "{refused}");
 }
 
 /// Sends an empty request. The connections of removed nodes are closed, even during a call, so a broken connection is
