@@ -42,10 +42,11 @@ fn an_upload_outlives_the_manager_that_took_it() -> anyhow::Result<()> {
         image::write(&lab.dir("w1")?.join("base.tar"))?;
         fs::write(lab.dir("w1")?.join("pack"), PACK)?;
         let (own, other) = if std::env::consts::ARCH == "aarch64" { ("arm64", "amd64") } else { ("amd64", "arm64") };
-        let pack = format!("for v in one two three damaged; do sh pack $v {own}; done; sh pack foreign {other}");
+        let pack = format!("for v in one two three four damaged; do sh pack $v {own}; done; sh pack foreign {other}");
         sh(lab, "m1", &pack)?.success()?;
         releases_go_on_without_a_manager(lab).context("releases")?;
         a_damaged_copy_is_passed_over(lab).context("damage")?;
+        no_name_changes_unless_a_majority_has_the_layers(lab).context("majority")?;
         a_bad_archive_changes_no_name(lab, [own, other]).context("archives")?;
         a_team_gets_no_layer_that_it_has_not_sent(lab).context("teams")?;
         what_all_managers_have_lost_is_named_and_sent_again(lab).context("loss")
@@ -87,6 +88,19 @@ fn a_damaged_copy_is_passed_over(lab: &Lab) -> anyhow::Result<()> {
     eventually("all have it", SETTLE_TIMEOUT, || have_layer(lab, &["m1", "m2", "m3"], "three"))?;
     fs::copy(layer(lab, "m2", "two")?, layer(lab, "m2", "three")?)?;
     has(sh(lab, "m2", "shoal run --rm shop_web cat /version")?.success()?, "three")
+}
+
+fn no_name_changes_unless_a_majority_has_the_layers(lab: &Lab) -> anyhow::Result<()> {
+    // A manager cannot receive a layer while a directory has the name of its partial file.
+    for host in ["m2", "m3"] {
+        fs::create_dir(layer(lab, host, "four")?.with_extension("manager.part"))?;
+    }
+    has(sh(lab, "m1", "! shoal image upload -i four.tar 2>&1")?.success()?, "only 1 of 3 managers")?;
+    has(sh(lab, "m1", "shoal run --rm shop_web cat /version")?.success()?, "three")?;
+    fs::remove_dir(layer(lab, "m3", "four")?.with_extension("manager.part"))?;
+    upload(lab, "m1", "four")?;
+    have_layer(lab, &["m1", "m3"], "four")?;
+    Ok(fs::remove_dir(layer(lab, "m2", "four")?.with_extension("manager.part"))?)
 }
 
 fn a_bad_archive_changes_no_name(lab: &Lab, [own, other]: [&str; 2]) -> anyhow::Result<()> {
