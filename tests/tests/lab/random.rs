@@ -221,7 +221,7 @@ fn is_made_again(lab: &Lab, host: &str) -> anyhow::Result<()> {
 
 /// Prints links, addresses, routes, neighbours, forwarding entries and rules of a host and its namespaces, without
 /// numbers that the kernel assigns.
-const SHAPE: &str = r#"
+pub(super) const SHAPE: &str = r#"
 look() {
     $2 ip -j -d link | jq -r '.[] | [.ifname, .mtu, .master, .linkinfo.info_kind, .linkinfo.info_data.id,
         (.address | select(. != null and test("^02:42:")))] | @tsv'

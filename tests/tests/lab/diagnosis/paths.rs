@@ -5,6 +5,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
 
 use super::{BROKEN, DETECTION_TIMEOUT, finds, overview, says, serve, sh, shoal, traces, with_rule};
+use crate::lab::random::SHAPE;
 
 fn begin(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
@@ -17,6 +18,11 @@ fn begin(lab: &Lab) -> anyhow::Result<()> {
 fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         begin(lab)?;
+        for host in lab.hosts() {
+            eventually("the port answers", DETECTION_TIMEOUT, || sh(lab, host, "curl -fsS -m 3 127.0.0.1:8080"))?;
+        }
+        let kernels = || lab.hosts().map(|host| sh(lab, host, SHAPE)).collect::<anyhow::Result<String>>();
+        let before = kernels()?;
         let trace = traces(lab, "web api:80", "")?;
         let hops = trace["Hops"].as_array().context("hops")?;
         let names: Vec<&str> =
@@ -36,6 +42,8 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
         {
             traces(lab, ends, "")?;
         }
+        let after = kernels()?;
+        ensure!(after == before, "traces have changed a kernel from\n{before}\nto\n{after}");
 
         with_rule(lab, "w2", "input", "udp dport 4789 drop", || {
             says(&traces(lab, &v6, "FirewallBlocks firewall w2")?, "rule 1 of chain guard in table inet other")?;
