@@ -1,5 +1,7 @@
 //! Runs seeded histories.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 /// How many broken histories a failure reports.
 const REPORTS_MAX: usize = 10;
 
@@ -28,7 +30,8 @@ pub(crate) fn run_all(found: &[u64], usual: u64, run: impl Fn(u64) -> Result<usi
     let (first, histories) = (number("SHOAL_TEST_FIRST_SEED", 0), number("SHOAL_TEST_HISTORIES", usual));
     let (mut sum, mut broken) = (0, Vec::new());
     for seed in found.iter().copied().chain(first..first + histories) {
-        match run(seed) {
+        let result = catch_unwind(AssertUnwindSafe(|| run(seed)));
+        match result.unwrap_or_else(|_| Err("it has panicked, as shown above".to_owned())) {
             Ok(more) => sum += more,
             Err(how) => broken.push(format!("seed {seed}: {how}")),
         }
