@@ -17,7 +17,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{
-    Command, DataPath, Order, Service, State, Task, TaskChange,
+    Command, DataPath, Service, State, Task, TaskChange,
     table::{key, sides},
 };
 
@@ -218,11 +218,7 @@ impl Survey {
         }
         capacity_changed |= before.outage != state.outage;
         // The reason of a task that waits for its data names its snapshots.
-        let (was, is) = (&before.snapshots, &state.snapshots);
-        let is_fetch = |order: &Arc<Order>| order.assigned.is_fetch();
-        capacity_changed |= was.setup != is.setup
-            || was.repositories.diff(&is.repositories).next().is_some()
-            || was.orders.diff(&is.orders).flat_map(|row| sides(&row)).flatten().any(is_fetch);
+        capacity_changed |= before.snapshots != state.snapshots;
         capacity_changed |= before.instances.diff(&state.instances).next().is_some();
         for row in before.claims.diff(&state.claims) {
             capacity_changed = true;

@@ -141,11 +141,14 @@ fn survives_loss_of(world: &World, node: NodeId) -> Result<(), String> {
     let lost = SERVICES.iter().filter(|(name, _, every)| every.is_some() && world.host_of(name) == Some(node));
     for (name, ..) in lost.clone().filter(|(name, ..)| *name != "web") {
         let newest = after.state().snapshots.slots.get(&slot(name)).and_then(|it| Some(it.newest.clone()?.0.id));
-        let expected =
-            Vec::from_iter(after.contents(name).values().map(|it| after.last_saved.get(&it.origin).copied()));
-        match after.restore(name, None, None) {
-            Ok(_) if after.contents(name).into_values().map(Some).eq(expected) => {}
-            Ok(_) => return Err(format!("{name} has other content after the loss of {node}")),
+        let had = after.contents(name);
+        let expected = Vec::from_iter(had.values().map(|it| after.last_saved.get(&it.origin).copied()));
+        let restored = after.restore(name, None, None);
+        // An update that has waited for a host may now add a volume, so only the former ones are compared.
+        let got = Vec::from_iter(had.keys().map(|volume| after.contents(name).get(volume).copied()));
+        match restored {
+            Ok(_) if got == expected => {}
+            Ok(_) => return Err(format!("{name} has {got:?} after the loss of {node}, and not {expected:?}")),
             Err(why) if why.contains("several histories") => drop(after.restore(name, newest.as_ref(), None)?),
             Err(why) => return Err(format!("{name} does not survive the loss of {node}: {why}")),
         }
@@ -179,7 +182,7 @@ fn run(seed: u64, fault: Option<Fault>) -> Result<usize, String> {
 
 #[test]
 fn a_restore_gives_each_volume_its_last_saved_content() {
-    let (histories, losses) = run_all(&[], 8, |seed| run(seed, None));
+    let (histories, losses) = run_all(&[53, 70], 8, |seed| run(seed, None));
     assert!(losses > histories, "doctor was silent only {losses} times");
 }
 
