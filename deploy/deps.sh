@@ -1,7 +1,8 @@
 # Installs what Shoal's build, lab and tests need on Debian 12: `. deploy/deps.sh`, then `deps`. If nothing is missing,
 # it prints nothing and uses no network. Without root, it prints what root has to install.
 
-PATH="$HOME/.cargo/bin:$PATH:/usr/sbin:/sbin"
+# cloud-init and systemd units run without HOME.
+PATH="${HOME:-/root}/.cargo/bin:$PATH:/usr/sbin:/sbin"
 export PATH
 
 deps_repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
