@@ -15,6 +15,7 @@ mod world;
 use shoal_common::{
     NodeId,
     node::{Availability, Liveness},
+    snapshot::SnapshotId,
     user::Principal,
 };
 use shoal_control::snapshots::protection;
@@ -94,7 +95,7 @@ fn restores_are_right(world: &World) -> Result<(), String> {
         let choice = match choice {
             Ok(_) if name == "web" => return Err("a reader would restore the writer's volume".to_owned()),
             Ok(choice) => choice,
-            Err(why) if name == "web" || (has_other_data && why.contains("several histories")) => continue,
+            Err(why) if name == "web" || (has_other_data && asks_for_a_choice(&why)) => continue,
             Err(why) if wanted(world, name).is_empty() && why.contains("no ") => continue,
             Err(why) => return Err(format!("{name} cannot be restored: {why}")),
         };
@@ -109,6 +110,10 @@ fn restores_are_right(world: &World) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn asks_for_a_choice(refusal: &str) -> bool {
+    refusal.contains("several histories") || refusal.contains("which was at its path")
 }
 
 /// The volumes that have been saved: the lost ones, or all if none is lost.
@@ -143,13 +148,13 @@ fn survives_loss_of(world: &World, node: NodeId) -> Result<(), String> {
         let newest = after.state().snapshots.slots.get(&slot(name)).and_then(|it| Some(it.newest.clone()?.0.id));
         let had = after.contents(name);
         let expected = Vec::from_iter(had.values().map(|it| after.last_saved.get(&it.origin).copied()));
-        let restored = after.restore(name, None, None);
+        let restored = restore_patiently(&mut after, name, None);
         // An update that has waited for a host may now add a volume, so only the former ones are compared.
         let got = Vec::from_iter(had.keys().map(|volume| after.contents(name).get(volume).copied()));
         match restored {
             Ok(_) if got == expected => {}
             Ok(_) => return Err(format!("{name} has {got:?} after the loss of {node}, and not {expected:?}")),
-            Err(why) if why.contains("several histories") => drop(after.restore(name, newest.as_ref(), None)?),
+            Err(why) if asks_for_a_choice(&why) => drop(restore_patiently(&mut after, name, newest.as_ref())?),
             Err(why) => return Err(format!("{name} does not survive the loss of {node}: {why}")),
         }
     }
@@ -160,6 +165,14 @@ fn survives_loss_of(world: &World, node: NodeId) -> Result<(), String> {
             Err(format!("{name} does not run after the loss of {node}: {:?}", after.lab.reasons(after.id(name))))
         }
         None => Ok(()),
+    }
+}
+
+/// The leader may log the claim of a new volume during a restore. That restore is then refused, and the user repeats it.
+fn restore_patiently(world: &mut World, name: &str, snapshot: Option<&SnapshotId>) -> Result<String, String> {
+    match world.restore(name, snapshot, None) {
+        Err(why) if why.contains("changed meanwhile") => world.restore(name, snapshot, None),
+        result => result,
     }
 }
 
@@ -182,7 +195,7 @@ fn run(seed: u64, fault: Option<Fault>) -> Result<usize, String> {
 
 #[test]
 fn a_restore_gives_each_volume_its_last_saved_content() {
-    let (histories, losses) = run_all(&[53, 70], 8, |seed| run(seed, None));
+    let (histories, losses) = run_all(&[53, 70, 369, 599], 8, |seed| run(seed, None));
     assert!(losses > histories, "doctor was silent only {losses} times");
 }
 
