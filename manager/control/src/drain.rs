@@ -69,5 +69,7 @@ fn tie(state: &State, node: &Node, task: &Task) -> Option<String> {
     }
     let meets = |node: &Node| filter::unmet(node, &spec.placement).is_none();
     let has_other = || state.nodes.values().any(|other| other.id != node.id && !other.left && meets(other));
-    (!spec.placement.constraints.is_empty() && !has_other()).then(|| "no other host meets its constraints".to_owned())
+    // Constraints that no host meets are probably a mistake, and the task could not return after the drain.
+    let is_tied = !spec.placement.constraints.is_empty() && meets(node) && !has_other();
+    is_tied.then(|| "no other host meets its constraints".to_owned())
 }
