@@ -125,6 +125,17 @@ fn a_drain_waits_while_no_other_node_fits_unless_it_is_forced() {
 }
 
 #[test]
+fn a_constraint_that_no_host_meets_stops_no_task_of_a_drained_host() {
+    let mut lab = Lab::new(1);
+    let web = lab.create("web", 2, |_| {});
+    lab.settle();
+    lab.drain(1, false);
+    lab.update(web, |spec| spec.placement.constraints = vec!["node.labels.dsik==ssd".parse().unwrap()]);
+    lab.settle_in_time();
+    assert_eq!(lab.running(web).len(), 2);
+}
+
+#[test]
 fn a_drain_stops_a_database_only_after_the_tasks_beside_it_have_moved() {
     for force in [false, true] {
         let mut lab = Lab::new(1);
