@@ -16,4 +16,4 @@ else
     mkdir "$work/new"
     cp "$RELEASE"/{*"$kind",install.sh,SHA256SUMS} "$work/new"
 fi
-"$repo/tests/scripts/debian.sh" "$repo/tests/tests/vm/package.sh" "$repo/deploy" "$work/old" "$work/new"
+"$repo/tests/scripts/debian.sh" "$repo/tests/tests/vm/package.sh" "$repo"/{deploy,proto} "$work/old" "$work/new"

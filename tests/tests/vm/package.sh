@@ -1,5 +1,5 @@
 # Installs, upgrades, removes and purges the package on a Debian with systemd; tests/scripts/package-test.sh runs it. /files
-# has the directory deploy, and the package, a deb or an rpm, in the directories old (version 0.0) and new.
+# has the directories deploy and proto, and the package, a deb or an rpm, in the directories old (version 0.0) and new.
 set -eu
 trap '[ $? = 0 ] || { echo "FAIL  the next step; the end of the log:"; journalctl -u shoal -n 30 --no-pager; }' EXIT
 
