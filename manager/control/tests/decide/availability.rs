@@ -36,9 +36,9 @@ use operator::Move;
 /// How many things happen in one history, before it comes to rest.
 const EVENTS: usize = 16;
 /// Seeds that have shown a fault. They always run.
-const FOUND_FAULTS: [u64; 22] = [
-    183, 184, 494, 638, 947, 1669, 2032, 3429, 17414, 21042, 25758, 32833, 51867, 55262, 68176, 69660, 74730, 88095,
-    90740, 96977, 97062, 98247,
+const FOUND_FAULTS: [u64; 23] = [
+    183, 184, 494, 638, 947, 1669, 1698, 2032, 3429, 17414, 21042, 25758, 32833, 51867, 55262, 68176, 69660, 74730,
+    88095, 90740, 96977, 97062, 98247,
 ];
 const SECOND: Duration = Duration::from_secs(1);
 

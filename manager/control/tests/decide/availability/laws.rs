@@ -109,8 +109,9 @@ impl Ledger {
                 let lost = slots(&|_| true).difference(&slots(&has_host)).count();
                 let excused = if has > 0 && service.spec.container.mounts.is_empty() { lost } else { 0 };
                 let is_tied = |task: &&Task| serves(task, before) && is_tied_to_drained_host(service, task, before);
-                let tied = before.tasks_of_service(service.id).filter(is_tied).count();
-                if has < had && has + excused + tied < replicas.saturating_sub(spare) as usize {
+                let tied = before.tasks_of_service(service.id).filter(is_tied);
+                let stopped = tied.filter(|task| after.tasks.get(&task.id).is_none_or(|it| !it.is_live())).count();
+                if has + stopped < had && has + stopped + excused < replicas.saturating_sub(spare) as usize {
                     return Err(format!("law A: a decision leaves {has} of {replicas} replicas of {name}"));
                 }
             }
