@@ -84,6 +84,7 @@ fn password_file() {
         let users = passwords::read(input).unwrap_or_default();
         // The other schemes are too slow for this.
         let mut cheap = users.values().filter(|hash| hash.scheme == passwords::Scheme::Apr1);
-        assert!(!cheap.any(|hash| crypt3_rs::crypt::apr1::verify("password", &hash.text)));
+        // libFuzzer learns the right hash of one password from the comparison. No hash may admit two.
+        assert!(!cheap.any(|hash| ["one", "two"].iter().all(|it| crypt3_rs::crypt::apr1::verify(it, &hash.text))));
     });
 }
