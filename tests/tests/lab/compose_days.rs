@@ -43,7 +43,8 @@ services:
   web:
     <<: *usual
     user: "1000:1000"
-    command: [sh, -c, 'test ! -e /code/broken && exec idle']
+    command: [sh, -c, 'test -e /code/broken || exec idle; sleep 1; exit 7']
+    deploy: {update_config: {monitor: "${MONITOR:-0s}"}, placement: {constraints: [node.role==worker]}}
     environment: {MODE: "${MODE:-live}"}
     volumes: ["./app:/code", "./${CONF:-live}.conf:/conf:ro", "/run/none/logs:/logs:ro"]
     secrets: [key, word]
@@ -74,7 +75,9 @@ fn edits_reach_a_writable_directory_and_no_write_of_a_task_is_lost() -> anyhow::
             "2 2 task task 2 2 live",
         )?;
 
-        ensure!(project.run("touch app/broken; WORD=bad shoal up")?.success().is_err());
+        // Without a monitor time, a task has proven itself as soon as it runs.
+        let said = project.run("touch app/broken; ! MONITOR=1m WORD=bad shoal up 2>&1")?.success()?;
+        ensure!(said.contains("code 7"), "{said}");
         project.says(&read, "2 task task 2 2 live")?;
         project.says("rm app/broken; WORD=w shoal compose run -T web cat /run/secrets/word </dev/null", "w")?;
         let said = project.run("shoal down -v")?.success()?;
