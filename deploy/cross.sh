@@ -18,7 +18,7 @@ if [ "$machine" != "$(uname -m)" ]; then
     export LIBSECCOMP_LIB_PATH=$PWD/target/libseccomp-arm64
     mkdir -p "$LIBSECCOMP_LIB_PATH"
     ln -sf /usr/lib/aarch64-linux-gnu/libseccomp.so.2 "$LIBSECCOMP_LIB_PATH/libseccomp.so"
-    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_{GNU,MUSL}_LINKER=aarch64-linux-gnu-gcc
 fi
 
 # build PROFILE ARGUMENT…: runs cargo, and sets `programs` to the directory of its results.
@@ -27,4 +27,11 @@ build() {
     [ -d "$("${RUSTC:-rustc}" --print target-libdir ${target:+--target "$target"})" ] || rustup target add "$target" >&2
     cargo build --locked --profile "$@" ${target:+--target "$target"} >&2
     programs=${CARGO_TARGET_DIR:-target}${target:+/$target}/$1
+}
+
+# build_static PROFILE ARGUMENT…: as `build`, but links with musl, so that the program needs no library.
+build_static() {
+    local target=$machine-unknown-linux-musl
+    have "$machine-linux-musl-gcc" || install_packages "musl-dev${emulator:+:arm64}" >&2
+    build "$@"
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes the files of a release in target/shoal-VERSION, and prints that directory: dist.sh [--arm64]
 # They are for this machine's architecture. A second run with --arm64 adds those for arm64. Run it on Debian 12, because the
-# programs need the glibc against which they were linked. PROFILE=quick tries the script with the quickstart's build.
+# packages need the glibc against which they were linked. PROFILE=quick tries the script with the quickstart's build.
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/.."
@@ -36,10 +36,16 @@ build "${PROFILE:-dist}" --package shoal --bin shoal --bin shoal-supervisor
 take shoal "$host" shoal.debug
 [[ $(LC_ALL=C readelf --file-header "$host/shoal") =~ Type:\ +DYN ]] || { echo "dist: shoal is not position-independent" >&2; exit 1; }
 take shoal-supervisor "$host" shoal-supervisor.debug
-build "${PROFILE:-dist}" --package shoal --bin shoal --no-default-features
+build_static "${PROFILE:-dist}" --package shoal --bin shoal --no-default-features
 take shoal "$client" shoal-client.debug
+[[ $(LC_ALL=C readelf --dynamic "$client/shoal") != *NEEDED* ]] || { echo "dist: the client is not static" >&2; exit 1; }
+$emulator "$client/shoal" --version >/dev/null
 
-deploy/licenses.sh >"$work/THIRD-PARTY-LICENSES"
+{
+    deploy/licenses.sh
+    printf '\n======== musl, which only the static client contains\n\n'
+    cat /usr/share/doc/musl/copyright
+} >"$work/THIRD-PARTY-LICENSES"
 cp deploy/{quickstart,checks,deps}.sh "$host/deploy"
 cp deploy/package/*.{service,network,conf,toml} "$host/deploy/package"
 
