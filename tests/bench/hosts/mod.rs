@@ -135,6 +135,13 @@ impl<'a> Hosts<'a> {
         }
     }
 
+    /// Waits until nothing has changed on any host for `quiet`. Bytes cannot tell that, because heartbeats go on.
+    pub(crate) fn settle(&self, quiet: Duration) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        self.wait(TIMEOUT, |_| self.common.tally.last_change().max(begun).elapsed() >= quiet)
+            .with_context(|| format!("changes still arrive after {TIMEOUT:?}"))
+    }
+
     fn progress(&self, whole: Whole) -> String {
         let shown: Vec<Shown> = self.hosts.iter().map(|host| host.shown()).collect();
         format!(

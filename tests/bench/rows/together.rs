@@ -137,18 +137,11 @@ fn one_more(cluster: &Cluster<'_>, hosts: &Hosts<'_>, has_route: bool) -> anyhow
 
 /// Waits until no more changes arrive, and checks that they add up. Returns how many bytes have arrived since the last count.
 fn audit(hosts: &Hosts<'_>) -> anyhow::Result<u64> {
-    let (mut bytes, mut wrong) = (0, 0);
-    loop {
-        thread::sleep(DELIVERY);
-        let more = hosts.counts();
-        (bytes, wrong) = (bytes + more.bytes, wrong + more.wrong);
-        if more.bytes == 0 {
-            break;
-        }
-    }
+    hosts.settle(DELIVERY)?;
+    let before = hosts.counts();
     hosts.audit()?;
-    anyhow::ensure!(wrong + hosts.counts().wrong == 0, "the patches do not add up to the whole rows");
-    Ok(bytes)
+    anyhow::ensure!(before.wrong + hosts.counts().wrong == 0, "the patches do not add up to the whole rows");
+    Ok(before.bytes)
 }
 
 /// Scales the small service up and down until all is done. Returns how long each call took, in ms.
