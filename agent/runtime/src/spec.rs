@@ -78,6 +78,11 @@ const CPU_QUOTA_MIN: u64 = 1_000;
 /// The annotation in `config.json` with the names of the capabilities that programs in the container can have.
 const BOUNDING: &str = "shoal.capabilities";
 
+/// The environment that libcontainer gets for each process. The real one is set only by execve(2), so that it cannot steer a
+/// process that is still privileged. Without a `HOME`, libcontainer would call getpwuid(3) inside the container's root, and
+/// glibc would load the image's libraries.
+pub(crate) const SETUP_ENVIRONMENT: [&str; 1] = ["HOME=/"];
+
 /// What the host's kernel supports. It determines what a container gets.
 #[derive(Debug, Clone)]
 pub(crate) struct HostSupport {
@@ -125,8 +130,8 @@ pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
     }
 }
 
-/// Builds `config.json`. The new process sets its capabilities and seccomp filter itself, so libcontainer gets neither.
-/// `bounding` is stored for later exec processes.
+/// Builds `config.json`. The new process sets its capabilities, seccomp filter and environment itself, so libcontainer gets
+/// none of them. `bounding` is stored for later exec processes.
 pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, bounding: &[&str]) -> Value {
     let options = &record.options;
     let shared = options.tuning.host;
@@ -150,7 +155,7 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, 
             "terminal": options.tty,
             "user": { "uid": user.uid, "gid": user.gid, "additionalGids": user.groups },
             "args": record.args,
-            "env": user.environment(record.env.clone()),
+            "env": SETUP_ENVIRONMENT,
             "cwd": record.cwd,
             "oomScoreAdj": host.container_oom_score_adj(options.tuning.oom_score_adj),
         },

@@ -249,7 +249,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let streams = Streams { tty: record.options.tty, stdin: record.options.stdin, uid: user.uid };
     let confined = Confined::new(user.uid, &bounding, filter)?.within(record);
     let init = tuning.init.then(|| Parent::Init { is_open: init::open::is_safe(&bounding) });
-    let payload = Payload::new(confined, record.options.size, init);
+    let payload = Payload::new(confined, user.environment(&record.env), record.options.size, init);
     let (mut container, ends) =
         streams.give(dir.path(), builder, payload, build).map_err(|e| sysctl::explain(record, e))?;
     fs::write(OOM_SCORE_ADJ, own_oom_score).map_err(os("restore our own out-of-memory score"))?;

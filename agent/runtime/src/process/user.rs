@@ -1,6 +1,10 @@
 //! The user that a container runs as: `USER[:GROUP]`, as numbers, or as names from the image's own files.
 
 use shoal_image::ids::Ids;
+use std::collections::BTreeMap;
+
+/// The variables of a process, by their names.
+pub(crate) type Environment = BTreeMap<String, String>;
 
 /// Numeric IDs, as the kernel uses them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,10 +37,14 @@ pub(crate) struct Absent {
 }
 
 impl User {
-    /// The environment of a process, with `HOME` added if it is missing.
-    pub(crate) fn environment(&self, mut env: Vec<String>) -> Vec<String> {
-        if !env.iter().any(|one| one.starts_with("HOME=")) {
-            env.push(format!("HOME={}", if self.home.is_empty() { "/" } else { &self.home }));
+    /// The environment of a process with these variables, each `NAME=VALUE`. Of two with one name, the later counts. A missing
+    /// or empty `HOME` becomes the user's, as with runc.
+    pub(crate) fn environment(&self, variables: &[String]) -> Environment {
+        let pairs = variables.iter().map(|one| one.split_once('=').unwrap_or((one, "")));
+        let mut env: Environment = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let home = env.entry("HOME".to_owned()).or_default();
+        if home.is_empty() {
+            home.push_str(if self.home.is_empty() { "/" } else { &self.home });
         }
         env
     }
@@ -141,13 +149,18 @@ mod tests {
 
     #[test]
     fn a_user_has_a_home_unless_it_was_given_another() {
-        for (wanted, env, home) in [
-            ("", vec![], "HOME=/root"),
-            ("web", vec![], "HOME=/srv"),
-            ("1000", vec![], "HOME=/"),
-            ("web", vec!["HOME=/else".to_owned()], "HOME=/else"),
+        for (wanted, variables, home) in [
+            ("", "", "/root"),
+            ("web", "", "/srv"),
+            ("1000", "", "/"),
+            ("web", "HOME=/else=where", "/else=where"),
+            ("web", "HOME=", "/srv"),
+            ("web", "HOME", "/srv"),
+            ("web", "HOME=/else HOME=", "/srv"),
         ] {
-            assert_eq!(resolve(wanted, PASSWD, GROUP).unwrap().environment(env), [home], "{wanted}");
+            let variables = Vec::from_iter(variables.split_whitespace().map(str::to_owned));
+            let env = resolve(wanted, PASSWD, GROUP).unwrap().environment(&variables);
+            assert_eq!(env, [("HOME".to_owned(), home.to_owned())].into(), "{wanted} {variables:?}");
         }
     }
 

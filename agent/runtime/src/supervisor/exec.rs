@@ -190,18 +190,14 @@ fn start(dir: &Path) -> Result<Running, Failure> {
     let user = user::resolve(wanted, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
 
     let mut env = record.env.clone();
-    let term = config.tty.then(|| ("TERM".to_owned(), "xterm".to_owned()));
-    let own = term.into_iter().chain(config.env.clone());
-    for (key, value) in own {
-        env.retain(|one| one.split('=').next() != Some(key.as_str()));
-        env.push(format!("{key}={value}"));
-    }
+    env.extend(config.tty.then(|| "TERM=xterm".to_owned()));
+    env.extend(config.env.iter().map(|(name, value)| format!("{name}={value}")));
     let cwd = config.workdir.as_ref().filter(|w| !w.is_empty()).map_or(record.cwd.clone(), |w| record.cwd.join(w));
     let process = json!({
         "terminal": config.tty,
         "user": { "uid": user.uid, "gid": user.gid, "additionalGids": user.groups },
         "args": config.args,
-        "env": user.environment(env),
+        "env": spec::SETUP_ENVIRONMENT,
         "cwd": cwd,
         "oomScoreAdj": tuning.oom_score_adj,
     });
@@ -221,7 +217,7 @@ fn start(dir: &Path) -> Result<Running, Failure> {
     let builder = ContainerBuilder::new(record.id.clone(), SyscallType::default()).with_root_path(dir)?;
     let build = |builder: ContainerBuilder| builder.as_tenant().with_detach(true).with_process(Some(path)).build();
     let streams = Streams { tty: config.tty, stdin: config.stdin, uid: user.uid };
-    let payload = Payload::new(confined, config.size, config.time_limit.map(|_| Parent::Check));
+    let payload = Payload::new(confined, user.environment(&env), config.size, config.time_limit.map(|_| Parent::Check));
     let (pid, ends) = streams.give(dir, builder, payload, build)?;
     let stop = config.time_limit.and_then(|limit| Stop::after(limit, init::TIME_IS_UP, CHECK_GRACE));
     let pump = Pump::new(ends, Owner::Client).with_stop(stop);

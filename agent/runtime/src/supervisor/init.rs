@@ -33,6 +33,7 @@ use crate::{
     process::{
         self,
         failure::{Failure, os},
+        user::Environment,
     },
 };
 
@@ -97,8 +98,8 @@ fn mount_own_program(at: &Path) -> io::Result<()> {
 
 impl Parent {
     /// Forks, and returns only in the child, which becomes the user's program and must unblock its signals. The parent
-    /// stays, and exits with the program's status. The process must have only one thread.
-    pub(crate) fn stay_behind(self) -> io::Result<()> {
+    /// stays, and exits with the program's status. The process must have only one thread. `env` is the program's.
+    pub(crate) fn stay_behind(self, env: &Environment) -> io::Result<()> {
         // A signal that comes before the program exists waits until it does.
         SigSet::all().thread_set_mask()?;
         prctl::set_child_subreaper(true)?;
@@ -112,7 +113,7 @@ impl Parent {
             close(kept + 1, u32::MAX);
             let _ = prctl::set_name(if self == Self::Check { c"health-check" } else { c"init" });
             if self == (Self::Init { is_open: true }) {
-                open::open();
+                open::open(env);
             }
             drop(ready);
             self.serve(child)

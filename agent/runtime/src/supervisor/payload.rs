@@ -21,7 +21,7 @@ use std::{
     fs::File,
     io::{self, Read, Write},
     os::{fd::OwnedFd, unix::process::CommandExt},
-    path::Path,
+    path::{Path, PathBuf},
     process::{self, Command},
     sync::Arc,
 };
@@ -35,6 +35,7 @@ use crate::{
         failure::{Failure, os},
         limits,
         program::{self, Unrunnable},
+        user::Environment,
     },
     spec::{apparmor, filter::Filter},
 };
@@ -43,6 +44,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(crate) struct Payload {
     confined: Confined,
+    env: Environment,
     /// The size of the process's terminal, if it has one.
     size: Option<Size>,
     /// The process that stays in the container as the program's parent, if any.
@@ -95,8 +97,12 @@ impl Confined {
 }
 
 impl Payload {
-    pub(crate) fn new(confined: Confined, size: Option<Size>, parent: Option<Parent>) -> Self {
-        Self { confined, size, parent, fault: None }
+    pub(crate) fn new(confined: Confined, env: Environment, size: Option<Size>, parent: Option<Parent>) -> Self {
+        Self { confined, env, size, parent, fault: None }
+    }
+
+    fn find(&self, name: &str) -> Result<PathBuf, Unrunnable> {
+        program::find(name, self.env.get("PATH").map(String::as_str))
     }
 
     fn refuse(&self, why: &Unrunnable) -> ExecutorValidationError {
@@ -144,21 +150,22 @@ impl Executor for Payload {
             let size = Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
             let _ = tcsetwinsize(io::stdin(), size);
         }
-        let (program, path) = named(spec);
-        program::find(program, path).map(drop).map_err(|why| self.refuse(&why))
+        let name = arguments(spec).first().map_or("", String::as_str);
+        self.find(name).map(drop).map_err(|why| self.refuse(&why))
     }
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        let args = spec.process().as_ref().and_then(|p| p.args().as_ref());
-        let (name, args) = args.and_then(|args| args.split_first()).ok_or(ExecutorError::InvalidArg)?;
+        let (name, args) = arguments(spec).split_first().ok_or(ExecutorError::InvalidArg)?;
         if let Some(parent) = self.parent {
-            parent.stay_behind().map_err(|e| ExecutorError::Execution(e.into()))?;
+            parent.stay_behind(&self.env).map_err(|e| ExecutorError::Execution(e.into()))?;
         }
         // The program would inherit the signals that its supervisor blocks.
         SigSet::empty().thread_set_mask().map_err(|e| ExecutorError::Execution(e.into()))?;
-        let error = match program::find(name, named(spec).1) {
+        let error = match self.find(name) {
             // `exec` also restores the default action of SIGPIPE, which Rust changes at the start of every program.
-            Ok(program) => program::not_started(name, &Command::new(program).arg0(name).args(args).exec()),
+            Ok(file) => {
+                program::not_started(name, &Command::new(file).arg0(name).args(args).env_clear().envs(&self.env).exec())
+            }
             Err(why) => why,
         };
         // The process counts as started, so only its output and exit code can still report the error.
@@ -167,12 +174,9 @@ impl Executor for Payload {
     }
 }
 
-/// The program's name, and the `PATH` in which to look for it.
-fn named(spec: &Spec) -> (&str, Option<&str>) {
-    let process = spec.process().as_ref();
-    let name = process.and_then(|p| p.args().as_ref()?.first()).map(String::as_str).unwrap_or_default();
-    let path = process.and_then(|p| p.env().as_ref()?.iter().find_map(|one| one.strip_prefix("PATH=")));
-    (name, path)
+/// The program's name and its arguments.
+fn arguments(spec: &Spec) -> &[String] {
+    spec.process().as_ref().and_then(|process| process.args().as_deref()).unwrap_or_default()
 }
 
 /// The standard streams that a process needs.

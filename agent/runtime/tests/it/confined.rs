@@ -2,8 +2,9 @@
 //! attributes of images. Needs root, `ip`, perl and a static busybox.
 
 use crate::common::{Host, busybox, output, root_owned, run, says, within};
+use rustix::fs::inotify;
 use shoal_common::service::{Amount, Resources, TmpfsOptions};
-use shoal_runtime::{ContainerConfig, Mount, MountSource, PIDS_LIMIT_DEFAULT};
+use shoal_runtime::{ContainerConfig, ExecConfig, Mount, MountSource, PIDS_LIMIT_DEFAULT};
 use std::{collections::BTreeSet, io::Cursor, path::PathBuf, process::Command};
 use tar::EntryType;
 
@@ -51,6 +52,34 @@ async fn device_nodes_from_an_image_or_a_container_cannot_be_opened() {
     config.options.mounts = vec![Mount::new(MountSource::Volume("v".into()), "/data")];
     let said = says(&runtime, config).await;
     assert_eq!(said, ["1", "1", "/pipe", "own", "1000000000", "1000000000", "1"]);
+}
+
+/// glibc reads `nsswitch.conf` to learn which libraries to load, and busybox's shell has no use for it.
+#[tokio::test]
+async fn an_empty_home_becomes_the_users_without_asking_the_images_name_service() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let file = host.dir.path().join("nsswitch.conf");
+    std::fs::write(&file, "passwd: files\n").unwrap();
+    let watcher = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC).unwrap();
+    inotify::add_watch(&watcher, &file, inotify::WatchFlags::ACCESS).unwrap();
+    let was_read = || rustix::io::read(&watcher, &mut [0; 1024]).is_ok();
+    let exec = async |script: &str| {
+        let args = ["sh", "-c", script].map(String::from).to_vec();
+        let config = ExecConfig { args, env: [("HOME".into(), String::new())].into(), ..ExecConfig::default() };
+        within(runtime.exec("t1", config).await.unwrap().exit).await.unwrap()
+    };
+
+    let mut config = host.container("t1", "exec sleep 1000");
+    config.spec.env.insert("HOME".into(), String::new());
+    config.options.mounts = vec![Mount::new(MountSource::Bind(file), "/etc/nsswitch.conf")];
+    runtime.start(config).await.unwrap();
+    assert!(!was_read(), "the start has read it");
+    assert_eq!(exec("test $HOME = /root").await, 0);
+    assert!(!was_read(), "exec has read it");
+    assert_eq!(exec("until grep -q HOME=/root /proc/1/environ; do sleep 0.01; done; cat /etc/nsswitch.conf").await, 0);
+    assert!(was_read(), "the watch notices a reader");
+    within(runtime.remove("t1")).await.unwrap();
 }
 
 #[tokio::test]

@@ -5,7 +5,9 @@
 //! Its memory has only the container's record. Its program is on a read-only mount.
 
 use nix::{libc, sys::prctl::set_dumpable};
-use std::{env, fs, io, os::unix::ffi::OsStrExt as _};
+use std::{fs, io};
+
+use crate::process::user::Environment;
 
 /// With one of these capabilities, a container could write to the host's libraries through `/proc/1/map_files`.
 const OPEN_MAPPED_FILES: [&str; 2] = ["CAP_SYS_ADMIN", "CAP_CHECKPOINT_RESTORE"];
@@ -17,8 +19,8 @@ pub(crate) fn is_safe(bounding: &[&str]) -> bool {
 
 /// Makes this process readable. The supervisor's descriptors must be closed before. If this fails, the program still
 /// runs.
-pub(super) fn open() {
-    let _ = show_environment();
+pub(super) fn open(env: &Environment) {
+    let _ = show_environment(env);
     let _ = set_dumpable(true);
 }
 
@@ -35,12 +37,12 @@ struct MemoryMap {
 
 /// `/proc/1/environ` shows the environment of the last execve(2), which was the supervisor's. `PR_SET_MM_MAP` is the
 /// one way to change that without `CAP_SYS_RESOURCE`, and it requires all other addresses too.
-fn show_environment() -> io::Result<()> {
+fn show_environment(env: &Environment) -> io::Result<()> {
     let stat = fs::read_to_string("/proc/self/stat")?;
     let fields: Vec<&str> = stat.rsplit_once(')').unwrap_or_default().1.split_ascii_whitespace().collect();
     // The fields are numbered as in proc_pid_stat(5). The kernel refuses an address of 0.
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok()).unwrap_or(0);
-    let variables = env::vars_os().flat_map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes(), b"\0"].concat());
+    let variables = env.iter().flat_map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes(), b"\0"].concat());
     let environment = variables.collect::<Vec<u8>>().leak().as_ptr_range();
     // SAFETY: with 0, brk(2) only returns the end of the heap.
     let brk = unsafe { libc::syscall(libc::SYS_brk, 0_usize) } as u64;
