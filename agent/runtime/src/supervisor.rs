@@ -94,12 +94,8 @@ pub fn supervise(dir: &Path) -> ExitCode {
 fn supervise_container(dir: &Path) -> ExitCode {
     let dir = Dir(dir.to_owned());
     let mut output = None;
-    // A record that cannot be read is reported below.
-    let init = matches!(dir.record(), Ok(Some(record)) if record.options.tuning.init);
-    let again = if init { init::from_read_only(dir.path()) } else { Ok(()) };
     let outcome = stand_apart().and_then(|io| {
         let report = output.insert(io.report);
-        again?;
         let terminations = Terminations::catch().map_err(os("catch signals"))?;
         let mut record = dir.record()?.ok_or_else(|| Failure::NoRecord(dir.path().display().to_string()))?;
         let mut netns = None;

@@ -2,16 +2,14 @@
 //!
 //! `shoal` is position-independent, so each of its processes has its own copy of all pointers in its constants. The separate
 //! program `shoal-supervisor` is small and has a fixed address. It reads the daemon's records, so it must be of the daemon's
-//! build. Without such a one, `shoal supervise` serves.
+//! build. Without such a one, `shoal supervise` serves. Either runs only from a [`read_only`] handle.
 
-use nix::libc::O_PATH;
+mod read_only;
+
 use std::{
     fs::{self, File, Metadata},
     io,
-    os::{
-        fd::AsRawFd as _,
-        unix::fs::{MetadataExt as _, OpenOptionsExt as _},
-    },
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::Stdio,
     sync::Arc,
@@ -27,8 +25,15 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A program that calls [`crate::supervise()`] when it is started as `PROGRAM supervise DIR`.
 #[derive(Debug, Clone)]
 pub struct SupervisorProgram {
-    own: PathBuf,
+    own: Arc<Own>,
     separate: Option<Arc<Separate>>,
+}
+
+/// The daemon's own program. If it cannot be opened, only the starts of supervisors fail.
+#[derive(Debug)]
+struct Own {
+    path: PathBuf,
+    file: io::Result<File>,
 }
 
 /// The separate program. It is started through its descriptor, because an upgrade gives its path to another build.
@@ -40,8 +45,9 @@ struct Separate {
 }
 
 impl From<PathBuf> for SupervisorProgram {
-    fn from(own: PathBuf) -> Self {
-        Self { own, separate: None }
+    fn from(path: PathBuf) -> Self {
+        let file = read_only::handle(&path).and_then(|file| read_only::open(&file));
+        Self { own: Arc::new(Own { path, file }), separate: None }
     }
 }
 
@@ -56,7 +62,7 @@ impl SupervisorProgram {
         let installed = fs::read_link(own).unwrap_or_else(|_| own.to_owned());
         for path in PLACES.map(|place| installed.with_file_name(place).join(NAME)) {
             match Separate::open(&path, own, build).await {
-                Ok(separate) => return Self { own: own.to_owned(), separate: Some(Arc::new(separate)) },
+                Ok(separate) => return Self { separate: Some(Arc::new(separate)), ..own.to_owned().into() },
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => tracing::warn!(path = %path.display(), %error, "cannot use this program for supervisors"),
             }
@@ -66,15 +72,19 @@ impl SupervisorProgram {
     }
 
     /// The command that supervises what is described in `dir`.
-    pub(crate) fn command(&self, dir: &Path) -> Command {
-        let mut command = self.separate().map_or_else(|| Command::new(&self.own), Separate::command);
+    pub(crate) fn command(&self, dir: &Path) -> io::Result<Command> {
+        let mut command = match (self.separate(), &self.own.file) {
+            (Some(separate), _) => separate.command(),
+            (None, Ok(file)) => command_of(file, &self.own.path),
+            (None, Err(error)) => return Err(io::Error::new(error.kind(), error.to_string())),
+        };
         command.arg(Self::VERB).arg(dir).env_clear().current_dir("/");
-        command
+        Ok(command)
     }
 
     /// The program's name in messages.
     pub(crate) fn path(&self) -> &Path {
-        self.separate().map_or(&self.own, |separate| &separate.path)
+        self.separate().map_or(&self.own.path, |separate| &separate.path)
     }
 
     fn separate(&self) -> Option<&Separate> {
@@ -84,13 +94,14 @@ impl SupervisorProgram {
 
 impl Separate {
     async fn open(path: &Path, own: &Path, build: &str) -> io::Result<Self> {
-        let file = File::options().read(true).custom_flags(O_PATH).open(path)?;
-        let (checked, own) = (file.metadata()?, fs::metadata(own)?);
+        let file = read_only::handle(path)?;
+        let (found, own) = (file.metadata()?, fs::metadata(own)?);
         // It runs as root, and `shoal` may have been copied into a directory such as /tmp.
-        if ![0, own.uid()].contains(&checked.uid()) || checked.mode() & !own.mode() & 0o022 != 0 {
+        if ![0, own.uid()].contains(&found.uid()) || found.mode() & !own.mode() & 0o022 != 0 {
             return Err(io::Error::other("it can be changed by users who cannot change shoal"));
         }
-        let separate = Self { path: path.to_owned(), file, checked };
+        let file = read_only::open(&file)?;
+        let separate = Self { path: path.to_owned(), checked: file.metadata()?, file };
         let mut command = separate.command();
         command.arg(SupervisorProgram::BUILD_VERB).env_clear().stdin(Stdio::null()).kill_on_drop(true);
         let said = timeout(ANSWER_TIMEOUT, command.output()).await??.stdout;
@@ -101,9 +112,7 @@ impl Separate {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(format!("/proc/self/fd/{}", self.file.as_raw_fd()));
-        command.arg0(NAME);
-        command
+        command_of(&self.file, Path::new(NAME))
     }
 
     /// A package replaces the file, but `cp` writes into it.
@@ -111,6 +120,12 @@ impl Separate {
         let content = |file: &Metadata| (file.len(), file.mtime(), file.mtime_nsec());
         self.file.metadata().is_ok_and(|now| content(&now) == content(&self.checked))
     }
+}
+
+fn command_of(file: &File, name: &Path) -> Command {
+    let mut command = Command::new(read_only::path_of(file));
+    command.arg0(name);
+    command
 }
 
 #[cfg(test)]
@@ -137,8 +152,9 @@ mod tests {
         let found = find().await;
         assert_eq!(found.path(), separate);
         sh("mv shoal-supervisor old; install /bin/false shoal-supervisor").await;
-        assert_eq!(found.command(Path::new("dir")).output().await.unwrap().stdout, b"supervise dir\n");
+        assert_eq!(found.command(Path::new("dir")).unwrap().output().await.unwrap().stdout, b"supervise dir\n");
         sh("cp /bin/false old").await;
-        assert_eq!(found.path(), own, "its file was overwritten");
+        // Only root can mount the file. Another user runs a copy of it.
+        assert_eq!(found.path(), if rustix::process::geteuid().is_root() { own } else { separate }, "overwritten");
     }
 }

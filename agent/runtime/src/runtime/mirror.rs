@@ -123,7 +123,7 @@ impl Runtime {
     }
 
     fn start_copying(&self, dir: &Path, lock: &File) -> io::Result<(Child, Lines<BufReader<ChildStdout>>)> {
-        let mut command = self.0.config.supervisor.command(dir);
+        let mut command = self.0.config.supervisor.command(dir)?;
         command.kill_on_drop(true);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(lock.try_clone()?).spawn()?;
         let reports = BufReader::new(child.stdout.take().expect("it is a pipe")).lines();

@@ -103,10 +103,7 @@ impl Runtime {
         let supervisor = program.path();
         let mut child = program
             .command(dir.path())
-            .stdin(theirs)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
+            .and_then(|mut command| command.stdin(theirs).stdout(Stdio::null()).stderr(Stdio::null()).spawn())
             .map_err(Error::file("run", supervisor))?;
         let mut read = BytesMut::new();
         match tokio::time::timeout(START_TIMEOUT, session::next(&mut socket, &mut read)).await {

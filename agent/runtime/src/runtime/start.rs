@@ -249,10 +249,7 @@ impl Runtime {
         let supervisor = program.path();
         let mut child = program
             .command(dir.path())
-            .stdin(lock)
-            .stdout(Stdio::piped())
-            .stderr(client)
-            .spawn()
+            .and_then(|mut command| command.stdin(lock).stdout(Stdio::piped()).stderr(client).spawn())
             .map_err(Error::file("run", supervisor))?;
         let silent = || Error::Start {
             container: id.to_owned(),

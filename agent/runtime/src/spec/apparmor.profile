@@ -7,6 +7,9 @@ profile shoal-default flags=(attach_disconnected, mediate_deleted) {
   network,
   unix,
 
+  # seccomp refuses the kernel's crypto API too, but it cannot see the arguments of socketcall.
+  deny network alg,
+
   # Even with CAP_SYS_ADMIN: a new mount of /proc or /sys would escape the paths below.
   deny mount,
   umount,

@@ -5,9 +5,9 @@
 //! A refused call that is listed in this file returns EPERM, as with Docker. Any other returns ENOSYS, as runc does for
 //! calls newer than its profile: on ENOSYS, C libraries try an older call; on EPERM, they give up.
 //!
-//! Known limits, all of which Docker has too: on 32-bit x86, `socketcall` is allowed. A filter cannot see its
-//! arguments, so `AF_VSOCK` and `AF_ALG` are reachable through it. `personality` with other values returns ENOSYS here.
-//! So does a call that this host's libseccomp does not know (`mseal` before 2.6).
+//! Known limits: on 32-bit x86, `socketcall` is allowed, as by Docker. A filter cannot see its arguments, so `AF_VSOCK` is
+//! reachable through it, and only the AppArmor profile refuses `AF_ALG` there. `personality` with other values returns ENOSYS
+//! here. So does a call that this host's libseccomp does not know (`mseal` before 2.6).
 
 use libseccomp::{ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp};
 use nix::libc::{ENOSYS, EPERM};

@@ -89,11 +89,10 @@ pub(crate) struct Request {
 }
 
 pub(crate) fn supervise(dir: &Path) -> ExitCode {
-    let protected = if is_parent_exposed(dir) { init::from_read_only(dir) } else { Ok(()) };
     let Ok(mut client) = client() else {
         return ExitCode::FAILURE;
     };
-    match protected.and_then(|()| start(dir)) {
+    match start(dir) {
         Ok(Running { pid, mut pump, detached }) => {
             let _ = fs::remove_dir_all(dir);
             client.tell(&Frame::Running);
@@ -115,15 +114,6 @@ pub(crate) fn supervise(dir: &Path) -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-/// Whether a process of Shoal will stay in a container that can inspect it with `CAP_SYS_PTRACE`. An unreadable file counts as
-/// no, and `start` reports it.
-fn is_parent_exposed(dir: &Path) -> bool {
-    let Ok(Request { config: ExecConfig { time_limit: Some(_), .. }, container, .. }) = request(dir) else {
-        return false;
-    };
-    written(&Dir(container)).is_ok_and(|written| spec::bounding_in(&written).contains(&"CAP_SYS_PTRACE"))
 }
 
 fn request(dir: &Path) -> Result<Request, Failure> {

@@ -16,26 +16,14 @@ use nix::{
     },
     unistd::{ForkResult, Pid, fork, getpid, setpgid, tcsetpgrp},
 };
-use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount};
 use std::{
-    env, fs,
+    fs,
     io::{self, Read as _},
-    os::{
-        fd::AsRawFd as _,
-        unix::{fs::MetadataExt as _, process::CommandExt as _},
-    },
-    path::Path,
-    process::{Command, exit},
+    os::fd::AsRawFd as _,
+    process::exit,
 };
 
-use crate::{
-    container::rootfs,
-    process::{
-        self,
-        failure::{Failure, os},
-        user::Environment,
-    },
-};
+use crate::process::{self, user::Environment};
 
 /// Tells a [`Parent::Check`] that the time is up.
 pub(crate) const TIME_IS_UP: i32 = libc::SIGALRM;
@@ -50,50 +38,6 @@ pub(crate) enum Parent {
     /// The parent of a health check. When the time is up, it kills and reaps all processes of the check. Otherwise the first
     /// process would inherit them, and their zombies would pile up until the container cannot fork.
     Check,
-}
-
-/// The program of this process.
-const OWN: &str = "/proc/self/exe";
-
-/// Re-executes this program from a read-only mount, unless it already runs from one. Otherwise the container could overwrite the
-/// host's `shoal` through the `/proc/PID/exe` of a [`Parent`].
-pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
-    let is_read_only = |path: &Path| {
-        let flags = rustix::fs::statvfs(path).map_err(io::Error::from)?.f_flag;
-        Ok::<_, io::Error>(flags.contains(rustix::fs::StatVfsMountFlags::RDONLY))
-    };
-    let program = dir.join("init");
-    if is_read_only(Path::new(OWN)).map_err(os("check the shoal executable"))? {
-        // The mount stays alive while the program is open. Detaching it allows `dir` to be deleted.
-        let _ = unmount(&program, UnmountFlags::DETACH);
-        let _ = fs::remove_file(&program);
-        return Ok(());
-    }
-    rootfs::leave_host_mounts().map_err(os("create a mount namespace"))?;
-    let mounted = mount_own_program(&program).and_then(|()| {
-        mount_remount(&program, MountFlags::BIND | MountFlags::RDONLY, c"")?;
-        is_read_only(&program)
-    });
-    if !mounted.map_err(os("mount the shoal executable"))? {
-        return Err(Failure::Os("make the shoal executable read-only", io::ErrorKind::PermissionDenied.into()));
-    }
-    Err(os("run the shoal executable again")(Command::new(program).args(env::args_os().skip(1)).exec()))
-}
-
-/// Mounts the program of this process on a new file. If an upgrade has replaced it, it is copied there instead: a deleted
-/// file cannot be mounted, and its successor is of another build.
-fn mount_own_program(at: &Path) -> io::Result<()> {
-    let identity = |path: &Path| fs::metadata(path).map(|file| (file.dev(), file.ino()));
-    fs::File::create(at)?;
-    // The link's target is mounted, because the link itself leads into the mount namespace that this process has just left.
-    if mount_bind(fs::read_link(OWN)?, at).is_ok() {
-        if identity(at)? == identity(Path::new(OWN))? {
-            return Ok(());
-        }
-        unmount(at, UnmountFlags::DETACH)?;
-    }
-    fs::copy(OWN, at)?;
-    Ok(mount_bind(at, at)?)
 }
 
 impl Parent {

@@ -1,11 +1,17 @@
 //! What a container cannot do to its host and its neighbours: with devices, cgroups, system calls, processes, and
 //! attributes of images. Needs root, `ip`, perl and a static busybox.
 
-use crate::common::{Host, busybox, output, root_owned, run, says, within};
+use crate::common::{Host, busybox, output, root_owned, run, says, supervisor, within};
 use rustix::fs::inotify;
 use shoal_common::service::{Amount, Resources, TmpfsOptions};
 use shoal_runtime::{ContainerConfig, ExecConfig, Mount, MountSource, PIDS_LIMIT_DEFAULT};
-use std::{collections::BTreeSet, io::Cursor, path::PathBuf, process::Command};
+use std::{
+    collections::BTreeSet,
+    io::Cursor,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+};
 use tar::EntryType;
 
 fn entry(tar: &mut tar::Builder<Vec<u8>>, path: &str, kind: EntryType, change: impl FnOnce(&mut tar::Header)) {
@@ -80,6 +86,33 @@ async fn an_empty_home_becomes_the_users_without_asking_the_images_name_service(
     assert_eq!(exec("until grep -q HOME=/root /proc/1/environ; do sleep 0.01; done; cat /etc/nsswitch.conf").await, 0);
     assert!(was_read(), "the watch notices a reader");
     within(runtime.remove("t1")).await.unwrap();
+}
+
+/// A container's processes are forks of a supervisor, so the container may get at that program through `/proc/PID/exe`.
+#[tokio::test]
+async fn every_supervisor_runs_the_installed_file_from_a_read_only_mount() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    runtime.start(host.container("t1", "exec sleep 1000")).await.unwrap();
+    let args = ["sleep", "1000"].map(String::from).to_vec();
+    let _session = runtime.exec("t1", ExecConfig { args, ..ExecConfig::default() }).await.unwrap();
+
+    let processes = std::fs::read_dir("/proc").unwrap().map(|entry| entry.unwrap().path());
+    let is_ours = |process: &PathBuf| {
+        let line = std::fs::read_to_string(process.join("cmdline")).unwrap_or_default();
+        line.contains(&format!("\0supervise\0{}/", host.dir.path().display()))
+    };
+    let programs = Vec::from_iter(processes.filter(is_ours).map(|process| process.join("exe")));
+    // A fork that is about to run `sleep` may be among them.
+    let flags = programs.iter().filter(|program| same_file(program, &supervisor())).flat_map(rustix::fs::statvfs);
+    let read_only = flags.filter(|mount| mount.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY)).count();
+    assert!(read_only >= 2, "{programs:?}");
+    within(runtime.remove("t1")).await.unwrap();
+}
+
+fn same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    identity(one) == identity(other)
 }
 
 #[tokio::test]

@@ -130,26 +130,18 @@ async fn containers_outlive_their_daemon_and_their_exit_codes_are_kept() {
     assert!(host.cgroups().iter().all(|c| { std::fs::read_dir(c).unwrap().flatten().all(|e| !e.path().is_dir()) }));
 }
 
-/// A supervisor that waits until the second file exists, so that the test can act during the start.
-fn slow_supervisor(host: &Host) -> (PathBuf, PathBuf) {
-    use std::os::unix::fs::PermissionsExt;
-    let (slow, go) = (host.dir.path().join("slow"), host.dir.path().join("go"));
-    let script = format!(
-        "#!/bin/sh\nwhile [ ! -e {} ]; do sleep 0.05; done\nexec {} \"$@\"\n",
-        go.display(),
-        supervisor().display()
-    );
-    std::fs::write(&slow, script).unwrap();
-    std::fs::set_permissions(&slow, std::fs::Permissions::from_mode(0o755)).unwrap();
-    (slow, go)
+/// A runtime whose supervisors wait until the file exists, so that the test can act during a start.
+async fn with_slow_supervisors(host: &Host) -> (Runtime, PathBuf) {
+    let go = host.dir.path().join("go");
+    let script = format!("while [ ! -e {} ]; do sleep 0.05; done\nexec \"$@\"", go.display());
+    (host.open_with_script(&script).await, go)
 }
 
 #[tokio::test]
 async fn the_next_daemon_follows_a_start_in_progress() {
     let host = Host::new();
     drop(host.open_with_busybox().await);
-    let (slow, go) = slow_supervisor(&host);
-    let first = Runtime::open(RuntimeConfig { supervisor: slow.into(), ..host.config() }).await.unwrap();
+    let (first, go) = with_slow_supervisors(&host).await;
     let start = tokio::spawn({
         let (first, config) = (first.clone(), host.container("t1", "sleep 1000"));
         async move { first.start(config).await }
@@ -179,8 +171,7 @@ async fn during_a_restart_in_progress_the_next_daemon_reports_the_last_exit() {
     zero.start(host.container("t1", "exit 4")).await.unwrap();
     within(zero.wait("t1")).await.unwrap();
     drop(zero);
-    let (slow, go) = slow_supervisor(&host);
-    let first = Runtime::open(RuntimeConfig { supervisor: slow.into(), ..host.config() }).await.unwrap();
+    let (first, go) = with_slow_supervisors(&host).await;
     let start = tokio::spawn({
         let (first, config) = (first.clone(), host.container("t1", "sleep 1000"));
         async move { first.start(config).await }

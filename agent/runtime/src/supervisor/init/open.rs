@@ -2,7 +2,7 @@
 //!
 //! The process is a fork of its supervisor, so it is not *dumpable*: the kernel hides its descriptors, memory and program from
 //! the container. Showing them is safe under three conditions. The process has only the container's streams, rights and filters.
-//! Its memory has only the container's record. Its program is on a read-only mount.
+//! Its memory has only the container's record. Its program is read-only, like that of every supervisor.
 
 use nix::{libc, sys::prctl::set_dumpable};
 use std::{fs, io};

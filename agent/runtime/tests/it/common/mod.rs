@@ -5,6 +5,7 @@
 use shoal_common::service::{ContainerSpec, Resources};
 use shoal_runtime::{ContainerConfig, Options, Runtime, RuntimeConfig};
 use std::{
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
     sync::atomic::{AtomicU32, Ordering},
@@ -48,6 +49,16 @@ impl Host {
         let runtime = self.open().await;
         runtime.images().import(std::io::Cursor::new(busybox()), "busybox", vec!["CMD [\"sh\"]".into()]).await.unwrap();
         runtime
+    }
+
+    /// A runtime whose supervisors are this shell script. Its arguments are the real supervisor's command line.
+    pub(crate) async fn open_with_script(&self, script: &str) -> Runtime {
+        let (program, text) = (self.dir.path().join("supervisor"), self.dir.path().join("supervisor.sh"));
+        // The shell cannot open the program, because that is started through a descriptor.
+        std::fs::write(&program, format!("#!/bin/sh {}\n", text.display())).unwrap();
+        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+        std::fs::write(text, format!("shift; set -- {} \"$@\"\n{script}\n", supervisor().display())).unwrap();
+        Runtime::open(RuntimeConfig { supervisor: program.into(), ..self.config() }).await.unwrap()
     }
 
     pub(crate) fn cgroup(&self) -> String {
