@@ -140,10 +140,9 @@ fn proper(dir: &Path, kind: Kind) -> io::Result<()> {
     let mut go = [0];
     // An error means that the launcher died before it recorded this process.
     io::stdin().read_exact(&mut go)?;
-    let name = dir.file_name().unwrap_or_default();
     let ready = match kind {
-        Kind::Host => prepare::with_cgroups(name),
-        Kind::HostWithoutCgroups => prepare::without_cgroups(name),
+        Kind::Host => prepare::with_cgroups(dir),
+        Kind::HostWithoutCgroups => prepare::without_cgroups(dir),
         Kind::Switch => Ok(()),
     };
     let mut answer = io::stdout();

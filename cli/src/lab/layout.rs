@@ -180,6 +180,11 @@ pub(super) fn init_pid(dir: &Path) -> PathBuf {
     dir.join("init.pid")
 }
 
+/// The file that the host with this directory has as its /etc/resolv.conf.
+pub(super) fn resolv_conf(dir: &Path) -> PathBuf {
+    dir.join("resolv.conf")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,17 +1,24 @@
-//! Makes the namespaces of a new init look like a host: host name, /proc, /sys, and a /run that is lost at power-off.
+//! Makes the namespaces of a new init look like a host: host name, resolv.conf, /proc, /sys, and a /run that is lost
+//! at power-off.
 
 use nix::{
     errno::Errno,
     mount::{MntFlags, MsFlags, mount, umount2},
     unistd::{chdir, pivot_root, sethostname},
 };
+use rustix::fs::{Mode, OFlags, open};
 use std::{
-    ffi::OsStr,
     fs, io,
-    os::unix::fs::symlink,
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{PermissionsExt as _, symlink},
+    },
     path::{Path, PathBuf},
 };
 
+use super::layout::resolv_conf;
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The machine's cgroups are mounted here while /sys is replaced.
 const ASIDE: &str = "/run/cgroup";
 /// Where the host's new root is built. Hosts do not see the machine's files there.
@@ -23,8 +30,8 @@ const NONE: Option<&str> = None;
 const HARDENED: MsFlags = MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV).union(MsFlags::MS_NOEXEC);
 
 /// Prepares a host that uses the machine's cgroups and sees all of its files.
-pub(super) fn with_cgroups(name: &OsStr) -> io::Result<()> {
-    begin(name)?;
+pub(super) fn with_cgroups(dir: &Path) -> io::Result<()> {
+    begin(dir)?;
     mount_run(Path::new("/run"))?;
     // A new sysfs shows the links of its network namespace but has no cgroups, so move the machine's cgroups into it.
     fs::create_dir(ASIDE)?;
@@ -46,9 +53,9 @@ pub(super) fn with_cgroups(name: &OsStr) -> io::Result<()> {
 /// Prepares a host without cgroups, for a user who may not create any. A user namespace cannot unmount the machine's
 /// /sys, and container runtimes would use the machine's cgroups as long as the mount table lists them. So the host gets
 /// a new root with everything from the machine's root except [`OWN`].
-pub(super) fn without_cgroups(name: &OsStr) -> io::Result<()> {
+pub(super) fn without_cgroups(dir: &Path) -> io::Result<()> {
     let at = |name: &str| PathBuf::from(NEW_ROOT).join(name);
-    begin(name)?;
+    begin(dir)?;
     let hardly = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("tmpfs"), NEW_ROOT, Some("tmpfs"), hardly, Some("mode=755")).map_err(doing("mount a root"))?;
     for entry in fs::read_dir("/")? {
@@ -82,11 +89,30 @@ pub(super) fn without_cgroups(name: &OsStr) -> io::Result<()> {
     chdir("/").map_err(doing("change to /"))
 }
 
-fn begin(name: &OsStr) -> io::Result<()> {
-    sethostname(name).map_err(doing("set the host's name"))?;
+/// `dir` is the host's directory, whose name is the host's.
+fn begin(dir: &Path) -> io::Result<()> {
+    sethostname(dir.file_name().unwrap_or_default()).map_err(doing("set the host's name"))?;
     // The machine's later unmounts reach the hosts, so that no host keeps a mount busy. Nothing propagates from the
     // hosts.
-    mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE).map_err(doing("detach from the machine's mounts"))
+    mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE)
+        .map_err(doing("detach from the machine's mounts"))?;
+    mount_resolv_conf(&resolv_conf(dir))
+}
+
+/// Gives the host this file as its resolv.conf. At first it is a copy of the machine's.
+fn mount_resolv_conf(own: &Path) -> io::Result<()> {
+    // The machine's may be a link into /run, which the host will not see. So the mount covers the link, and not its target.
+    let place = match open(RESOLV_CONF, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty()) {
+        // A mount point would be a new file of the machine.
+        Err(rustix::io::Errno::NOENT) => return Ok(()),
+        opened => opened?,
+    };
+    if !own.exists() {
+        fs::write(own, fs::read(RESOLV_CONF).unwrap_or_default())?;
+        fs::set_permissions(own, fs::Permissions::from_mode(0o644))?;
+    }
+    mount(Some(own), format!("/proc/self/fd/{}", place.as_raw_fd()).as_str(), NONE, MsFlags::MS_BIND, NONE)
+        .map_err(doing("mount the host's resolv.conf"))
 }
 
 fn mount_run(at: &Path) -> io::Result<()> {

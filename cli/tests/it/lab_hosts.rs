@@ -108,6 +108,7 @@ impl Lab {
 
     fn cgroups(&self, below: &str) -> Vec<PathBuf> {
         let hierarchies = fs::read_dir("/sys/fs/cgroup").unwrap().map(|e| e.unwrap().path());
+        let hierarchies = hierarchies.chain([PathBuf::from("/sys/fs/cgroup")]);
         hierarchies.map(|h| h.join("shoal").join(&self.name).join(below)).filter(|dir| dir.exists()).collect()
     }
 }
@@ -153,6 +154,29 @@ fn each_host_has_its_own_namespaces_and_addresses() {
     assert!(code == 3 && said.contains("there are m1, m2, w1"), "{said}");
     let (code, said) = lab.fails(&["up"]);
     assert!(code == 4 && said.contains("exists"), "{said}");
+}
+
+#[test]
+fn each_host_has_its_own_resolv_conf_also_where_the_machines_is_a_link_into_run() {
+    let lab = Lab::new("resolv");
+    // The test's mount namespace stands for a machine with systemd-resolved.
+    let script = r#"
+        mkdir upper work
+        mount -t overlay -o lowerdir=/etc,upperdir=upper,workdir=work overlay /etc
+        mount -t tmpfs tmpfs /run
+        echo nameserver 127.0.0.53 >/run/stub-resolv.conf
+        ln -sf ../run/stub-resolv.conf /etc/resolv.conf
+        "$@" up --no-cluster --managers 1 --workers 1 --daemon "$PWD/stand-in" >&2
+        "$@" exec m1 -- sh -c 'echo nameserver 127.0.0.54 >/etc/resolv.conf'
+        "$@" power-off m1 >&2 && "$@" start m1 >&2
+        "$@" exec m1 -- cat /etc/resolv.conf
+        "$@" exec w1 -- cat /etc/resolv.conf
+        readlink /etc/resolv.conf && cat /etc/resolv.conf"#;
+    let mut machine = Command::new("unshare");
+    machine.args(["--mount", "sh", "-ec", script, "sh", env!("CARGO_BIN_EXE_shoal"), "lab", "--name", &lab.name]);
+    let ended = machine.env("SHOAL_LAB_DIR", lab.root()).current_dir(&lab.dir).output().unwrap();
+    let expected = "nameserver 127.0.0.54\nnameserver 127.0.0.53\n../run/stub-resolv.conf\nnameserver 127.0.0.53\n";
+    assert_eq!(String::from_utf8_lossy(&ended.stdout), expected, "{}", String::from_utf8_lossy(&ended.stderr));
 }
 
 fn lab_free(command: &str) -> String {
@@ -207,7 +231,7 @@ fn kill_ends_only_the_daemon_and_power_off_ends_everything() {
     lab.sh("w1", &format!("sleep {marker} >/dev/null 2>&1 & touch /run/x {}/kept", lab.of("hosts/w1/data").display()));
     let group = format!("mkdir -p $g/shoal/{0}/w1/task && echo 0 > $g/shoal/{0}/w1/task/cgroup.procs", lab.name);
     let in_group = format!(
-        "for g in /sys/fs/cgroup/pids /sys/fs/cgroup/unified; do [ ! -d $g ] || {{ {group}; }}; done; \
+        "for g in /sys/fs/cgroup /sys/fs/cgroup/pids /sys/fs/cgroup/unified; do [ ! -e $g/cgroup.procs ] || {{ {group}; }}; done; \
                             sleep {marker} >/dev/null 2>&1 &"
     );
     lab.sh("w1", &in_group);

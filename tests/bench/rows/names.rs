@@ -2,7 +2,6 @@
 
 use std::{panic::resume_unwind, thread, time::Duration};
 
-use anyhow::Context as _;
 use shoal_tests::{Lab, Shape, eventually};
 
 use crate::{
@@ -56,10 +55,7 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
 fn upstream(lab: &Lab) -> anyhow::Result<Server> {
     let host = &ends::of_hosts(lab)?[1];
     let server = Server::start(host.bind(lab, &format!("{}:53", host.address))?)?;
-    let file = lab.dir(HOSTS[0])?.join("resolv.conf");
-    std::fs::write(&file, format!("nameserver {}\n", server.address()?.ip()))?;
-    // Each host of a lab has its own mounts.
-    lab.exec(HOSTS[0], ["mount", "--bind", file.to_str().context("a path")?, "/etc/resolv.conf"])?.success()?;
+    std::fs::write(lab.dir(HOSTS[0])?.join("resolv.conf"), format!("nameserver {}\n", server.address()?.ip()))?;
     Ok(server)
 }
 
