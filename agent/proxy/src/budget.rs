@@ -2,7 +2,8 @@
 //!
 //! Whatever holds memory, in the process or in the kernel, holds a [`Charge`] on its connection's [`Account`]. When three
 //! quarters are used, a newcomer is admitted only in place of a connection that holds much more. When all is used,
-//! connections are closed. [`clients`] says which come first.
+//! connections are closed. [`clients`] says which come first. The bodies that the proxy collects could be streamed instead, so
+//! they get only the last quarter, and do not count against newcomers.
 
 mod clients;
 
@@ -45,6 +46,8 @@ const UNSEEN_BYTES: u64 = 2 * RECEIVE_BYTES as u64;
 const UNRESERVED_SHARE: u64 = 16;
 /// Reservations of this part of the budget's size are kept beside it, so that an ordinary burst closes no connection.
 const BESIDE_SHARE: u64 = 2;
+/// This part of the budget admits no newcomer. It is for the growth of the connections, and for collected bodies.
+const SPARE_SHARE: u64 = 4;
 /// A connection that holds more than this gets no request while memory that closed connections hold is not free yet.
 const MODEST_BYTES: u64 = 512 << 10;
 
@@ -54,6 +57,8 @@ pub(crate) struct Budget {
     used: AtomicU64,
     /// The part of `used` that belongs to connections which are being closed.
     freeing: AtomicU64,
+    /// The part of `used` that collected bodies hold.
+    collected: AtomicU64,
     /// The reservations that are not in `used`.
     beside: AtomicU64,
     /// The least charge for a socket, so that the budget also ends before the file descriptors do.
@@ -82,6 +87,8 @@ pub(crate) struct Account {
 pub(crate) struct Charge {
     pub(crate) account: Arc<Account>,
     bytes: u64,
+    /// Whether they count in [`Budget::collected`].
+    is_collected: bool,
 }
 
 /// Room for an answer that has not begun. It is on no account, or one request would outweigh many idle connections.
@@ -103,6 +110,7 @@ impl Budget {
             limit,
             used: 0.into(),
             freeing: 0.into(),
+            collected: 0.into(),
             beside: 0.into(),
             socket_bytes: limit / (connections as u64).max(1),
             per_client: connections.div_ceil(CLIENT_SHARE),
@@ -159,6 +167,10 @@ impl Budget {
         }
     }
 
+    fn spare_bytes(&self) -> u64 {
+        self.limit / SPARE_SHARE
+    }
+
     fn is_exceeded(&self) -> bool {
         self.used.load(Relaxed).saturating_sub(self.freeing.load(Relaxed)) > self.limit
     }
@@ -172,6 +184,16 @@ impl Account {
     /// Whether half of the budget is free. Only then does a request get memory that it can do without.
     pub(crate) fn has_plenty(&self) -> bool {
         self.budget.used_bytes() < self.budget.limit / 2
+    }
+
+    /// Whether a body may be collected further.
+    pub(crate) fn may_collect(&self) -> bool {
+        self.has_plenty() && self.budget.collected.load(Relaxed) < self.budget.spare_bytes()
+    }
+
+    /// An empty charge for a body that is collected.
+    pub(crate) fn charge_collected(self: &Arc<Self>) -> Charge {
+        Charge { account: Arc::clone(self), bytes: 0, is_collected: true }
     }
 
     pub(crate) fn admit_request(self: &Arc<Self>, head_bytes: usize, is_h2c: bool) -> Option<Charge> {
@@ -196,7 +218,7 @@ impl Account {
     }
 
     fn admit(self: &Arc<Self>, bytes: u64) -> Option<Charge> {
-        let mut charge = Charge { account: Arc::clone(self), bytes: 0 };
+        let mut charge = self.charge(0);
         let used = charge.grow(bytes);
         self.may_keep(bytes, used).then_some(charge)
     }
@@ -205,7 +227,8 @@ impl Account {
     fn may_keep(&self, bytes: u64, used: u64) -> bool {
         let budget = &self.budget;
         let may_wait = || !self.evicted.is_cancelled() && (used <= budget.limit || self.bytes() <= MODEST_BYTES);
-        used <= budget.limit / 4 * 3 || (may_wait() && budget.make_room(self, bytes))
+        let spare_left = budget.spare_bytes().saturating_sub(budget.collected.load(Relaxed));
+        used + spare_left <= budget.limit || (may_wait() && budget.make_room(self, bytes))
     }
 
     pub(crate) fn charge_tunnel(self: &Arc<Self>) -> Charge {
@@ -214,7 +237,7 @@ impl Account {
 
     /// Charges memory that is in use already.
     pub(crate) fn charge(self: &Arc<Self>, bytes: u64) -> Charge {
-        let mut charge = Charge { account: Arc::clone(self), bytes: 0 };
+        let mut charge = Charge { account: Arc::clone(self), bytes: 0, is_collected: false };
         charge.set(bytes);
         charge
     }
@@ -242,6 +265,9 @@ impl Charge {
             let (less, account) = (std::mem::replace(&mut self.bytes, bytes) - bytes, &self.account);
             account.bytes.fetch_sub(less, Relaxed);
             account.budget.used.fetch_sub(less, Relaxed);
+            if self.is_collected {
+                account.budget.collected.fetch_sub(less, Relaxed);
+            }
             let freed = |freeing: u64| (freeing > 0).then(|| freeing.saturating_sub(less));
             if let Ok(freeing) = account.freeing.fetch_update(Relaxed, Relaxed, freed) {
                 account.budget.freeing.fetch_sub(freeing.min(less), Relaxed);
@@ -253,6 +279,9 @@ impl Charge {
     fn grow(&mut self, more: u64) -> u64 {
         self.bytes += more;
         self.account.bytes.fetch_add(more, Relaxed);
+        if self.is_collected {
+            self.account.budget.collected.fetch_add(more, Relaxed);
+        }
         self.account.budget.used.fetch_add(more, Relaxed) + more
     }
 }

@@ -30,7 +30,13 @@ pub(crate) struct Chunk {
 
 impl Chunk {
     pub(crate) fn new(bytes: Bytes, account: &Arc<Account>) -> Self {
-        Self { _charge: account.charge(bytes.len() as u64 + CHUNK_OVERHEAD), bytes }
+        Self::on(account.charge(0), bytes)
+    }
+
+    /// A chunk that takes over a charge, and sets it to its own size.
+    pub(crate) fn on(mut charge: Charge, bytes: Bytes) -> Self {
+        charge.set(bytes.len() as u64 + CHUNK_OVERHEAD);
+        Self { _charge: charge, bytes }
     }
 }
 

@@ -89,9 +89,9 @@ impl Upload {
             return Ok(None);
         };
         let (account, end) = (Arc::clone(rest.flow.account()), Instant::now() + STREAM_AFTER);
-        let (mut all, mut charge) = (Vec::new(), account.charge(0));
+        let (mut all, mut charge) = (Vec::new(), account.charge_collected());
         let is_whole = loop {
-            if all.len() as u64 > COLLECT_BYTES || (all.len() > COLLECT_SCARCE_BYTES && !account.has_plenty()) {
+            if all.len() as u64 > COLLECT_BYTES || (all.len() > COLLECT_SCARCE_BYTES && !account.may_collect()) {
                 break false;
             }
             let next = poll_fn(|cx| rest.poll_frame(cx));
@@ -107,10 +107,9 @@ impl Upload {
             charge.set(all.len() as u64);
         };
         all.shrink_to_fit();
-        drop(charge);
         self.rest.take_if(|_| is_whole);
         let length = is_whole.then_some(all.len());
-        self.collected = (!all.is_empty()).then(|| Chunk::new(all.into(), &account));
+        self.collected = (!all.is_empty()).then(|| Chunk::on(charge, all.into()));
         Ok(length)
     }
 }

@@ -160,7 +160,8 @@ async fn uploads_stream_before_their_collection_costs_anybody_a_connection() {
             let (mut wire, _) = task.next().await;
             tokio::spawn(async move {
                 wire.0.read_exact(&mut vec![0; length]).await.unwrap();
-                wire.say(OK).await;
+                // The proxy must not offer this connection, which closes now, to an upload that comes late.
+                wire.say("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").await;
             });
         }
     });
@@ -178,6 +179,27 @@ async fn uploads_stream_before_their_collection_costs_anybody_a_connection() {
         assert!(client.hear("\r\n").await.contains("200"));
     }
     server.abort();
+}
+
+#[tokio::test]
+async fn uploads_that_were_collected_leave_room_for_those_that_come_later() {
+    let (front, (task, backend)) = (Front::start(false), Task::listen().await);
+    front.lead_to([backend]);
+    let (length, mut uploads) = (2 << 20, Vec::new());
+    // The task reads no body before all have arrived. As streams, they would take less than three quarters of the budget.
+    for _ in 0..24 {
+        let mut client = front.ask("POST", &format!("content-length: {length}\r\n\r\n")).await;
+        let answer = tokio::spawn(async move {
+            client.say(&"x".repeat(length)).await;
+            client.hear("\r\n").await
+        });
+        uploads.push((timeout(STUCK, task.next()).await.unwrap().0, answer));
+    }
+    for (mut wire, answer) in uploads {
+        wire.0.read_exact(&mut vec![0; length]).await.unwrap();
+        wire.say(OK).await;
+        assert!(answer.await.unwrap().contains("200"));
+    }
 }
 
 #[tokio::test]
