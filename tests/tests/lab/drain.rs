@@ -12,8 +12,9 @@ pub(super) const SHAPE: Shape = Shape { managers: 1, workers: 1 };
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// No registry listens there, so a host that lacks this image cannot get it.
 pub(super) const IMAGE: &str = "127.0.0.1:1/box:1";
-/// The arguments of a version that fails at once.
-pub(super) const BROKEN: [&str; 2] = ["--args", "sh -c 'exit 3'"];
+/// The arguments of a version that fails at once. With a short monitor time, its task could count as proven before a busy host
+/// has reported its end.
+pub(super) const BROKEN: [&str; 4] = ["--args", "sh -c 'exit 3'", "--update-monitor", "1m"];
 
 /// Runs a command on the manager.
 pub(super) fn shoal(lab: &Lab, line: &str) -> anyhow::Result<Output> {

@@ -294,7 +294,7 @@ services:
     command: $COMMAND
     secrets: [key]
     volumes: ['cache:/cache']
-    deploy: { restart_policy: { delay: 100ms }, update_config: { monitor: 1s } }
+    deploy: { restart_policy: { delay: 100ms }, update_config: { monitor: $MONITOR } }
 volumes:
   cache: { driver_opts: { type: tmpfs, device: tmpfs, o: size=$SIZE } }
 secrets:
@@ -306,7 +306,9 @@ fn a_start_that_would_fail_stops_no_task_and_a_broken_stack_is_rolled_back() -> 
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let deploy = |command: &str, size: &str, key: &str| {
-            fs::write(lab.dir("m1")?.join("stack.yml"), VERSIONS.replace("$COMMAND", command).replace("$SIZE", size))?;
+            // With a short monitor time, a task could count as proven before a busy host has reported its end.
+            let file = VERSIONS.replace("$MONITOR", if command == "idle" { "1s" } else { "1m" });
+            fs::write(lab.dir("m1")?.join("stack.yml"), file.replace("$COMMAND", command).replace("$SIZE", size))?;
             fs::write(lab.dir("m1")?.join("key.txt"), key)?;
             stack(lab, &["shop"])
         };

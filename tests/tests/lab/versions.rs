@@ -52,7 +52,7 @@ fn a_rollback_finds_its_secret_and_its_volume(lab: &Lab) -> anyhow::Result<()> {
     has(&shoal(lab, "secret rm old")?.failure(4)?, &["db"])?;
     ensure!(shoal(lab, "secret prune")?.success()?.is_empty());
 
-    notes(lab, "service update --args idle db")?;
+    notes(lab, "service update --args idle --update-monitor 1s db")?;
     has(&notes(lab, "secret rm old")?, &["keep the content of secret old for a rollback of db"])?;
     ensure!(!shoal(lab, "volume prune -af")?.success()?.contains("data"));
     eventually("only a rollback needs the volume", SETTLE_TIMEOUT, || {
