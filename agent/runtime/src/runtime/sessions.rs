@@ -97,7 +97,7 @@ impl Runtime {
             bytes.and_then(write).map_err(Error::file("write", &file))?;
             Ok(dir)
         });
-        let dir = dir.await?;
+        let mut dir = dir.await?;
         let (mut socket, theirs) = socket_pair(id)?;
         let program = &self.0.config.supervisor;
         let supervisor = program.path();
@@ -106,7 +106,12 @@ impl Runtime {
             .and_then(|mut command| command.stdin(theirs).stdout(Stdio::null()).stderr(Stdio::null()).spawn())
             .map_err(Error::file("run", supervisor))?;
         let mut read = BytesMut::new();
-        match tokio::time::timeout(START_TIMEOUT, session::next(&mut socket, &mut read)).await {
+        // The supervisor goes on if this future is dropped. Without the directory, it could not tell its process to start, which
+        // would stay in the container with descriptors of the host.
+        dir.disable_cleanup(true);
+        let report = tokio::time::timeout(START_TIMEOUT, session::next(&mut socket, &mut read)).await;
+        dir.disable_cleanup(false);
+        match report {
             Ok(Some(Frame::Running)) => Ok((socket, read)),
             Ok(Some(Frame::Failed(fault, reason))) => Err(refused(fault, reason)),
             Ok(_) => Err(failed(format!("its supervisor {} ended without a report", supervisor.display()))),

@@ -165,6 +165,29 @@ async fn the_next_daemon_follows_a_start_in_progress() {
 }
 
 #[tokio::test]
+async fn a_process_starts_also_if_the_daemon_stops_waiting_for_it() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    runtime.start(host.container("t1", "until [ -e /ran ]; do sleep 0.05; done")).await.unwrap();
+    let (go, waits) = (host.dir.path().join("go"), host.dir.path().join("waits"));
+    let script = format!(": >{}; until [ -e {} ]; do sleep 0.05; done; exec \"$@\"", waits.display(), go.display());
+    let stopping = host.open_with_script(&script).await;
+    let args = ["touch", "/ran"].map(String::from).to_vec();
+    let has_supervisor = async {
+        while !waits.exists() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        _ = stopping.exec_detached("t1", ExecConfig { args, ..ExecConfig::default() }) => panic!("it has not waited"),
+        () = within(has_supervisor) => {}
+    }
+    std::fs::write(go, "").unwrap();
+    assert_eq!(within(runtime.wait("t1")).await.unwrap().code, 0);
+    within(runtime.remove("t1")).await.unwrap();
+}
+
+#[tokio::test]
 async fn during_a_restart_in_progress_the_next_daemon_reports_the_last_exit() {
     let host = Host::new();
     let zero = host.open_with_busybox().await;
