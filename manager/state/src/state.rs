@@ -285,6 +285,20 @@ pub struct State {
     pub(crate) answer_order: imbl::Vector<RequestId>,
 }
 
+/// The compiler would derive both traits from all tables again for each method of a gRPC service, because it caches no result
+/// that involves a method's lifetimes. That more than doubles the time in which it checks `shoal-manager`.
+#[cfg(not(test))]
+#[allow(unsafe_code, reason = "it states what the compiler would derive")]
+mod auto_traits {
+    // SAFETY: the build of this crate's tests lacks these lines, and compiles only if the compiler derives both traits.
+    unsafe impl Send for super::State {}
+    // SAFETY: the same.
+    unsafe impl Sync for super::State {}
+}
+
+#[cfg(test)]
+const _: fn(&State) -> &(dyn Send + Sync) = |state| state;
+
 /// One network interface of a container that another runtime has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
