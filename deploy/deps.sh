@@ -1,4 +1,4 @@
-# Installs what Shoal's build, lab and tests need on Debian 12: `. deploy/deps.sh`, then `deps`. If nothing is missing,
+# Installs what Shoal's build, lab and tests need on Debian 12 or 13: `. deploy/deps.sh`, then `deps`. If nothing is missing,
 # it prints nothing and uses no network. Without root, it prints what root has to install.
 
 # cloud-init and systemd units run without HOME.
@@ -9,6 +9,9 @@ deps_repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 # The oldest compiler that works: the workspace's rust-version.
 rust_wanted() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$deps_repo/Cargo.toml"; }
+
+# The toolchain that is installed where none is new enough. CI denies clippy's warnings, and each version has new ones.
+rust_installed=1.95.0
 
 have() { command -v "$1" >/dev/null 2>&1; }
 
@@ -34,27 +37,31 @@ missing_for_lab() {
     have busybox && ! ldd "$(command -v busybox)" >/dev/null 2>&1 || echo busybox-static
     have tar || echo tar
     have jq || echo jq
-    have dig || echo dnsutils
+    have dig || echo bind9-dnsutils
     have curl || echo curl
     have restic || echo restic
 }
 
-missing_for_test() {
+# What the short suite needs beyond that.
+missing_for_short() {
     have nft || echo nftables
+    have iptables || echo iptables
     have conntrack || echo conntrack
-    have ethtool || echo ethtool
     have ping || echo iputils-ping
     have sysctl || echo procps
-    # For disks whose power is cut and syncs that fail: tests/src/faults.
-    have mkfs.ext4 || echo e2fsprogs
     have strace || echo strace
     have perl || echo perl
+}
+
+missing_for_test() {
+    missing_for_short
+    have ethtool || echo ethtool
+    # For disks whose power is cut: tests/src/faults.
+    have mkfs.ext4 || echo e2fsprogs
     # Other runtimes, for containers on Shoal's networks: tests/src/runtimes.
     have podman || echo podman
     have containerd && have ctr || echo containerd
     have runc || echo runc
-    ldconfig -p | grep libdevmapper >/dev/null || echo libdevmapper1.02.1
-    have iptables || echo iptables
     # A client of Docker's API: tests/tests/lab/engine.rs.
     /usr/bin/python3 -c 'import docker' 2>/dev/null || echo python3-docker
     # An ordinary gRPC client: docs/api.md.
@@ -77,8 +84,6 @@ missing_for_test() {
     have rpmbuild || echo rpm
     have git || echo git
     have ssh && have ssh-keygen || echo openssh-client
-    # For the sshd that `deps` unpacks.
-    ldconfig -p | grep libwrap.so >/dev/null || echo libwrap0
     # A CA, and clients of routes.
     have pebble || echo pebble
     have wrk || echo wrk
@@ -86,12 +91,8 @@ missing_for_test() {
     /usr/bin/python3 -c 'import h2' 2>/dev/null || echo python3-h2
     /usr/bin/python3 -c 'import socketio' 2>/dev/null || echo python3-socketio
     /usr/bin/python3 -c 'import requests' 2>/dev/null || echo python3-requests
-    # For the HAProxy that `deps` unpacks.
-    ldconfig -p | grep liblua5.3.so >/dev/null || echo liblua5.3-0
-    ldconfig -p | grep libopentracing-c-wrapper.so >/dev/null || echo libopentracing-c-wrapper0
     # For the tutorial's images. The database's own package is only unpacked.
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || echo python3-psycopg2
-    [ -e "/usr/lib/$(uname -m)-linux-gnu/libxml2.so.2" ] || echo libxml2
     # The guide to VPNs, on kernels with and without WireGuard.
     have wg-quick || echo wireguard-tools
     have wireguard-go || echo wireguard-go
@@ -136,11 +137,39 @@ install_packages() {
 # machine, and Docker would change its firewall. The tests only need the programs.
 docker_files=$deps_repo/target/docker
 PATH=$PATH:$docker_files/usr/sbin:$docker_files/usr/bin
-unpack() {
+
+# Prints the packages on which this one depends. Their names differ between the versions of Debian.
+depends_of() {
+    { apt-cache depends "$1" || { apt-get update -qq && apt-cache depends "$1"; }; } 2>/dev/null | sed -n 's/^ *Depends: //p'
+}
+
+# Unpacks a package there, and installs the libraries of its programs. PostgreSQL works without its compiler, LLVM.
+unpack() (
     echo "deps: unpacking $1 into $docker_files"
-    mkdir -p "$docker_files" && cd "$docker_files" && rm -f "$1"_*.deb || return
-    { apt-get download -qq "$1" || { apt-get update -qq && apt-get download -qq "$1"; }; } 2>/dev/null &&
-        dpkg -x "$1"_*.deb . && rm "$1"_*.deb
+    libraries=$(depends_of "$1" | grep '^lib' | grep -vE '^lib(js-|llvm|pam-)' | while read -r library; do
+        dpkg-query --show --showformat='${db:Status-Status}\n' "$library" 2>/dev/null | grep -qx installed || echo "$library"
+    done)
+    # shellcheck disable=SC2086  # one word a package
+    { [ -z "$libraries" ] || install_packages $libraries; } && mkdir -p "$docker_files" && cd "$docker_files" && rm -f "$1"_*.deb &&
+        { apt-get download -qq "$1" || { apt-get update -qq && apt-get download -qq "$1"; }; } 2>/dev/null &&
+        dpkg -x "$1"_*.deb . && rm "$1"_*.deb || { echo "deps: cannot unpack $1" >&2; exit 1; }
+)
+
+unpack_for_test() {
+    local server
+    have dockerd && have docker || unpack docker.io || return
+    # Debian 13 has packages of their own for this and for promtool.
+    have docker || unpack docker-cli || return
+    have docker-registry || unpack docker-registry || return
+    have sshd || unpack openssh-server || return
+    if ! compgen -G "$docker_files/usr/lib/postgresql/*/bin/psql" >/dev/null; then
+        server=$(depends_of postgresql | grep '^postgresql-[0-9]')
+        unpack "$server" && unpack "${server/-/-client-}" || return
+    fi
+    have promtool && have prometheus || unpack prometheus || return
+    have promtool || unpack promtool || return
+    have nginx || unpack nginx || return
+    have haproxy || unpack haproxy
 }
 
 # Downloads rustup from the server of the toolchains, so that no other server is needed, and checks its digest.
@@ -152,26 +181,26 @@ install_rustup() {
         curl --proto '=https' --tlsv1.2 -fsS --retry 3 "$url.sha256" |
         (cd "$dir" && awk '{ print $1 "  rustup-init" }' | sha256sum --check --status) &&
         chmod +x "$dir/rustup-init" &&
-        "$dir/rustup-init" -y -q --no-modify-path --profile minimal --component rustfmt --component clippy
+        "$dir/rustup-init" -y -q --no-modify-path --default-toolchain "$rust_installed" --profile minimal --component rustfmt --component clippy
     local status=$?
     rm -rf "$dir"
     return $status
 }
 
 install_rust() {
-    if have rustup; then
-        echo "deps: the toolchain is older than $(rust_wanted); installing the stable one"
-        rustup toolchain install stable --profile minimal --component rustfmt --component clippy || return
-    else
-        echo "deps: installing rustup and the stable toolchain for $(id -un)"
+    export RUSTUP_TOOLCHAIN=$rust_installed
+    if ! have rustup; then
+        echo "deps: installing rustup and Rust $rust_installed for $(id -un)"
         install_rustup || return
         hash -r
+    elif ! rustup toolchain list | grep -q "^$rust_installed-"; then
+        echo "deps: the toolchain is older than $(rust_wanted); installing Rust $rust_installed beside it"
+        rustup toolchain install "$rust_installed" --profile minimal --component rustfmt --component clippy || return
     fi
-    export RUSTUP_TOOLCHAIN=stable
     rust_is_new_enough
 }
 
-# deps [build] [lab] [test] [fuzz]: installs what these groups lack; by default, the first three. If it cannot, prints why
+# deps [build] [lab] [short] [test] [fuzz]: installs what these groups lack; by default, all but the last. If it cannot, prints why
 # and fails.
 deps() {
     [ $# -gt 0 ] || set -- build lab test
@@ -181,17 +210,7 @@ deps() {
         # shellcheck disable=SC2086  # one word a package
         install_packages $packages || { echo "deps: cannot install: $packages" >&2; return 1; }
     fi
-    if [[ " $* " == *" test "* ]]; then
-        have dockerd && have docker || (unpack docker.io) || { echo "deps: cannot unpack docker.io" >&2; return 1; }
-        have docker-registry || (unpack docker-registry) || { echo "deps: cannot unpack docker-registry" >&2; return 1; }
-        have sshd || (unpack openssh-server) || { echo "deps: cannot unpack openssh-server" >&2; return 1; }
-        [ -d "$docker_files/usr/lib/postgresql" ] || (unpack postgresql-15) || { echo "deps: cannot unpack postgresql-15" >&2; return 1; }
-        [ -e "$docker_files/usr/lib/postgresql/15/bin/psql" ] || (unpack postgresql-client-15) ||
-            { echo "deps: cannot unpack postgresql-client-15" >&2; return 1; }
-        have promtool && have prometheus || (unpack prometheus) || { echo "deps: cannot unpack prometheus" >&2; return 1; }
-        have nginx || (unpack nginx) || { echo "deps: cannot unpack nginx" >&2; return 1; }
-        have haproxy || (unpack haproxy) || { echo "deps: cannot unpack haproxy" >&2; return 1; }
-    fi
+    [[ " $* " != *" test "* ]] || unpack_for_test || return
     [[ " $* " != *" build "* ]] || rust_is_new_enough || install_rust ||
         { echo "deps: no Rust toolchain of $(rust_wanted) or newer" >&2; return 1; }
 }

@@ -11,8 +11,8 @@ use super::{
 use crate::lab::remote::laptop::{LAPTOP, Laptop};
 
 const SERVERS: [&str; 3] = ["m1", "m2", "m3"];
-/// Where `deploy/deps.sh` unpacks psql.
-const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/docker/usr/lib/postgresql/15/bin");
+/// Where `deploy/deps.sh` unpacks psql, as a pattern of the shell.
+const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/docker/usr/lib/postgresql/*/bin");
 const VISIT: &str = "curl -sSf https://shop.example.com";
 const KEY: &str = "shoal compose exec web cat /run/secrets/mail_key";
 
@@ -49,7 +49,7 @@ impl<'l> Reader<'l> {
     fn sh(&self, commands: &str) -> anyhow::Result<String> {
         let dir = self.guide.dir.display();
         let line = format!(
-            "set -e; cd '{dir}'; {PRELUDE} TMPDIR=$PWD/.. PATH={CLIENTS}:$PATH; unset COMPOSE_PROJECT_NAME\n{commands}"
+            "set -e; cd '{dir}'; {PRELUDE} TMPDIR=$PWD/.. PATH=$(echo {CLIENTS}):$PATH; unset COMPOSE_PROJECT_NAME\n{commands}"
         );
         self.laptop.sh(&line)?.success().with_context(|| commands.to_owned())
     }
