@@ -4,12 +4,12 @@
 #     lint.sh -p PACKAGE…    only these packages
 set -uo pipefail
 cd "$(dirname "$0")/.."
-. deploy/deps.sh
+. deploy/build.sh
 . deploy/steps.sh
 deps build || exit 1
 
-packages=("$@")
-[ $# -gt 0 ] && [ "$*" != --full ] || packages=(--workspace)
+[ $# -eq 0 ] || [ "$*" = --full ] || selected=("$@")
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-1}
 
 # The scripts in deploy/unchecked.txt are older than this check.
 scripts() {
@@ -17,14 +17,14 @@ scripts() {
 }
 
 step_with shellcheck scripts scripts
-step fmt cargo fmt "${packages[@]/#--workspace/--all}" --check
-step clippy cargo clippy --locked "${packages[@]}" --all-targets --quiet -- -D warnings
+step fmt cargo fmt "${selected[@]/#--workspace/--all}" --check
+step clippy in_build clippy --all-targets --quiet -- -D warnings
 if [ "$*" = --full ]; then
     # The program without its feature `host`. With the whole workspace selected, no dependency is checked again.
-    step client cargo clippy --locked --workspace --no-default-features --all-targets --quiet -- -D warnings
+    step client in_build clippy --no-default-features --all-targets --quiet -- -D warnings
     # Include private items, because readers mostly look up those.
-    step docs env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps --document-private-items --keep-going --quiet
-    step examples cargo test --locked --workspace --no-fail-fast --doc --quiet
+    RUSTDOCFLAGS=-Dwarnings step docs in_build doc --no-deps --document-private-items --keep-going --quiet
+    step examples in_build test --no-fail-fast --doc --quiet
 fi
 
 echo "lint: $([ ${#failed[@]} -eq 0 ] && echo "all steps ok" || echo "failed steps: ${failed[*]}")"

@@ -18,7 +18,7 @@ build() {
     local minutes=$((build_cpu_minutes / $(nproc) + 1)) begin=$SECONDS
     ((minutes >= build_least_minutes)) || minutes=$build_least_minutes
     echo "== build: about $minutes minutes the first time, with $(nproc) cores; the checks then take one more"
-    cargo build --locked --profile quick --bin shoal --bin shoal-supervisor && echo "      built quick/shoal in ${CARGO_TARGET_DIR:-target} after $((SECONDS - begin)) s"
+    build_program && echo "      built $built/shoal after $((SECONDS - begin)) s"
 }
 
 keep=no
@@ -45,9 +45,10 @@ elif [ -n "$release" ]; then
     shoal=$release/shoal
 else
     echo "== compilers and tools"
+    . deploy/build.sh
     deps build lab || exit 1
     build || exit 1
-    shoal=$(realpath "${CARGO_TARGET_DIR:-target}")/quick/shoal
+    shoal=$built/shoal
 fi
 lab=quickstart
 work=$(mktemp -d)
@@ -85,7 +86,7 @@ inside() {
     data=$("$shoal" lab --name "$lab" ls --format json | jq -r --arg h "$host" 'select(.host == $h) | .data')
     # shellcheck disable=SC2016  # for the inner shell
     on "$host" nsenter --net="/run/shoal/netns/$task" unshare -m sh -c \
-        'mount --bind "$0" "$(readlink -f /etc/resolv.conf)" && exec "$@"' "$data/containers/$task/resolv.conf" "$@"
+        'mount --bind "$0" /etc/resolv.conf && exec "$@"' "$data/containers/$task/resolv.conf" "$@"
 }
 fetch() { local host=$1 task=$2; shift 2; inside "$host" "$task" curl -sS --fail --max-time 3 "$@"; }
 name() { local host=$1 task=$2; shift 2; inside "$host" "$task" dig +short +time=1 +tries=1 @127.0.0.11 "$@"; }
@@ -112,9 +113,10 @@ import() { local h; for h in $hosts; do on "$h" shoal image import "$work/demo.t
 check "an image made of busybox is imported on every host" import
 
 echo "== networks"
-refused() { local said; said=$(ask "$@" 2>&1) && { echo "it was accepted"; return 1; }; echo "$said" | head -n1; }
+# refused REASON COMMAND…
+refused() { local said; said=$(ask "${@:2}" 2>&1) && { echo "it was accepted"; return 1; }; grep -m1 "$1" <<<"$said" || ! echo "$said"; }
 check "network blue, dual stack" ask network create -d overlay --ipv6 --subnet 192.168.10.0/24 blue
-check "an overlap that nobody asked for is refused" refused network create -d overlay --subnet 192.168.10.0/24 red
+check "an overlap that nobody asked for is refused" refused overlaps network create -d overlay --subnet 192.168.10.0/24 red
 check "with --allow-overlap red has the same subnet" ask network create -d overlay --allow-overlap --subnet 192.168.10.0/24 red
 
 echo "== services"
@@ -129,6 +131,7 @@ while read -r task host _; do client[$host]=$task; done < <(running client)
 
 name_is_vip() {
     local h
+    [ -n "$vip4" ] && [ -n "$vip6" ] || { echo "web has no VIP"; return 1; }
     for h in $hosts; do
         [ "$(name "$h" "${client[$h]}" web A)" = "$vip4" ] || { echo "$h: not $vip4"; return 1; }
         [ "$(name "$h" "${client[$h]}" web AAAA)" = "$vip6" ] || { echo "$h: not $vip6"; return 1; }
@@ -151,9 +154,12 @@ check "every replica answers by the name, from every host, v6" all_answer -6 htt
 
 read -r stranger stranger_host _ < <(running stranger)
 isolated() {
-    [ -z "$(name "$stranger_host" "$stranger" web A)" ] || { echo "the name is known"; return 1; }
-    fetch "$stranger_host" "$stranger" "http://$vip4/" 2>/dev/null && { echo "the VIP answers"; return 1; }
-    return 0
+    local own other
+    own=$(name "$stranger_host" "$stranger" stranger A) && [ -n "$own" ] || { echo "its own name is unknown: $own"; return 1; }
+    other=$(name "$stranger_host" "$stranger" web A) && [ -z "$other" ] || { echo "the name web gives: $other"; return 1; }
+    other=$(fetch "$stranger_host" "$stranger" "http://$vip4/" 2>&1)
+    # These statuses of curl mean that the connection was refused, or that it got no answer.
+    [[ $? =~ ^(7|28)$ ]] || { echo "the VIP gives: $other"; return 1; }
 }
 check "red, with the same subnet, neither knows nor reaches web" isolated
 
@@ -165,15 +171,17 @@ stale=$(running web | awk -v h="$victim" '$2 == h { print $3 }')
 for m in m1 m2 m3; do [ "$m" = "$victim" ] || [ "$m" = "$leader" ] || manager=$m; done
 "$shoal" lab --name "$lab" power-off "$victim" >/dev/null
 hosts=$(for h in $hosts; do [ "$h" = "$victim" ] || echo "$h"; done | xargs)
-replaced() { [ "$(running web | awk -v h="$victim" '$2 != h' | wc -l)" = 3 ]; }
+replaced() { [ -n "$victim" ] && [ "$(running web | awk -v h="$victim" '$2 != h' | wc -l)" = 3 ]; }
 begin=$SECONDS
 check "the tasks of $victim are replaced elsewhere" within 20 replaced
 echo "      after $((SECONDS - begin)) s; the node timeout is 5 s"
 not_stale() {
-    local h address
+    local h address known
+    [ -n "$stale" ] || { echo "$victim had no address"; return 1; }
     for h in $hosts; do
+        known=$(name "$h" "${client[$h]}" tasks.web A) && [ -n "$known" ] || { echo "$h knows no tasks.web: $known"; return 1; }
         for address in $stale; do
-            name "$h" "${client[$h]}" tasks.web A | grep -qx "$address" && { echo "$h still answers $address"; return 1; }
+            grep -qxF "$address" <<<"$known" && { echo "$h still answers $address"; return 1; }
         done
         for _ in $(seq 12); do
             fetch "$h" "${client[$h]}" http://web/ >/dev/null || { echo "from $h a request failed"; return 1; }

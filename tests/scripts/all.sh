@@ -38,8 +38,6 @@ if [ $only_lists = yes ]; then
 fi
 
 mkdir -p "$logs/release" || exit
-# As in test.sh, so that all parts share its build.
-export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-0}
 if [ ! -e "$logs/release.passed" ]; then
     files=${RELEASE:-$("$repo/deploy/dist.sh")} || exit
     cp -rT "$files" "$logs/files" || exit

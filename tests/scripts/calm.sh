@@ -3,11 +3,10 @@
 # calm.sh [MINUTES], by default 10. Needs root. SHOAL=PROGRAM uses an existing build.
 set -uo pipefail
 cd "$(dirname "$0")/../.." || exit
-. deploy/deps.sh
+. deploy/build.sh
 . deploy/checks.sh
 deps build lab || exit
-[ -n "${SHOAL:-}" ] || cargo build --locked --quiet --bin shoal || exit
-shoal=${SHOAL:-$PWD/target/debug/shoal}
+shoal=$(program_or_build "${SHOAL:-}") || exit
 work=$(mktemp -d)
 burners=()
 

@@ -3,13 +3,12 @@
 # from conda-forge, into target/newer. Needs micromamba and root. With --fetch, it only installs them.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-. deploy/deps.sh
+. deploy/build.sh
 deps
 
 tests/scripts/newer.sh --fetch
 [ -e "$docker_files/usr/bin/docker" ] || (unpack docker.io)
 have ansible-playbook || install_packages ansible
 [ "$*" != --fetch ] || exit 0
-# The same packages as in deploy/test.sh, so that nothing is compiled twice.
-cargo build --locked --workspace --bins --tests --examples --quiet
-cargo test --locked --workspace --test it -- --ignored --test-threads 1 lab::api_cluster lab::api_host
+build_tests --quiet
+in_build test --test it -- --ignored --test-threads 1 lab::api_cluster lab::api_host

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Takes the project of tests/testdata/compose through its steps with Docker Compose 5.5 on Debian's Docker Engine, and with
 # Shoal on three hosts. It records Compose's answers for CI, and fails unless Shoal's differ just as differences.txt says.
-#     compose-answers.sh [PROGRAM [docker|shoal]]      (default: target/debug/shoal, and both)
+#     compose-answers.sh [PROGRAM [docker|shoal]]      (default: a build of this checkout, and both)
 # Compose comes from conda-forge, into target/compose-5.5. Needs micromamba and root.
 set -eu
 repo=$(realpath "$(dirname "$0")/../..")
-shoal=$(realpath "${1:-$repo/target/debug/shoal}")
 data=$repo/tests/testdata/compose programs=$repo/target/compose-5.5 name=answers$$
-. "$repo/deploy/deps.sh"
+. "$repo/deploy/build.sh"
 . "$repo/deploy/checks.sh"
 deps lab test
+shoal=$(program_or_build "${1:-}")
 work=$(mktemp -d /var/tmp/shoal.XXXXXX)
 lab() { "$shoal" lab --name "$name" "$@"; }
 on() { lab exec "$1" -- env PATH="$(dirname "$shoal"):$PATH" DOCKER_CONFIG="$work" DOCKER_HOST=unix:///run/docker.sock "${@:2}"; }

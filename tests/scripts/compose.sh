@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Tries Docker's API with Docker Compose 5, Docker's command 29 and Testcontainers for Python:
-#     compose.sh [PROGRAM]      (default: target/debug/shoal)
+#     compose.sh [PROGRAM]      (default: a build of this checkout)
 # The first two come from conda-forge and the third from PyPI, into target/compose. Needs micromamba and root.
 # shellcheck disable=SC2016,SC2317 # other shells expand the quoted text, and `check` calls the functions
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
-shoal=${1:-$repo/target/debug/shoal}
+shoal=${1:-}
 dir=$repo/target/compose
 [ -e "$dir/bin/docker" ] || micromamba create -y -q -p "$dir" -c conda-forge docker-cli=29 docker-compose=5 python=3.12 pip || exit
 "$dir/bin/python" -c 'import testcontainers' 2>/dev/null || "$dir/bin/python" -m pip install -q 'testcontainers==4.*' || exit

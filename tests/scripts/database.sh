@@ -3,14 +3,14 @@
 # managers and two workers. After each step it has to run on the expected host, with the same rows.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
-shoal=$(realpath "${1:-$repo/target/debug/shoal}")
 if [ "$(id -u)" -ne 0 ]; then
     echo "database: run as root" >&2
     exit 1
 fi
-. "$repo/deploy/deps.sh"
+. "$repo/deploy/build.sh"
 . "$repo/tests/scripts/vm/registry.sh"
 deps lab test
+shoal=$(program_or_build "${1:-}")
 have psql || install_packages postgresql-client
 build_images
 

@@ -4,9 +4,8 @@
 #     docker-networks.sh            records the sequences of tests/testdata/docker-networks.txt again
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-. deploy/deps.sh
+. deploy/build.sh
 [ $# -eq 0 ] || export SHOAL_TEST_SEEDS=$1
 deps
-# The same packages as in deploy/test.sh, so that nothing is compiled twice.
-cargo build --locked --workspace --bins --tests --examples --quiet
-cargo test --locked --workspace --test it -- --ignored names_and_paths_are_those_of_a_running_docker
+build_tests --quiet
+in_build test --test it -- --ignored names_and_paths_are_those_of_a_running_docker

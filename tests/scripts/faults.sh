@@ -5,11 +5,11 @@
 # The managers' disks are ext4 in image files. EXT4_IOC_SHUTDOWN cuts their power.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-. deploy/deps.sh
+. deploy/build.sh
 if [ "$(id -u)" -ne 0 ]; then
     echo "faults: run as root: it mounts file systems and stops processes" >&2
     exit 1
 fi
 deps
-cargo build --locked --quiet --workspace --bin shoal --example faults
-exec "$(realpath "${CARGO_TARGET_DIR:-target}")/debug/examples/faults" "${@:-10}"
+build_program --quiet --example faults
+exec "$built/examples/faults" "${@:-10}"

@@ -10,13 +10,13 @@ if [ "$(id -u)" -ne 0 ]; then
     echo "front: run as root" >&2
     exit 1
 fi
-. "$repo/deploy/deps.sh"
+. "$repo/deploy/build.sh"
 deps lab test
 have hey || install_packages hey
 old=${1:-580a2f86}
 [ -f "$old" ] || old=$("$repo/tests/scripts/release.sh" --build "$old")
 old=$(realpath "$old")
-shoal=$(realpath "${2:-$repo/target/debug/shoal}")
+shoal=$(program_or_build "${2:-}")
 
 name=front$$
 work=$(mktemp -d)

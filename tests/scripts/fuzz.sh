@@ -18,7 +18,7 @@ out=$(realpath -m "${CARGO_TARGET_DIR:-target}/fuzz")
 # features of the tests, and are not compiled again.
 programs=$(
     SHOAL_FUZZ_LIBRARY=$(libfuzzer) RUSTC_WORKSPACE_WRAPPER=$PWD/tests/fuzz/rustc.sh \
-        cargo test --locked --no-run --lib --bin shoal --message-format=json-render-diagnostics \
+        cargo test --locked --profile quick --no-run --lib --bin shoal --message-format=json-render-diagnostics \
         --package=shoal{,-compose,-dns,-guest,-image,-manager,-proxy,-raft,-template,-tests} | jq -r '.executable // empty'
 )
 

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Installs and upgrades packages on three hosts with systemd, while things go wrong: installs.sh COMMIT [PROGRAM]
-# The upgrade is from that release to PROGRAM (default: target/debug/shoal). A stand-in for ssh enters the
+# The upgrade is from that release to PROGRAM (default: a build of this checkout). A stand-in for ssh enters the
 # hosts. The judge is the process that systemd runs on each. Needs root.
 # shellcheck disable=SC2016,SC2317 # the hosts' shells expand the quoted text, and `check` calls the functions
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../.." && pwd)
 [ $# -eq 1 ] || [ $# -eq 2 ] || { echo "usage: installs.sh COMMIT [PROGRAM]" >&2; exit 2; }
-shoal=${2:-$repo/target/debug/shoal}
+. "$repo/deploy/build.sh"
+shoal=$(program_or_build "${2:-}") || exit
 old=$("$repo/tests/scripts/release.sh" --build "$1") || exit
 # shellcheck source=tests/scripts/systemd-lan.sh
 . "$repo/tests/scripts/systemd-lan.sh" "$1" "$shoal"

@@ -1,13 +1,13 @@
 # A lab for a script that prints checks: `. tests/scripts/lab.sh`. The caller sets `repo`, and `shoal`, the path of the
-# program. The manager m1 serves Docker's API, the worker w1 does not, and both have the image `demo`. The lab and the
+# program, or nothing for a build of this checkout. The manager m1 serves Docker's API, the worker w1 does not, and both have the image `demo`. The lab and the
 # directory `work` are removed when the script ends.
 # shellcheck shell=bash disable=SC2154 # the caller sets variables
 
 [ "$(id -u)" -eq 0 ] || { echo "$(basename "$0" .sh): run as root" >&2; exit 1; }
-. "$repo/deploy/deps.sh"
+. "$repo/deploy/build.sh"
 . "$repo/deploy/checks.sh"
 deps lab test || exit 1
-shoal=$(realpath "$shoal")
+shoal=$(program_or_build "$shoal") || exit 1
 name=$(basename "$0" .sh)$$
 work=$(mktemp -d /var/tmp/shoal.XXXXXX)
 lab() { "$shoal" lab --name "$name" "$@"; }

@@ -3,13 +3,13 @@
 # --resolve-early they do not. It runs in a lab, with the etcd and etcdctl of PATH, or else Debian's.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
-shoal=$(realpath "${1:-$repo/target/debug/shoal}")
 if [ "$(id -u)" -ne 0 ]; then
     echo "members: run as root" >&2
     exit 1
 fi
-. "$repo/deploy/deps.sh"
+. "$repo/deploy/build.sh"
 deps lab test
+shoal=$(program_or_build "${1:-}")
 have etcdctl || install_packages etcd-server etcd-client
 
 name=members$$

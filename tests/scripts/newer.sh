@@ -4,7 +4,7 @@
 # With --fetch, it only downloads them.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-. deploy/deps.sh
+. deploy/build.sh
 deps
 
 dir=$PWD/target/newer
@@ -13,7 +13,6 @@ if [ ! -e "$dir/bin/kube-apiserver" ] || [ ! -e "$dir/bin/rclone" ]; then
         grpcurl traefik=3 docker-cli=29 opentofu=1 terraform-provider-docker=4 rclone=1
 fi
 [ "$*" != --fetch ] || exit 0
-# The same packages as in deploy/test.sh, so that nothing is compiled twice.
-cargo build --locked --workspace --bins --tests --examples --quiet
-cargo test --locked --workspace --test it -- --ignored --test-threads 1 lab::guests::newer lab::engine lab::guides::traefik \
+build_tests --quiet
+in_build test --test it -- --ignored --test-threads 1 lab::guests::newer lab::engine lab::guides::traefik \
     lab::sockets lab::api_cluster::command lab::guides::tutorial lab::guides::api lab::guides::kubernetes

@@ -3,7 +3,7 @@
 # release.sh COMMIT           records what that release has promised in tests/testdata/releases/COMMIT, for the tests
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-. deploy/deps.sh
+. deploy/build.sh
 if [ $# -ne 1 ] && { [ $# -ne 2 ] || [ "$1" != --build ]; }; then
     echo "usage: release.sh [--build] COMMIT" >&2
     exit 2
@@ -29,5 +29,5 @@ if [ "$1" = --build ]; then
     exit
 fi
 deps
-cargo build --locked --quiet --workspace --bin shoal --example release
-exec "$releases/../debug/examples/release" "$program" "$sources" "tests/testdata/releases/$commit"
+build_program --quiet --example release
+exec "$built/examples/release" "$program" "$sources" "tests/testdata/releases/$commit"

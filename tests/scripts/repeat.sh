@@ -11,10 +11,9 @@ if ! [[ $tries =~ ^[1-9][0-9]*$ ]] || [ $# -lt 2 ]; then
     exit 2
 fi
 shift
-. deploy/deps.sh
+. deploy/build.sh
 deps
-# The same build as in test.sh.
-program=$(cargo build --locked --quiet --workspace --bins --tests --examples --message-format json-render-diagnostics |
+program=$(build_tests --quiet --message-format json-render-diagnostics |
     jq -r 'select(.target.src_path // "" | endswith("/tests/tests/main.rs")).executable // empty')
 kept=$PWD/target/repeat
 mkdir -p "$kept"

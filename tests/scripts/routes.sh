@@ -2,14 +2,15 @@
 # Asks a route with wrk (HTTP/1.1) and h2load (HTTP/2) through each of three lab hosts, from outside and over TLS, while the
 # cluster changes. Fails if a request does. Then it cuts the power of each host.
 #
-#   tests/scripts/routes.sh [OLD [NEW]]     two different builds with routes; by default the debug and the release build
+#   tests/scripts/routes.sh [OLD [NEW]]     two different builds with routes; by default the quick and the release build
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 [ "$(id -u)" -eq 0 ] || { echo "routes: run as root" >&2; exit 1; }
-. "$repo/deploy/deps.sh"
+. "$repo/deploy/build.sh"
 . "$repo/deploy/checks.sh"
 deps lab test || exit 1
-old=$(realpath "${1:-$repo/target/debug/shoal}") shoal=$(realpath "${2:-$repo/target/release/shoal}")
+old=$(program_or_build "${1:-}") || exit 1
+shoal=$(realpath "${2:-$repo/target/release/shoal}")
 name=routes$$ work=$(mktemp -d /var/tmp/shoal.XXXXXX) hosts="m1 m2 m3" floating=172.31.0.250
 lab() { "$shoal" lab --name "$name" "$@"; }
 ask() { lab exec "${manager:-m1}" -- "$shoal" "$@"; }

@@ -3,10 +3,9 @@
 # rewrites tests/tests/lab/shapes/docker.txt, with which CI repeats the comparison. Needs root.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-. deploy/deps.sh
+. deploy/build.sh
 deps
 
-# The same packages as in deploy/test.sh, so that nothing is compiled twice.
-cargo build --locked --workspace --bins --tests --examples --quiet
-cargo test --locked --workspace --test it -- --ignored lab::shapes
-cargo test --locked --workspace --test it -- lab::shapes
+build_tests --quiet
+in_build test --test it -- --ignored lab::shapes
+in_build test --test it -- lab::shapes

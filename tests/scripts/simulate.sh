@@ -6,19 +6,20 @@
 # The exit status is 0 if all checks passed. Add a seed that failed to manager/raft/simulate/regressions.txt.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-. deploy/deps.sh
+. deploy/build.sh
 deps build
 
 # With the whole workspace selected, all dependencies are those of the tests. Only two crates are compiled again.
-simulated=(--locked --workspace --features shoal-raft/sim --bin shoal-simulate --test simulation)
+simulated=(--features shoal-raft/sim --bin shoal-simulate --test simulation)
 for crate in shoal-raft shoal-state; do
-    simulated+=(--config "profile.dev.package.$crate.opt-level=3")
+    simulated+=(--config "profile.quick.package.$crate.opt-level=3")
 done
 
 if [ "$*" = --check ]; then
-    cargo clippy "${simulated[@]}" -- -D warnings
+    in_build clippy "${simulated[@]}" -- -D warnings
     # One test at a time, because each uses all cores.
-    exec cargo test "${simulated[@]}" -- --test-threads=1
+    in_build test "${simulated[@]}" -- --test-threads=1
+    exit
 fi
-cargo build --quiet "${simulated[@]}"
-exec "${CARGO_TARGET_DIR:-target}/debug/shoal-simulate" "$@"
+in_build build --quiet "${simulated[@]}"
+exec "$built/shoal-simulate" "$@"

@@ -9,14 +9,15 @@
 # shellcheck disable=SC2317 # `check` calls the functions
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
-part=${1:-} shoal=${3:-$repo/target/debug/shoal}
+part=${1:-} shoal=${3:-}
 case $part in
     whole) count=${2:-50} ;;
     pause | bytes | files) count=${2:-10} ;;
     faults)
-        cd "$repo" && . deploy/deps.sh && tests/scripts/newer.sh --fetch || exit 1
-        cargo build --locked --workspace --bins --tests --examples --quiet || exit 1
-        exec cargo test --locked --workspace --test it -- --ignored --nocapture lab::snapshots::faults
+        cd "$repo" && . deploy/build.sh && tests/scripts/newer.sh --fetch || exit 1
+        build_tests --quiet || exit 1
+        in_build test --test it -- --ignored --nocapture lab::snapshots::faults
+        exit
         ;;
     *) sed -n '2,8s/^# \?//p' "$0" >&2; exit 2 ;;
 esac

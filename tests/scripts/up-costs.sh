@@ -5,7 +5,7 @@
 # shellcheck disable=SC2016 # the shell of the host expands these lines
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
-shoal=${1:-$repo/target/debug/shoal}
+shoal=${1:-}
 . "$repo/tests/scripts/lab.sh"
 cd "$work" && mkdir -p app tmp && cp demo.tar app || exit 1
 printf '[storage]\ndriver = "overlay"\ngraphroot = "%s/store"\nrunroot = "/run/store"\n' "$work" >storage.conf

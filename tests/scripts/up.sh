@@ -5,7 +5,7 @@
 # shellcheck disable=SC2317 # `check` calls the functions
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
-shoal=${1:-$repo/target/debug/shoal}
+shoal=${1:-}
 builders=("${@:2}")
 [ $# -gt 1 ] || builders=(docker podman podman-docker buildah)
 . "$repo/tests/scripts/lab.sh"

@@ -4,19 +4,16 @@
 # The first lab has an object of each kind. In the second, clients write and ask for pages meanwhile. The exit status is 0
 # if no object or write was lost, no request failed, and no task was restarted.
 #
-# upgrade.sh --build: builds only the program to which the tests upgrade (target/debug/shoal-next). It is this version with
+# upgrade.sh --build: builds only the program to which the tests upgrade (target/quick/shoal-next). It is this version with
 # one more feature level, command and field.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-. deploy/deps.sh
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
+. deploy/build.sh
 
 if [ "$*" = --build ]; then
-    # The example is there for cargo: a build with tests or examples has other features than one without, and would
-    # compile every dependency again.
-    cargo build --locked --quiet --workspace --bin shoal --example supervisor --features shoal/next-level
-    rm -f "$target/shoal-next"
-    mv "$target/shoal" "$target/shoal-next"
+    build_program --quiet --features shoal/next-level
+    rm -f "$built/shoal-next"
+    mv "$built/shoal" "$built/shoal-next"
     exit
 fi
 if [ $# -gt 2 ]; then
@@ -30,8 +27,8 @@ fi
 deps
 old=${1:-580a2f86}
 [ -f "$old" ] || old=$(tests/scripts/release.sh --build "$old")
-cargo build --locked --quiet --workspace --bin shoal --example upgrade
-"$target/examples/upgrade" "$old" "${2:-$target/shoal}"
+build_program --quiet --example upgrade
+"$built/examples/upgrade" "$old" "${2:-$built/shoal}"
 # Only a release with `up` can deploy the database.
 [ $# -eq 2 ] || ! "$old" up --help >/dev/null 2>&1 ||
-    SHOAL_TEST_RELEASE=$(realpath "$old") cargo test --locked --quiet --workspace --test it -- --ignored lab::marks::postgres
+    SHOAL_TEST_RELEASE=$(realpath "$old") in_build test --quiet --test it -- --ignored lab::marks::postgres

@@ -13,7 +13,7 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 seed=${1:-$RANDOM}
-. "$repo/deploy/deps.sh"
+. "$repo/deploy/build.sh"
 . "$repo/tests/scripts/vm/registry.sh"
 deps lab test
 steps=${2:-200}
@@ -21,8 +21,8 @@ steps=${2:-200}
 if [ -z "${SHOAL:-}" ]; then
     deps build
     cd "$repo"
-    cargo build --locked --quiet --workspace --bin shoal --example year
-    SHOAL=${CARGO_TARGET_DIR:-target}/debug/shoal
+    build_program --quiet --example year
+    SHOAL=$built/shoal
 fi
 
 work=$(mktemp -d)
