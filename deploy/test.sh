@@ -1,77 +1,77 @@
 #!/usr/bin/env bash
 # Runs the checks of the project:
-#     test.sh                      as in CI: lint, the tests of every feature, and three virtual machines
-#     test.sh --full               also the slow tests, and all that needs a second build; run it before a release
+#     test.sh                      the short suite: nearly all tests of the crates, and labs for the core
+#     test.sh --rest               what CI runs after it: lint, the other tests, and three virtual machines
+#     test.sh --full               both, the slow tests, and all that needs a second build; run it before a release
 #     test.sh --changed [COMMIT]   lint, and the tests for what has changed since COMMIT (default: HEAD)
-#     test.sh --quick              only the crates whose tests need no root
+#     test.sh --quick              only the tests that need no root
 #     test.sh -p PACKAGE…          lint and tests of these packages
 # All steps run, even after a failure. The last line counts the tests, and the exit status is 0 if all steps passed.
 set -uo pipefail
-cd "$(dirname "$0")/.."
-. deploy/deps.sh
+cd "$(dirname "$0")/.." || exit
+. deploy/build.sh
 . deploy/steps.sh
+. deploy/suites.sh
 
-if [ "$*" = --quick ]; then
-    deps build || exit 1
-    # One selection of packages, so that their dependencies are compiled once.
-    exec cargo test --locked --no-fail-fast --lib --tests --quiet \
-        --package=shoal-{common,template,proto,state,control,plan,guest,compose,flags,docker,client,swarm}
-fi
+usage() { sed -n '2,8s/^# //p' deploy/test.sh; }
 
-usage() { sed -n '2,7s/^# //p' deploy/test.sh; }
-
-packages=(--workspace)
-# A test whose name begins with `slow_` runs only with --full.
-selection=(-- --skip ::slow_)
+# The suites of tests/suites.txt that run, the groups of deps.sh that they need, and a filterset that narrows them.
+suites="quick short rest" tools="lab test" filter='all()'
 case ${1:-} in
-    '') mode=ci ;;
-    --full) mode=full selection=() ;;
+    '') mode=short suites="quick short" tools="lab short" ;;
+    --quick) mode=quick suites=quick tools= ;;
+    --rest) mode=rest suites=rest ;;
+    --full) mode=full suites="$suites slow" ;;
     --changed) mode=changed ;;
-    -p* | --package* | --workspace) mode=packages packages=("$@") ;;
+    -p* | --package* | --workspace) mode=packages selected=("$@") ;;
     -h | --help) usage; exit ;;
     *) mode= ;;
 esac
 case $mode:$# in
-    ci:0 | full:1 | changed:[12] | packages:*) ;;
+    short:0 | quick:1 | rest:1 | full:1 | changed:[12] | packages:*) ;;
     *) echo "test: unknown arguments: $*" >&2; usage >&2; exit 2 ;;
 esac
-if [ "$mode" = changed ]; then
+is() { [[ " $* " == *" $mode "* ]]; }
+if is changed; then
     since=$(git rev-parse --quiet --verify "${2:-HEAD}^{commit}") || { echo "test: ${2:-HEAD} is not a commit" >&2; exit 2; }
-    cargo nextest --version >/dev/null 2>&1 ||
-        { echo "test: --changed needs nextest: cargo install --locked cargo-nextest" >&2; exit 2; }
+    has_nextest || { echo "test: --changed needs nextest: cargo install --locked cargo-nextest" >&2; exit 2; }
     changes=$(git diff --name-only --no-renames "$since"; git ls-files --others --exclude-standard)
     [ -n "$changes" ] || { echo "test: nothing has changed since ${2:-HEAD}"; exit; }
     filter=$(deploy/affected.sh <<<"$changes") || exit
-    selection=(--filterset "$filter" "${selection[@]}")
 fi
-is() { [[ " $* " == *" $mode "* ]]; }
 # Whether a path that matches this pattern has changed, with --changed.
 changed() { grep -qE "$1" <<<"${changes:-}"; }
 
-if is ci full; then
-    # Such a run compiles everything once, and a panic names its line without debug information too.
-    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-0}
-fi
+# Somebody who edits compiles again and again. The other modes use the crates as the quickstart has compiled them.
+if is changed packages; then incremental=1; else incremental=0; fi
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-$incremental}
 
-if [ "$(id -u)" -ne 0 ]; then
-    echo "test: run as root: the tests create network namespaces, nftables tables, mounts and cgroups" >&2
-    exit 1
+is_root() { [ "$(id -u)" -eq 0 ]; }
+wanted=$suites
+if ! is_root && ! is quick; then
+    ! is rest full || { echo "test: run $1 as root: its tests create network namespaces, mounts and cgroups" >&2; exit 1; }
+    echo "test: without root, this runs only the tests that need none; the others create network namespaces, mounts and cgroups"
+    suites=quick tools=
 fi
 deps build || exit 1
 
-output=$(mktemp)
-fetching=$(mktemp -d)
+work=$(mktemp -d)
+output=$work/output
 linter=
-trap '[ -z "$linter" ] || kill -- -"$linter"; rm -rf "$output" "$fetching"' EXIT
+trap '[ -z "$linter" ] || kill -- -"$linter"; rm -rf "$work"' EXIT
+# A test that cannot run on this machine adds a line to this file.
+export SHOAL_TEST_SKIPPED=$work/skipped
+touch "$output" "$SHOAL_TEST_SKIPPED" "$work/tests" "$work/began"
 
 # Installs and downloads what the later steps need. It mostly waits, so it runs beside the first ones.
 fetch() {
-    deps lab test || return
-    is ci full || return 0
+    # shellcheck disable=SC2086 # a list of names
+    [ -z "$tools" ] || deps $tools || return
+    is rest full || return 0
     have vagrant || install_packages vagrant
     # If one of these fails, the step that needs it tries again.
-    [ "$(uname -m)" != x86_64 ] || (repo=$PWD work=$fetching && . tests/scripts/vm/machine.sh && kernel)
-    ! have micromamba || is ci || tests/scripts/newer.sh --fetch
+    [ "$(uname -m)" != x86_64 ] || (repo=$PWD && . tests/scripts/vm/machine.sh && kernel)
+    ! have micromamba || is rest || tests/scripts/newer.sh --fetch
     ! have micromamba || deploy/audit.sh --fetch
     ! have micromamba || deploy/lint-page.sh --fetch
     return 0
@@ -80,23 +80,37 @@ fetch() {
 fetched() {
     local status=0
     wait "$fetcher" || status=$?
-    cat "$fetching/log"
+    cat "$work/fetched"
     return $status
 }
 
+build() {
+    # The labs run the program, which is of another package.
+    [[ ${selected[*]} != *shoal-tests* ]] || build_program --quiet || return
+    build_tests --quiet --message-format=json-render-diagnostics | test_programs | tests_of_programs |
+        with_suites tests/suites.txt >"$work/tests"
+}
+
+# Prints the tests of these suites.
+tests_in() { awk -v suites=" $* " 'index(suites, " " $1 " ")' "$work/tests"; }
+
 tests() {
-    if cargo nextest --version >/dev/null 2>&1; then
-        cargo nextest run --locked "${packages[@]}" --no-fail-fast --no-tests=pass "${selection[@]}" 2>&1 | tee -a "$output"
+    local total
+    # Only nextest knows what a filterset selects.
+    is changed || total=$(tests_in "$suites" | wc -l)
+    tests_in "$suites" | if has_nextest; then
+        nextest_tests "$filter"
     else
-        cargo test --locked "${packages[@]}" --no-fail-fast --tests "${selection[@]}" 2>&1 | tee -a "$output"
-    fi
+        # Some of the other tests need the whole machine.
+        plain_tests "$(if is short quick; then echo 2; else echo 1; fi)"
+    fi | progress "${total:-}" | tee -a "$output"
 }
 
 # Tests of clusters mostly wait, and these checks only compute. So they get the time that the tests leave. The kernel
 # shares the processors among sessions before it looks at the priority of a process (sched(7), "autogroup").
 start_lint() {
     setsid sh -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec chrt --idle 0 "$@"' sh deploy/lint.sh "$@" \
-        </dev/null >"$fetching/lint" 2>&1 &
+        </dev/null >"$work/lint" 2>&1 &
     linter=$!
 }
 
@@ -104,7 +118,7 @@ linted() {
     local status=0
     wait "$linter" || status=$?
     linter=
-    tee -a "$output" <"$fetching/lint"
+    tee -a "$output" <"$work/lint"
     return $status
 }
 
@@ -144,54 +158,61 @@ count() {
 # The 20 slowest tests of this run, if nextest has recorded them.
 slowest() {
     local record=target/nextest/default/junit.xml
-    [ "$record" -nt "$fetching/began" ] || return 0
+    [ "$record" -nt "$work/began" ] || return 0
     echo "== the slowest tests"
     sed -nE 's/.*<testcase name="([^"]*)" classname="([^"]*)".* time="([0-9]+).*/\3 \2 \1/p' "$record" | sort -rn |
         awk 'NR <= 20 { printf "%6d s  %s %s\n", $1, $2, $3 }'
 }
 
-touch "$fetching/began"
-! is ci full || echo "test: from a new clone this takes up to an hour on two cores; 'deploy/test.sh --changed' is quicker"
-fetch </dev/null >"$fetching/log" 2>&1 &
+# Says what this run has not checked.
+left_out() {
+    local suite missing=()
+    sed 's/^/== skipped: /' "$SHOAL_TEST_SKIPPED"
+    for suite in $wanted; do [[ " $suites " == *" $suite "* ]] || missing+=("$suite"); done
+    [ ${#missing[@]} -eq 0 ] || echo "== left out: $(tests_in "${missing[@]}" | wc -l) tests that need root; run this again as root"
+    ! is quick || echo "== left out: $(tests_in short | wc -l) tests that need root; run ./deploy/test.sh as root"
+    ! is quick short ||
+        echo "== left out: $(tests_in rest | wc -l) longer tests, lint and three virtual machines; run ./deploy/test.sh --rest as root"
+    ! is quick short rest ||
+        echo "== left out: $(tests_in slow | wc -l) slow tests, the simulation and others' newer programs; run ./deploy/test.sh --full as root"
+}
+
+fetch </dev/null >"$work/fetched" 2>&1 &
 fetcher=$!
 
-# The program to which a test upgrades a cluster. It comes first, because both builds write target/debug/shoal.
+# The program to which a test upgrades a cluster. It comes first, because both builds write the same file.
 ! is full || step next tests/scripts/upgrade.sh --build
-# All steps select the same packages, so that each dependency is compiled only once. `--tests` beside `--bins` gives both
-# the same features. The lab tests run the `shoal` binary that `--bins` leaves in the target directory.
-step build cargo build --locked "${packages[@]}" --bins --tests --examples --quiet
+step build build
 build_status=$?
 step deps fetched || exit 1
-before=$(belongings)
-if is full; then start_lint --full; else start_lint "${packages[@]}"; fi
+[ -z "$tools" ] || before=$(belongings)
+if is full; then start_lint --full; elif ! is short quick; then start_lint "${selected[@]}"; fi
 if [ $build_status -eq 0 ]; then step tests tests; else skip tests "the build has failed"; fi
-if is ci full; then
+if is rest full; then
     step_with vagrant vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
         VAGRANT_DOTFILE_PATH="$PWD/target/vagrant/machines" vagrant validate --ignore-provider
     if [ $build_status -eq 0 ] && [ "$(uname -m)" = x86_64 ]; then
-        step machines tests/scripts/vm/cluster.sh --short target/debug/shoal
+        step machines tests/scripts/vm/cluster.sh --short "$built/shoal"
     else
         skip machines "they need a build for x86_64"
     fi
 fi
 if is full; then step_with micromamba newer counted tests/scripts/newer.sh; fi
-if is ci full || changed '^(Cargo\.lock|deny\.toml)'; then step_with micromamba audit deploy/audit.sh; fi
-if is ci full || changed '^cli/src/ui/|\.py$'; then step_with micromamba page deploy/lint-page.sh; fi
-if is ci full || changed '^\.github/'; then step_with micromamba workflows deploy/lint-workflows.sh; fi
+if is rest full || changed '^(Cargo\.lock|deny\.toml)'; then step_with micromamba audit deploy/audit.sh; fi
+if is rest full || changed '^cli/src/ui/|\.py$'; then step_with micromamba page deploy/lint-page.sh; fi
+if is rest full || changed '^\.github/'; then step_with micromamba workflows deploy/lint-workflows.sh; fi
 
-step lint linted
+[ -z "$linter" ] || step lint linted
 # The simulation has a build of its own, and uses all cores.
 if is full || changed '^manager/(raft|state)/'; then step simulation counted tests/scripts/simulate.sh --check; fi
-step left left
+[ -z "$tools" ] || step left left
 
-slowest
-echo "== the time of each step; lint runs beside the tests, so only its rest counts"
+is short quick || slowest
+echo "== the time of each step$(is short quick || echo "; lint runs beside the tests, so only its rest counts")"
 printf '%s\n' "${step_times[@]}"
-! is ci || echo "== only --full runs the slow tests, and the steps next, newer and simulation"
-passed=$(count passed)
-broken=$(( $(count failed) + $(count 'timed out') ))
-ignored=$(( $(count ignored) + $(count skipped) ))
-echo "test: $passed passed, $broken failed, $ignored ignored;" \
+left_out
+not_run=$(wc -l <"$SHOAL_TEST_SKIPPED")
+echo "test: $(($(count passed) - not_run)) passed, $(($(count failed) + $(count 'timed out'))) failed, $not_run skipped;" \
     "$([ ${#failed[@]} -eq 0 ] && echo "no step failed" || echo "failed steps: ${failed[*]}")${skipped[*]:+; skipped steps: ${skipped[*]}}"
-# A release needs every step.
-[ ${#failed[@]} -eq 0 ] && { ! is full || [ ${#skipped[@]} -eq 0 ]; }
+# A release needs every step and every test.
+[ ${#failed[@]} -eq 0 ] && { ! is full || [ $((${#skipped[@]} + not_run)) -eq 0 ]; }

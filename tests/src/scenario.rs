@@ -1,6 +1,6 @@
 //! Runs the scenario of an end-to-end test in a lab, and removes the lab.
 
-use std::time::Duration;
+use std::{env, fs::File, io::Write as _, thread, time::Duration};
 
 use anyhow::{Context as _, ensure};
 
@@ -44,7 +44,7 @@ pub fn in_lab(shape: Shape, scenario: impl FnOnce(&Lab) -> anyhow::Result<()>) -
 /// between them. They must change nothing else, so no daemon, setting or link of a host. After a failure, the other
 /// scenarios run in a new lab. `SHOAL_TEST_SCENARIO` selects those whose names contain its value.
 pub fn in_shared_lab(shape: Shape, scenarios: &[Scenario]) -> anyhow::Result<()> {
-    let only = std::env::var("SHOAL_TEST_SCENARIO").unwrap_or_default();
+    let only = env::var("SHOAL_TEST_SCENARIO").unwrap_or_default();
     let mut waiting = scenarios.iter().filter(|(name, _)| name.contains(&only)).peekable();
     let mut failures = Vec::new();
     while waiting.peek().is_some() {
@@ -64,14 +64,21 @@ pub fn in_shared_lab(shape: Shape, scenarios: &[Scenario]) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Like [`in_lab`], but the lab's user is not root. Prints SKIPPED if the kernel does not allow that.
+/// Like [`in_lab`], but the lab's user is not root. The test is skipped if the kernel does not allow that.
 pub fn in_rootless_lab(shape: Shape, scenario: impl FnOnce(&Lab) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let nobody = Nobody::new(&built()?)?;
     if let Some(why) = nobody.is_forbidden_namespaces()? {
-        eprintln!("SKIPPED: this kernel allows only root to create namespaces: {why}");
-        return Ok(());
+        return skip(&format!("this kernel allows only root to create namespaces: {why}"));
     }
     run(Lab::up(shape, Some(nobody))?, scenario)
+}
+
+/// Records that this test cannot run on this machine, so that `deploy/test.sh` lists it and does not count it as passed.
+fn skip(why: &str) -> anyhow::Result<()> {
+    let line = format!("{}: {}\n", thread::current().name().unwrap_or_default(), why.trim().replace('\n', " "));
+    eprint!("SKIPPED: {line}");
+    let Some(file) = env::var_os("SHOAL_TEST_SKIPPED") else { return Ok(()) };
+    Ok(File::options().append(true).open(file)?.write_all(line.as_bytes())?)
 }
 
 /// Like [`in_lab`], but the hosts have only IPv6 addresses.
