@@ -140,7 +140,8 @@ PATH=$PATH:$docker_files/usr/sbin:$docker_files/usr/bin
 
 # Prints the packages on which this one depends. Their names differ between the versions of Debian.
 depends_of() {
-    { apt-cache depends "$1" || { apt-get update -qq && apt-cache depends "$1"; }; } 2>/dev/null | sed -n 's/^ *Depends: //p'
+    { LC_ALL=C apt-cache depends "$1" || { apt-get update -qq && LC_ALL=C apt-cache depends "$1"; }; } 2>/dev/null |
+        sed -n 's/^ *Depends: //p'
 }
 
 # Unpacks a package there, and installs the libraries of its programs. PostgreSQL works without its compiler, LLVM.
@@ -155,21 +156,25 @@ unpack() (
         dpkg -x "$1"_*.deb . && rm "$1"_*.deb || { echo "deps: cannot unpack $1" >&2; exit 1; }
 )
 
+# Whether a program is there with its libraries, which a new machine lacks if it gets an old `target`.
+can_run() { have "$1" && ! ldd "$(command -v "$1")" 2>/dev/null | grep 'not found' >/dev/null; }
+
 unpack_for_test() {
     local server
-    have dockerd && have docker || unpack docker.io || return
+    can_run dockerd && have docker || unpack docker.io || return
     # Debian 13 has packages of their own for this and for promtool.
     have docker || unpack docker-cli || return
     have docker-registry || unpack docker-registry || return
-    have sshd || unpack openssh-server || return
-    if ! compgen -G "$docker_files/usr/lib/postgresql/*/bin/psql" >/dev/null; then
+    can_run sshd || unpack openssh-server || return
+    server=$(compgen -G "$docker_files/usr/lib/postgresql/*/bin" | tail -n1) || true
+    if ! can_run "$server/postgres" || ! can_run "$server/psql"; then
         server=$(depends_of postgresql | grep '^postgresql-[0-9]')
         unpack "$server" && unpack "${server/-/-client-}" || return
     fi
     have promtool && have prometheus || unpack prometheus || return
     have promtool || unpack promtool || return
-    have nginx || unpack nginx || return
-    have haproxy || unpack haproxy
+    can_run nginx || unpack nginx || return
+    can_run haproxy || unpack haproxy
 }
 
 # Downloads rustup from the server of the toolchains, so that no other server is needed, and checks its digest.

@@ -34,7 +34,9 @@ take() {
 
 build "${PROFILE:-dist}" --package shoal --bin shoal --bin shoal-supervisor
 take shoal "$host" shoal.debug
-[[ $(LC_ALL=C readelf --file-header "$host/shoal") =~ Type:\ +DYN ]] || { echo "dist: shoal is not position-independent" >&2; exit 1; }
+# A build with debug assertions has a fixed address (cli/build.rs).
+[[ ${PROFILE:-} == quick || $(LC_ALL=C readelf --file-header "$host/shoal") =~ Type:\ +DYN ]] ||
+    { echo "dist: shoal is not position-independent" >&2; exit 1; }
 take shoal-supervisor "$host" shoal-supervisor.debug
 build_static "${PROFILE:-dist}" --package shoal --bin shoal --no-default-features
 take shoal "$client" shoal-client.debug

@@ -9,25 +9,25 @@ progress_every_s=30
 
 has_nextest() { cargo nextest --version >/dev/null 2>&1; }
 
-# Reads cargo's messages in JSON, and prints the package, the program and the directory of each program of tests.
-test_programs() {
-    sed -nE '/"profile":\{[^}]*"test":true/ s/.*"package_id":"[^"]*#([^@"]*)@.*"manifest_path":"([^"]*)\/Cargo\.toml".*"executable":"([^"]*)".*/\1\t\3\t\2/p'
-}
-
-# Reads such programs, and prints the tests that they do not ignore, each without its suite.
+# Reads cargo's messages in JSON, and prints the tests that their programs do not ignore, each without its suite.
 tests_of_programs() {
-    local package program dir all ignored
-    while IFS=$'\t' read -r package program dir; do
+    local message dir package program all ignored name
+    grep -E '"profile":\{[^}]*"test":true' | while read -r message; do
+        [[ $message =~ \"manifest_path\":\"([^\"]*)/Cargo.toml\".*\"executable\":\"([^\"]*)\" ]] ||
+            { echo "suites: cannot read this message of cargo: $message" >&2; return 1; }
+        dir=${BASH_REMATCH[1]} program=${BASH_REMATCH[2]}
+        package=$(sed -n '0,/^name = /s/^name = "\(.*\)"/\1/p' "$dir/Cargo.toml")
         all=$("$program" --list --format terse) && ignored=$("$program" --list --format terse --ignored) || return
         comm -23 <(sort <<<"$all") <(sort <<<"$ignored") | sed -n 's/: test$//p' |
             while read -r name; do printf '%s\t%s\t%s\t%s\n' "$package" "$name" "$program" "$dir"; done
     done
 }
 
-# with_suites TABLE: reads tests, and puts the suite before each, as the table says. Fails if a row of one of their packages
-# names no test: after a rename, that test would silently be in another suite.
+# with_suites TABLE: reads tests, and puts the suite before each, as the table says. Fails if a row of a selected package names no
+# test: after a rename, that test would silently be in another suite.
 with_suites() {
-    awk -F '\t' '
+    # shellcheck disable=SC2154 # build.sh sets it
+    awk -F '\t' -v selected="${selected[*]}" '
         NR == FNR {
             if (split($0, word, " ") >= 2 && word[1] !~ /^#/) { suite[++rows] = word[1]; package[rows] = word[2]; start[rows] = word[3] }
             next
@@ -44,13 +44,19 @@ with_suites() {
         }
         END {
             for (row = 1; row <= rows; row++) {
-                if (suite[row] !~ /^(quick|short|rest)$/) problem = "there is no suite " suite[row]
-                else if (has_tests[package[row]] && !is_used[row]) problem = package[row] " has no test " start[row]
+                if (suite[row] !~ /^(quick|short|long|rest)$/) problem = "there is no suite " suite[row]
+                else if ((selected == "--workspace" || has_tests[package[row]]) && !is_used[row]) problem = package[row] " has no test " start[row]
                 else continue
                 print "suites: " problem >"/dev/stderr"
             }
             exit problem != ""
         }' "$1" -
+}
+
+# Builds the tests, and prints them.
+built_tests() {
+    # shellcheck disable=SC2154 # deps.sh sets it
+    build_tests --quiet --message-format=json-render-diagnostics | tests_of_programs | with_suites "$deps_repo/tests/suites.txt"
 }
 
 # nextest_tests FILTER: reads tests, and runs those that this filterset selects too.
@@ -59,8 +65,7 @@ nextest_tests() {
     mapfile -t filters < <(awk -F '\t' -v also="$1" '
         { names[$2] = names[$2] "|" $3 }
         END { for (it in names) print "--filterset=package(=" it ") & test(/^(" substr(names[it], 2) ")$/) & (" also ")" }')
-    # shellcheck disable=SC2154 # build.sh sets it
-    cargo nextest run --locked --cargo-profile quick "${selected[@]}" --no-tests=pass --status-level pass \
+    cargo nextest run --locked --cargo-profile quick "${selected[@]}" --no-tests=pass --status-level pass --color never \
         --filterset='none()' "${filters[@]}" </dev/null 2>&1
 }
 
@@ -68,12 +73,15 @@ nextest_tests() {
 one_test() {
     local package name program dir said
     IFS=$'\t' read -r _ package name program dir <<<"$1"
-    if said=$(env -C "$dir" PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}" timeout --foreground --kill-after=10 "$test_timeout_s" \
-        "$program" --exact "$name" 2>&1 </dev/null); then
+    # A pipe would stay open for as long as a child of the test lives.
+    said=$(mktemp) || return
+    if env -C "$dir" PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}" timeout --foreground --kill-after=10 "$test_timeout_s" \
+        "$program" --exact "$name" >"$said" 2>&1 </dev/null; then
         echo "PASS [] $package $name"
     else
-        printf 'FAIL [] %s %s\n    %s\n' "$package" "$name" "${said//$'\n'/$'\n'    }"
+        printf 'FAIL [status %s] %s %s\n%s\n' $? "$package" "$name" "$(sed 's/^/    /' "$said")"
     fi
+    rm -f "$said"
 }
 
 # plain_tests JOBS: reads tests, and runs so many at a time. Prints the same kinds of lines as nextest.
@@ -87,7 +95,7 @@ plain_tests() {
             echo "$line"
             case $line in
                 'PASS [] '*) passed=$((passed + 1)) ;;
-                'FAIL [] '*) failures+=("$line") ;;
+                'FAIL [status '*) failures+=("$line") ;;
             esac
         done
         printf '%s\n' "Summary [] $passed passed, ${#failures[@]} failed" "${failures[@]}"

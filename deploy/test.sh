@@ -16,11 +16,11 @@ cd "$(dirname "$0")/.." || exit
 usage() { sed -n '2,8s/^# //p' deploy/test.sh; }
 
 # The suites of tests/suites.txt that run, the groups of deps.sh that they need, and a filterset that narrows them.
-suites="quick short rest" tools="lab test" filter='all()'
+suites="quick short long rest" tools="lab test" filter='all()'
 case ${1:-} in
     '') mode=short suites="quick short" tools="lab short" ;;
-    --quick) mode=quick suites=quick tools= ;;
-    --rest) mode=rest suites=rest ;;
+    --quick) mode=quick suites="quick long" tools= ;;
+    --rest) mode=rest suites="long rest" ;;
     --full) mode=full suites="$suites slow" ;;
     --changed) mode=changed ;;
     -p* | --package* | --workspace) mode=packages selected=("$@") ;;
@@ -51,7 +51,8 @@ wanted=$suites
 if ! is_root && ! is quick; then
     ! is rest full || { echo "test: run $1 as root: its tests create network namespaces, mounts and cgroups" >&2; exit 1; }
     echo "test: without root, this runs only the tests that need none; the others create network namespaces, mounts and cgroups"
-    suites=quick tools=
+    suites=${suites/ short/} tools=
+    suites=${suites/ rest/}
 fi
 deps build || exit 1
 
@@ -87,8 +88,7 @@ fetched() {
 build() {
     # The labs run the program, which is of another package.
     [[ ${selected[*]} != *shoal-tests* ]] || build_program --quiet || return
-    build_tests --quiet --message-format=json-render-diagnostics | test_programs | tests_of_programs |
-        with_suites tests/suites.txt >"$work/tests"
+    built_tests >"$work/tests"
 }
 
 # Prints the tests of these suites.
@@ -96,6 +96,7 @@ tests_in() { awk -v suites=" $* " 'index(suites, " " $1 " ")' "$work/tests"; }
 
 tests() {
     local total
+    [ -n "$(tests_in "$suites")" ] || { echo "test: there is no test that this run could try" >&2; return 1; }
     # Only nextest knows what a filterset selects.
     is changed || total=$(tests_in "$suites" | wc -l)
     tests_in "$suites" | if has_nextest; then
@@ -170,9 +171,9 @@ left_out() {
     sed 's/^/== skipped: /' "$SHOAL_TEST_SKIPPED"
     for suite in $wanted; do [[ " $suites " == *" $suite "* ]] || missing+=("$suite"); done
     [ ${#missing[@]} -eq 0 ] || echo "== left out: $(tests_in "${missing[@]}" | wc -l) tests that need root; run this again as root"
-    ! is quick || echo "== left out: $(tests_in short | wc -l) tests that need root; run ./deploy/test.sh as root"
-    ! is quick short ||
-        echo "== left out: $(tests_in rest | wc -l) longer tests, lint and three virtual machines; run ./deploy/test.sh --rest as root"
+    ! is quick || echo "== left out: $(tests_in short rest | wc -l) tests that need root; run ./deploy/test.sh, and then with --rest"
+    ! is short ||
+        echo "== left out: $(tests_in long rest | wc -l) longer tests, lint and three virtual machines; run ./deploy/test.sh --rest as root"
     ! is quick short rest ||
         echo "== left out: $(tests_in slow | wc -l) slow tests, the simulation and others' newer programs; run ./deploy/test.sh --full as root"
 }

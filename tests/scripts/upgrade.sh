@@ -14,6 +14,8 @@ if [ "$*" = --build ]; then
     build_program --quiet --features shoal/next-level
     rm -f "$built/shoal-next"
     mv "$built/shoal" "$built/shoal-next"
+    # The lab of the quickstart may still need the program.
+    build_program --quiet
     exit
 fi
 if [ $# -gt 2 ]; then

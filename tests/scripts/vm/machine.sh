@@ -20,7 +20,7 @@ append="console=ttyS0 panic=-1 quiet mitigations=off cryptomgr.notests norandmap
 # Downloads the newest kernel for virtual machines, according to this machine's package lists, into a directory.
 fetch() {
     local package
-    package=$(apt-cache depends linux-image-cloud-amd64 2>/dev/null | sed -n 's/.*Depends: \(linux-image-[0-9].*\)/\1/p' | head -n1)
+    package=$(LC_ALL=C apt-cache depends linux-image-cloud-amd64 2>/dev/null | sed -n 's/.*Depends: \(linux-image-[0-9].*\)/\1/p' | head -n1)
     [ -n "$package" ] && (cd "$1" && apt-get download -qq "$package" >/dev/null 2>&1)
 }
 

@@ -19,9 +19,9 @@ trap 'rm -rf "$work"' EXIT
 deps build lab
 install_debian
 
-# The tests of the crates' rest need the programs of others.
-build_tests --quiet --message-format=json-render-diagnostics | test_programs | tests_of_programs | with_suites "$repo/tests/suites.txt" |
-    awk -F '\t' -v pattern="$pattern" '$2 " " $3 ~ pattern && $1 != "slow" && ($1 != "rest" || $2 == "shoal-tests")' >"$work/tests"
+# Of the rest, it leaves out the crates' tests, which need the programs of others or take long.
+built_tests | awk -F '\t' -v pattern="$pattern" '$2 " " $3 ~ pattern && $1 != "slow" && ($1 != "rest" || $2 == "shoal-tests")' >"$work/tests"
+[[ -s $work/tests || quickstart =~ $pattern ]] || { echo "stock: no test matches $pattern" >&2; exit 2; }
 mkdir -p "$work"/quick/{deps,examples,tmp}
 for program in "$built"/{shoal,shoal-supervisor,examples/{supervisor,processes}} $(cut -f 4 "$work/tests" | sort -u); do
     strip -o "$work/quick/${program#"$built"/}" "$program"
@@ -35,6 +35,7 @@ mkdir -p "\$repo" "\${built%/*}" && ln -s /files/quick "\$built" && ln -s /files
 cd "\$repo" && tar -xf /files/sources.tar || exit
 END
 cat >>"$work/checks" <<'END'
+set -o pipefail
 . deploy/checks.sh
 . deploy/suites.sh
 ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
