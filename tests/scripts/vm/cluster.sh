@@ -81,7 +81,9 @@ check "w1 is back, and its container runs again" within 120 on w1 shoal exec cli
 check "all replicas answer, from each machine" within 90 answers web
 
 echo "== the power of a manager fails"
-check "w1 becomes the third manager" ask node promote w1
+# An emulated machine may need longer for the log than the command waits. The promotion then goes on.
+promote() { local said; said=$(ask node promote "$1" 2>&1) || [[ $said == *"becomes a manager when it can"* ]] || ! echo "$said"; }
+check "w1 is promoted" promote w1
 check "three managers vote" within 90 vote
 power_off m1
 manager=m2 hosts="m2 w1"
