@@ -14,7 +14,7 @@ pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const IMAGE: &str = "127.0.0.1:1/box:1";
 /// The arguments of a version that fails at once. With a short monitor time, its task could count as proven before a busy host
 /// has reported its end.
-pub(super) const BROKEN: [&str; 4] = ["--args", "sh -c 'exit 3'", "--update-monitor", "1m"];
+pub(super) const BROKEN: [&str; 4] = ["--args", "sh -c 'exit 3'", "--update-monitor", "10s"];
 
 /// Runs a command on the manager.
 pub(super) fn shoal(lab: &Lab, line: &str) -> anyhow::Result<Output> {
