@@ -68,7 +68,7 @@ pub use config::{
 pub use error::{Error, SetAside};
 pub use lease::BootTime;
 pub use log::{LogLine, LogStream, keep::read_kept_log, reader::LogOptions};
-pub use process::{boot_id, has_ended};
+pub use process::{boot_id, has_ended, open_pid};
 pub use runtime::{ContainerUsage, Export, Keep, Mirror, Runtime, Socket, WritableMounts};
 pub use session::{Session, Stdin, Terminal};
 pub use shoal_image::{Image, ImageSummary, Images, Reference};

@@ -9,22 +9,25 @@ pub(crate) mod user;
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
     process::{Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, pidfd_open, pidfd_send_signal, wait},
 };
 use std::{fs, io, num::NonZeroI32, os::fd::OwnedFd};
 
 use crate::container::record::Started;
 
+/// A pidfd of the process with this pid, or `None` if there is none.
+pub fn open_pid(pid: i32) -> io::Result<Option<OwnedFd>> {
+    match Pid::from_raw(pid.max(0)).map(|pid| pidfd_open(pid, PidfdFlags::empty())).transpose() {
+        // A thread may have got the number of a process that has ended. Older kernels then say EINVAL, and newer ones ENOENT.
+        Err(Errno::SRCH | Errno::INVAL | Errno::NOENT) => Ok(None),
+        opened => Ok(opened?),
+    }
+}
+
 /// A handle on the first process of a container, or `None` if it is gone.
 pub(crate) fn open(started: &Started) -> io::Result<Option<OwnedFd>> {
-    let Some(pid) = Pid::from_raw(started.pid) else {
-        return Ok(None);
-    };
-    let fd = match pidfd_open(pid, PidfdFlags::empty()) {
-        Ok(fd) => fd,
-        Err(rustix::io::Errno::SRCH) => return Ok(None),
-        Err(e) => return Err(e.into()),
-    };
+    let Some(fd) = open_pid(started.pid)? else { return Ok(None) };
     // The handle was opened first. If the start time still matches, the handle refers to that process.
     let same = start_ticks(started.pid)? == Some(started.start_ticks) && boot_id()? == started.boot_id;
     Ok(same.then_some(fd))
@@ -32,11 +35,8 @@ pub(crate) fn open(started: &Started) -> io::Result<Option<OwnedFd>> {
 
 /// Whether all threads of a process have ended, also if its parent has not collected it yet.
 pub fn has_ended(pid: i32) -> bool {
-    match Pid::from_raw(pid).map(|pid| pidfd_open(pid, PidfdFlags::empty())) {
-        Some(Ok(fd)) => poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&Timespec::default())) == Ok(1),
-        Some(Err(error)) => error == rustix::io::Errno::SRCH,
-        None => false,
-    }
+    let is_readable = |fd: OwnedFd| poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&Timespec::default())) == Ok(1);
+    pid > 0 && open_pid(pid).is_ok_and(|fd| fd.is_none_or(is_readable))
 }
 
 /// Returns the ID of this host's current boot (random(4)).
@@ -51,7 +51,7 @@ pub(crate) fn signal(started: &Started, signal: i32) -> io::Result<bool> {
     };
     match send(&fd, signal) {
         Ok(()) => Ok(true),
-        Err(rustix::io::Errno::SRCH) => Ok(false),
+        Err(Errno::SRCH) => Ok(false),
         Err(e) => Err(e.into()),
     }
 }
@@ -59,7 +59,7 @@ pub(crate) fn signal(started: &Started, signal: i32) -> io::Result<bool> {
 /// Sends any signal. The types of rustix and nix have no real-time signals.
 #[allow(unsafe_code, reason = "rustix has no safe way to name a real-time signal")]
 pub(crate) fn send(process: &OwnedFd, signal: i32) -> rustix::io::Result<()> {
-    let signal = NonZeroI32::new(signal).ok_or(rustix::io::Errno::INVAL)?;
+    let signal = NonZeroI32::new(signal).ok_or(Errno::INVAL)?;
     // SAFETY: the signal goes to another process, so it cannot disturb our C library. The kernel checks the number.
     pidfd_send_signal(process, unsafe { Signal::from_raw_nonzero_unchecked(signal) })
 }
@@ -108,6 +108,15 @@ pub(crate) fn release_memory() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pid_that_a_thread_has_got_is_that_of_no_process() {
+        let as_thread = || {
+            let pid = rustix::thread::gettid().as_raw_pid();
+            assert!(open_pid(pid).unwrap().is_none() && has_ended(pid));
+        };
+        std::thread::spawn(as_thread).join().unwrap();
+    }
 
     #[test]
     fn a_reused_pid_is_not_taken_for_the_process_that_had_it() {

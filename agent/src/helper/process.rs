@@ -6,8 +6,9 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::fstat,
     io::Errno,
-    process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal},
+    process::{Pid, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_send_signal},
 };
+use shoal_runtime::open_pid;
 use socket2::Socket;
 use std::{
     collections::BTreeMap,
@@ -34,11 +35,7 @@ impl Process {
     /// `None` if it has ended, or if this process cannot see its PID namespace.
     pub(crate) fn behind(connection: &impl AsFd) -> io::Result<Option<Self>> {
         let Some(pid) = Pid::from_raw(getsockopt(connection, PeerCredentials)?.pid()) else { return Ok(None) };
-        let fd = match pidfd_open(pid, PidfdFlags::empty()) {
-            Ok(fd) => fd,
-            Err(Errno::SRCH) => return Ok(None),
-            Err(errno) => return Err(errno.into()),
-        };
+        let Some(fd) = open_pid(pid.as_raw_pid())? else { return Ok(None) };
         // The connection is still open, so its listener still runs. So the pidfd refers to that process, not to a later one with
         // the same PID.
         let mut hung_up = [PollFd::new(connection, PollFlags::RDHUP)];

@@ -3,8 +3,9 @@
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
-    process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
+    process::{Signal, pidfd_send_signal},
 };
+use shoal_runtime::open_pid;
 use std::{
     fmt, fs, io,
     os::fd::OwnedFd,
@@ -34,16 +35,11 @@ impl Process {
 
     /// A pidfd, if the process still runs.
     pub(super) fn open(&self) -> io::Result<Option<OwnedFd>> {
-        let Some(pid) = Pid::from_raw(self.pid).filter(|_| self.pid > 0) else { return Ok(None) };
         if self.boot != boot()? {
             return Ok(None);
         }
         // Open the pidfd before checking the start time, so that both refer to the same process.
-        let handle = match pidfd_open(pid, PidfdFlags::empty()) {
-            Ok(handle) => handle,
-            Err(Errno::SRCH) => return Ok(None),
-            Err(e) => return Err(e.into()),
-        };
+        let Some(handle) = open_pid(self.pid)? else { return Ok(None) };
         Ok(match stat(self.pid)? {
             Some((state, start)) if start == self.start && !matches!(state, 'Z' | 'X') => Some(handle),
             Some(_) | None => None,
