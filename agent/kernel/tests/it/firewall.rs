@@ -297,6 +297,7 @@ async fn a_rule_that_closes_a_published_port_to_every_client_is_named() {
         (nft("forward priority 0", "meta l4proto tcp ct original proto-dst 8080 drop"), Some(8080)),
         (nft("forward priority 0", "meta l4proto tcp ct original proto-dst 8090 drop"), Some(8090)),
         (nft("forward priority 0", "meta l4proto tcp ct original proto-dst 9000-9100 drop"), Some(9080)),
+        (nft("forward priority 0", "meta l4proto tcp ct original proto-dst != 1-8999 drop"), Some(9080)),
         (nft("forward priority 0", "tcp dport 80 drop"), Some(8080)),
         (nft("prerouting priority raw", "iifname wire0 tcp dport 8080 drop"), Some(8080)),
         (nft("prerouting priority 0", "tcp dport 80 drop"), Some(8080)),

@@ -32,6 +32,7 @@ pub(super) fn decode(socket: &mut Socket, table: Table<'_>, nth: usize, bytes: &
             kind @ ("meta" | "ct" | "payload") => loaded = field(kind, data).map(|field| (field, None)),
             "bitwise" => loaded = masked(loaded, data),
             "cmp" => rule.tests.push(comparison(&loaded, data).unwrap_or(Test::Unknown)),
+            "range" => rule.tests.push(range(&loaded, data).unwrap_or(Test::Unknown)),
             "lookup" => {
                 let elements = elements(socket, table, data)?;
                 match (number(data, 3), elements) {
@@ -115,6 +116,12 @@ fn comparison(loaded: &Loaded, data: &[u8]) -> Option<Test> {
         _ => ((Included(value), Unbounded), false),
     };
     among(loaded, vec![span], negated)
+}
+
+/// Older versions of `nft` write a range as two comparisons, unless it is negated.
+fn range(loaded: &Loaded, data: &[u8]) -> Option<Test> {
+    const NFT_RANGE_NEQ: u32 = 1;
+    among(loaded, vec![(Included(value(data, 3)?), Included(value(data, 4)?))], number(data, 2)? == NFT_RANGE_NEQ)
 }
 
 fn among(loaded: &Loaded, spans: Vec<Span>, negated: bool) -> Option<Test> {
