@@ -51,6 +51,9 @@ missing_for_short() {
     have sysctl || echo procps
     have strace || echo strace
     have perl || echo perl
+    have python3 || echo python3-minimal
+    have git || echo git
+    have xz || echo xz-utils
 }
 
 missing_for_test() {
@@ -82,7 +85,6 @@ missing_for_test() {
     have qemu-system-x86_64 || [ "$(uname -m)" != x86_64 ] || echo qemu-system-x86
     have dpkg-shlibdeps || echo dpkg-dev
     have rpmbuild || echo rpm
-    have git || echo git
     have ssh && have ssh-keygen || echo openssh-client
     # A CA, and clients of routes.
     have pebble || echo pebble

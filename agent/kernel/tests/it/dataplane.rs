@@ -131,7 +131,8 @@ async fn packets_above_the_networks_mtu_are_refused_by_the_sending_host() {
     a.run(task(11), &format!("ping -c 1 -W 2 -M do -s 1402 {}", v6(21)));
     let refused = a.attempt(task(11), &format!("ping -c 1 -W 2 -M do -s 1423 {}", v4(21)));
     let said = String::from_utf8_lossy(&refused.stderr).into_owned() + &String::from_utf8_lossy(&refused.stdout);
-    assert!(!refused.status.success() && said.contains("mtu=1450"), "{said}");
+    // The text of EMSGSIZE. Only some versions of ping add the MTU.
+    assert!(!refused.status.success() && said.to_lowercase().contains("message too long"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -200,7 +200,8 @@ mod tests {
         let group = Group(unified().join(format!("shdev{}{name}", std::process::id())));
         fs::create_dir(&group.0).unwrap();
         Filter::load(chosen).unwrap().attach(&group.0).unwrap();
-        let dir = tempfile::tempdir().unwrap();
+        // systemd mounts /tmp with `nodev`.
+        let dir = tempfile::tempdir_in("/var/tmp").unwrap();
         // kmsg is 1:11, and root with all capabilities needs nothing else to open it.
         let script = format!(
             "echo $$ > {0}/cgroup.procs; cd {1}; mknod null c 1 3 && mknod kmsg c 1 11 && mknod loop b 7 0 || exit 9
