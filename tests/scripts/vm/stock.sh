@@ -31,7 +31,7 @@ git -C "$repo" ls-files -z | tar -C "$repo" --null --files-from=- --ignore-faile
 # The tests know the paths at which they were built.
 cat >"$work/checks" <<END
 $(declare -p repo built pattern)
-mkdir -p "\$repo" "\${built%/*}" && ln -s /files/quick "\$built" && ln -s /files/quick/tmp "\${built%/*}/tmp"
+mkdir -p "\$repo" "\$built" && mount --bind /files/quick "\$built" && ln -s /files/quick/tmp "\${built%/*}/tmp"
 cd "\$repo" && tar -xf /files/sources.tar || exit
 END
 cat >>"$work/checks" <<'END'
