@@ -205,6 +205,8 @@ async fn a_host_with_damaged_files_leaves_containers_alone_and_goes_on_once_a_ma
     manager.kill();
     daemon.stop().await;
     let data = machine.dir.path().join("data");
+    // A thread of sled may still hold the lock of the dropped store.
+    std::fs::File::open(data.join("memory/db")).unwrap().lock().unwrap();
     let rows = sled::open(data.join("memory")).unwrap();
     rows.insert(b"nonsense", b"nonsense").unwrap();
     rows.flush().unwrap();

@@ -430,6 +430,8 @@ mod tests {
         for row in [&[1, 0xc1][..], &[9], &[]] {
             let dir = tempfile::tempdir().unwrap();
             store(&AssignmentStore::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1]));
+            // A thread of sled may still hold the lock of the dropped store.
+            fs::File::open(dir.path().join("memory/db")).unwrap().lock().unwrap();
             let rows = sled::open(dir.path().join("memory")).unwrap();
             rows.insert([b't', 0, 0, 0, 0, 0, 0, 0, 1], row).unwrap();
             rows.flush().unwrap();
