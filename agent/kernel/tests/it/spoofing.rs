@@ -77,8 +77,8 @@ async fn forge(host: &Host, ns: Ns, network: NetworkId) {
         ("arp saddr ip !=", arp(me.mac, me.mac, other.v4)),
         ("arp saddr ether !=", arp(me.mac, other.mac, me.v4)),
         ("ip6 saddr !=", icmpv6(me.mac, other.v6, advertisement, me.v6)),
-        ("@th,64,128", icmpv6(me.mac, me.v6, advertisement, other.v6)),
-        ("@th,64,128", icmpv6(me.mac, link_local, advertisement, other.v6)),
+        ("@th,64,16 ", icmpv6(me.mac, me.v6, advertisement, other.v6)),
+        ("@th,64,16 ", icmpv6(me.mac, link_local, advertisement, other.v6)),
         ("icmpv6 type 134", icmpv6(me.mac, link_local, router, [0; 16])),
     ] {
         let before = dropped(host, ns, rule);
@@ -86,7 +86,7 @@ async fn forge(host: &Host, ns: Ns, network: NetworkId) {
         eventually(&format!("dropped by {rule}"), async || dropped(host, ns, rule) == before + 1).await;
     }
     // The same frames with the sender's own addresses pass.
-    let all = ["ether saddr !=", "ip saddr !=", "arp saddr ip !=", "ip6 saddr !=", "@th,64,128"];
+    let all = ["ether saddr !=", "ip saddr !=", "arp saddr ip !=", "ip6 saddr !=", "@th,64,16 "];
     let before = all.map(|rule| dropped(host, ns, rule));
     for frame in [
         arp(me.mac, me.mac, me.v4),
