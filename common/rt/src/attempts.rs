@@ -63,7 +63,7 @@ mod tests {
     };
 
     #[tokio::test(start_paused = true)]
-    async fn slow_managers_are_asked_once_and_a_dead_one_again() {
+    async fn a_slow_manager_is_asked_once_and_a_dead_one_again() {
         let (mut attempts, begun) = (Attempts::default(), Arc::new([0, 0, 0].map(AtomicU32::new)));
         for manager in (0..3).cycle() {
             let counts = Arc::clone(&begun);
