@@ -1,11 +1,16 @@
 //! Connections from this host to managers and other nodes.
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{
+    FutureExt as _, StreamExt as _,
+    future::{BoxFuture, Shared, WeakShared},
+    stream::FuturesUnordered,
+};
 use shoal_common::{Invalid, NodeId};
-use shoal_rt::{Credentials, Expect, connect::root_cause};
+use shoal_rt::{Credentials, Expect, connect::root_cause, mutex::lock};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
+    sync::Mutex,
     time::Duration,
 };
 use tonic::{Status, transport::Channel};
@@ -15,6 +20,42 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
 /// How long one manager has to answer before the next one is tried as well.
 const HEAD_START: Duration = Duration::from_millis(250);
+
+type Attempt = BoxFuture<'static, Result<Channel, Status>>;
+
+/// Lets calls that begin together share one attempt to connect. Otherwise each would wait for its turn to shake hands,
+/// and the last ones of a burst would take a manager that is busy with the first ones for silent. No connection is kept
+/// for later calls, because its manager may be gone by then.
+#[derive(Default)]
+pub(super) struct SharedDial(Mutex<Option<WeakShared<Attempt>>>);
+
+impl SharedDial {
+    /// The connection of the attempt that is under way, or else of `own`.
+    pub(super) async fn connect(&self, own: Attempt) -> Result<Channel, Status> {
+        // An attempt that began before this call may have met a fault that is over, so only its success counts.
+        if let Some(earlier) = self.under_way()
+            && let Ok(channel) = earlier.await
+        {
+            return Ok(channel);
+        }
+        self.under_way_or(own).await
+    }
+
+    fn under_way(&self) -> Option<Shared<Attempt>> {
+        unfinished(&lock(&self.0))
+    }
+
+    fn under_way_or(&self, own: Attempt) -> Shared<Attempt> {
+        let mut last = lock(&self.0);
+        let attempt = unfinished(&last).unwrap_or_else(|| own.shared());
+        *last = attempt.downgrade();
+        attempt
+    }
+}
+
+fn unfinished(attempt: &Option<WeakShared<Attempt>>) -> Option<Shared<Attempt>> {
+    attempt.as_ref()?.upgrade().filter(|it| it.peek().is_none())
+}
 
 /// Connects to the first manager that answers. A silent manager does not delay the attempt at the next one.
 pub(super) async fn line(credentials: &Credentials, managers: BTreeMap<NodeId, SocketAddr>) -> Result<Channel, Status> {
@@ -70,4 +111,47 @@ pub(super) async fn resolve(remote: &str) -> Result<SocketAddr, Status> {
 /// `fd00::b:2377` is an address without a port.
 pub(super) fn understood(remote: &str, address: SocketAddr) -> String {
     if address.to_string() == remote { remote.to_owned() } else { format!("{remote} (taken as {address})") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::future::join_all;
+    use std::sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    };
+
+    /// Makes 25 calls at once. Returns how many have succeeded, and how many attempts were made, of which the first
+    /// `failures` fail.
+    async fn burst(dial: &SharedDial, failures: usize) -> (usize, usize) {
+        let made = Arc::new(AtomicUsize::new(0));
+        let attempt = || {
+            let made = Arc::clone(&made);
+            async move {
+                let has_failed = made.fetch_add(1, Ordering::Relaxed) < failures;
+                // This task runs only when all calls wait.
+                tokio::spawn(async {}).await.unwrap();
+                match has_failed {
+                    true => Err(Status::unavailable("it does not answer")),
+                    false => Ok(Channel::from_static("http://127.0.0.1:1").connect_lazy()),
+                }
+            }
+        };
+        let outcomes = join_all((0..25).map(|_| dial.connect(attempt().boxed()))).await;
+        (outcomes.iter().flatten().count(), made.load(Ordering::Relaxed))
+    }
+
+    #[tokio::test]
+    async fn calls_that_begin_together_share_a_connection_and_later_ones_get_a_new_one() {
+        let dial = SharedDial::default();
+        assert_eq!(burst(&dial, 0).await, (25, 1));
+        assert_eq!(burst(&dial, 0).await, (25, 1));
+    }
+
+    #[tokio::test]
+    async fn a_call_fails_only_by_an_attempt_that_began_after_it() {
+        assert_eq!(burst(&SharedDial::default(), 1).await, (24, 2));
+        assert_eq!(burst(&SharedDial::default(), usize::MAX).await, (0, 2));
+    }
 }

@@ -39,7 +39,7 @@ use tonic::{Status, transport::Channel};
 
 use crate::{
     config::Config,
-    dial::{line, line_to},
+    dial::{SharedDial, line, line_to},
     membership::{
         joined::{AddressOrigin, Joined, Stage},
         role::remove_dir,
@@ -78,6 +78,7 @@ pub(crate) struct Cluster {
     /// Passes connections of remote users to their server, which outlives memberships.
     users: mpsc::Sender<io::Result<Connection>>,
     active: Mutex<Option<Active>>,
+    dial: SharedDial,
 }
 
 /// The parsed arguments of `shoal init`.
@@ -120,7 +121,8 @@ impl Cluster {
         let joined = config.joined();
         let disk = Disk::new(host.clone(), config.image_marks, move || joined.try_exists().unwrap_or(true));
         let blobs = Blobs::new(config.uploads_dir(), config.upload_quota_bytes);
-        Self { build, config, host, disk, blobs, slot, handle, heard, fatal, threads, users, active }
+        let dial = SharedDial::default();
+        Self { build, config, host, disk, blobs, slot, handle, heard, fatal, threads, users, active, dial }
     }
 
     pub(crate) fn handle(&self) -> ManagerHandle {
@@ -336,7 +338,7 @@ impl Cluster {
             }
             (active.credentials.clone(), active.agent.managers())
         };
-        line(&credentials, managers).await
+        self.dial.connect(Box::pin(async move { line(&credentials, managers).await })).await
     }
 
     /// A warning about this host for `shoal info`, or an empty text.
