@@ -17,13 +17,14 @@ check() {
     fi
 }
 
-# within SECONDS COMMAND…: retries until the command succeeds or the time is over. `patience` multiplies the time.
+# within SECONDS COMMAND…: retries until the command succeeds or the time is over. `patience` multiplies the time, and
+# `poll_s` is the pause between two tries.
 within() {
     local end=$((SECONDS + $1 * ${patience:-1})) said
     shift
     until said=$("$@" 2>&1); do
         [ $SECONDS -lt "$end" ] || { echo "$said"; return 1; }
-        sleep 0.1
+        sleep "${poll_s:-0.1}"
     done
     echo "$said"
 }

@@ -144,7 +144,7 @@ left() {
     return 1
 }
 
-# Runs a command whose tests count in the last line.
+# Runs a command whose results count in the last lines.
 counted() {
     "$@" 2>&1 | tee -a "$output"
 }
@@ -193,7 +193,7 @@ if is rest full; then
     step_with vagrant vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
         VAGRANT_DOTFILE_PATH="$PWD/target/vagrant/machines" vagrant validate --ignore-provider
     if [ $build_status -eq 0 ] && [ "$(uname -m)" = x86_64 ]; then
-        step machines tests/scripts/vm/cluster.sh --short "$built/shoal"
+        step machines counted tests/scripts/vm/cluster.sh --short "$built/shoal"
     else
         skip machines "they need a build for x86_64"
     fi
@@ -212,6 +212,7 @@ is short quick || slowest
 echo "== the time of each step$(is short quick || echo "; lint runs beside the tests, so only its rest counts")"
 printf '%s\n' "${step_times[@]}"
 left_out
+grep '^FAIL  ' "$output"
 not_run=$(wc -l <"$SHOAL_TEST_SKIPPED")
 echo "test: $(($(count passed) - not_run)) passed, $(($(count failed) + $(count 'timed out'))) failed, $not_run skipped;" \
     "$([ ${#failed[@]} -eq 0 ] && echo "no step failed" || echo "failed steps: ${failed[*]}")${skipped[*]:+; skipped steps: ${skipped[*]}}"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a cluster of three virtual machines, each with a kernel of its own, and shows that it works:
 #     cluster.sh [--short | --systemd | --arm64 PACKAGE] [PROGRAM]      (default: target/release/shoal)
-# It begins with copies.sh. --short leaves out that and the second half, for which an emulated debug build is often too slow.
+# It begins with copies.sh. --short leaves out that and the second half, which take long with a debug build, and slows the machines' clocks.
 # --systemd runs it all on Debian with systemd, where install.sh installs the package. SUITE=trixie takes Debian 13.
 # Before that it runs servers.sh, once with ufw and once with firewalld.
 # --arm64 makes w1 a machine with arm64, which runs the program of this package (`package.sh --arm64`).
@@ -11,7 +11,7 @@ set -uo pipefail
 repo=$(cd "$(dirname "$0")/../../.." && pwd)
 short= systemd= arm_package=
 case ${1:-} in
-    --short) short=$1; shift ;;
+    --short) short=$1 slowdown=3 patience=3; shift ;;
     # An emulated Debian takes minutes to boot.
     --systemd) systemd=$1 patience=4; shift ;;
     --arm64) arm_package=$(realpath -e "${2:-}") || exit 2; patience=2; shift 2 ;;
@@ -81,9 +81,7 @@ check "w1 is back, and its container runs again" within 120 on w1 shoal exec cli
 check "all replicas answer, from each machine" within 90 answers web
 
 echo "== the power of a manager fails"
-# An emulated machine may need longer for the log than the command waits. The promotion then goes on.
-promote() { local said; said=$(ask node promote "$1" 2>&1) || [[ $said == *"becomes a manager when it can"* ]] || ! echo "$said"; }
-check "w1 is promoted" promote w1
+check "w1 becomes the third manager" ask node promote w1
 check "three managers vote" within 90 vote
 power_off m1
 manager=m2 hosts="m2 w1"

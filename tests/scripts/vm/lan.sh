@@ -15,6 +15,8 @@ work=$repo/target/vm/work
 . "$repo/tests/scripts/vm/machine.sh"
 . "$repo/deploy/checks.sh"
 systemd=${systemd:-}
+# A command takes a second of the only processor of an emulated machine, which its daemon needs for what a check waits for.
+poll_s=2
 files_drive=()
 [ -z "${arm_package:-}" ] || . "$repo/tests/scripts/vm/arm64.sh"
 if [ -n "$systemd" ]; then
@@ -38,6 +40,8 @@ fi
 # This is process 1 here, which ignores signals without a handler. When it ends, the kernel ends all others.
 trap 'exit 130' INT TERM
 mount -t tmpfs tmpfs "$work"
+# libfaketime leaves files there when its process is killed.
+mount -t tmpfs tmpfs /dev/shm
 ip link set lo up
 # Each machine's network card is a port of the bridge `lan`. The calling script is the only other host on it.
 # Without a MAC address of its own, the bridge would change it when a machine comes or goes.
@@ -51,13 +55,16 @@ declare -A number=([m1]=11 [m2]=12 [w1]=13) process
 declare -A way_in=()
 hosts=${hosts:-m1 m2 w1}
 
-# Switches a machine on. Its clock is `days` ahead.
+began=$EPOCHSECONDS
+
+# Switches a machine on. Its clock is `days` ahead of the others.
 start() {
     local n=${number[$1]} machine=("${machine[@]}") append=$append
+    local now=$((began + (EPOCHSECONDS - began) / slowdown + ${days:-0} * 86400))
     [ -z "${arm_package:-}" ] || [ "$1" != w1 ] || machine=("${arm_machine[@]}") append=$arm_append
     "${machine[@]}" -append "$append name=$1 number=$n" -smp 1 -m 1024 -serial "file:$work/$1.kernel" \
         -chardev "file,id=out,path=$work/$1.log,append=on" -device virtconsole,chardev=out \
-        -drive "file=$work/$1.disk,format=raw,if=virtio" "${files_drive[@]}" -rtc "base=$(date -u -d "+${days:-0} days" +%FT%T)" \
+        -drive "file=$work/$1.disk,format=raw,if=virtio" "${files_drive[@]}" -rtc "base=$(date -u -d "@$now" +%FT%T)" \
         -netdev "tap,id=lan,ifname=$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:00:00:$n" \
         </dev/null &
     process[$1]=$!

@@ -1,7 +1,7 @@
 # Virtual machines with Debian's own kernel: `. tests/scripts/vm/machine.sh`. The root file system has busybox and some programs
 # of this machine; what a machine writes to it is lost when it is off. The machines are emulated, so they need no
 # /dev/kvm. apt downloads the kernel once, into VM_CACHE (default target/vm). The caller sets `repo`, and `work`, a
-# directory for files that it removes.
+# directory for files that it removes. If it sets `slowdown`, the machines' clocks run slower by that whole factor.
 
 . "$repo/deploy/deps.sh"
 have qemu-system-x86_64 || install_packages qemu-system-x86
@@ -12,6 +12,13 @@ cache=${VM_CACHE:-$repo/target/vm}
 # less time to emulate than `max`.
 emulator=(qemu-system-x86_64 -accel "tcg,thread=multi" -cpu "Westmere,+rdrand" -nodefaults -no-reboot -display none
     -device virtio-serial-pci)
+# An emulated debug build can need seconds for a TLS handshake, so by a real clock Shoal takes busy machines for silent ones.
+slowdown=${slowdown:-1}
+if [ "$slowdown" -gt 1 ]; then
+    faketime=/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1
+    [ -e $faketime ] || install_packages libfaketime || exit
+    emulator=(env LD_PRELOAD="$faketime" FAKETIME="+0 x$(printf '0.%03d' $((1000 / slowdown)))" "${emulator[@]}")
+fi
 machine=("${emulator[@]}" -kernel "$cache/vmlinuz" -initrd "$work/initrd"
     -drive "file=$work/system,format=raw,if=virtio,snapshot=on")
 # The emulator keeps translated code by its virtual address, so with random addresses it translates each process anew.
