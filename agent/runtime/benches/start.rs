@@ -110,6 +110,8 @@ async fn bundle(runtime: &Runtime, host: &Host) -> PathBuf {
     // The supervisor passes an open file instead of this path.
     let namespaces = spec["linux"]["namespaces"].as_array_mut().unwrap();
     namespaces.iter_mut().find(|one| one["type"] == "network").unwrap()["path"] = record["netns"].clone();
+    // The supervisor sets the container's variables only at execve.
+    spec["process"]["env"] = serde_json::json!(["PATH=/bin"]);
     std::fs::write(bundle.join("config.json"), spec.to_string()).unwrap();
     #[allow(clippy::disallowed_methods, reason = "the benchmark built this archive")]
     tar::Archive::new(std::io::Cursor::new(common::busybox())).unpack(bundle.join("rootfs")).unwrap();
