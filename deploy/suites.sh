@@ -69,13 +69,13 @@ nextest_tests() {
         --filterset='none()' "${filters[@]}" </dev/null 2>&1
 }
 
-# Runs one test as nextest does: in a process of its own, with the variables of .cargo/config.toml.
+# Runs one test as nextest does: in a process of its own, which NEXTEST tells it, and with the variables of .cargo/config.toml.
 one_test() {
     local package name program dir said
     IFS=$'\t' read -r _ package name program dir <<<"$1"
     # A pipe would stay open for as long as a child of the test lives.
     said=$(mktemp) || return
-    if env -C "$dir" PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}" timeout --foreground --kill-after=10 "$test_timeout_s" \
+    if env -C "$dir" NEXTEST=1 PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}" timeout --foreground --kill-after=10 "$test_timeout_s" \
         "$program" --exact "$name" >"$said" 2>&1 </dev/null; then
         echo "PASS [] $package $name"
     else

@@ -40,8 +40,6 @@ fi
 # This is process 1 here, which ignores signals without a handler. When it ends, the kernel ends all others.
 trap 'exit 130' INT TERM
 mount -t tmpfs tmpfs "$work"
-# libfaketime leaves files there when its process is killed.
-mount -t tmpfs tmpfs /dev/shm
 ip link set lo up
 # Each machine's network card is a port of the bridge `lan`. The calling script is the only other host on it.
 # Without a MAC address of its own, the bridge would change it when a machine comes or goes.
@@ -156,3 +154,5 @@ else
     system "$repo/tests/scripts/vm/host.sh" "$shoal" "$work/demo.tar"
     [ -z "${arm_package:-}" ] || arm_system "$repo/tests/scripts/vm/host.sh" "$arm_package"
 fi
+# libfaketime leaves files there when its process is killed.
+mount -t tmpfs tmpfs /dev/shm
