@@ -9,7 +9,8 @@ repo=$(realpath "$(dirname "$0")/../../..")
 cgroups='shoal-runtime |shoal lab_hosts::|shoal-agent [a-z0-9_]*$|shoal-tests package::processes::'
 pattern=${1:-^(quickstart|$cgroups)}
 limit=60
-slowdown=3
+# The quickstart's five hosts share this machine, and have short timers.
+slowdown=6
 debian_extra=systemd-resolved,apparmor,jq,bind9-dnsutils,iputils-ping,conntrack,strace,e2fsprogs,attr,libcap2-bin,openssl
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -43,7 +44,7 @@ ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
 check "systemd-resolved serves" within 60 grep -x 'nameserver 127.0.0.53' /etc/resolv.conf
 check "there is only cgroup v2" test -e /sys/fs/cgroup/cgroup.controllers
 if [[ quickstart =~ $pattern ]]; then
-    SHOAL=$built/shoal patience=2 deploy/quickstart.sh
+    SHOAL=$built/shoal deploy/quickstart.sh
     check "the quickstart passes" test $? -eq 0
 fi
 if [ -s /files/tests ]; then
