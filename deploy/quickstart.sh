@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 . deploy/checks.sh
 
 # The work of a build from nothing, and the part of it that more cores do not shorten.
-build_cpu_minutes=19
+build_cpu_minutes=23
 build_least_minutes=4
 
 # On a terminal, cargo draws a progress bar. Elsewhere it prints a line for each crate.
