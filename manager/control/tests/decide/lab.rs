@@ -2,10 +2,13 @@
 
 #![allow(dead_code, unreachable_pub)] // the bench uses a part of it
 
+#[path = "../../../state/tests/it/recorder.rs"]
+mod recorder;
+
 use std::{cell::RefCell, time::Duration};
 
 use shoal_common::{
-    Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp,
+    Level, NodeId, ServiceId, TaskId, Timestamp,
     data::VolumeInstanceId,
     directory::{DataKind, HostPath},
     inventory::Inventory,
@@ -38,6 +41,11 @@ pub struct Lab {
 impl Lab {
     /// `nodes` nodes, `node-1` to `node-N`, ready, each with 4 cores and 1 GiB; the first is the manager.
     pub fn new(nodes: u64) -> Self {
+        Self::at(Level::KNOWN, nodes)
+    }
+
+    /// A cluster that stays at this level until its manager describes itself with a higher one.
+    pub fn at(level: Level, nodes: u64) -> Self {
         let mut lab = Self {
             state: State::default(),
             now: Timestamp(1_800_000_000_000),
@@ -45,7 +53,7 @@ impl Lab {
             pulls_at_once: true,
         };
         let cluster = Box::new(settings());
-        lab.propose(Command::InitCluster { cluster, node: description(1) }).unwrap();
+        lab.propose(Command::InitCluster { cluster, node: NodeDescription { level, ..description(1) } }).unwrap();
         for n in 2..=nodes {
             lab.add_node(n);
         }
@@ -71,8 +79,7 @@ impl Lab {
     }
 
     pub fn propose(&mut self, command: Command) -> Outcome {
-        let index = LogIndex(self.state.applied.0 + 1);
-        self.state.apply(index, &Proposal { by: None, at: self.now, request: None, command })
+        recorder::apply(&mut self.state, &Proposal { by: None, at: self.now, request: None, command })
     }
 
     pub fn liveness(&mut self, node: u64, liveness: Liveness) {

@@ -17,6 +17,7 @@ mod order;
 mod outages;
 mod preference;
 mod preparation;
+mod projects;
 mod properties;
 mod release;
 mod replicated;

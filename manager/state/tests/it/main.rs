@@ -19,6 +19,8 @@ mod pods;
 mod ports;
 mod projection;
 mod properties;
+mod recorded;
+mod recorder;
 mod rights;
 mod rotation;
 mod routes;

@@ -1,7 +1,7 @@
 //! What outlives a service keeps its owner, however it is named, and whoever gets the service's name later.
 
 use shoal_common::{
-    Level, LogIndex, NodeId, Timestamp,
+    Level, NodeId, Timestamp,
     data::VolumeInstanceId,
     node::NodeDescription,
     route::HostName,
@@ -54,7 +54,7 @@ impl World {
         for at in [Timestamp(0), Timestamp(0) + Upload::GRACE] {
             let command = Command::ChangeUploads { change: UploadChange::Sweep };
             let proposal = Proposal { by: None, at, request: None, command };
-            self.state.apply(LogIndex(self.state.applied.0 + 1), &proposal).unwrap();
+            crate::recorder::apply(&mut self.state, &proposal).unwrap();
         }
         assert!(self.state.uploads.is_empty());
     }

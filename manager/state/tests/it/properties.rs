@@ -98,7 +98,7 @@ fn holds(first: Vec<Command>, dice: Vec<Dice>) -> Result<(), TestCaseError> {
         let proposal = Proposal { by: None, at: Timestamp(index.0), request, command };
         let known = request.is_some_and(|r| log.iter().any(|p| p.request == Some(r)));
         let before = state.clone();
-        let outcome = state.apply(index, &proposal);
+        let outcome = crate::recorder::apply(&mut state, &proposal);
         prop_assert_eq!(violations(&state), Vec::<String>::new(), "after {:?}", proposal);
         if let (Err(rejection), false) = (&outcome, known) {
             prop_assert_eq!(id_in(&before, &rejection.to_string()), None, "{}", rejection);

@@ -1,7 +1,7 @@
 //! What users may change, and the audit of it.
 
 use shoal_common::{
-    Level, LogIndex, NodeId, Timestamp,
+    Level, NodeId, Timestamp,
     docker_socket::LABEL,
     file::{Content, FileKind, FileMount},
     service::{Backing, Mount, MountSource, NetworkAttachment, ServiceSpec},
@@ -29,7 +29,7 @@ impl World {
     pub(crate) fn by(&mut self, principal: Principal, request: Option<u128>, command: Command) -> Outcome {
         let by = Some(Actor { principal, node: NodeId(1), origin: Origin::Address([192, 0, 2, 7].into()) });
         let proposal = Proposal { at: Timestamp(1), request: request.map(RequestId), by, command };
-        self.state.apply(LogIndex(self.state.applied.0 + 1), &proposal)
+        crate::recorder::apply(&mut self.state, &proposal)
     }
 }
 

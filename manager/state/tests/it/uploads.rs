@@ -49,7 +49,7 @@ impl World {
             let index = LogIndex(self.state.applied.0 + 1);
             let (at, before) = (Timestamp(index.0 * 1000 + later), self.state.clone());
             let command = Command::ChangeUploads { change: UploadChange::Sweep };
-            self.state.apply(index, &Proposal { by: None, at, request: None, command }).unwrap();
+            crate::recorder::apply(&mut self.state, &Proposal { by: None, at, request: None, command }).unwrap();
             assert_eq!(before.is_sweep_due(at), before.uploads != self.state.uploads);
         }
     }

@@ -51,7 +51,7 @@ impl World {
     pub(crate) fn request(&mut self, request: Option<u128>, command: Command) -> Outcome {
         let index = LogIndex(self.state.applied.0 + 1);
         let proposal = Proposal { by: None, at: Timestamp(index.0 * 1000), request: request.map(RequestId), command };
-        let outcome = self.state.apply(index, &proposal);
+        let outcome = crate::recorder::apply(&mut self.state, &proposal);
         assert_eq!(violations(&self.state), Vec::<String>::new(), "after {proposal:?}");
         outcome
     }
