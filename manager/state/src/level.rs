@@ -16,144 +16,105 @@
 
 use shoal_common::{
     Alias, Level, ServiceId,
-    container::Kind,
+    container::{Kind, RunSpec},
+    network::NetworkSpec,
     node::NodeDescription,
     route::{Check, Options},
     service::{ContainerSpec, HostAddress, Placement, ServiceSpec, UpdatePolicy},
 };
 
 use crate::{
-    command::{Command, TaskChange, VolumesReport},
+    command::{Command, StackService, StackSpec, TaskChange, VolumesReport},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
 
 impl Command {
-    /// The lowest level at which all managers understand this command.
+    /// The lowest level at which all managers understand this command: the highest level of its parts. Each command has one
+    /// arm, whose pattern names every field, so that a new one does not compile until it has its level.
     pub fn level(&self) -> Level {
         match self {
             // These commands do not depend on the level. `apply` checks that every manager knows the level that they set.
-            Command::InitCluster { .. } | Command::RaiseLevel { .. } => Level(0),
-            Command::SetRegistry { .. } | Command::RemoveRegistry { .. } | Command::ReportPreparations { .. } => {
-                Level::PULLS_FIRST
+            Self::InitCluster { cluster: _, node: _ } | Self::RaiseLevel { level: _ } => Level::FIRST,
+
+            Self::RegisterNode { description, role: _, public_key_sha256: _ }
+            | Self::DescribeNode { description, node: _ } => of_description(description),
+            Self::CreateNetwork { spec } => of_network(spec),
+            Self::CreateService { spec } => of_service(spec),
+            Self::UpdateService { spec, rollback, service: _, version: _ } => {
+                of_service(spec).max(Level::highest([(*rollback, Level::HAS_GUESTS)]))
             }
-            Command::DeployStack { unnamed: Some(_), .. } => Level::KNOWS_MOUNTS,
-            Command::DeployStack { commit: Some(_), .. } | Command::RollBackStack { to: Some(_), .. } => {
-                Level::LISTS_RELEASES
+            Self::CreateContainer { spec, node: _ } => of_container(spec),
+            Self::DeployStack { spec, unnamed, commit, name: _, prune: _ } => of_stack(spec).max(Level::highest([
+                (unnamed.is_some(), Level::KNOWS_MOUNTS),
+                (commit.is_some(), Level::LISTS_RELEASES),
+            ])),
+            Self::RollBackStack { to, name: _ } => {
+                Level::KNOWS_FAILURES.max(Level::highest([(to.is_some(), Level::LISTS_RELEASES)]))
             }
-            Command::DeployStack { spec, .. } if spec.is_partial => Level::LISTS_RELEASES,
-            Command::ChangeMachine { .. } => Level::KNOWS_MACHINES,
-            Command::ChangeNotifications { .. } => Level::NOTIFIES,
-            Command::BeginTimeline { .. } => Level::HAS_TIMELINES,
-            Command::ReportLan { .. } => Level::KNOWS_LANS,
-            Command::PublishGuest { .. } => Level::KNOWS_WAYS,
-            Command::SetHostAccess { .. } => Level::HAS_HOST_ACCESS,
-            Command::CreateNetwork { spec } if spec.host_access => Level::HAS_HOST_ACCESS,
-            Command::DeployStack { spec, .. } if spec.networks.iter().any(|it| it.host_access) => {
-                Level::HAS_HOST_ACCESS
-            }
-            Command::ReportPaths { .. } => Level::KNOWS_DIRECTORIES,
-            Command::GrantLogin { .. } | Command::SetQuota { .. } => Level::CONFINES_TEAMS,
-            Command::ChangeRoutes { change } => change.level(),
-            Command::ChangeSnapshots { change } => change.level(),
-            Command::ChangeUploads { .. } => Level::KEEPS_IMAGES,
-            Command::AnnounceRestart { .. } | Command::ConfirmSilence { .. } => Level::KNOWS_SILENCE,
-            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
-                if !description.unreached.is_empty() =>
-            {
-                Level::JUDGES_HOSTS
-            }
-            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
-                if description.boot_id.is_some() || !description.unplugged.is_empty() =>
-            {
-                Level::KNOWS_SILENCE
-            }
-            Command::SetPolicy { .. } | Command::LearnFlows { .. } => Level::HAS_POLICIES,
-            Command::CreateAddress { .. } | Command::PlaceAddress { .. } | Command::RemoveAddress { .. } => {
-                Level::FLOATS_ADDRESSES
-            }
-            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
-                if description.supports_mesh || !description.own.is_empty() || !description.floating.is_empty() =>
-            {
-                Level::ROUTING_MESH
-            }
-            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
-                if !description.routes.is_empty() || !description.conditions.is_empty() =>
-            {
-                Level::PULLS_FIRST
-            }
-            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
-                if !description.generic.is_empty() =>
-            {
-                Level::HAS_GUESTS
-            }
-            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
-                if !description.keys.is_empty() =>
-            {
-                Level::ENCRYPTS
-            }
-            Command::CreateNetwork { spec } if spec.encrypted.is_some() => Level::ENCRYPTS,
-            Command::TurnKeys { .. } => Level::ENCRYPTS,
-            Command::TakeGuest { .. }
-            | Command::ReleaseGuests { .. }
-            | Command::ReserveAddress { .. }
-            | Command::ReleaseAddress { .. }
-            | Command::CreateFile { .. }
-            | Command::UpdateFile { .. }
-            | Command::RemoveFiles { .. }
-            | Command::RemoveStack { .. }
-            | Command::RebalanceServices { .. }
-            | Command::RunJob { .. }
-            | Command::LockManagers { .. }
-            | Command::ShowNames { .. } => Level::HAS_GUESTS,
-            Command::UpdateService { spec, rollback: true, .. } => of_service(spec).max(Level::HAS_GUESTS),
-            Command::CreateService { spec } | Command::UpdateService { spec, .. } => of_service(spec),
-            Command::DeployStack { spec, .. } => {
-                let aliases =
-                    spec.services.iter().flat_map(|service| &service.networks).map(|(_, aliases)| of_aliases(aliases));
-                spec.services
-                    .iter()
-                    .map(|service| of_service(&service.spec))
-                    .chain(aliases)
-                    .chain(spec.policies.values().map(|_| Level::HAS_POLICIES))
-                    .fold(Level::HAS_GUESTS, Level::max)
-            }
-            Command::Orchestrate { changes } => changes.iter().map(TaskChange::level).max().unwrap_or_default(),
-            Command::ReportContainers { volumes, .. } => {
+            Self::Orchestrate { changes } => changes.iter().map(TaskChange::level).max().unwrap_or_default(),
+            Self::ReportContainers { volumes, reports: _ } => {
                 volumes.iter().map(VolumesReport::level).max().unwrap_or_default()
             }
-            Command::ChangeData { change } => change.level(),
-            Command::RotateCa { .. } => Level::ROTATES_CA,
-            Command::ChangeUser { .. } | Command::Note { .. } => Level::HAS_USERS,
-            Command::LimitHistory { .. } => Level::LIMITS_HISTORY,
-            Command::RollBackStack { .. } => Level::KNOWS_FAILURES,
-            Command::CreateContainer { spec, .. } if spec.ipc_of.is_some() => Level::SHARES_IPC,
-            Command::CreateContainer { spec, .. }
-                if spec.kind != Kind::Container || spec.networking.shared().is_some() =>
-            {
-                spec.container.level().max(Level::HAS_GUESTS)
+            Self::ChangeData { change } => change.level(),
+            Self::ChangeRoutes { change } => change.level(),
+            Self::ChangeSnapshots { change } => change.level(),
+
+            // All parts of the remaining commands are as old as the command.
+            Self::UpdateNode { node: _, availability: _, role: _, labels_add: _, labels_remove: _ }
+            | Self::RemoveNode { node: _, force: _ }
+            | Self::SetLiveness { nodes: _ }
+            | Self::LeaveCluster { node: _ }
+            | Self::RotateJoinToken { role: _, secret: _ }
+            | Self::RemoveNetwork { network: _ }
+            | Self::RemoveService { service: _ }
+            | Self::StartContainer { container: _, again: _ }
+            | Self::StopContainer { container: _, grace: _ }
+            | Self::RemoveContainer { container: _, force: _, volumes: _ }
+            | Self::RenameContainer { container: _, name: _ }
+            | Self::ConnectContainer { container: _, attachment: _ }
+            | Self::DisconnectContainer { container: _, network: _ }
+            | Self::ReportStatus { reports: _ } => Level::FIRST,
+            Self::Checkpoint { node: _, checkpoint: _ } => Level(1),
+            Self::TurnKeys { turn: _ } => Level::ENCRYPTS,
+            Self::TakeGuest { node: _, spec: _ }
+            | Self::ReleaseGuests { node: _, guests: _ }
+            | Self::ReserveAddress { network: _, lease: _ }
+            | Self::ReleaseAddress { network: _, key: _ }
+            | Self::CreateFile { kind: _, name: _, labels: _, content: _, template: _ }
+            | Self::UpdateFile { kind: _, name: _, labels_add: _, labels_remove: _, content: _ }
+            | Self::RemoveFiles { kind: _, names: _ }
+            | Self::RemoveStack { name: _ }
+            | Self::RebalanceServices { services: _ }
+            | Self::RunJob { service: _, due: _ }
+            | Self::LockManagers { with: _ }
+            | Self::ShowNames { views: _ } => Level::HAS_GUESTS,
+            Self::SetRegistry { name: _, settings: _ }
+            | Self::RemoveRegistry { name: _ }
+            | Self::ReportPreparations { reports: _ } => Level::PULLS_FIRST,
+            Self::SetPolicy { network: _, mode: _ } | Self::LearnFlows { network: _, flows: _ } => Level::HAS_POLICIES,
+            Self::CreateAddress { address: _, spec: _ }
+            | Self::PlaceAddress { address: _, hosts: _ }
+            | Self::RemoveAddress { address: _ } => Level::FLOATS_ADDRESSES,
+            Self::RotateCa { step: _ } => Level::ROTATES_CA,
+            Self::ChangeUser { change: _ } | Self::Note { action: _, target: _, refusal: _ } => Level::HAS_USERS,
+            Self::LimitHistory { tasks: _ } => Level::LIMITS_HISTORY,
+            Self::ReportPaths { reports: _ } => Level::KNOWS_DIRECTORIES,
+            Self::GrantLogin { repositories: _, stacks: _, revokes: _ } | Self::SetQuota { stacks: _, limits: _ } => {
+                Level::CONFINES_TEAMS
             }
-            Command::CreateContainer { spec, .. } => spec.container.level(),
-            Command::RegisterNode { .. }
-            | Command::DescribeNode { .. }
-            | Command::UpdateNode { .. }
-            | Command::RemoveNode { .. }
-            | Command::SetLiveness { .. }
-            | Command::LeaveCluster { .. }
-            | Command::RotateJoinToken { .. }
-            | Command::CreateNetwork { .. }
-            | Command::RemoveNetwork { .. }
-            | Command::RemoveService { .. }
-            | Command::StartContainer { .. }
-            | Command::StopContainer { .. }
-            | Command::RemoveContainer { .. }
-            | Command::RenameContainer { .. }
-            | Command::ConnectContainer { .. }
-            | Command::DisconnectContainer { .. }
-            | Command::ReportStatus { .. } => Level(0),
-            Command::Checkpoint { .. } => Level(1),
+            Self::ChangeUploads { change: _ } => Level::KEEPS_IMAGES,
+            Self::AnnounceRestart { node: _ } | Self::ConfirmSilence { node: _, since: _, lasted: _ } => {
+                Level::KNOWS_SILENCE
+            }
+            Self::ChangeMachine { node: _, change: _ } => Level::KNOWS_MACHINES,
+            Self::ChangeNotifications { change: _ } => Level::NOTIFIES,
+            Self::BeginTimeline { id: _ } => Level::HAS_TIMELINES,
+            Self::ReportLan { node: _, report: _ } => Level::KNOWS_LANS,
+            Self::PublishGuest { guest: _, ports: _ } => Level::KNOWS_WAYS,
+            Self::SetHostAccess { network: _, is_on: _ } => Level::HAS_HOST_ACCESS,
             #[cfg(feature = "next-level")]
-            Command::NextLevel { .. } => Level::KNOWN,
+            Self::NextLevel { node: _, text: _ } => Level::KNOWN,
         }
     }
 
@@ -250,7 +211,94 @@ impl Command {
     }
 }
 
-/// The patterns name every field, so that a new one does not compile until it has its level.
+fn of_description(description: &NodeDescription) -> Level {
+    let NodeDescription {
+        keys,
+        generic,
+        routes,
+        conditions,
+        supports_mesh,
+        own,
+        floating,
+        boot_id,
+        unplugged,
+        unreached,
+        // Every release that has levels knows these.
+        hostname: _,
+        control_addr: _,
+        vtep: _,
+        underlay_mtu: _,
+        underlay: _,
+        capacity: _,
+        os: _,
+        arch: _,
+        version: _,
+        level: _,
+        addresses: _,
+        default_bridge: _,
+    } = description;
+    Level::highest([
+        (!keys.is_empty(), Level::ENCRYPTS),
+        (!generic.is_empty(), Level::HAS_GUESTS),
+        (!routes.is_empty() || !conditions.is_empty(), Level::PULLS_FIRST),
+        (*supports_mesh || !own.is_empty() || !floating.is_empty(), Level::ROUTING_MESH),
+        (boot_id.is_some() || !unplugged.is_empty(), Level::KNOWS_SILENCE),
+        (!unreached.is_empty(), Level::JUDGES_HOSTS),
+    ])
+}
+
+fn of_network(spec: &NetworkSpec) -> Level {
+    let NetworkSpec {
+        encrypted,
+        host_access,
+        // Every release knows these.
+        name: _,
+        driver: _,
+        subnets: _,
+        ipv6: _,
+        internal: _,
+        attachable: _,
+        allow_overlap: _,
+        mtu: _,
+        labels: _,
+    } = spec;
+    Level::highest([(encrypted.is_some(), Level::ENCRYPTS), (*host_access, Level::HAS_HOST_ACCESS)])
+}
+
+fn of_container(spec: &RunSpec) -> Level {
+    let RunSpec {
+        container,
+        networking,
+        kind,
+        ipc_of,
+        // Every release knows these.
+        name: _,
+        resources: _,
+        ports: _,
+        exposed: _,
+        restart: _,
+        auto_remove: _,
+        links: _,
+    } = spec;
+    container.level().max(Level::highest([
+        (*kind != Kind::Container || networking.shared().is_some(), Level::HAS_GUESTS),
+        (ipc_of.is_some(), Level::SHARES_IPC),
+    ]))
+}
+
+fn of_stack(spec: &StackSpec) -> Level {
+    let StackSpec { networks, services, policies, is_partial, is_for_one_off, files: _ } = spec;
+    let own = Level::highest([
+        (true, Level::HAS_GUESTS),
+        (!policies.is_empty(), Level::HAS_POLICIES),
+        (*is_partial || *is_for_one_off, Level::LISTS_RELEASES),
+    ]);
+    let of_member = |StackService { spec, networks, after: _ }: &StackService| {
+        networks.iter().map(|(_, aliases)| of_aliases(aliases)).fold(of_service(spec), Level::max)
+    };
+    services.iter().map(of_member).chain(networks.iter().map(of_network)).fold(own, Level::max)
+}
+
 fn of_service(spec: &ServiceSpec) -> Level {
     let ServiceSpec {
         networks,

@@ -116,7 +116,17 @@ impl SnapshotChange {
             | Self::NoteMissing { .. }
             | Self::NoteTakeOver { .. } => Level::KNOWS_HISTORIES,
             Self::ConfirmLoss | Self::Undo { .. } => Level::GUARDS_RESTORES,
-            _ => Level::HAS_SNAPSHOTS,
+            Self::SetUp { location: None, .. }
+            | Self::RequestRestore { plan: None, .. }
+            | Self::Fetch { plan: None, .. }
+            | Self::RequestSnapshot { .. }
+            | Self::RequestCheck
+            | Self::Take { .. }
+            | Self::Refuse { .. }
+            | Self::Cancel { .. }
+            | Self::AnnouncePrune { .. }
+            | Self::Finish { .. }
+            | Self::Report { .. } => Level::HAS_SNAPSHOTS,
         }
     }
 

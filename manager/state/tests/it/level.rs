@@ -3,6 +3,7 @@
 use shoal_common::{
     Level, LogIndex, NetworkId, NodeId, ServiceId, Timestamp,
     condition::{Condition, Effect},
+    container::RunSpec,
     node::Role,
     service::{HostAddress, Job, NetworkAttachment, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
@@ -249,6 +250,16 @@ fn new_settings_need_their_level_in_every_command_with_a_spec() {
             assert_eq!(command.level(), Level::PULLS_FIRST, "{}", command.name());
         }
     }
+}
+
+#[test]
+fn a_command_needs_the_highest_level_of_its_parts() {
+    let mut spec = crate::world::run("shell", vec![]);
+    spec.ipc_of = Some(shoal_common::WorkloadId(1));
+    let level = |spec: &RunSpec| Command::CreateContainer { node: NodeId(1), spec: Box::new(spec.clone()) }.level();
+    assert_eq!(level(&spec), Level::SHARES_IPC);
+    spec.container.labels.insert(shoal_common::label::ONE_OFF.to_owned(), "shop_web".to_owned());
+    assert_eq!(level(&spec), Level::RUNS_ONE_OFFS);
 }
 
 #[test]
