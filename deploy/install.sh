@@ -141,7 +141,7 @@ check_glibc() {
         fail "the package needs glibc $needed, and this host has $present: run package.sh on a system as old as this one"
 }
 
-# build_of Client|Daemon PROGRAM: prints what `shoal version` says of that side, such as "0.3.0 (build …, feature level 7)".
+# build_of Client|Daemon PROGRAM: prints what `shoal version` says of that side, such as "0.4.0 (build …, feature level 8)".
 build_of() { "$2" version 2>/dev/null </dev/null | sed -n "s/^$1: //p"; }
 level_in() { echo "$1" | sed -n 's/.*feature level \([0-9]*\).*/\1/p' | grep . || echo 0; }
 # The text ends before the feature level, because two commits may have the same sources.
