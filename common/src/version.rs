@@ -79,7 +79,7 @@ impl Level {
     /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots. 7: hosts report the mounts of
     /// tasks, data keeps its history and its owner, an address has one holder on its LAN, a port keeps its address family,
     /// hosts can be members of overlays, slots judge hosts by results, the log has timelines, and a node is one machine.
-    pub const KNOWN: Self = Self(7 + cfg!(feature = "next-level") as u32);
+    pub const KNOWN: Self = Self(8 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
     pub const ENCRYPTS: Self = Self(2);
