@@ -125,7 +125,8 @@ pub(crate) async fn mount_sent(
         let path = path.filter(|path| fs::symlink_metadata(path).is_ok_and(|it| it.is_dir() || it.is_file()));
         let path = path.ok_or_else(|| format!("{upload} has no file or directory to mount at {target}"))?;
         if mount.merged_upload().is_some() {
-            let service = config.labels.get(label::SERVICE).filter(|_| !config.labels.contains_key(label::ONE_OFF));
+            let service =
+                config.labels.get(label::SERVICE).filter(|_| !shoal_common::setting::ONE_OFF.is_set(&config.labels));
             let files = SentFiles { path, upload: upload.clone(), service: service.cloned() };
             config.options.sent_files.insert(target.into(), files);
         } else {

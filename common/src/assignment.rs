@@ -270,7 +270,7 @@ pub struct ServiceAssignment {
     /// Whether the service was removed. It has no names any more, but its ending tasks keep their rights.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_removed: bool,
-    /// See [`crate::label::RESOLVE_SELF`].
+    /// See [`crate::setting::RESOLVE_SELF`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resolves_to_self: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -330,7 +330,7 @@ pub struct TaskAssignment {
     /// The task is known to be unhealthy, and runs on until the managers end it or a check succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_recover: bool,
-    /// See [`crate::label::NEVER_PULLS`].
+    /// See [`crate::setting::NEVER_PULLS`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_pulls: bool,
 }

@@ -1,4 +1,5 @@
-//! The labels that mean something to Shoal. Users cannot set those that say who a container is, or who has caused an event.
+//! The labels that say what an object is. Users cannot set those that say who a container is, or who has caused an event.
+//! [`crate::setting`] has the labels that change a behaviour.
 
 use crate::{Invalid, name::Labels};
 
@@ -21,24 +22,6 @@ pub const USER: &str = "shoal.user";
 pub const STACK: &str = "com.docker.stack.namespace";
 /// On a volume that had no name: its path in the container.
 pub const UNNAMED: &str = "shoal.volume.path";
-
-/// Users set this label on a volume, so that all services that mount it run on one host. On a service, it applies to all
-/// of its volumes and local directories.
-pub const ONE_HOST: &str = "shoal.one-host";
-/// With this label, the mount of a volume creates its subpath and the mount points below it, if they are missing.
-pub const CREATE_SUBPATH: &str = "shoal.create-subpath";
-/// On the mount of a volume: an upload, whose files the host merges into the mount's subpath before the container starts.
-pub const SENT_FILES: &str = "shoal.sent-files";
-/// On a service: hosts ask no registry for its image.
-pub const NEVER_PULLS: &str = "shoal.never-pulls";
-/// On a service: in each of its tasks, its names lead to that task and not to the VIP, also before the task is healthy.
-pub const RESOLVE_SELF: &str = "shoal.resolve-self";
-/// On a service of `shoal up`: its unhealthy tasks are replaced, as those of other services are.
-pub const REPLACE_UNHEALTHY: &str = "shoal.replace-unhealthy";
-/// On a service: paths that its mounts create only if no host that may run it has them, one in each line.
-pub const CREATE_ONCE: &str = "shoal.create-once";
-/// On the container of a one-off command: the name of the service whose data it uses.
-pub const ONE_OFF: &str = "shoal.one-off";
 
 const RESERVED: [&str; 7] = [TASK, TASK_NAME, SERVICE, SERVICE_NAME, CONTAINER_NAME, START, USER];
 

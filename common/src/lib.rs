@@ -44,6 +44,7 @@ pub mod reference;
 pub mod registry;
 pub mod route;
 pub mod service;
+pub mod setting;
 pub mod signal;
 pub mod snapshot;
 pub mod subnet;

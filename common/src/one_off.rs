@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::{
     Name,
-    label::ONE_OFF,
     service::{ContainerSpec, ServiceSpec},
+    setting::ONE_OFF,
 };
 
 /// How long a host waits for the client of a one-off: before the start, and between two of its heartbeats.
@@ -32,14 +32,14 @@ pub fn base_in(stack: &Name, name: &Name) -> Option<Name> {
 impl<N> ServiceSpec<N> {
     /// The name of the base, if this is a one-off.
     pub fn one_off_of(&self) -> Option<&str> {
-        self.job.as_ref().and(self.container.labels.get(ONE_OFF)).map(String::as_str)
+        self.job.as_ref().and(ONE_OFF.get(&self.container.labels)).map(String::as_str)
     }
 }
 
 impl ContainerSpec {
     /// Whether this is a one-off that runs only while a client is attached.
     pub fn needs_client(&self) -> bool {
-        self.terminal.stdin && self.labels.contains_key(ONE_OFF)
+        self.terminal.stdin && ONE_OFF.is_set(&self.labels)
     }
 }
 

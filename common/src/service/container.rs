@@ -220,7 +220,7 @@ impl ContainerSpec {
         });
         let own = Level::highest([
             (!files.is_empty(), Level::HAS_GUESTS),
-            (labels.contains_key(crate::label::ONE_OFF), Level::RUNS_ONE_OFFS),
+            (crate::setting::ONE_OFF.is_set(labels), Level::RUNS_ONE_OFFS),
             (on_change.chain(stop_signal).any(|name| !signal::is_classic(name)), Level::PULLS_FIRST),
         ]);
         mounts.iter().map(Mount::level).fold(own.max(tuning.level()), Level::max)

@@ -14,7 +14,7 @@ mod resources;
 mod restart;
 mod sidecar;
 mod snapshots;
-pub mod stop;
+mod stop;
 mod tuning;
 mod update;
 

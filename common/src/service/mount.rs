@@ -6,8 +6,8 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use crate::{
     Invalid, Level,
     directory::{self, DataKind},
-    label::SENT_FILES,
     name::Labels,
+    setting::SENT_FILES,
     upload::SENT_ENTRY,
 };
 
@@ -310,7 +310,7 @@ impl Mount {
 
     /// The upload that the host merges into this mount's volume ([`SENT_FILES`]).
     pub fn merged_upload(&self) -> Option<&String> {
-        self.volume.labels.get(SENT_FILES)
+        SENT_FILES.get(&self.volume.labels)
     }
 
     /// Whether the mount has the form of one of a writable copy of sent files. Such a volume has its files in a directory, so

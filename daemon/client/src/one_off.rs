@@ -1,9 +1,9 @@
 //! The life of a one-off command ([`shoal_common::one_off`]).
 
 use shoal_common::{
-    label::{CREATE_ONCE, NEVER_PULLS, ONE_HOST, ONE_OFF},
     one_off::{self, CLIENT_TIMEOUT},
     service::{EndpointMode, RestartCondition},
+    setting::{self, ONE_OFF},
     task::TaskState,
 };
 use shoal_proto::pb::{self, service_spec::Mode};
@@ -27,18 +27,13 @@ fn spec(base: pb::ServiceSpec, random: u32) -> Result<pb::ServiceSpec, Status> {
             "{source} would be another volume in a one-off container: use 'shoal compose exec'"
         )));
     }
-    container.labels.insert(ONE_OFF.to_owned(), base.name.clone());
+    ONE_OFF.set(&mut container.labels, base.name.clone());
     container.health = Some(pb::HealthCheck { test: vec!["NONE".to_owned()], ..Default::default() });
     let mut networks = base.networks;
     networks.iter_mut().for_each(|it| it.aliases.clear());
     Ok(pb::ServiceSpec {
         name: one_off::name(&base.name, random),
-        // Other labels could make a proxy send it requests.
-        labels: base
-            .labels
-            .into_iter()
-            .filter(|(key, _)| [ONE_HOST, CREATE_ONCE, NEVER_PULLS].contains(&key.as_str()))
-            .collect(),
+        labels: setting::of_one_off(&base.labels),
         mode: Some(Mode::Replicas(1)),
         endpoint_mode: EndpointMode::DnsRr.to_string(),
         networks,

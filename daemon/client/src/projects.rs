@@ -1,11 +1,8 @@
 //! What Compose does with a whole project: it stops and starts services, and deletes their volumes.
 
 use futures::future::join_all;
-use shoal_common::{
-    Name, NodeId, label,
-    service::stop::{GLOBAL, LAST_TASKS, NO_HOST, STOPPED},
-};
-use shoal_proto::pb::{self, service_spec::Mode};
+use shoal_common::{Invalid, Name, NodeId, label, service::ServiceSpec, setting::LAST_TASKS};
+use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -42,22 +39,15 @@ pub async fn releases(client: &Client, stack: &Name) -> Result<Vec<pb::Release>,
 }
 
 pub fn is_stopped(spec: &pb::ServiceSpec) -> bool {
-    spec.labels.contains_key(STOPPED)
+    ServiceSpec::<String>::try_from(spec.clone()).is_ok_and(|spec| spec.is_stopped())
 }
 
-/// Changes the spec so that the service has no tasks. Its slots keep their data.
-pub fn stop(spec: &mut pb::ServiceSpec) {
-    match &mut spec.mode {
-        Some(Mode::Replicas(0)) => {}
-        Some(Mode::Replicas(replicas)) => {
-            _ = spec.labels.insert(STOPPED.to_owned(), std::mem::take(replicas).to_string())
-        }
-        Some(Mode::Global(_)) | None => {
-            if spec.labels.insert(STOPPED.to_owned(), GLOBAL.to_owned()).is_none() {
-                spec.placement.get_or_insert_default().constraints.push(NO_HOST.to_owned());
-            }
-        }
-    }
+/// Changes a spec in its typed form, as with [`ServiceSpec::stop`] and [`ServiceSpec::start`].
+pub fn alter(spec: &mut pb::ServiceSpec, change: impl FnOnce(&mut ServiceSpec<String>)) -> Result<(), Invalid> {
+    let mut typed = spec.clone().try_into()?;
+    change(&mut typed);
+    *spec = typed.into();
+    Ok(())
 }
 
 /// Notes where the service runs as it is stopped, because the managers forget the task of a silent host.
@@ -67,14 +57,12 @@ pub fn note_last_tasks(spec: &mut pb::ServiceSpec, tasks: &[pb::Task]) {
     let mut hosts = BTreeSet::new();
     let all = last_tasks(spec).chain(all).filter(|task| task.node != 0 && hosts.insert(task.node)).take(LAST_TASKS_MAX);
     let lines = Vec::from_iter(all.map(|task| format!("{} {} {}", task.node, task.name, task.node_name)));
-    if !lines.is_empty() {
-        spec.labels.insert(LAST_TASKS.to_owned(), lines.join("\n"));
-    }
+    LAST_TASKS.set(&mut spec.labels, &lines);
 }
 
 /// What [`note_last_tasks`] has noted. Each task has only its name and its node.
 pub fn last_tasks(spec: &pb::ServiceSpec) -> impl Iterator<Item = pb::Task> {
-    spec.labels.get(LAST_TASKS).into_iter().flat_map(|lines| lines.lines()).filter_map(|line| {
+    LAST_TASKS.items(&spec.labels).filter_map(|line| {
         let mut words = line.splitn(3, ' ');
         let (node, name, host) = (words.next()?.parse().ok()?, words.next()?, words.next()?);
         Some(pb::Task { node, name: name.to_owned(), node_name: host.to_owned(), ..Default::default() })
@@ -82,17 +70,7 @@ pub fn last_tasks(spec: &pb::ServiceSpec) -> impl Iterator<Item = pb::Task> {
 }
 
 pub fn forget_last_tasks(spec: &mut pb::ServiceSpec) {
-    spec.labels.remove(LAST_TASKS);
-}
-
-/// Undoes [`stop`]. A service that was scaled since keeps its replicas.
-pub fn start(spec: &mut pb::ServiceSpec) {
-    forget_last_tasks(spec);
-    let before = spec.labels.remove(STOPPED).and_then(|replicas| replicas.parse().ok());
-    if let (Some(Mode::Replicas(replicas @ 0)), Some(before)) = (&mut spec.mode, before) {
-        *replicas = before;
-    }
-    spec.placement.iter_mut().for_each(|placement| placement.constraints.retain(|it| it != NO_HOST));
+    LAST_TASKS.clear(&mut spec.labels);
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,28 +127,5 @@ pub async fn remove_volume(client: &Client, volume: &HostVolume) -> Result<(), S
             Err(status) if status.code() == Code::NotFound => return Ok(()),
             removed => return removed,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_start_undoes_any_number_of_stops_but_no_scaling() {
-        let spec =
-            |mode| pb::ServiceSpec { mode: Some(mode), placement: Some(Default::default()), ..Default::default() };
-        for running in [Mode::Replicas(3), Mode::Global(Default::default())].map(spec) {
-            let mut changed = running.clone();
-            (0..2).for_each(|_| stop(&mut changed));
-            assert!(is_stopped(&changed) && changed.mode != Some(Mode::Replicas(3)));
-            start(&mut changed);
-            assert_eq!(changed, running);
-        }
-        let mut scaled = spec(Mode::Replicas(3));
-        stop(&mut scaled);
-        scaled.mode = Some(Mode::Replicas(1));
-        start(&mut scaled);
-        assert_eq!(scaled, spec(Mode::Replicas(1)));
     }
 }

@@ -1,7 +1,7 @@
 //! The remedies for a service that `shoal up` has made. They name the project's file and commands, because the next `up`
 //! undoes a `service update`, and a `service rollback` leaves the other services at the failed release.
 
-use shoal_common::{ServiceId, finding::Code};
+use shoal_common::{ServiceId, finding::Code, setting};
 use shoal_proto::pb;
 use shoal_state::{Rights, State};
 use std::collections::BTreeMap;
@@ -23,8 +23,7 @@ pub(crate) fn reword(state: &State, rights: Rights<'_>, findings: &mut [pb::Find
         // The object of `PolicyDrops` is the client, and its command may change the server.
         let name = update(&finding.command).map_or(finding.object.as_str(), |[.., service]| service);
         let service = state.services.named(name.split_once('.').map_or(name, |(service, _)| service));
-        // Only `up` asks a service to keep its volumes without a name.
-        if let Some(service) = service.filter(|it| it.keeps_unnamed() && rights.sees(*it))
+        if let Some(service) = service.filter(|it| setting::is_of_up(&it.spec.labels) && rights.sees(*it))
             && let Some(project) = stacks.get(&service.id)
         {
             ProjectService { project, name: service.spec.name.as_str() }.reword(finding);
@@ -121,6 +120,9 @@ mod tests {
             let mut spec = spec(Mode::Replicated { replicas: 1 });
             (spec.name, spec.networks) = (format!("{stack}_web").parse().unwrap(), Vec::new());
             spec.container.labels.insert(label::STACK.to_owned(), stack.to_owned());
+            if unnamed == UnnamedVolumes::Keep {
+                setting::RESOLVE_SELF.turn_on(&mut spec.labels);
+            }
             let services = vec![StackService { networks: Vec::new(), spec, after: Vec::new() }];
             let (name, spec) = (stack.parse().unwrap(), Box::new(StackSpec { services, ..StackSpec::default() }));
             apply(&mut state, Command::DeployStack { name, spec, prune: false, unnamed: Some(unnamed), commit: None });

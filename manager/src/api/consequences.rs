@@ -2,8 +2,8 @@
 
 use shoal_common::{
     Invalid, Level,
-    label::CREATE_SUBPATH,
     service::{ServiceSpec, VolumeName},
+    setting::CREATE_SUBPATH,
 };
 use shoal_control::Consequences;
 use shoal_rt::clock;
@@ -75,7 +75,7 @@ pub(super) async fn need_volumes(
 
 /// Hosts of an earlier release would fail each task whose subpath does not exist yet.
 pub(super) fn check_subpaths(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
-    let mut created = spec.mounts().filter(|it| it.volume.labels.contains_key(CREATE_SUBPATH));
+    let mut created = spec.mounts().filter(|it| CREATE_SUBPATH.is_on(&it.volume.labels));
     let Some(mount) = created.next().filter(|_| state.level < Level::TAKES_OVER) else { return Ok(()) };
     Err(Invalid::because("mount", &mount.target, "nested directories need feature level 7; upgrade all hosts first"))
 }

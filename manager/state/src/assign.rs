@@ -8,13 +8,13 @@ use shoal_common::{
         ServiceAssignment, TaskAssignment, TunnelAssignment,
     },
     container::{ContainerLink, ExposedPort, Kind, Networking, Phase, RestartMode, RunSpec, RunStatus, Wanted},
-    label::RESOLVE_SELF,
     mesh::{MeshBackend, MeshPeer},
     name::Labels,
     network::Driver,
     node::NodeDescription,
     policy::{Allowed, PolicyMode},
     service::{ContainerSpec, Device, EndpointMode, ServiceSpec, Sidecar},
+    setting::RESOLVE_SELF,
     task::{Endpoint, TaskState},
     ways,
 };
@@ -291,7 +291,7 @@ pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -
             PolicyMode::Open | PolicyMode::Learn => Allowed::default(),
         },
         is_removed: state.removed.contains_key(&service.id),
-        resolves_to_self: state.level >= Level::FOLLOWS_COMPOSE && service.spec.labels.contains_key(RESOLVE_SELF),
+        resolves_to_self: state.level >= Level::FOLLOWS_COMPOSE && RESOLVE_SELF.is_on(&service.spec.labels),
         owner: service.owner.clone(),
     }
 }

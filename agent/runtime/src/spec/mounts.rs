@@ -6,8 +6,8 @@ use rustix::{
 };
 use serde_json::{Value, json};
 use shoal_common::{
-    label::CREATE_SUBPATH,
     service::{Propagation, TmpfsOptions},
+    setting::CREATE_SUBPATH,
 };
 use std::{
     collections::BTreeMap,
@@ -125,7 +125,7 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
             volumes::fill(volumes_dir, name, &dir.at("rootfs"), &mount.target, mounted).map_err(filling())?;
         }
         let sent_files = record.options.sent_files.get(&mount.target);
-        if mount.volume.labels.contains_key(CREATE_SUBPATH) || sent_files.is_some() {
+        if CREATE_SUBPATH.is_on(&mount.volume.labels) || sent_files.is_some() {
             create_part(record, dir, &volumes_dir.join(name), mount).map_err(os("create a directory in a volume"))?;
         }
         if let Some(files) = sent_files {

@@ -1,4 +1,4 @@
-//! Merges sent files into a volume, for mounts with the label [`shoal_common::label::SENT_FILES`].
+//! Merges sent files into a volume, for mounts with the label [`shoal_common::setting::SENT_FILES`].
 //!
 //! A record in the volume has what was last sent to each path. A file that still has that content follows the upload. Any other is a
 //! container's, and stays. The record lies beside the mounted directory, so it travels with snapshots and moves.

@@ -1,4 +1,4 @@
-//! Creates directories in a volume, for mounts with the label [`shoal_common::label::CREATE_SUBPATH`].
+//! Creates directories in a volume, for mounts with the label [`shoal_common::setting::CREATE_SUBPATH`].
 
 use rustix::{
     fs::{Gid, Mode, OFlags, Uid, fchmod, fchown, fstat, mkdirat},

@@ -55,7 +55,8 @@ async fn a_labelled_mount_creates_its_part_for_its_user_and_only_inside_the_volu
     let host = Host::new();
     let runtime = host.open_with_busybox().await;
     let part = |subpath: &str, target| {
-        let labels = [(shoal_common::label::CREATE_SUBPATH.to_owned(), "true".to_owned())].into();
+        let mut labels = Default::default();
+        shoal_common::setting::CREATE_SUBPATH.turn_on(&mut labels);
         volume("v", target, VolumeOptions { subpath: subpath.into(), labels, ..VolumeOptions::default() })
     };
     let as_user = |id: &str, script: &str, mounts| {

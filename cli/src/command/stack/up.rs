@@ -29,8 +29,8 @@ use shoal_client::{
 };
 use shoal_common::{
     Level, Reference,
-    label::{NEVER_PULLS, RESOLVE_SELF},
     service::FailureAction,
+    setting::{NEVER_PULLS, RESOLVE_SELF},
 };
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
@@ -243,9 +243,9 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     if follows_compose {
         absolute::create_missing(&mut draft.specs, &stack, &deployed);
         for spec in &mut draft.specs {
-            spec.labels.insert(RESOLVE_SELF.to_owned(), "true".to_owned());
+            RESOLVE_SELF.turn_on(&mut spec.labels);
             if stack.project.services[spec.name.as_str()].up.never_pulls {
-                spec.labels.insert(NEVER_PULLS.to_owned(), "true".to_owned());
+                NEVER_PULLS.turn_on(&mut spec.labels);
             }
         }
     }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use shoal_common::{Timestamp, label::REPLACE_UNHEALTHY};
+use shoal_common::{Timestamp, setting::REPLACE_UNHEALTHY};
 use shoal_state::{Service, TaskChange};
 
 use super::{
@@ -71,7 +71,7 @@ pub(super) fn explain_kept(service: &Service, slots: &[SlotHistory<'_, '_>], dra
 /// Under Compose, a failing check only informs: a program may fail it because it is busy with work that must not be cut off. On a
 /// stalled host, the program may also have ended. Even then, a task that nothing would replace is better than none.
 fn runs_on(service: &Service, view: TaskView<'_>, slot: &SlotHistory<'_, '_>) -> bool {
-    let needs_another = service.spec.labels.get(REPLACE_UNHEALTHY).is_some_and(|value| value == "true")
+    let needs_another = REPLACE_UNHEALTHY.is_on(&service.spec.labels)
         || view.node.is_some_and(|node| node.description.stall().is_some());
     service.spec.update.waits_for_health && !(needs_another && may_be_repeated(service, view, slot))
 }

@@ -2,12 +2,12 @@
 
 use shoal_common::{
     Level, NetworkId,
-    label::CREATE_ONCE,
     limits::TASKS_PER_HOST_MAX,
     network::Driver,
     node::{Availability, Liveness},
     port::Protocol,
     service::{Mount, Placement, ServiceSpec},
+    setting::CREATE_ONCE,
 };
 use shoal_state::{Node, State};
 
@@ -139,7 +139,7 @@ pub(crate) fn check_paths(state: &State, node: &Node, spec: &ServiceSpec) -> Res
 
 /// With [`CREATE_ONCE`], no empty directory takes the place of what another host has, even if that host is down.
 fn check_creation(state: &State, spec: &ServiceSpec, index: usize, mount: &Mount) -> Result<(), Refusal> {
-    if !spec.labels.get(CREATE_ONCE).is_some_and(|paths| paths.lines().any(|path| Some(path) == mount.host_source())) {
+    if !CREATE_ONCE.items(&spec.labels).any(|path| Some(path) == mount.host_source()) {
         return Ok(());
     }
     for other in state.nodes.values().filter(|other| unmet(other, &spec.placement).is_none()) {

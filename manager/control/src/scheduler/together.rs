@@ -7,8 +7,8 @@ use shoal_common::{
     NodeId,
     data::Storage,
     directory::{DataKind, is_of_system},
-    label::ONE_HOST,
     service::{Backing, ContainerSpec, Mode, Mount, ServiceSpec, VolumeName},
+    setting::ONE_HOST,
     task::Slot,
 };
 use shoal_state::{Node, Service, State, Task};
@@ -28,8 +28,8 @@ pub(crate) struct Group<'s> {
 
 /// Whether the spec's own labels tie the tasks that use this mount to one host.
 pub(super) fn is_labelled(spec: &ServiceSpec, mount: &Mount) -> bool {
-    let by_service = spec.labels.contains_key(ONE_HOST) && !mount.kept_source().is_some_and(ContainerSpec::is_template);
-    spec.mode != Mode::Global && (by_service || mount.volume.labels.contains_key(ONE_HOST))
+    let by_service = ONE_HOST.is_on(&spec.labels) && !mount.kept_source().is_some_and(ContainerSpec::is_template);
+    spec.mode != Mode::Global && (by_service || ONE_HOST.is_on(&mount.volume.labels))
 }
 
 /// The host for a slot that has no claim. `None` if the slot is tied to no other, or if no host fits them all. A slot
@@ -116,7 +116,7 @@ pub(crate) fn replicas(spec: &ServiceSpec) -> u32 {
 /// The mounts whose files a task finds on one host only. A path that no host has checked yet counts as such.
 pub(crate) fn local_mounts<'s>(spec: &'s ServiceSpec, state: &'s State) -> impl Iterator<Item = &'s Mount> {
     let is_local = |mount: &&Mount| match (mount.kept_source(), mount.host_source()) {
-        (Some(_), _) if mount.volume.labels.contains_key(ONE_HOST) => true,
+        (Some(_), _) if ONE_HOST.is_on(&mount.volume.labels) => true,
         (Some(volume), _) => !ContainerSpec::is_template(volume) && !is_shared_volume(volume, state),
         (None, Some(path)) => {
             let mut found = state.paths.keys().filter_map(|node| state.host_path(*node, mount));

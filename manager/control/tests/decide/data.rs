@@ -391,7 +391,7 @@ fn the_tasks_of_one_move_end_together_and_only_after_the_other_host_has_prepared
 fn services_that_are_tied_by_volumes_get_one_host_that_fits_them_all() {
     let tied = |volume: &&str| {
         let mut mount = mount(volume);
-        mount.volume.labels.insert(shoal_common::label::ONE_HOST.to_owned(), "true".to_owned());
+        shoal_common::setting::ONE_HOST.turn_on(&mut mount.volume.labels);
         mount
     };
     let mut lab = Lab::new(4);

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use shoal_common::{
     ServiceId, TaskId,
-    label::REPLACE_UNHEALTHY,
     service::{Mode, RestartCondition, ServiceSpec},
     task::TaskState,
 };
@@ -104,7 +103,7 @@ fn under_up_an_unhealthy_task_is_ended_only_on_request_and_if_another_may_follow
     ] {
         let (mut lab, web, tasks) = all_unhealthy(|spec| {
             (spec.update.waits_for_health, spec.restart.condition) = (is_of_up, condition);
-            spec.labels.insert(REPLACE_UNHEALTHY.to_owned(), label.to_owned());
+            spec.labels.insert("shoal.replace-unhealthy".to_owned(), label.to_owned());
         });
         live(&mut lab, web, 5, TaskState::Running);
         assert_eq!(Vec::from_iter(lab.live(web).iter().map(|task| task.id)) == tasks, stays, "{label} {condition:?}");

@@ -6,14 +6,13 @@
 use shoal_common::{
     Level, Name,
     health::HealthTest,
-    label::{ONE_HOST, ONE_OFF, REPLACE_UNHEALTHY, STACK},
+    label::STACK,
     node::Liveness,
     one_off,
     service::{
-        FailureAction, Job, Milestone, Mode, Protocol, Publish, PublishMode, RestartCondition, ServiceSpec,
-        UpdateOrder,
-        stop::{GLOBAL, NO_HOST, STOPPED},
+        FailureAction, Job, Milestone, Mode, Protocol, Publish, PublishMode, RestartCondition, ServiceSpec, UpdateOrder,
     },
+    setting::{ONE_HOST, ONE_OFF, REPLACE_UNHEALTHY},
     task::TaskState,
     unnamed::UnnamedVolumes,
 };
@@ -62,7 +61,9 @@ impl Project {
         let (mut spec, is_of_up) = (spec(name, 1), self.lab.state.level >= Level::PROVES_RELEASES && !self.one_in(8));
         spec.labels.insert(STACK.to_owned(), self.name.to_string());
         spec.container.labels.clone_from(&spec.labels);
-        spec.labels.extend(is_of_up.then(|| (ONE_HOST.to_owned(), "true".to_owned())));
+        if is_of_up {
+            ONE_HOST.turn_on(&mut spec.labels);
+        }
         spec.container.image = self.pick(&["v1", "v1", "v1", "v2"]).to_owned();
         (spec.update.waits_for_health, spec.update.stays_on_data) = (is_of_up, is_of_up);
         spec.restart.condition = self.pick(&[RestartCondition::OnFailure, RestartCondition::Any]);
@@ -82,7 +83,9 @@ impl Project {
                 spec.update.failure_action = self.pick(&[FailureAction::Pause, FailureAction::Rollback]);
                 let (protocol, mode) = (Protocol::Tcp, PublishMode::Ingress);
                 spec.publish = vec![Publish { published: Some(8080), target: 80, protocol, mode, host_ip: None }];
-                spec.labels.extend(self.one_in(2).then(|| (REPLACE_UNHEALTHY.to_owned(), "true".to_owned())));
+                if self.one_in(2) {
+                    REPLACE_UNHEALTHY.turn_on(&mut spec.labels);
+                }
             }
             "shop_agent" => spec.mode = Mode::Global,
             _ => {}
@@ -138,7 +141,7 @@ impl Project {
         let mut spec = spec(&one_off::name(base.spec.name.as_str(), self.random.next() as u32), 1);
         (spec.job, spec.restart.condition, spec.container) =
             (Some(Job::default()), RestartCondition::None, base.spec.container);
-        spec.container.labels.insert(ONE_OFF.to_owned(), base.spec.name.to_string());
+        ONE_OFF.set(&mut spec.container.labels, base.spec.name.to_string());
         self.propose(Command::CreateService { spec: Box::new(spec) });
     }
 
@@ -170,7 +173,7 @@ impl Project {
         let host = 1 + self.random.below(HOSTS as usize) as u64;
         match self.random.below(36) {
             0..=5 => self.deploy(),
-            6..=7 | 25..=26 => self.update(stop),
+            6..=7 | 25..=26 => self.update(ServiceSpec::stop),
             8 => self.update(|spec| {
                 if let Mode::Replicated { replicas } = &mut spec.mode {
                     *replicas = 1;
@@ -197,18 +200,6 @@ impl Project {
         }
         violations(&self.lab.state).pop().map_or(Ok(()), Err)
     }
-}
-
-/// As `compose stop` does.
-fn stop(spec: &mut ServiceSpec) {
-    let before = match &mut spec.mode {
-        Mode::Replicated { replicas } => std::mem::take(replicas).to_string(),
-        Mode::Global => {
-            spec.placement.constraints = vec![NO_HOST.parse().unwrap()];
-            GLOBAL.to_owned()
-        }
-    };
-    spec.labels.entry(STOPPED.to_owned()).or_insert(before);
 }
 
 fn run(seed: u64) -> Result<usize, String> {

@@ -184,12 +184,12 @@ fn a_slot_does_not_return_by_itself_from_a_version_that_has_run_on_its_data() {
 #[test]
 fn a_writable_copy_keeps_a_failed_version_only_if_the_image_has_changed() {
     use shoal_common::{
-        label::SENT_FILES,
         service::{Mount, MountSource},
+        setting::SENT_FILES,
     };
     let copy = |upload: &str| {
         let mut mount = Mount::new(MountSource::Volume("code".parse().unwrap()), "/code");
-        mount.volume.labels.insert(SENT_FILES.to_owned(), upload.to_owned());
+        SENT_FILES.set(&mut mount.volume.labels, upload.to_owned());
         vec![mount]
     };
     for (image, expected) in [("busybox", "good"), ("new", "bad")] {

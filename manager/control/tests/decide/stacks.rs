@@ -4,12 +4,10 @@ use shoal_common::{
     Level, NodeId, ServiceId,
     data::SlotName,
     directory::DataKind,
-    label::{CREATE_ONCE, ONE_HOST, STACK},
+    label::STACK,
     node::Liveness,
-    service::{
-        Milestone, Mode, Mount, Protocol, Publish, PublishMode, RestartCondition, ServiceSpec, UpdateOrder,
-        stop::{GLOBAL, NO_HOST, STOPPED},
-    },
+    service::{Milestone, Mode, Mount, Protocol, Publish, PublishMode, RestartCondition, ServiceSpec, UpdateOrder},
+    setting::{CREATE_ONCE, ONE_HOST},
     task::{Slot, TaskState},
 };
 use shoal_control::Consequences;
@@ -27,7 +25,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 fn service(name: &str, replicas: u32, mounts: Vec<Mount>) -> ServiceSpec {
     let mut spec = spec(name, replicas);
     spec.container.mounts = mounts;
-    spec.labels.insert(ONE_HOST.to_owned(), "true".to_owned());
+    ONE_HOST.turn_on(&mut spec.labels);
     spec
 }
 
@@ -102,7 +100,7 @@ fn a_path_is_created_only_once_all_hosts_have_said_that_they_lack_it() {
     for on_last in [None, Some(DataKind::None), Some(DataKind::Shared)] {
         let (mut lab, mut app) = (Lab::new(2), service("shop_app", 1, vec![bind("/srv/app", None)]));
         app.container.mounts[0].bind.create_source = true;
-        app.labels.insert(CREATE_ONCE.to_owned(), "/srv/app".to_owned());
+        CREATE_ONCE.set(&mut app.labels, &["/srv/app".to_owned()]);
         lab.propose(deploy(&[&app], false)).unwrap();
         lab.has_path(1, "/srv/app", None);
         lab.settle();
@@ -366,7 +364,7 @@ fn run(lab: &mut Lab, base: &ServiceSpec) -> ServiceId {
     let id = lab.create(&shoal_common::one_off::name(base.name.as_str(), 1), 1, |spec| {
         (spec.container, spec.job) = (base.container.clone(), Some(Default::default()));
         spec.restart.condition = RestartCondition::None;
-        spec.container.labels.insert(shoal_common::label::ONE_OFF.to_owned(), base.name.to_string());
+        shoal_common::setting::ONE_OFF.set(&mut spec.container.labels, base.name.to_string());
     });
     lab.settle();
     id
@@ -473,21 +471,13 @@ fn a_one_off_gets_no_empty_volume_in_the_place_of_one_on_another_host() {
     let mut backup = service("shop_backup-run-000001", 1, vec![mount("rows"), photos]);
     (backup.job, backup.restart.condition) = (Some(Default::default()), RestartCondition::None);
     backup.labels.remove(STACK);
-    backup.container.labels.insert(shoal_common::label::ONE_OFF.to_owned(), "shop_backup".to_owned());
+    shoal_common::setting::ONE_OFF.set(&mut backup.container.labels, "shop_backup".to_owned());
     has(&change(&mut lab, Command::CreateService { spec: Box::new(backup) }).unwrap_err(), "needs one host");
 }
 
 /// Stops a service as `compose stop` does.
 fn stop(lab: &mut Lab, name: &str) {
-    lab.update(id(lab, name), |spec| match &mut spec.mode {
-        Mode::Replicated { replicas } => {
-            _ = spec.labels.insert(STOPPED.to_owned(), std::mem::take(replicas).to_string())
-        }
-        Mode::Global => {
-            spec.labels.insert(STOPPED.to_owned(), GLOBAL.to_owned());
-            spec.placement.constraints.push(NO_HOST.parse().unwrap());
-        }
-    });
+    lab.update(id(lab, name), ServiceSpec::stop);
     lab.settle_in_time();
 }
 
@@ -523,7 +513,7 @@ fn end_migration(lab: &mut Lab, state: TaskState) {
 
 #[test]
 fn a_rollback_keeps_a_service_stopped_and_a_start_gives_the_old_version() {
-    for (mode, label, to) in [(Mode::Replicated { replicas: 2 }, "2", None), (Mode::Global, GLOBAL, Some(1))] {
+    for (mode, label, to) in [(Mode::Replicated { replicas: 2 }, "2", None), (Mode::Global, "global", Some(1))] {
         let mut lab = Lab::new(2);
         let mailer = |image| ServiceSpec { mode, ..with_image(image, spec("shop_mailer", 1)) };
         for image in ["old", "new"] {
@@ -533,7 +523,7 @@ fn a_rollback_keeps_a_service_stopped_and_a_start_gives_the_old_version() {
         go_back(&mut lab, to);
         assert_eq!([images(&lab, "shop_mailer"), images(&lab, "shop_web")].concat(), ["old"]);
         lab.update(id(&lab, "shop_mailer"), |spec| {
-            assert_eq!(spec.labels.remove(STOPPED).unwrap(), label);
+            assert_eq!(spec.labels.remove("shoal.stopped").unwrap(), label);
             (spec.mode, spec.placement.constraints) = (mode, vec![]);
         });
         lab.settle_in_time();

@@ -60,7 +60,7 @@ impl State {
                 && !old.status.state.is_terminal()
                 && matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
             // Unlike other jobs, a one-off does not run again after a drain or a reboot.
-            let is_cut_short = task.spec.container.labels.contains_key(shoal_common::label::ONE_OFF)
+            let is_cut_short = shoal_common::setting::ONE_OFF.is_set(&task.spec.container.labels)
                 && task.status.state.is_terminal()
                 && task.status.state != TaskState::Complete;
             if (has_failed || is_cut_short)

@@ -2,7 +2,7 @@
 //! it once: a service may have 50,000 tasks that differ in little more than their addresses.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use shoal_common::{Level, LogIndex, ServiceId, TaskId, label::NEVER_PULLS, service::ServiceSpec};
+use shoal_common::{Level, LogIndex, ServiceId, TaskId, service::ServiceSpec, setting::NEVER_PULLS};
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Service, State, Task, TaskSpec};
@@ -20,7 +20,7 @@ impl State {
 
     /// The label belongs to no version, so setting it replaces no task.
     pub(crate) fn never_pulls(&self, service: &Service) -> bool {
-        self.level >= Level::FOLLOWS_COMPOSE && service.spec.labels.contains_key(NEVER_PULLS)
+        self.level >= Level::FOLLOWS_COMPOSE && NEVER_PULLS.is_on(&service.spec.labels)
     }
 }
 

@@ -258,7 +258,7 @@ fn a_command_needs_the_highest_level_of_its_parts() {
     spec.ipc_of = Some(shoal_common::WorkloadId(1));
     let level = |spec: &RunSpec| Command::CreateContainer { node: NodeId(1), spec: Box::new(spec.clone()) }.level();
     assert_eq!(level(&spec), Level::SHARES_IPC);
-    spec.container.labels.insert(shoal_common::label::ONE_OFF.to_owned(), "shop_web".to_owned());
+    shoal_common::setting::ONE_OFF.set(&mut spec.container.labels, "shop_web".to_owned());
     assert_eq!(level(&spec), Level::RUNS_ONE_OFFS);
 }
 

@@ -1,7 +1,7 @@
 //! `compose down`.
 
 use shoal_client::{projects, volumes};
-use shoal_common::{label::ONE_OFF, service::ContainerSpec};
+use shoal_common::{service::ContainerSpec, setting::ONE_OFF};
 use shoal_compose::MountSource;
 use shoal_flags::args::compose::Down;
 use shoal_proto::pb;
@@ -17,11 +17,8 @@ use crate::{
 
 pub(super) async fn down(project: &Project, a: &Down) -> Result<(), Failure> {
     let (client, mut volumes) = (&project.client, Vec::new());
-    let one_offs = project
-        .running_jobs()
-        .await?
-        .into_iter()
-        .filter(|it| it.container.iter().any(|it| it.labels.contains_key(ONE_OFF)));
+    let one_offs =
+        project.running_jobs().await?.into_iter().filter(|it| it.container.iter().any(|it| ONE_OFF.is_set(&it.labels)));
     let one_offs = Vec::from_iter(one_offs.map(|it| it.name)).join(", ");
     if !one_offs.is_empty() && !a.remove_orphans {
         let why = format!(

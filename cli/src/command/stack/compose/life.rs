@@ -2,7 +2,7 @@
 
 use futures::future::{join_all, try_join_all};
 use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
-use shoal_common::label::SENT_FILES;
+use shoal_common::{service::ServiceSpec, setting::SENT_FILES};
 use shoal_compose::Condition;
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
@@ -108,7 +108,7 @@ async fn stop_one(client: &Client, spec: &pb::ServiceSpec) -> Result<(), Failure
     let stop = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
         // A job may have completed while the services that depend on it were stopping.
         if !has_completed(found) {
-            projects::stop(spec);
+            projects::alter(spec, ServiceSpec::stop)?;
         }
         projects::note_last_tasks(spec, &before);
         Ok::<_, Failure>(())
@@ -204,7 +204,7 @@ async fn send_edited(
     specs: &[pb::ServiceSpec],
     files: Files,
 ) -> Result<Edited, Failure> {
-    let is_sent = |mount: &pb::Mount| mount.r#type == "sent" || mount.volume_labels.contains_key(SENT_FILES);
+    let is_sent = |mount: &pb::Mount| mount.r#type == "sent" || SENT_FILES.is_set(&mount.volume_labels);
     let has_files = |it: &pb::ContainerSpec| !it.files.is_empty() || it.mounts.iter().any(is_sent);
     let names = specs.iter().filter(|spec| files == Files::Edited && spec.container.iter().any(has_files));
     let names = Vec::from_iter(names.map(|spec| spec.name.as_str()));
@@ -231,7 +231,7 @@ async fn start_one(
         // A changed secret has begun to replace the tasks already.
         let needs_force = !projects::is_stopped(spec) || (found.has_completed_before && spec.job.is_none());
         spec.forced += u64::from(needs_force && versions.get(&found.id) == Some(&found.spec_version));
-        projects::start(spec);
+        projects::alter(spec, ServiceSpec::start)?;
         edited.put_into(spec);
         Ok::<_, Failure>(())
     };

@@ -1,7 +1,7 @@
 //! A project's file together with what the cluster has of it.
 
 use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
-use shoal_common::{Name, label::ONE_OFF};
+use shoal_common::{Name, setting::ONE_OFF};
 use shoal_compose::{Stack, service_name};
 use shoal_docker::task::row;
 use shoal_flags::args::stack;
@@ -99,7 +99,7 @@ impl Project {
         };
         let mut running = Vec::new();
         for spec in services::list(&self.client, &[]).await?.into_iter().filter_map(|it| it.spec) {
-            let base = spec.container.as_ref().and_then(|it| it.labels.get(ONE_OFF));
+            let base = spec.container.as_ref().and_then(|it| ONE_OFF.get(&it.labels));
             // A one-off may have been removed meanwhile.
             if spec.job.is_some()
                 && is_own(base.unwrap_or(&spec.name))

@@ -3,8 +3,8 @@
 use shoal_client::state::ClaimExt as _;
 use shoal_common::{
     docker_socket::DockerSocket,
-    label::CREATE_ONCE,
     service::{ContainerSpec, Mode, Mount, MountSource},
+    setting::CREATE_ONCE,
 };
 use shoal_compose::Stack;
 use shoal_flags::service::Spec;
@@ -69,8 +69,6 @@ pub(super) fn create_missing(specs: &mut [Spec], stack: &Stack, deployed: &Deplo
                 paths.push(path.clone());
             }
         }
-        if !paths.is_empty() {
-            spec.labels.insert(CREATE_ONCE.to_owned(), paths.join("\n"));
-        }
+        CREATE_ONCE.set(&mut spec.labels, &paths);
     }
 }

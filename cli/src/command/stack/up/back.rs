@@ -5,7 +5,7 @@
 
 use futures::future::join_all;
 use shoal_client::{
-    Client, services,
+    Client, projects, services,
     state::{ClaimExt as _, TaskExt as _},
     volumes,
     wait::tasks,
@@ -134,10 +134,8 @@ async fn take_back(
                 if found.version != deployed.version {
                     return Err(Failure::new(Exit::General, "somebody has changed it since"));
                 }
-                spec.mode = before.spec.as_ref().and_then(|spec| spec.mode).or(spec.mode);
-                let stopped =
-                    before.spec.iter().filter_map(|it| it.labels.get_key_value(shoal_common::service::stop::STOPPED));
-                spec.labels.extend(stopped.map(|(key, value)| (key.clone(), value.clone())));
+                let earlier = ServiceSpec::try_from(before.spec.clone().unwrap_or_default())?;
+                projects::alter(spec, |spec| spec.scale_like(&earlier))?;
                 Ok(services::roll_back(spec, &found.earlier, Some(to))?)
             };
             services::change(client, name, true, back).await?.1.version

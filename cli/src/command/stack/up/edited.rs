@@ -2,7 +2,11 @@
 //! what was edited, and nothing else of the project's file.
 
 use shoal_client::{Client, services, state::Outcome, volumes, wait::tasks};
-use shoal_common::{Level, label::SENT_FILES, service::MountSource};
+use shoal_common::{
+    Level,
+    service::MountSource,
+    setting::{SENT_FILES, SOURCES},
+};
 use shoal_compose::Stack;
 use shoal_flags::{args::stack::Project, service::Spec};
 use shoal_proto::pb;
@@ -24,17 +28,11 @@ use crate::{
     out,
 };
 
-/// On a service: a line for each mount, secret and config that comes from a path of the project. Without it, a restart with
-/// another `-f` or other variables would send the files of another environment.
-const SOURCES: &str = "shoal.sources";
-
 /// Call this while the mounts are still paths.
 pub(super) fn label(specs: &mut [Spec], stack: &Stack, names: &Names) {
     for spec in specs {
         let lines = Vec::from_iter(sources(spec, stack, names).into_values());
-        if !lines.is_empty() {
-            spec.labels.insert(SOURCES.to_owned(), lines.join("\n"));
-        }
+        SOURCES.set(&mut spec.labels, &lines);
     }
 }
 
@@ -81,7 +79,7 @@ impl Edited {
         let (mut edited, mut wanted_files) = (Self::default(), BTreeSet::new());
         for (given, new) in given.iter().zip(&draft.specs).filter(|(it, _)| services.contains(&it.name.as_str())) {
             let Some(old) = deployed.service(new) else { continue };
-            let had = |line: &String| old.labels.get(SOURCES).is_some_and(|all| all.lines().any(|it| it == line));
+            let had = |line: &String| SOURCES.items(&old.labels).any(|it| it == line);
             let (same, other): (BTreeMap<_, _>, BTreeMap<_, _>) =
                 sources(given, &stack, &names).into_iter().partition(|(_, line)| may_send && had(line));
             let is_shown = |target: &&String| {
@@ -118,7 +116,10 @@ impl Edited {
     pub(in crate::command::stack) fn put_into(&self, spec: &mut pb::ServiceSpec) {
         for mount in spec.container.iter_mut().flat_map(|it| &mut it.mounts) {
             if let Some(upload) = self.0.get(&(spec.name.clone(), mount.target.clone())) {
-                mount.volume_labels.get_mut(SENT_FILES).unwrap_or(&mut mount.source).clone_from(upload);
+                match SENT_FILES.is_set(&mount.volume_labels) {
+                    true => SENT_FILES.set(&mut mount.volume_labels, upload.clone()),
+                    false => mount.source.clone_from(upload),
+                }
             }
         }
     }
@@ -140,7 +141,7 @@ async fn renew_files(client: &Client, name: String, files: Vec<pb::StackFile>) -
 
 /// Prints where the writable copies of a service's tasks are not what was sent. A host that cannot be asked says nothing.
 pub(in crate::command::stack) async fn warn_of_copies(client: &Client, spec: &pb::ServiceSpec) {
-    if !spec.container.iter().flat_map(|it| &it.mounts).any(|it| it.volume_labels.contains_key(SENT_FILES)) {
+    if !spec.container.iter().flat_map(|it| &it.mounts).any(|it| SENT_FILES.is_set(&it.volume_labels)) {
         return;
     }
     let tasks = tasks(client, &spec.name, "").await.unwrap_or_default();

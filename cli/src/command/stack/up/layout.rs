@@ -10,8 +10,8 @@ mod refusals;
 
 use shoal_common::{
     Invalid,
-    label::CREATE_SUBPATH,
     service::{Mode, Mount, MountSource},
+    setting::CREATE_SUBPATH,
     upload::SENT_ENTRY,
 };
 use shoal_compose::NAMESPACE_LABEL;
@@ -339,9 +339,9 @@ impl<'a> Layout<'a> {
                     let is_outer = self.places.values().any(|other| other != place && other.volume() == Some(name));
                     let before = self.deployed.service(spec).and_then(|it| it.mounts().find(|it| is_same(it, &mount)));
                     // A label that a deployed mount lacks would restart its service.
-                    let creates = before.map_or(is_outer, |it| it.volume.labels.contains_key(CREATE_SUBPATH));
+                    let creates = before.map_or(is_outer, |it| CREATE_SUBPATH.is_on(&it.volume.labels));
                     if creates || (read_only && !inner.is_empty()) {
-                        mount.volume.labels.insert(CREATE_SUBPATH.to_owned(), "true".to_owned());
+                        CREATE_SUBPATH.turn_on(&mut mount.volume.labels);
                     }
                     mounts[at] = mount;
                 }
@@ -420,7 +420,7 @@ impl<'a> Layout<'a> {
         mount.volume.subpath = subpath.to_string_lossy().into_owned();
         mount.volume.labels.insert(NAMESPACE_LABEL.to_owned(), self.names.stack.clone());
         if !mount.volume.subpath.is_empty() {
-            mount.volume.labels.insert(CREATE_SUBPATH.to_owned(), "true".to_owned());
+            CREATE_SUBPATH.turn_on(&mut mount.volume.labels);
         }
         Ok(mount)
     }

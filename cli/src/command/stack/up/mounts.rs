@@ -3,8 +3,8 @@
 
 use shoal_client::uploads::{LocalImage, MountPoint, MountPoints, Target, pack_files};
 use shoal_common::{
-    label::SENT_FILES,
     service::{Mount, MountSource},
+    setting::SENT_FILES,
 };
 use shoal_compose::Stack;
 use shoal_flags::service::Spec;
@@ -74,7 +74,7 @@ pub(super) async fn settle(
             // This includes the mounts that a container has got because it has a directory above this one.
             let shows_it = |it: &&mut Mount| it.kept_source() == Some(name) && Path::new(&it.volume.subpath) == subpath;
             for mount in specs.iter_mut().flat_map(|spec| &mut spec.container.mounts).filter(shows_it) {
-                mount.volume.labels.insert(SENT_FILES.to_owned(), upload.clone());
+                SENT_FILES.set(&mut mount.volume.labels, upload.clone());
             }
             continue;
         }

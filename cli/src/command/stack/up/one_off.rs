@@ -1,7 +1,7 @@
 //! Provides what a one-off container of a service needs. Unlike `up`, it changes nothing that is deployed already.
 
 use shoal_client::{Client, networks, pin::same, state::Outcome};
-use shoal_common::label::SENT_FILES;
+use shoal_common::setting::SENT_FILES;
 use shoal_compose::service_name;
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
@@ -99,20 +99,19 @@ fn keep_copies(spec: &mut pb::ServiceSpec, present: &[pb::Service]) {
     services.sort_by_key(|it| it.name != spec.name);
     let deployed = || services.iter().flat_map(|it| &it.container).flat_map(|it| &it.mounts);
     for mount in spec.container.iter_mut().flat_map(|it| &mut it.mounts) {
-        let mut of_volume =
-            deployed().filter(|it| it.source == mount.source && it.volume_labels.contains_key(SENT_FILES));
+        let mut of_volume = deployed().filter(|it| it.source == mount.source && SENT_FILES.is_set(&it.volume_labels));
         let same = of_volume.clone().find(|it| it.subpath == mount.subpath);
         let Some(had) =
             same.or_else(|| of_volume.find(|it| std::path::Path::new(&mount.subpath).starts_with(&it.subpath)))
         else {
             continue;
         };
-        let new = mount.volume_labels.remove(SENT_FILES);
-        if same.is_some() {
-            if new.as_ref() != had.volume_labels.get(SENT_FILES) {
+        let (new, had) = (SENT_FILES.take(&mut mount.volume_labels), SENT_FILES.get(&had.volume_labels));
+        if let Some(had) = had.filter(|_| same.is_some()) {
+            if new.as_ref() != Some(had) {
                 out::note(format!("{} has the deployed files; --build or 'shoal up' sends yours", mount.target));
             }
-            mount.volume_labels.insert(SENT_FILES.to_owned(), had.volume_labels[SENT_FILES].clone());
+            SENT_FILES.set(&mut mount.volume_labels, had.clone());
         }
     }
 }

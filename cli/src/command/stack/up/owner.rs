@@ -1,7 +1,7 @@
 //! Under Compose, the user creates `./state` for a service with `user:`, and gives it to that user. The volume that stands for
 //! the path has to be as writable.
 
-use shoal_common::label::CREATE_SUBPATH;
+use shoal_common::setting::CREATE_SUBPATH;
 use shoal_compose::Stack;
 use shoal_flags::service::Spec;
 
@@ -15,8 +15,8 @@ pub(super) fn label(specs: &mut [Spec], stack: &Stack, deployed: &Deployed) {
         let of_paths = spec.container.mounts.iter_mut().filter(|it| service.local_targets.contains(&it.target));
         for mount in of_paths.filter(|mount| mount.kept_source().is_some() && !mount.read_only) {
             let had = before.and_then(|before| before.mounts().find(|it| is_same(it, mount)));
-            if had.is_none_or(|had| had.volume.labels.contains_key(CREATE_SUBPATH)) {
-                mount.volume.labels.insert(CREATE_SUBPATH.to_owned(), "true".to_owned());
+            if had.is_none_or(|had| CREATE_SUBPATH.is_on(&had.volume.labels)) {
+                CREATE_SUBPATH.turn_on(&mut mount.volume.labels);
             }
         }
     }

@@ -2,8 +2,8 @@
 //! that, which the label [`ONE_HOST`] asks the managers for.
 
 use shoal_common::{
-    label::ONE_HOST,
     service::{ContainerSpec, Mode, Mount, MountSource},
+    setting::ONE_HOST,
 };
 use shoal_flags::service::Spec;
 use std::{
@@ -26,12 +26,12 @@ pub(super) fn label(specs: &mut [Spec], deployed: &Deployed) {
     };
     for spec in specs {
         let (before, sources) = (deployed.service(spec), shared(spec));
-        let stays_apart = before.filter(|it| !it.labels.contains_key(ONE_HOST)).is_some_and(|before| {
+        let stays_apart = before.filter(|it| !ONE_HOST.is_on(&it.labels)).is_some_and(|before| {
             let had = shared(before);
             !had.is_empty() && (replicas(before) > 1 || (had == sources && replicas(spec) <= 1))
         });
         if spec.mode != Mode::Global && !sources.is_empty() && !stays_apart {
-            spec.labels.insert(ONE_HOST.to_owned(), "true".to_owned());
+            ONE_HOST.turn_on(&mut spec.labels);
         }
         // Managers below feature level 7 know the label only on a mount.
         for mount in spec
@@ -45,8 +45,8 @@ pub(super) fn label(specs: &mut [Spec], deployed: &Deployed) {
                 && mount.volume.backing.is_none()
                 && users.count() > 1;
             let had = before.and_then(|before| before.mounts().find(|it| is_same(it, mount)));
-            if had.map_or(is_shared, |had| had.volume.labels.contains_key(ONE_HOST)) {
-                mount.volume.labels.entry(ONE_HOST.to_owned()).or_insert_with(|| "true".to_owned());
+            if had.map_or(is_shared, |had| ONE_HOST.is_on(&had.volume.labels)) {
+                ONE_HOST.turn_on_by_default(&mut mount.volume.labels);
             }
         }
     }
@@ -76,7 +76,7 @@ pub(super) fn copies(specs: &[Spec], deployed: &Deployed) -> Vec<String> {
 
 /// Replicas that only read a directory claim nothing, and may have been spread before anything wrote to it.
 fn spread_readers(specs: &[Spec]) -> impl Iterator<Item = String> {
-    let spread = specs.iter().filter(|it| replicas(it) > 1 && !it.labels.contains_key(ONE_HOST));
+    let spread = specs.iter().filter(|it| replicas(it) > 1 && !ONE_HOST.is_on(&it.labels));
     spread.filter_map(|reader| {
         let read = || reader.mounts().filter(|it| it.read_only).filter_map(Mount::host_source).map(Path::new);
         let is_read = |path: &&str| read().any(|it| it.starts_with(path) || Path::new(path).starts_with(it));

@@ -1,4 +1,4 @@
-use shoal_common::label::ONE_HOST;
+use shoal_common::setting::ONE_HOST;
 use shoal_compose::{Dialect, Source, Surroundings};
 
 use super::{
@@ -82,7 +82,7 @@ impl Project {
     }
 
     fn labelled(&self) -> Vec<&str> {
-        self.cluster.specs.iter().filter(|it| it.labels.contains_key(ONE_HOST)).map(|it| it.name.as_str()).collect()
+        self.cluster.specs.iter().filter(|it| ONE_HOST.is_on(&it.labels)).map(|it| it.name.as_str()).collect()
     }
 }
 
@@ -116,7 +116,7 @@ fn an_inner_path_lies_in_the_outer_volume_also_when_the_file_no_longer_has_that(
     let mut project = Project::new();
     assert_eq!(project.up(&[APP, COPY]).unwrap(), ["app /d=dir-data/uploads", "copy /d=dir-data"]);
     let app = project.mounts(0);
-    assert!(app[0].volume.labels.contains_key(CREATE_SUBPATH));
+    assert!(CREATE_SUBPATH.is_on(&app[0].volume.labels));
     project.has = vec![("uploads", Found::Directory)];
     project.up(&[APP]).unwrap();
     assert_eq!(project.mounts(0), app);
@@ -298,7 +298,7 @@ fn only_a_new_mount_in_the_short_form_creates_its_directory() {
         project.up(&[("db", keys)]).unwrap();
         let db = &project.cluster.specs[0];
         assert_eq!(Vec::from_iter(db.mounts().filter(|it| it.bind.create_source).map(|it| &it.target)), ["/b", "/c"]);
-        assert_eq!(db.labels[shoal_common::label::CREATE_ONCE], "/new\n/read");
+        assert_eq!(db.labels["shoal.create-once"], "/new\n/read");
     }
 }
 

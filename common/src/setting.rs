@@ -1,0 +1,133 @@
+//! The settings that are stored as labels of a service, a container or a mount's volume.
+//!
+//! Logs of releases have them in this form, and `apply` reads some, so a key and its meaning never change. Only this module knows
+//! the keys. A label passes by the patterns that judge a spec's level and rights, so a new setting of the managers is a field.
+
+use std::fmt;
+
+use crate::name::Labels;
+
+/// On a volume: all services that mount it run on one host. On a service, it applies to all of its volumes and local directories.
+pub const ONE_HOST: Switch = Switch::by_presence("shoal.one-host");
+/// On the mount of a volume: it creates its subpath and the mount points below it, if they are missing.
+pub const CREATE_SUBPATH: Switch = Switch::by_presence("shoal.create-subpath");
+/// On a service: hosts ask no registry for its image.
+pub const NEVER_PULLS: Switch = Switch::by_presence("shoal.never-pulls");
+/// On a service: in each of its tasks, its names lead to that task and not to the VIP, also before the task is healthy.
+pub const RESOLVE_SELF: Switch = Switch::by_presence("shoal.resolve-self");
+/// On a service of `shoal up`: its unhealthy tasks are replaced, as those of other services are.
+pub const REPLACE_UNHEALTHY: Switch = Switch { key: "shoal.replace-unhealthy", needs_true: true };
+
+/// On the mount of a volume: an upload, whose files the host merges into the mount's subpath before the container starts.
+pub const SENT_FILES: Text = Text("shoal.sent-files");
+/// On the container of a one-off command: the name of the service whose data it uses.
+pub const ONE_OFF: Text = Text("shoal.one-off");
+/// On a stopped service: the scale that a start brings back. See [`crate::service::ServiceSpec::stop`].
+pub(crate) const STOPPED: Text = Text("shoal.stopped");
+
+/// On a service: paths that its mounts create only if no host that may run it has them.
+pub const CREATE_ONCE: List = List("shoal.create-once");
+/// On a service: each mount, secret and config that comes from a path of the project. Without it, a restart with another `-f` or
+/// other variables would send the files of another environment.
+pub const SOURCES: List = List("shoal.sources");
+/// On a service whose stop is not confirmed: each host that had a task then, with its id, the task and its name.
+pub const LAST_TASKS: List = List("shoal.stopped.tasks");
+
+/// Whether `shoal up` has deployed the service with these labels. Release 0.2 left no sign of that.
+pub fn is_of_up(labels: &Labels) -> bool {
+    RESOLVE_SELF.is_on(labels)
+}
+
+/// The settings of a service that its one-off commands have too. Other labels could make a proxy send them requests.
+pub fn of_one_off(base: &Labels) -> Labels {
+    let mut own = Labels::new();
+    take_over(&[ONE_HOST.key, CREATE_ONCE.0, NEVER_PULLS.key], base, &mut own);
+    own
+}
+
+fn take_over(keys: &[&str], from: &Labels, to: &mut Labels) {
+    for key in keys {
+        match from.get(*key) {
+            Some(value) => to.insert((*key).to_owned(), value.clone()),
+            None => to.remove(*key),
+        };
+    }
+}
+
+/// A setting that is on or off.
+#[derive(Debug, Clone, Copy)]
+pub struct Switch {
+    key: &'static str,
+    /// Otherwise every value turns it on, even `false`.
+    needs_true: bool,
+}
+
+impl Switch {
+    const fn by_presence(key: &'static str) -> Self {
+        Self { key, needs_true: false }
+    }
+
+    pub fn is_on(self, labels: &Labels) -> bool {
+        labels.get(self.key).is_some_and(|value| !self.needs_true || value == "true")
+    }
+
+    pub fn turn_on(self, labels: &mut Labels) {
+        labels.insert(self.key.to_owned(), "true".to_owned());
+    }
+
+    /// Leaves a value that the user has given.
+    pub fn turn_on_by_default(self, labels: &mut Labels) {
+        labels.entry(self.key.to_owned()).or_insert_with(|| "true".to_owned());
+    }
+}
+
+/// A setting with one value. It displays as its key.
+#[derive(Debug, Clone, Copy)]
+pub struct Text(&'static str);
+
+impl Text {
+    pub fn get(self, labels: &Labels) -> Option<&String> {
+        labels.get(self.0)
+    }
+
+    pub fn is_set(self, labels: &Labels) -> bool {
+        labels.contains_key(self.0)
+    }
+
+    pub fn set(self, labels: &mut Labels, value: String) {
+        labels.insert(self.0.to_owned(), value);
+    }
+
+    pub fn take(self, labels: &mut Labels) -> Option<String> {
+        labels.remove(self.0)
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.0)
+    }
+}
+
+/// A setting with one item in each line.
+#[derive(Debug, Clone, Copy)]
+pub struct List(&'static str);
+
+impl List {
+    pub fn items(self, labels: &Labels) -> impl Iterator<Item = &str> {
+        labels.get(self.0).into_iter().flat_map(|all| all.lines())
+    }
+
+    /// Without items, the label stays as it is.
+    pub fn set(self, labels: &mut Labels, items: &[String]) {
+        labels.extend((!items.is_empty()).then(|| (self.0.to_owned(), items.join("\n"))));
+    }
+
+    pub fn clear(self, labels: &mut Labels) {
+        labels.remove(self.0);
+    }
+
+    pub(crate) fn copy(self, from: &Labels, to: &mut Labels) {
+        to.extend(from.get(self.0).map(|all| (self.0.to_owned(), all.clone())));
+    }
+}
