@@ -143,7 +143,7 @@ impl<'a> Replaced<'a> {
     /// A task that does not serve has nothing to lose by ending first.
     pub(crate) fn of(service: &Service, view: TaskView<'a>, state: &State) -> Self {
         let starts_first =
-            view.serves() && crate::unnamed::starts_first(service, view.task.slot, view.task.node, state);
+            view.serves() && crate::slot_data::starts_first(service, view.task.slot, view.task.node, state);
         Self { task: view.task, ends_first: !starts_first }
     }
 

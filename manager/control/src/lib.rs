@@ -33,6 +33,7 @@ mod orchestrator;
 mod reaper;
 pub mod release;
 mod scheduler;
+mod slot_data;
 mod slots;
 pub mod snapshots;
 mod survey;

@@ -23,10 +23,9 @@ pub(crate) fn volumes<'a>(service: &'a Service, state: &'a State) -> impl Iterat
     nodes.flat_map(|node| slots_on(*node, service, state)).map(|(_, volume)| volume)
 }
 
-/// Whether the slot's next task may start while its task on this node runs.
-pub(crate) fn starts_first(service: &Service, slot: Slot, node: Option<NodeId>, state: &State) -> bool {
-    let has_one = |node| service.keeps_unnamed() && slots_on(node, service, state).any(|(it, _)| it == slot);
-    state.starts_first(service, slot) && !node.is_some_and(has_one)
+/// Whether the node has such a volume of the slot.
+pub(crate) fn is_on(node: NodeId, service: &Service, slot: Slot, state: &State) -> bool {
+    service.keeps_unnamed() && slots_on(node, service, state).any(|(it, _)| it == slot)
 }
 
 fn slots_on<'a>(node: NodeId, service: &'a Service, state: &'a State) -> impl Iterator<Item = (Slot, &'a VolumeName)> {

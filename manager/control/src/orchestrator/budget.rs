@@ -21,7 +21,7 @@ use crate::{
     draft::{Draft, due},
     history::SlotHistory,
     release::time_to_prove,
-    scheduler::data::is_tied,
+    slot_data::is_tied,
 };
 
 /// How many slots of an update prepare before their turn, so that their hosts pull at the same time.

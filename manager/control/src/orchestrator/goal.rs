@@ -14,11 +14,7 @@ use shoal_common::{
 };
 use shoal_state::{Data, DataPath, Node, Service, State, Task};
 
-use crate::{
-    board::TaskView,
-    drain::neighbours,
-    scheduler::{data::is_tied, filter},
-};
+use crate::{board::TaskView, drain::neighbours, scheduler::filter, slot_data::is_tied};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Goal<'a> {

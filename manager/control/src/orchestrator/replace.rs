@@ -32,7 +32,8 @@ use crate::{
     draft::Draft,
     history::SlotHistory,
     release::time_to_prove,
-    scheduler::{Wish, data::has_data},
+    scheduler::Wish,
+    slot_data,
 };
 
 /// How long a new task with published ports runs before the old task ends. Without this overlap, the old host could
@@ -146,8 +147,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     /// Starts another task for one on a silent host, if the service allows that and a host fits.
     fn succeed(&mut self, old: TaskView<'a>, goal: &Goal<'r>) -> Standing {
         let (slot, service) = (old.task.slot, self.hosts.at(goal.version));
-        let is_on_its_node = |data: &shoal_state::Data| Some(data.node) == old.task.node;
-        let is_tied = self.state.data_of(old.task.slot_name(), &service.spec).any(is_on_its_node);
+        let is_tied = slot_data::is_claimed_on(old.task.node, service, slot, self.state);
         if !is_tied && let Some(why) = self.is_held(old, goal).or_else(|| silence::still_writes(old.task, self.state)) {
             return self.block(old, None, why);
         }
@@ -169,9 +169,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     }
 
     fn may_run_twice(&mut self, silent: TaskView<'a>, goal: &Goal<'r>) -> bool {
-        silent.task.lease.is_none()
-            && self.service.spec.job.is_none()
-            && !has_data(self.hosts.at(goal.version), silent.task.slot, self.state)
+        slot_data::may_run_twice(silent.task, self.hosts.at(goal.version), self.state)
             && self.hosts.check_addresses(goal.version, None).is_ok()
     }
 

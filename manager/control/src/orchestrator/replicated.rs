@@ -34,10 +34,8 @@ use super::{
 use crate::{
     board::TaskView,
     history::SlotHistory,
-    scheduler::{
-        branch::{self, Path},
-        data::{has_data, is_tied},
-    },
+    scheduler::branch::{self, Path},
+    slot_data::{is_claimed, is_tied},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,12 +56,12 @@ pub(super) fn slots<'s, 'a>(
     let wanted = replicas as usize;
     let mut ours: Vec<(Rank, SlotHistory<'s, 'a>)> = Vec::new();
     // Whether a slot within the replica count lacks data. A scale-down before level 5 may have left that data in a higher slot.
-    let has_gap = LazyCell::new(|| (1..=replicas).any(|n| !has_data(service, Slot::Replica(n), state)));
+    let has_gap = LazyCell::new(|| (1..=replicas).any(|n| !is_claimed(service, Slot::Replica(n), state)));
     for history in histories {
         let slot = history.slot();
         let keeps_number = state.level >= Level::KEEPS_VERSIONS
             || is_within(slot, replicas)
-            || (has_data(service, slot, state) && *has_gap);
+            || (is_claimed(service, slot, state) && *has_gap);
         match (slot, rank(service, &history, keeps_number, state, now)) {
             (Slot::Replica(_), Some(rank)) => ours.push((rank, history)),
             (Slot::Replica(_), None) => slots.surplus.push((history, String::new())),

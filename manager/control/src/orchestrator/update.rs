@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use shoal_common::{
     Level, TaskId, Timestamp,
-    data::SlotName,
     service::{FailureAction, RestartCondition, UpdatePolicy, UpdateState},
-    task::{Slot, TaskState},
+    task::TaskState,
 };
 use shoal_state::{Service, State, TaskChange, UpdateStatus};
 
@@ -19,7 +18,7 @@ use crate::{
     board::TaskView,
     draft::Draft,
     history::{SlotHistory, is_attempt},
-    scheduler::data::has_data,
+    slot_data,
 };
 
 /// How many tasks of the new version may fail in one slot, if the policy tolerates failures. Then the slot returns to
@@ -74,19 +73,6 @@ impl<'u> Update<'u> {
         self.status.state.is_under_way()
     }
 
-    /// Whether the new version may change the slot's data so that the last good one cannot use it. A writable copy of sent files
-    /// goes back with its upload, so it counts only for another image.
-    fn may_convert(&self, slot: Slot, state: &State) -> bool {
-        let (spec, good) = (&self.service.spec, self.service.spec_at(state.good_version(self.service, slot)));
-        let has_same_image = good.is_some_and(|good| good.container.image == spec.container.image);
-        let is_copy = |volume: &str| {
-            let mut mounts = spec.mounts().filter(|it| it.kept_source() == Some(volume)).peekable();
-            mounts.peek().is_some() && mounts.all(|it| it.merged_upload().is_some())
-        };
-        let mut data = state.data_of(SlotName { service: spec.name.clone(), slot }, spec);
-        has_data(self.service, slot, state) && !(has_same_image && data.all(|it| is_copy(it.storage.as_str())))
-    }
-
     /// Judges a slot, and records its proof. Tasks that ended before this update began do not count.
     pub(super) fn trial(&self, history: &SlotHistory<'_, '_>, state: &State, draft: &mut Draft) -> Trial {
         let version = self.service.spec_version;
@@ -98,7 +84,11 @@ impl<'u> Update<'u> {
         if let Some(view) = proven.filter(|_| state.level >= Level::KEEPS_VERSIONS && !has_proof) {
             draft.push(TaskChange::Prove { task: view.task.id });
         }
-        if self.policy.stays_on_data && !has_proof && proven.is_none() && self.may_convert(history.slot(), state) {
+        if self.policy.stays_on_data
+            && !has_proof
+            && proven.is_none()
+            && slot_data::may_convert(self.service, history.slot(), state)
+        {
             let has_run = |view: &&TaskView<'_>| {
                 is_new(view) && (view.task.has_run() || view.task.status.state == TaskState::Starting)
             };
@@ -122,7 +112,7 @@ impl<'u> Update<'u> {
         let loses_proof = serving.is_none()
             && state.level >= Level::PROVES_RELEASES
             && state.proven.get(&(self.service.id, history.slot())) == Some(&version)
-            && !has_data(self.service, history.slot(), state);
+            && !slot_data::is_claimed(self.service, history.slot(), state);
         let last_failure = own().next_back().filter(|view| loses_proof && self.failure(view, draft).is_some());
         last_failure.into_iter().for_each(|view| draft.push(TaskChange::Refute { task: view.task.id }));
         let policy = &self.service.spec.restart;

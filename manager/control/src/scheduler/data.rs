@@ -344,18 +344,6 @@ fn copy_first(is_volume: bool) -> &'static str {
     }
 }
 
-/// Whether the slot has claimed data that the service mounts.
-pub(crate) fn has_data(service: &Service, slot: Slot, state: &State) -> bool {
-    let name = || SlotName { service: service.spec.name.clone(), slot };
-    state.may_have_data(&service.spec) && state.data_of(name(), &service.spec).next().is_some()
-}
-
-/// Whether slots of the service have data on their hosts, or will have once they have run.
-pub(crate) fn is_tied(service: &Service, state: &State) -> bool {
-    service.spec.mounts().any(|mount| mount.kept_source().is_some())
-        || state.claims_of_service(&service.spec.name).any(|claim| claim.counts_for(&service.spec))
-}
-
 /// Whether the task has run, and cannot claim its directories yet because its host has not checked them.
 pub(crate) fn is_unsure(task: &Task, state: &State) -> bool {
     let node = task.node.filter(|node| !task.has_claimed && task.has_run() && state.nodes.contains_key(node));

@@ -11,10 +11,12 @@ use shoal_state::{Service, State};
 
 use super::{
     branch::{self, Path},
-    data::is_tied,
     filter,
 };
-use crate::board::{Board, TaskView};
+use crate::{
+    board::{Board, TaskView},
+    slot_data::is_tied,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {

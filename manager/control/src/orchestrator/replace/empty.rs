@@ -20,7 +20,7 @@ use crate::{
         silence,
     },
     scheduler::Wish,
-    unnamed::starts_first,
+    slot_data::starts_first,
 };
 
 /// A host that returns reports its ended tasks before its first heartbeat. Their slots wait this long for the heartbeat,

@@ -1,0 +1,61 @@
+//! What the data of a slot allows. The checks of `shoal-state` are a second guard, and skip a change that these would not propose.
+//!
+//! Each question counts another part of the data, for the reason in its comment:
+//!
+//! | Question | Claimed | About to be claimed | Shared, with one writer | Without a name or a claim |
+//! |---|---|---|---|---|
+//! | [`is_claimed`], [`is_claimed_on`] | counts | | | |
+//! | [`is_tied`] | counts | counts | | |
+//! | [`may_run_twice`] | counts | | counts | |
+//! | [`starts_first`] | counts if it has no name | | | counts |
+//! | [`may_convert`] | counts | | | |
+
+use shoal_common::{NodeId, data::SlotName, service::ServiceSpec, task::Slot};
+use shoal_state::{Data, Service, State, Task};
+
+use crate::unnamed;
+
+fn claimed<'s>(spec: &'s ServiceSpec, slot: Slot, state: &'s State) -> impl Iterator<Item = &'s Data> {
+    state.data_of(SlotName { service: spec.name.clone(), slot }, spec)
+}
+
+/// Whether the slot has claimed data that the service mounts. A slot that has never run has nothing to lose.
+pub(crate) fn is_claimed(service: &Service, slot: Slot, state: &State) -> bool {
+    state.may_have_data(&service.spec) && claimed(&service.spec, slot, state).next().is_some()
+}
+
+/// Whether some of that data is on this node, so that no other host can take the slot.
+pub(crate) fn is_claimed_on(node: Option<NodeId>, service: &Service, slot: Slot, state: &State) -> bool {
+    claimed(&service.spec, slot, state).any(|data| Some(data.node) == node)
+}
+
+/// Whether slots of the service have data on their hosts, or will have once they have run. It is asked of the whole service, because
+/// a rebalance and the pace of an update are planned before each slot has run.
+pub(crate) fn is_tied(service: &Service, state: &State) -> bool {
+    service.spec.mounts().any(|mount| mount.kept_source().is_some())
+        || state.claims_of_service(&service.spec.name).any(|claim| claim.counts_for(&service.spec))
+}
+
+/// Whether a task of `next` may run while this one still does, out of reach on a silent host.
+pub(crate) fn may_run_twice(silent: &Task, next: &Service, state: &State) -> bool {
+    silent.lease.is_none() && next.spec.job.is_none() && !is_claimed(next, silent.slot, state)
+}
+
+/// Whether the slot's next task may start while its task on this node runs. The user's order decides for named volumes, but two
+/// tasks never share a volume without a name.
+pub(crate) fn starts_first(service: &Service, slot: Slot, node: Option<NodeId>, state: &State) -> bool {
+    state.starts_first(service, slot) && !node.is_some_and(|node| unnamed::is_on(node, service, slot, state))
+}
+
+/// Whether the newest version may change the slot's data so that the last good one cannot use it. A writable copy of sent files
+/// goes back with its upload, so it counts only for another image.
+pub(crate) fn may_convert(service: &Service, slot: Slot, state: &State) -> bool {
+    let (spec, good) = (&service.spec, service.spec_at(state.good_version(service, slot)));
+    let has_same_image = good.is_some_and(|good| good.container.image == spec.container.image);
+    let is_copy = |volume: &str| {
+        let mut mounts = spec.mounts().filter(|it| it.kept_source() == Some(volume)).peekable();
+        mounts.peek().is_some() && mounts.all(|it| it.merged_upload().is_some())
+    };
+    is_claimed(service, slot, state)
+        && !(has_same_image && claimed(spec, slot, state).all(|it| is_copy(it.storage.as_str())))
+}
