@@ -117,7 +117,7 @@ fn is_ready(service: &pb::ServiceSummary, findings: &[pb::Finding]) -> bool {
     let fails = |it: &pb::Finding| it.object == service.name && JOB_FAULTS.iter().any(|code| it.is(*code));
     match service.mode == "job" {
         true => service.completed >= service.wanted.max(1) || !findings.iter().any(fails),
-        false => service.running >= service.wanted,
+        false => service.running + service.completed >= service.wanted,
     }
 }
 

@@ -162,6 +162,13 @@ impl<N> ServiceSpec<N> {
         [&self.container].into_iter().chain(self.sidecars.iter().map(|sidecar| &sidecar.container))
     }
 
+    /// Whether clients expect the service to go on, so that an exit with 0 is no completion. A database publishes no port, but a
+    /// program that runs once has no use for a health check.
+    pub fn is_server(&self) -> bool {
+        let is_checked = self.container.health.test.is_some() && self.container.health.shows_within().is_some();
+        self.job.is_none() && (is_checked || !self.publish.is_empty() || !self.routes.is_empty())
+    }
+
     /// The mounts of all containers of a task.
     pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
         self.containers().flat_map(|container| &container.mounts)

@@ -34,6 +34,7 @@ mod reaper;
 pub mod release;
 mod scheduler;
 mod slot_data;
+mod slot_state;
 mod slots;
 pub mod snapshots;
 mod survey;
@@ -55,6 +56,8 @@ pub use orchestrator::{
 };
 pub use reaper::HISTORY_PER_SLOT;
 pub use scheduler::{check_spare_capacity, sharing, uneven};
+pub use slot_data::may_convert_any;
+pub use slot_state::{SlotState, slot_states};
 pub use slots::{completed_slots, excused_nodes, wanted_slots};
 pub use survey::Survey;
 

@@ -9,8 +9,14 @@
 //! | [`may_run_twice`] | counts | | counts | |
 //! | [`starts_first`] | counts if it has no name | | | counts |
 //! | [`may_convert`] | counts | | | |
+//! | [`may_convert_any`] | counts | counts | counts | |
 
-use shoal_common::{NodeId, data::SlotName, service::ServiceSpec, task::Slot};
+use shoal_common::{
+    NodeId,
+    data::SlotName,
+    service::{Mount, MountSource, ServiceSpec},
+    task::Slot,
+};
 use shoal_state::{Data, Service, State, Task};
 
 use crate::unnamed;
@@ -58,4 +64,24 @@ pub(crate) fn may_convert(service: &Service, slot: Slot, state: &State) -> bool 
     };
     is_claimed(service, slot, state)
         && !(has_same_image && claimed(spec, slot, state).all(|it| is_copy(it.storage.as_str())))
+}
+
+/// Like [`may_convert`], for a client that is about to take the whole service back. That takes a while, in which a task may start,
+/// and a network file system is never claimed. So every writable mount counts.
+pub fn may_convert_any(service: &Service, state: &State) -> bool {
+    let spec = &service.spec;
+    let good = service.update.as_ref().and_then(|update| service.spec_at(update.good?));
+    let mut earlier = service.earlier.first().map(|it| &it.spec).into_iter().chain(good).peekable();
+    let has_same_image = earlier.peek().is_some() && earlier.all(|it| it.container.image == spec.container.image);
+    let is_harmless = |mount: &Mount| mount.read_only || (has_same_image && mount.merged_upload().is_some());
+    let writes = |mount: &Mount| {
+        !is_harmless(mount)
+            && (mount.directory().is_some()
+                || matches!(mount.source, MountSource::Volume(_) | MountSource::Template(_)))
+    };
+    // Only a claim shows a volume that the image declares.
+    let is_spared =
+        |data: &Data| spec.mounts().any(|it| is_harmless(it) && it.kept_source() == Some(data.storage.as_str()));
+    let mut used = state.claims_of_service(&spec.name).filter(|claim| state.is_used(claim));
+    spec.mounts().any(writes) || used.any(|claim| claim.data.as_ref().is_some_and(|data| !is_spared(data)))
 }

@@ -58,7 +58,7 @@ pub fn completed_slots(state: &State, service: &Service) -> u32 {
     tasks.into_iter().flatten().map(|task| task.slot).collect::<BTreeSet<_>>().len() as u32
 }
 
-fn wants_global_task(node: &Node, spec: &ServiceSpec, live: &BTreeSet<Slot>) -> bool {
+pub(crate) fn wants_global_task(node: &Node, spec: &ServiceSpec, live: &BTreeSet<Slot>) -> bool {
     let keeps = node.availability != Availability::Drain
         && node.liveness != Liveness::Down
         && live.contains(&Slot::Node(node.id));

@@ -8,7 +8,7 @@ use shoal_common::{
     service::Mode,
     task::Endpoint,
 };
-use shoal_control::{Reason, completed_slots, explain, wanted_slots};
+use shoal_control::{Reason, SlotState, completed_slots, explain, slot_states, wanted_slots};
 use shoal_proto::pb;
 use shoal_state::{Container, Network, Node, Object, Rights, Service, State, Task};
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,7 +216,7 @@ fn service(state: &State, service: &Service, stack: &str) -> pb::ServiceSummary 
         mode: mode.to_owned(),
         running: count(state.tasks_of_service(service.id).filter(|task| task.is_serving()).count()),
         wanted: wanted_slots(state, service),
-        completed: completed_slots(state, service),
+        completed: completed(state, service),
         networks: once_each(network_names(state, service.specs().flat_map(|it| &it.networks).map(|it| it.network))),
         ports: once_each(service.all_ingress().map(ToString::to_string).collect()),
         update: service.update.as_ref().map(|update| update.state.to_string()).unwrap_or_default(),
@@ -224,6 +224,14 @@ fn service(state: &State, service: &Service, stack: &str) -> pb::ServiceSummary 
         allow_to: service.spec.allowed.to.iter().map(ToString::to_string).collect(),
         resolve_early: service.spec.resolve_early,
     }
+}
+
+/// A service that is no job can complete too, as a migration does that is not restarted.
+fn completed(state: &State, service: &Service) -> u32 {
+    if service.spec.job.is_some() || service.has_completed_before() {
+        return completed_slots(state, service);
+    }
+    count(slot_states(service, state, &BTreeMap::new()).into_values().filter(|it| *it == SlotState::Completed).count())
 }
 
 /// Keeps the first of equal items.

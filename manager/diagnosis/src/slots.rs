@@ -5,10 +5,10 @@ use shoal_common::{
     TaskId, Timestamp,
     finding::{Code, Severity},
     node::{Availability, Liveness},
-    service::{Mode, RestartCondition},
+    service::Mode,
     task::{DesiredState, Slot, TaskState},
 };
-use shoal_control::{Reason, explain, meets_constraints, uneven, wanted_slots};
+use shoal_control::{Reason, SlotState, explain, meets_constraints, slot_states, uneven, wanted_slots};
 use shoal_proto::pb;
 use shoal_state::{Data, Service, State, Task};
 use std::{
@@ -106,15 +106,7 @@ fn faults(state: &State, service: &Service, now: Timestamp, are_most_silent: boo
     // Each task costs a lookup in a large table, so they are read only once.
     let tasks: Vec<&Task> = state.tasks_of_service(service.id).collect();
     let (silent, known): (Vec<&Task>, Vec<&Task>) = tasks.iter().partition(|task| state.silent_node(task).is_some());
-    // The orchestrator takes an exit with 0 for a completion, and the clients of a server do not.
-    let ends_for_good = service.is_server() && service.spec.restart.condition != RestartCondition::Any;
-    let has_left = |task: &Task| (task.status.state, task.desired) == (TaskState::Complete, DesiredState::Running);
-    let is_wanted = |slot: Slot| match (slot, service.spec.mode) {
-        (Slot::Replica(number), Mode::Replicated { replicas }) => number <= replicas,
-        (Slot::Node(_), _) | (_, Mode::Global) => true,
-    };
-    let newest = tasks.iter().filter(|task| ends_for_good && is_wanted(task.slot)).map(|task| (task.slot, task.id));
-    let newest = BTreeMap::from_iter(newest);
+    let states = slot_states(service, state, &reasons);
     let mut found = BTreeMap::new();
     let mut add = |task: &Task, fault: Option<Fault>| {
         if let Some(fault) = fault {
@@ -128,8 +120,7 @@ fn faults(state: &State, service: &Service, now: Timestamp, are_most_silent: boo
     }
     for task in &known {
         // A failed job leaves no slot empty that should serve, so it counts as any other failure.
-        let is_given_up = service.spec.job.is_none() && task.status.state.is_terminal() && blocked(task).is_some();
-        let is_given_up = is_given_up || (has_left(task) && newest.get(&task.slot) == Some(&task.id));
+        let is_given_up = service.spec.job.is_none() && states.get(&task.id) == Some(&SlotState::Ended);
         add(task, if is_given_up { Some(given_up(state, task)) } else { waiting(state, service, task, now) });
     }
     // A paused update has a finding of its own, which covers the slots that are back at their last good version.

@@ -8,7 +8,9 @@ use shoal_common::{
     port::PublishMode,
     task::{DesiredState, Endpoint, TaskState},
 };
-use shoal_control::{Reason, completed_slots, meets_constraints, preparing, waits_for, wanted_slots};
+use shoal_control::{
+    Reason, SlotState, completed_slots, meets_constraints, preparing, slot_states, waits_for, wanted_slots,
+};
 use shoal_proto::pb;
 use shoal_raft::Leadership;
 use shoal_state::{Container, Network, Node, Service, State, Task, network_mtu, pool::Pool};
@@ -231,6 +233,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         running_images: images.into_iter().cloned().collect(),
         has_completed_before: service.has_completed_before(),
         pending_routes: service.pending_routes.iter().flat_map(|pending| pending.addresses.iter().cloned()).collect(),
+        may_convert_data: Some(shoal_control::may_convert_any(service, state)),
     }
 }
 
@@ -258,7 +261,7 @@ pub(super) fn earlier(service: &Service) -> Vec<pb::EarlierSpec> {
     service.versions().iter().map(|earlier| row(earlier)).collect()
 }
 
-fn task(state: &State, task: &Task, reason: Option<Reason>) -> pb::Task {
+fn task(state: &State, task: &Task, reason: Option<Reason>, slot_state: Option<SlotState>) -> pb::Task {
     let silent = state.silent_node(task);
     let is_blocked = reason.as_ref().is_some_and(|reason| reason.is_blocked);
     let reason = reason.map(|it| it.text).or_else(|| Some(format!("{} is silent", silent?.description.hostname)));
@@ -287,6 +290,14 @@ fn task(state: &State, task: &Task, reason: Option<Reason>) -> pb::Task {
         reason: reason.unwrap_or_default(),
         is_blocked,
         tie: None,
+        slot_state: i32::from(match slot_state {
+            None => pb::SlotState::Past,
+            Some(SlotState::Starting) => pb::SlotState::Starting,
+            Some(SlotState::Serving) => pb::SlotState::Serving,
+            Some(SlotState::Completed) => pb::SlotState::Completed,
+            Some(SlotState::Ended) => pb::SlotState::Ended,
+            Some(SlotState::Stranded) => pb::SlotState::Stranded,
+        }),
     }
 }
 
@@ -312,8 +323,10 @@ fn with_reasons<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> Vec
     });
     let services: BTreeSet<_> = tasks.iter().map(|t| t.service).collect();
     let now = shoal_rt::clock::now();
-    let mut reasons: BTreeMap<_, _> = services.into_iter().flat_map(|id| reasons::of(state, id, now)).collect();
-    tasks.into_iter().map(|t| task(state, t, reasons.remove(&t.id))).collect()
+    let mut reasons: BTreeMap<_, _> = services.iter().flat_map(|id| reasons::of(state, *id, now)).collect();
+    let services = services.iter().filter_map(|id| state.services.get(id));
+    let slots = BTreeMap::from_iter(services.flat_map(|service| slot_states(service, state, &reasons)));
+    tasks.into_iter().map(|t| task(state, t, reasons.remove(&t.id), slots.get(&t.id).copied())).collect()
 }
 
 /// The hostname of a node, or its id if the node is gone. Empty for `None`.

@@ -97,8 +97,9 @@ export function serviceStatus({ Mode, Running, Wanted, Completed, Update, findin
   const text = Mode === 'job' ? `${number(Completed)} done` : `${number(Running)}/${number(Wanted)}`;
   if (finding) return { tone: findingTone(finding), text };
   if (Mode === 'job') return { tone: Running > 0 ? 'busy' : 'idle', text };
-  if (Update === 'updating' || Update === 'rollback_started' || Running < Wanted) return { tone: 'busy', text };
-  return { tone: Wanted === 0 ? 'idle' : 'good', text };
+  const isUpdating = Update === 'updating' || Update === 'rollback_started';
+  if (isUpdating || Running + Completed < Wanted) return { tone: 'busy', text };
+  return { tone: Completed >= Wanted ? 'idle' : 'good', text };
 }
 
 /**

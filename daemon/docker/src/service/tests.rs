@@ -89,6 +89,7 @@ fn web() -> pb::Service {
         running_images: vec!["demo:0@sha256:00".into()],
         has_completed_before: false,
         pending_routes: Vec::new(),
+        may_convert_data: None,
         update: Some(pb::UpdateStatus {
             good_version: 0,
             excused_nodes: Vec::new(),

@@ -25,6 +25,7 @@ mod restart;
 mod scheduler;
 mod seeded;
 mod silence;
+mod slot_state;
 mod snapshots;
 mod stacks;
 mod unnamed;

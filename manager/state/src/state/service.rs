@@ -194,18 +194,10 @@ impl Service {
         self.is_scheduled() && self.last_run.is_none_or(|run| run.spec_version != self.spec_version)
     }
 
-    /// Whether clients expect the service to go on, so that an exit with 0 is no completion. A database publishes no port, but a
-    /// program that runs once has no use for a health check.
-    pub fn is_server(&self) -> bool {
-        let spec = &self.spec;
-        let is_checked = spec.container.health.test.is_some() && spec.container.health.shows_within().is_some();
-        spec.job.is_none() && (is_checked || !spec.publish.is_empty() || !spec.routes.is_empty())
-    }
-
     /// Whether the service has done its work when its tasks have ended with 0. A project's migration need not be a job.
     pub(crate) fn can_complete(&self) -> bool {
         let restarts = self.spec.restart.condition == shoal_common::service::RestartCondition::Any;
-        self.spec.job.is_some() || !(self.is_server() || restarts)
+        self.spec.job.is_some() || !(self.spec.is_server() || restarts)
     }
 
     /// Whether the service is a job between two runs.
