@@ -90,7 +90,7 @@ fn ended_as(name: &str, ended: Verdict, remedy: &str, show: &mut Show) -> Result
             show.end(Some(&format!("{name} has converged")));
             return Ok(());
         }
-        Verdict::Failing { task, failures, why } => {
+        Verdict::Failing { task, failures, why } | Verdict::Ended { task, failures, why } => {
             let how = match failures {
                 1 => format!("service {name} has failed: {task}: {why}"),
                 _ => format!("service {name} keeps failing: {task} failed {failures} times: {why}"),

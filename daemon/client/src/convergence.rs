@@ -1,13 +1,15 @@
 //! Decides whether a service has converged, from the messages of `WatchService`.
 //!
-//! A service has converged once all of this has held for a while: every wanted slot has a task of the current spec
-//! version that runs (or has completed, if the restart policy lets it end); no task of an older version is alive; no
+//! A service has converged once all of this has held for a while: the managers say that every wanted slot serves or has
+//! completed with the current spec version; no task of an older version is alive; no
 //! task is surplus. A job has converged when all its tasks have completed. If there are new tasks, this must hold for
 //! the service's monitor time. The managers watch the tasks of an update themselves, and say when it is complete.
 //!
 //! A task of a silent host does not count as running, and no wait expects its end. If nothing can replace it, a release
-//! or an unchanged service converges without it, as long as another task runs.
+//! or an unchanged service converges without it, as long as another task runs. Any wait does so without a replica
+//! that has ended with 0.
 
+mod later;
 mod observe;
 mod reported;
 mod summary;
@@ -18,9 +20,10 @@ use std::{
     time::Duration,
 };
 
+pub use later::{LaterFailure, later_failure};
 use reported::Slot;
 pub use reported::why_ended;
-pub(crate) use reported::{monitor, restart};
+pub(crate) use reported::{ParsedTask, monitor, restart};
 pub use summary::{Summary, TaskLine};
 
 /// How long all tasks must keep running if the service has no new tasks.
@@ -39,6 +42,12 @@ pub enum Verdict {
     Converged,
     /// Tasks of one slot fail repeatedly.
     Failing {
+        task: String,
+        failures: usize,
+        why: String,
+    },
+    /// A slot gets no further task.
+    Ended {
         task: String,
         failures: usize,
         why: String,
@@ -89,7 +98,7 @@ pub struct Watch {
     removed: bool,
     summary: Summary,
     waiting: Vec<String>,
-    /// The verdict on a slot for which the restart policy allows no further attempt.
+    /// The verdict on a slot that gets no further task.
     given_up: Option<Verdict>,
     /// The verdict on a task that runs on unhealthy, and the time until its next check. The change may have mended the cause.
     unhealthy: Option<(Verdict, Duration)>,

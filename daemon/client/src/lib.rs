@@ -20,6 +20,7 @@ pub mod prune;
 pub mod recovery;
 pub mod servers;
 pub mod services;
+pub mod slots;
 pub mod snapshots;
 pub mod state;
 pub mod uploads;

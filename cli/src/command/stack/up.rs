@@ -51,7 +51,6 @@ use crate::{
     progress::follow::Unconverged,
 };
 use build::{Build, CALLS_AT_ONCE, Image};
-pub(super) use ended::has_ended;
 use hosts::Hosts;
 use layout::Deployed;
 use mounts::Packed;

@@ -5,7 +5,7 @@ use shoal_common::{
     service::{RestartCondition, UpdateState},
     task::TaskState,
 };
-use shoal_proto::pb;
+use shoal_proto::pb::{self, SlotState};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -16,9 +16,11 @@ use super::{
     reported::{ParsedTask, Slot, monitor, next_check, restart, why_ended},
     summary::{Summary, TaskLine},
 };
+use crate::slots::with_states;
 
 const REPEATS: &str = "its command ends with 0 and is started again and again; to run it once, make the service a job \
                        (mode replicated-job), or set its restart condition to on-failure";
+const SERVER_HAS_ENDED: &str = "it has a port, a route or a health check, and is not restarted after an exit with 0";
 
 impl Watch {
     pub fn observe(&mut self, reply: &pb::WatchServiceReply, now: Timestamp) {
@@ -32,8 +34,9 @@ impl Watch {
         // A global service wants no task on a silent host.
         let counts = |t: &ParsedTask<'_>| !t.task.is_unknown || (t.wanted && matches!(t.slot, Slot::Replica(_)));
         let counts = |t: &ParsedTask<'_>| counts(t) && !(service.has_completed_before && t.state.is_terminal());
-        let mut tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).filter(counts).collect();
-        let stranded = self.take_stranded(service, &mut tasks);
+        let reported = with_states(service, &reply.tasks);
+        let mut tasks: Vec<ParsedTask<'_>> = reported.iter().filter_map(ParsedTask::of).filter(counts).collect();
+        let stranded = self.do_without(service, &mut tasks);
         let wanted = service.wanted.saturating_sub(count(stranded.len()));
         self.note_failures(service, &tasks);
 
@@ -51,10 +54,12 @@ impl Watch {
         let has_ended_well =
             |t: &ParsedTask<'_>| t.state == TaskState::Complete && t.task.created_ms >= service.updated_ms;
         let repeats = !ends_well && !is_job && tasks.iter().filter(current).any(has_ended_well);
-        let done = latest.values().filter(|t| match t.state {
-            TaskState::Running => !is_job && !t.task.is_unknown,
-            TaskState::Complete => ends_well,
-            _ => false,
+        let done = latest.values().filter(|t| match t.task.slot_state() {
+            SlotState::Serving => !is_job,
+            SlotState::Completed => true,
+            SlotState::Starting | SlotState::Ended | SlotState::Stranded | SlotState::Past | SlotState::Unspecified => {
+                false
+            }
         });
         let done = count(done.count());
         let live_current = count(tasks.iter().filter(current).filter(|t| t.wanted && !t.state.is_terminal()).count());
@@ -77,14 +82,17 @@ impl Watch {
         let pending: Vec<&&ParsedTask<'_>> =
             latest.values().filter(|t| t.state == TaskState::Pending && !t.message().is_empty()).collect();
         self.waiting = pending.iter().map(|t| format!("{}: {}", t.task.name, t.message())).collect();
-        let (ended, blocked): (Vec<&ParsedTask<'_>>, Vec<_>) =
-            tasks.iter().filter(|t| t.task.is_blocked).partition(|t| t.state.is_terminal());
+        let blocked = Vec::from_iter(tasks.iter().filter(|t| t.task.is_blocked && !t.state.is_terminal()));
         let has_pending = !self.waiting.is_empty();
         self.waiting.extend(blocked.iter().map(|t| format!("{}: {}", t.task.name, t.task.reason)));
-        self.given_up = ended.first().map(|t| Verdict::Failing {
+        self.given_up = tasks.iter().find(|t| t.task.slot_state() == SlotState::Ended).map(|t| Verdict::Ended {
             task: t.task.name.clone(),
             failures: t.task.failures.max(1) as usize,
-            why: format!("{}; {}", why_ended(t.task), t.task.reason),
+            why: format!(
+                "{}; {}",
+                why_ended(t.task),
+                if t.task.is_blocked { &t.task.reason } else { SERVER_HAS_ENDED }
+            ),
         });
         self.unhealthy = blocked.iter().find(|t| t.state == TaskState::Unhealthy && stays(t)).map(|t| {
             let why = format!("{}; {}", t.message(), t.task.reason);
@@ -126,26 +134,24 @@ impl Watch {
         };
     }
 
-    /// Removes the tasks of silent or failing hosts that the wait does without, and describes those whose slots have no other task.
-    fn take_stranded(&self, service: &pb::Service, tasks: &mut Vec<ParsedTask<'_>>) -> Vec<String> {
-        let is_release = is_changed_by_update(service);
+    /// Removes the tasks that the wait does without, and describes those whose slots have no other task.
+    fn do_without(&self, service: &pb::Service, tasks: &mut Vec<ParsedTask<'_>>) -> Vec<String> {
         let is_live = |t: &ParsedTask<'_>| t.wanted && !t.state.is_terminal() && !t.task.is_unknown;
-        if !(self.is_kept || is_release) || !tasks.iter().any(|t| is_live(t) && t.state == TaskState::Running) {
-            return Vec::new();
+        let has_left = |t: &ParsedTask<'_>| t.task.slot_state() == SlotState::Ended && t.state == TaskState::Complete;
+        let others_go_on = tasks.iter().any(is_live);
+        let left = tasks.extract_if(.., |t| others_go_on && has_left(t));
+        let mut described =
+            BTreeMap::from_iter(left.map(|t| (t.slot, format!("{} has ended: {SERVER_HAS_ENDED}", t.task.name))));
+        let is_release = is_changed_by_update(service);
+        if !(self.is_kept || is_release) || !tasks.iter().any(|t| t.task.slot_state() == SlotState::Serving) {
+            return described.into_values().collect();
         }
-        // The task of a silent host may have been given up already, and no other host fits.
-        let lost = BTreeSet::from_iter(tasks.iter().filter(|t| t.state == TaskState::Orphaned).map(|t| t.slot));
-        let has_no_host =
-            |t: &ParsedTask<'_>| t.state == TaskState::Pending && !t.message().is_empty() && lost.contains(&t.slot);
-        let silent =
-            Vec::from_iter(tasks.extract_if(.., |t| (t.task.is_unknown && t.task.is_blocked) || has_no_host(t)));
+        let stranded = Vec::from_iter(tasks.extract_if(.., |t| t.task.slot_state() == SlotState::Stranded));
         let filled = BTreeSet::from_iter(tasks.iter().filter(|t| is_live(t)).map(|t| t.slot));
-        let alone = silent.iter().filter(|t| !filled.contains(&t.slot));
-        let described = alone.map(|t| {
+        described.extend(stranded.iter().filter(|t| !filled.contains(&t.slot)).map(|t| {
             let why = if t.task.is_unknown { &t.task.reason } else { t.message() };
             (t.slot, format!("{} does not serve: {why}", t.task.name))
-        });
-        let mut described = BTreeMap::from_iter(described);
+        }));
         for node in service.update.iter().filter(|_| is_release && !self.is_kept).flat_map(|it| &it.excused_nodes) {
             described.extend(tasks.extract_if(.., |t| t.slot == Slot::Node(*node)).map(|t| {
                 (t.slot, format!("{} already failed before this update, which did not wait for it", t.task.name))

@@ -316,3 +316,17 @@ fn a_rebalance_converges_during_a_paused_update() {
     assert_eq!(watch.verdict(after(10_000)), Verdict::Converged);
     assert!(matches!(verdict_after(7, &[(0, paused)], 10_000), Verdict::Paused { .. }));
 }
+
+#[test]
+fn a_server_that_ends_with_0_fails_the_wait_unless_another_replica_goes_on() {
+    let said = |state, task: pb::Task| pb::Task { slot_state: i32::from(state), ..task };
+    let ended = || said(pb::SlotState::Ended, task(1, 1, 5, D::Running, S::Complete, ""));
+    let alone = reply(5, 5, 1, "on-failure", vec![ended()]);
+    assert!(matches!(verdict_after(5, &[(0, alone)], 0), Verdict::Ended { .. }));
+
+    let other = said(pb::SlotState::Serving, task(2, 2, 5, D::Running, S::Running, ""));
+    let mut watch = Watch::new(5, None, T0);
+    watch.observe(&reply(5, 5, 2, "on-failure", vec![ended(), other]), T0);
+    assert_eq!(watch.verdict(after(5000)), Verdict::Converged);
+    assert!(watch.summary().stranded[0].starts_with("web.1 has ended"));
+}

@@ -1,7 +1,7 @@
 //! `compose stop`, `start` and `restart`.
 
 use futures::future::{join_all, try_join_all};
-use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
+use shoal_client::{Client, projects, services, slots, state::TaskExt as _, wait::tasks};
 use shoal_common::{service::ServiceSpec, setting::SENT_FILES};
 use shoal_compose::Condition;
 use shoal_flags::args::service::Wait;
@@ -15,10 +15,7 @@ use crate::{
         report_all,
         stack::{
             remove,
-            up::{
-                edited::{Edited, warn_of_copies},
-                has_ended,
-            },
+            up::edited::{Edited, warn_of_copies},
         },
     },
     failure::{Exit, Failure},
@@ -46,7 +43,7 @@ async fn unfinished(project: &Project, keys: &[String]) -> Result<Vec<pb::Servic
         let is_over = runs_once(spec)
             && !projects::is_stopped(spec)
             && service.waits_for.is_empty()
-            && (has_completed(service) || has_ended(spec, &tasks(&project.client, name, "").await?));
+            && (has_completed(service) || slots::has_ended(service, &slots::tasks(&project.client, service).await?));
         if !is_over {
             specs.push(spec.clone());
         } else if !keys.is_empty() {
@@ -189,9 +186,10 @@ async fn await_jobs(project: &Project, spec: &pb::ServiceSpec, started: &[pb::Se
 }
 
 async fn is_due(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Result<bool, Failure> {
-    let tasks = tasks(client, &spec.name, "").await?;
+    let service = services::one(client, &spec.name).await?;
+    let tasks = slots::tasks(client, &service).await?;
     let is_due = match also {
-        Also::EndedServers => has_ended(spec, &tasks),
+        Also::EndedServers => slots::has_ended(&service, &tasks),
         Also::Ended => !tasks.is_empty() && tasks.iter().all(|task| task.state().is_some_and(|it| it.is_terminal())),
         Also::All => true,
     };

@@ -4,15 +4,10 @@
 //! `stack rollback` therefore ends on the last good release too.
 
 use futures::future::join_all;
-use shoal_client::{
-    Client, projects, services,
-    state::{ClaimExt as _, TaskExt as _},
-    volumes,
-    wait::tasks,
-};
+use shoal_client::{Client, projects, services, slots, state::TaskExt as _, wait::tasks};
 use shoal_common::{
     route::Route,
-    service::{Mount, MountSource, ServiceSpec, UpdateState},
+    service::{ServiceSpec, UpdateState},
     task::TaskState,
 };
 use shoal_flags::args::service::Wait;
@@ -110,21 +105,7 @@ async fn take_back(
     wait: &Wait,
 ) -> Result<Step, Failure> {
     let now = &services::one(client, name).await?;
-    let (tasks, claims) = tokio::try_join!(tasks(client, name, ""), volumes::claims(client, ""))?;
-    // Claims also cover the volumes that only an image names, and mounts cover network file systems.
-    let is_own = |claim: &pb::Claim| claim.used && claim.service() == name;
-    let spec = ServiceSpec::<String>::try_from(deployed.spec.clone().unwrap_or_default())?;
-    // An edit of sent files is undone by sending the old ones. Only another program may convert what it finds beside them.
-    let has_same_image = before.spec.iter().flat_map(|it| &it.container).any(|it| it.image == spec.container.image);
-    let is_harmless = |mount: &Mount| mount.read_only || (has_same_image && mount.merged_upload().is_some());
-    let writes = |mount: &Mount| {
-        !is_harmless(mount)
-            && (mount.directory().is_some()
-                || matches!(mount.source, MountSource::Volume(_) | MountSource::Template(_)))
-    };
-    let is_spared =
-        |claim: &pb::Claim| spec.mounts().any(|it| is_harmless(it) && it.kept_source() == Some(&claim.volume));
-    let has_data = spec.mounts().any(writes) || claims.iter().any(|claim| is_own(claim) && !is_spared(claim));
+    let (tasks, has_data) = tokio::try_join!(tasks(client, name, ""), slots::may_convert_data(client, now, before))?;
     let step = decide(Facts { before, deployed, now, tasks: &tasks, has_data });
     let version = match step {
         Step::Nothing | Step::Stay(_) => return Ok(step),

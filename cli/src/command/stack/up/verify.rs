@@ -2,13 +2,17 @@
 //! its routes answer.
 
 use futures::future::join_all;
-use shoal_client::{Client, convergence::why_ended, findings::last_words, state::TaskExt as _, wait::tasks};
-use shoal_common::{finding::Code, route::Route, task::TaskState};
+use shoal_client::{
+    Client,
+    convergence::{LaterFailure, later_failure, why_ended},
+    findings::last_words,
+    slots,
+};
+use shoal_common::{finding::Code, route::Route};
 use shoal_proto::pb;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 
-use super::ended::is_server;
 use crate::{
     command::stack::converge::{Accepted, Converged},
     failure::{Exit, Failure},
@@ -20,8 +24,6 @@ use crate::{
 const ERRORS_MAX: Duration = Duration::from_secs(20);
 /// How many requests a canary gets on average. It gets none once in 3,000 times.
 const CANARY_REQUESTS: u32 = 8;
-/// How long the successor of a failed task may take to start, and how long it is watched at most.
-const SUCCESSOR_MAX: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The URLs that had a good answer before the deploy.
@@ -136,11 +138,11 @@ pub(super) async fn faults(
         // Each run of a scheduled job has a version of its own.
         let (why, is_of_service) = if now.spec_version != deployed.spec_version && now.next_run_ms == 0 {
             (format!("somebody has changed service {name} during this deploy"), false)
-        } else if let Some(why) = later_failure(client, name, deployed, converged).await {
+        } else if let Some(why) = lasting_failure(client, name, deployed, converged).await {
             (why, true)
-        } else if is_server(spec) && now.wanted > 0 && now.running == 0 {
+        } else if has_ended(client, now).await {
             let look = format!("see 'shoal service logs {name}'");
-            (format!("service {name} has a port or a route, but its program has ended: {look}"), true)
+            (format!("service {name} should go on, but its program has ended: {look}"), true)
         } else {
             let asked = routes(spec).map(|route| async move {
                 match route.weight {
@@ -156,37 +158,25 @@ pub(super) async fn faults(
     join_all(Vec::from_iter(each)).await.into_iter().flatten().collect()
 }
 
-/// Describes a new task that had converged, and has failed while `up` waited for other services.
-///
-/// The restart of another service may have caused that. So the failure counts only if the service does not then run for
-/// as long as the task had.
-async fn later_failure(client: &Client, name: &str, deployed: &pb::Service, converged: &Converged) -> Option<String> {
-    let ran = converged.get(name)?;
-    let of_version = async || {
-        let all = tasks(client, name, "").await.ok()?.into_iter();
-        Some(Vec::from_iter(all.filter(|task| task.spec_version == deployed.spec_version)))
-    };
-    let has_failed = |task: &pb::Task| matches!(task.state(), Some(TaskState::Failed | TaskState::Unhealthy));
-    let before = of_version().await?;
-    let first = before.iter().find(|task| ran.contains(&task.id) && has_failed(task))?;
-    let lived = Duration::from_millis(first.status.as_ref()?.since_ms.saturating_sub(first.created_ms));
-    let is_known = |task: &pb::Task| before.iter().any(|it| it.id == task.id && has_failed(it));
-    let (began, mut runs_since) = (Instant::now(), None);
-    let task = loop {
-        let now = of_version().await?;
-        if let Some(again) = now.iter().find(|task| has_failed(task) && !is_known(task)) {
-            break again.clone();
+/// Describes a new task that had converged, and goes on failing since.
+async fn lasting_failure(client: &Client, name: &str, deployed: &pb::Service, converged: &Converged) -> Option<String> {
+    match later_failure(client, name, deployed.spec_version, converged.get(name)?).await? {
+        LaterFailure::Once(task) => {
+            out::note(format!("warning: {} has failed once during this deploy: {}", task.name, why_ended(&task)));
+            None
         }
-        if now.iter().any(|task| task.slot == first.slot && task.state() == Some(TaskState::Running)) {
-            if runs_since.get_or_insert_with(Instant::now).elapsed() > (lived + ASK_EVERY * 2).min(SUCCESSOR_MAX) {
-                out::note(format!("warning: {} has failed once during this deploy: {}", first.name, why_ended(first)));
-                return None;
-            }
-        } else if began.elapsed() > SUCCESSOR_MAX {
-            break first.clone();
+        LaterFailure::Lasting(task) => {
+            let why = format!("service {name} has failed since its start: {}: {}", task.name, why_ended(&task));
+            Some(why + &last_words(client, name, deployed.spec_version).await)
         }
-        sleep(ASK_EVERY).await;
-    };
-    let why = format!("service {name} has failed since its start: {}: {}", task.name, why_ended(&task));
-    Some(why + &last_words(client, name, deployed.spec_version).await)
+    }
+}
+
+/// Whether the service has ended for good while `up` waited for others.
+async fn has_ended(client: &Client, service: &pb::Service) -> bool {
+    let is_ended = |task: &pb::Task| task.slot_state() == pb::SlotState::Ended;
+    let should_serve = service.wanted > 0 && service.spec.as_ref().is_some_and(|spec| spec.job.is_none());
+    should_serve
+        && service.running == 0
+        && slots::tasks(client, service).await.is_ok_and(|all| all.iter().any(is_ended))
 }
