@@ -1,9 +1,10 @@
 //! `compose ps`.
 
 use serde::Serialize;
-use shoal_client::{services, state::TaskExt as _, wait::tasks};
+use shoal_client::{services, slots, state::TaskExt as _};
 use shoal_common::task::TaskState;
 use shoal_flags::args::compose::Ps;
+use shoal_proto::pb::SlotState;
 use shoal_rt::clock::now;
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -21,7 +22,7 @@ struct Row {
     service: String,
     image: String,
     node: String,
-    /// created, running or exited. A task of a silent host is unknown.
+    /// created, running, restarting or exited. A task of a silent host is unknown.
     state: &'static str,
     status: String,
     /// starting, healthy or unhealthy. Empty if the file has no health check, or the task does not run.
@@ -33,20 +34,25 @@ struct Row {
 pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
     let (names, mut rows) = (project.services(&a.services.keys)?, Vec::new());
     let found = services::named(&project.client, &names).await?;
+    let is_table = !a.only_keys && !a.listing.quiet && a.listing.format.is_none();
     for (name, service) in names.iter().zip(&found) {
-        let (mut tasks, mut slots) = (tasks(&project.client, name, "").await?, BTreeSet::new());
+        let (mut tasks, mut seen) = (slots::tasks(&project.client, service).await?, BTreeSet::new());
         tasks.sort_by_key(|task| Reverse(task.id));
         for task in tasks {
             let row = shoal_docker::task::row(&task, now().0);
             let state = match task.state() {
                 _ if task.is_unknown => "unknown",
+                Some(state) if state.is_terminal() && task.slot_state() == SlotState::Starting => "restarting",
                 Some(state) if state.is_terminal() => "exited",
                 Some(state) if state >= TaskState::Starting => "running",
                 Some(_) | None => "created",
             };
             let (is_newest, has_ended) =
-                (slots.insert(row.slot.clone()), task.state().is_some_and(TaskState::is_terminal));
-            if has_ended && !(a.all && is_newest) {
+                (seen.insert(row.slot.clone()), task.state().is_some_and(TaskState::is_terminal));
+            // Scripts take a row for a container that runs, so only the table has a slot that has ended for good.
+            let should_run =
+                task.slot_state() == SlotState::Starting || (is_table && task.slot_state() == SlotState::Ended);
+            if has_ended && !should_run && !(a.all && is_newest) {
                 continue;
             }
             let checks = service.spec.iter().flat_map(|it| &it.container).flat_map(|it| &it.health);
