@@ -1,5 +1,6 @@
 //! `service …`.
 
+use futures::{StreamExt as _, stream};
 use shoal_client::{
     Client,
     pin::{Pinned, same},
@@ -19,12 +20,12 @@ use shoal_flags::{
 use shoal_proto::pb;
 use std::{cell::Cell, collections::BTreeSet};
 
-use super::{clear_ports, each, inspect_each, logs, pinned, show, tasks};
+use super::{clear_ports, each, inspect_each, logs, pinned, report_all, show, tasks};
 use crate::{
     connection::Connection,
     failure::Failure,
     out,
-    progress::follow::{follow, follow_moves},
+    progress::follow::{WATCHED_MAX, follow, follow_moves},
     table::ports::folded,
 };
 
@@ -250,13 +251,14 @@ async fn scale(client: &Client, s: &Scale) -> Result<(), Failure> {
         out::line(format!("{name} scaled to {replicas}"))?;
         changed.push((name, r, is_paused.get()));
     }
-    for (name, pb::UpdateServiceReply { id, version, .. }, is_paused) in changed {
+    let each = changed.into_iter().map(|(name, pb::UpdateServiceReply { id, version, .. }, is_paused)| async move {
         if is_paused && !s.wait.detach {
             out::note(format!("the update of {name} stays paused, so new replicas get its last good version"));
-            follow_moves(client, &name, &pb::Service { id, version, ..Default::default() }, &s.wait).await?;
+            follow_moves(client, &name, &pb::Service { id, version, ..Default::default() }, &s.wait).await.err()
         } else {
-            wait_for(client, &name, id, version, &s.wait).await?;
+            wait_for(client, &name, id, version, &s.wait).await.err()
         }
-    }
-    Ok(())
+    });
+    let failures: Vec<_> = stream::iter(Vec::from_iter(each)).buffered(WATCHED_MAX).collect().await;
+    report_all(failures.into_iter().flatten().collect())
 }

@@ -12,11 +12,8 @@ use crate::{
     command::{clear_ports, report_all, service::note_paths},
     failure::{Exit, Failure},
     out,
-    progress::follow::{Unconverged, watched},
+    progress::follow::{Unconverged, WATCHED_MAX, watched},
 };
-
-/// How many services are watched at a time.
-const WATCHED_MAX: usize = 64;
 
 /// The tasks with which each changed service has converged.
 pub(super) type Converged = BTreeMap<String, BTreeSet<u64>>;
