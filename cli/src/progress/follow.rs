@@ -31,9 +31,43 @@ impl From<Unconverged> for Failure {
     }
 }
 
+/// What a failure advises. The managers' reasons only state facts, because the right step depends on the command.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Remedy<'a> {
+    OfService,
+    OfStack(&'a str),
+    /// The command changes the service again, and gives its advice afterwards.
+    Later,
+}
+
+impl Remedy<'_> {
+    fn for_paused_update(self, service: &str) -> Option<String> {
+        match self {
+            Self::OfService => {
+                Some(format!("fix it with 'shoal service update', or go back with 'shoal service rollback {service}'"))
+            }
+            Self::OfStack(stack) => Some(format!(
+                "deploy a mended version, or return to the last good one with 'shoal stack rollback {stack}'"
+            )),
+            Self::Later => None,
+        }
+    }
+
+    fn for_ended_slot(self, service: &str) -> Option<String> {
+        match self {
+            Self::OfService | Self::OfStack(_) => {
+                Some(format!("'shoal service update --force {service}' starts again"))
+            }
+            Self::Later => None,
+        }
+    }
+}
+
 /// Waits for a change of a service. `version` is the service's version after that change.
 pub(crate) async fn follow(client: &Client, name: &str, id: u64, version: u64, wait: &Wait) -> Result<(), Failure> {
-    Ok(watched(client, (name, id), Watch::new(version, wait.timeout, now()), wait, &remedy(name)).await.map(drop)?)
+    Ok(watched(client, (name, id), Watch::new(version, wait.timeout, now()), wait, Remedy::OfService)
+        .await
+        .map(drop)?)
 }
 
 /// Like [`follow`], for a change that gives no task a new version, such as a rebalance.
@@ -44,20 +78,16 @@ pub(crate) async fn follow_moves(
     wait: &Wait,
 ) -> Result<(), Failure> {
     let watch = Watch::new(service.version, wait.timeout, now()).moved();
-    Ok(watched(client, (name, service.id), watch, wait, &remedy(name)).await.map(drop)?)
+    Ok(watched(client, (name, service.id), watch, wait, Remedy::OfService).await.map(drop)?)
 }
 
-fn remedy(name: &str) -> String {
-    format!("fix it with 'shoal service update', or go back with 'shoal service rollback {name}'")
-}
-
-/// Returns the ids of the tasks that run. `remedy` is the advice for a paused update.
+/// Returns the ids of the tasks that run.
 pub(crate) async fn watched(
     client: &Client,
     (name, id): (&str, u64),
     watch: Watch,
     wait: &Wait,
-    remedy: &str,
+    remedy: Remedy<'_>,
 ) -> Result<BTreeSet<u64>, Unconverged> {
     let (mut show, mut spec_version, mut running) = (Show::new(wait.quiet), None, BTreeSet::new());
     let mut stranded = Vec::new();
@@ -86,19 +116,23 @@ pub(crate) async fn watched(
     Err(Unconverged { failure, is_of_service })
 }
 
-fn ended_as(name: &str, ended: Verdict, remedy: &str, show: &mut Show) -> Result<(), Failure> {
+fn ended_as(name: &str, ended: Verdict, remedy: Remedy<'_>, show: &mut Show) -> Result<(), Failure> {
     let look = format!("see 'shoal service ps {name}'");
+    let failed = |task: String, failures: usize, why: String| match failures {
+        1 => format!("service {name} has failed: {task}: {why}"),
+        _ => format!("service {name} keeps failing: {task} failed {failures} times: {why}"),
+    };
     let (exit, message) = match ended {
         Verdict::Converged => {
             show.end(Some(&format!("{name} has converged")));
             return Ok(());
         }
-        Verdict::Failing { task, failures, why } | Verdict::Ended { task, failures, why } => {
-            let how = match failures {
-                1 => format!("service {name} has failed: {task}: {why}"),
-                _ => format!("service {name} keeps failing: {task} failed {failures} times: {why}"),
-            };
-            (Exit::NotConverged, format!("{how}; {look}"))
+        Verdict::Failing { task, failures, why } => {
+            (Exit::NotConverged, format!("{}; {look}", failed(task, failures, why)))
+        }
+        Verdict::Ended { task, failures, why } => {
+            let next = remedy.for_ended_slot(name).unwrap_or(look);
+            (Exit::NotConverged, format!("{}; {next}", failed(task, failures, why)))
         }
         Verdict::Stuck { why } => {
             let more = if why.len() > 1 { format!(" ({} more tasks wait)", why.len() - 1) } else { String::new() };
@@ -112,7 +146,8 @@ fn ended_as(name: &str, ended: Verdict, remedy: &str, show: &mut Show) -> Result
             (Exit::NotConverged, format!("the rollback of service {name} is paused: {why}; {look}"))
         }
         Verdict::Paused { why, is_rollback: false } => {
-            (Exit::NotConverged, format!("the update of service {name} is paused: {why}; {remedy}"))
+            let next = remedy.for_paused_update(name).unwrap_or(look);
+            (Exit::NotConverged, format!("the update of service {name} is paused: {why}; {next}"))
         }
         Verdict::RolledBack { why } if why.is_empty() => {
             (Exit::NotConverged, format!("somebody has rolled service {name} back in the meantime; {look}"))
@@ -134,6 +169,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_command_that_goes_back_afterwards_advises_no_step_for_the_failed_version() {
+        let ended = Verdict::Ended { task: "job.1".into(), failures: 1, why: "exit code 1".into() };
+        let said = |remedy| ended_as("job", ended.clone(), remedy, &mut Show::Nothing).unwrap_err().message;
+        assert!(said(Remedy::OfService).contains("--force job") && !said(Remedy::Later).contains("--force"));
+    }
+
+    #[test]
     fn every_verdict_has_an_exit_status() {
         for (verdict, number) in [
             (Verdict::Failing { task: "web.1".into(), failures: 3, why: "exit code 1".into() }, 5),
@@ -143,9 +185,9 @@ mod tests {
             (Verdict::TimedOut, 5),
             (Verdict::Removed, 3),
         ] {
-            let f = ended_as("web", verdict.clone(), "", &mut Show::Nothing).expect_err("it ended badly");
+            let f = ended_as("web", verdict.clone(), Remedy::Later, &mut Show::Nothing).expect_err("it ended badly");
             assert_eq!(f.exit as i32, number, "{verdict:?}");
         }
-        assert_eq!(ended_as("web", Verdict::Converged, "", &mut Show::Nothing), Ok(()));
+        assert_eq!(ended_as("web", Verdict::Converged, Remedy::Later, &mut Show::Nothing), Ok(()));
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     command::{clear_ports, report_all, service::note_paths},
     failure::{Exit, Failure},
     out,
-    progress::follow::{Unconverged, WATCHED_MAX, watched},
+    progress::follow::{Remedy, Unconverged, WATCHED_MAX, watched},
 };
 
 /// The tasks with which each changed service has converged.
@@ -33,13 +33,8 @@ pub(super) struct Accepted {
 /// Says what has changed, and waits until all services of the deploy run, also those that have not changed.
 pub(super) async fn converge(client: &Client, stack: &str, reply: pb::StackReply, wait: &Wait) -> Result<(), Failure> {
     let accepted = Accepted::announce(client, reply).await?;
-    let (_, failures) = accepted.wait(client, [wait; 2], &remedy(stack), &|_, _| false).await;
+    let (_, failures) = accepted.wait(client, [wait; 2], Remedy::OfStack(stack), &|_, _| false).await;
     report_all(failures.into_iter().map(|(_, it)| it.failure).collect())
-}
-
-/// The advice for a paused update of a stack's service.
-pub(super) fn remedy(stack: &str) -> String {
-    format!("deploy a mended version, or return to the last good one with 'shoal stack rollback {stack}'")
 }
 
 impl Accepted {
@@ -77,7 +72,7 @@ impl Accepted {
         &self,
         client: &Client,
         waits: [&Wait; 2],
-        remedy: &str,
+        remedy: Remedy<'_>,
         is_decisive: &(dyn Fn(&str, &Unconverged) -> bool + Sync),
     ) -> (Converged, Vec<(String, Unconverged)>) {
         let mut converged = Converged::new();
@@ -111,7 +106,7 @@ impl Accepted {
         client: &Client,
         (name, service): &'s (String, pb::Service),
         [wait, of_kept]: [&Wait; 2],
-        remedy: &str,
+        remedy: Remedy<'_>,
         mut results: watch::Receiver<BTreeMap<&'s str, bool>>,
     ) -> (&'s str, Result<BTreeSet<u64>, Unconverged>) {
         let is_changed = self.changed.contains(name);

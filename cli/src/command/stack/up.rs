@@ -38,7 +38,7 @@ use std::{collections::BTreeSet, iter, process::ExitCode};
 use tonic::Code;
 
 use super::{
-    converge::{Accepted, remedy},
+    converge::Accepted,
     deploy::{self, Resolve, diff, of_dry_run, pin},
     files::failed,
     find, history,
@@ -48,7 +48,7 @@ use crate::{
     connection::Connection,
     failure::Failure,
     out,
-    progress::follow::Unconverged,
+    progress::follow::{Remedy, Unconverged},
 };
 use build::{Build, CALLS_AT_ONCE, Image};
 use hosts::Hosts;
@@ -99,9 +99,9 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     let goes_back = |name: &str, why: &Unconverged| {
         !a.no_rollback && why.is_of_service && accepted.changed.contains(name) && !staying.contains(name)
     };
-    let (waits, remedy) = ([&a.wait, &Wait { quiet: true, ..a.wait }], remedy(&stack));
+    let waits = [&a.wait, &Wait { quiet: true, ..a.wait }];
     let ((converged, mut failures), mut deployed) =
-        (accepted.wait(&client, waits, &remedy, &goes_back).await, Vec::new());
+        (accepted.wait(&client, waits, Remedy::Later, &goes_back).await, Vec::new());
     let mut is_refuted = failures.iter().any(|(name, why)| goes_back(name, why));
     if failures.is_empty() {
         deployed =
@@ -120,6 +120,12 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         back::go_back(&client, &stack, &accepted, &present, &staying, &answered, a.wait.timeout).await;
     } else if !failures.is_empty() {
         out::note("no service has gone back, so the stack may run parts of two releases");
+    }
+    if let Some((_, why)) = failures.iter_mut().find(|(_, why)| why.is_of_service) {
+        why.failure.message += "\nmend the cause, and run 'shoal up' again";
+        if !is_refuted && accepted.services.iter().any(|(_, now)| present.iter().any(|was| was.id == now.id)) {
+            why.failure.message += &format!(", or return to the last good release with 'shoal stack rollback {stack}'");
+        }
     }
     report_all(failures.into_iter().map(|(_, why)| why.failure).collect())?;
     for spec in deployed.iter().flat_map(|it| &it.spec).filter(|_| !a.wait.detach) {

@@ -103,11 +103,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             }
             Replace::Never if restart::is_complete(self.service, &last) => return Some(Standing::Settled),
             Replace::Never => {
-                let name = &self.service.spec.name;
-                let why = format!(
-                    "its restart policy allows no further attempt; 'shoal service update --force {name}' starts again"
-                );
-                return Some(self.block(last, None, why));
+                return Some(self.block(last, None, "its restart policy allows no further attempt".to_owned()));
             }
         }
         let is_returning =
