@@ -5,6 +5,7 @@
 mod absolute;
 mod back;
 mod build;
+mod defaults;
 pub(super) mod edited;
 mod ended;
 mod executable;
@@ -27,11 +28,7 @@ use shoal_client::{
     services,
     uploads::{self, Target},
 };
-use shoal_common::{
-    Level, Reference,
-    service::FailureAction,
-    setting::{NEVER_PULLS, RESOLVE_SELF},
-};
+use shoal_common::{Level, Reference, service::FailureAction, setting::NEVER_PULLS};
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 use std::{collections::BTreeSet, iter, process::ExitCode};
@@ -51,6 +48,7 @@ use crate::{
     progress::follow::{Remedy, Unconverged},
 };
 use build::{Build, CALLS_AT_ONCE, Image};
+use defaults::Unmarked;
 use hosts::Hosts;
 use layout::Deployed;
 use mounts::Packed;
@@ -70,13 +68,14 @@ struct Prepared {
     /// The services whose file says that a failed update pauses or continues.
     staying: BTreeSet<String>,
     selection: Selection,
+    unmarked: Unmarked,
 }
 
 pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
     if a.dry_run {
         return dry_run(daemon, a).await.map_err(of_dry_run);
     }
-    let Prepared { client, hosts, mut request, builds, packed, present, staying, selection } =
+    let Prepared { client, hosts, mut request, builds, packed, present, staying, selection, unmarked } =
         prepare(daemon, a).await?;
     let trial = pb::DeployStackRequest { dry_run: true, ..request.clone() };
     match client.control().deploy_stack(trial.clone()).await {
@@ -88,6 +87,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         tried => tried?,
     };
     ship(&client, &mut request, &builds, &packed, a).await?;
+    unmarked.keep_unchanged(&client, &mut request).await;
     let stack = request.name.clone();
     let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request).await };
     let mut reply = deploy::send(&client, request).await?;
@@ -178,7 +178,7 @@ async fn send_mounts(client: &Client, packed: &[Packed], is_quiet: bool) -> Resu
 }
 
 async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
-    let Prepared { client, mut request, builds, present, .. } = prepare(daemon, a).await?;
+    let Prepared { client, mut request, builds, present, unmarked, .. } = prepare(daemon, a).await?;
     for image in builds.iter().flat_map(|build| &build.names) {
         out::note(format!("{image} is not built in a dry run, so a change of its sources does not show"));
         // Without an upload of this name, the managers would not know its digest.
@@ -190,6 +190,7 @@ async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
             users.for_each(|spec| before.put_into(spec));
         }
     }
+    unmarked.keep_unchanged(&client, &mut request).await;
     diff(&client, request, None).await
 }
 
@@ -226,6 +227,8 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
     absolute::keep_deployed(&draft.specs, &mut stack, &deployed).iter().for_each(out::note);
     let follows_compose = hosts.all_know(Level::FOLLOWS_COMPOSE);
+    let unmarked = Unmarked::of(&draft.specs, &deployed);
+    defaults::apply(&mut draft.specs, &stack, &deployed, follows_compose);
     if follows_compose {
         edited::label(&mut draft.specs, &stack, &names);
     }
@@ -248,7 +251,6 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     if follows_compose {
         absolute::create_missing(&mut draft.specs, &stack, &deployed);
         for spec in &mut draft.specs {
-            RESOLVE_SELF.turn_on(&mut spec.labels);
             if stack.project.services[spec.name.as_str()].up.never_pulls {
                 NEVER_PULLS.turn_on(&mut spec.labels);
             }
@@ -289,5 +291,5 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
         it.up.has_failure_action && action != Some(FailureAction::Rollback)
     });
     let staying = staying.map(|(name, _)| name.clone()).collect();
-    Ok(Prepared { client, hosts, request, builds, packed, present, staying, selection })
+    Ok(Prepared { client, hosts, request, builds, packed, present, staying, selection, unmarked })
 }

@@ -25,7 +25,9 @@ pub(super) async fn start_again(
             out::note(format!("{name} has ended, and is started again"));
             *service = force(client, name).await?;
         } else if spec.job.is_none() && tasks.iter().any(|task| task.slot_state() == pb::SlotState::Completed) {
-            out::note(format!("{name} has ended with 0, and stays so; 'shoal compose start' runs it again"));
+            out::note(format!(
+                "{name} has ended with 0, and stays so; 'shoal compose start' runs it again, and 'restart: always' each time"
+            ));
         }
     }
     Ok(())

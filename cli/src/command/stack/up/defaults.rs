@@ -1,0 +1,128 @@
+//! What `up` gives a service where its file is silent. A service keeps the defaults of the release that deployed it first, so an
+//! upgrade changes no behaviour, and a key that is deleted returns to the same default.
+
+use shoal_client::{Client, state::Outcome};
+use shoal_common::{
+    name::Labels,
+    service::RestartCondition,
+    setting::{self, Defaults, REPLACE_UNHEALTHY, RESOLVE_SELF},
+};
+use shoal_compose::Stack;
+use shoal_flags::service::Spec;
+use shoal_proto::pb;
+use std::collections::BTreeMap;
+
+use super::layout::Deployed;
+
+/// `specs` have the defaults of release 0.3 so far. `follows_compose` says that all hosts know that release's settings.
+pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, follows_compose: bool) {
+    for spec in specs {
+        let defaults = deployed.service(spec).map_or(Defaults::V0_4, |it| Defaults::of(&it.labels));
+        let file = &stack.project.services[spec.name.as_str()].up;
+        defaults.note(&mut spec.labels);
+        if defaults == Defaults::V0_2 {
+            spec.update.waits_for_health = false;
+            if !file.has_restart {
+                let restarts_all = file.has_deploy && spec.job.is_none();
+                spec.restart.condition = if restarts_all { RestartCondition::Any } else { RestartCondition::OnFailure };
+            }
+        } else if follows_compose {
+            RESOLVE_SELF.turn_on(&mut spec.labels);
+        }
+        // A route leaves an unhealthy task out, so only another task brings the site back.
+        if defaults == Defaults::V0_4 && !spec.routes.is_empty() {
+            REPLACE_UNHEALTHY.turn_on_by_default(&mut spec.labels);
+        }
+    }
+}
+
+/// The services that are as release 0.2 has deployed them, each with the labels that its file gives it.
+#[derive(Debug)]
+pub(super) struct Unmarked(BTreeMap<String, Labels>);
+
+impl Unmarked {
+    /// Call this before `up` adds labels of its own.
+    pub(super) fn of(specs: &[Spec], deployed: &Deployed) -> Self {
+        let unmarked = specs.iter().filter(|it| deployed.service(it).is_some_and(|it| !setting::is_of_up(&it.labels)));
+        Self(unmarked.map(|spec| (spec.name.to_string(), spec.labels.clone())).collect())
+    }
+
+    /// Leaves a service as it is if only the additions of later releases would change it, so that an unchanged file is no release.
+    /// It gets those with its next change. Only the managers know whether a spec is a change.
+    pub(super) async fn keep_unchanged(&self, client: &Client, request: &mut pb::DeployStackRequest) {
+        if self.0.is_empty() {
+            return;
+        }
+        let mut plain = pb::DeployStackRequest { dry_run: true, ..request.clone() };
+        for spec in &mut plain.services {
+            let Some(labels) = self.0.get(&spec.name) else { continue };
+            spec.labels.clone_from(labels);
+            spec.update.iter_mut().for_each(|it| (it.doubles, it.stays_on_data) = (false, false));
+        }
+        // The deploy itself reports a refusal.
+        let Ok(tried) = client.control().deploy_stack(plain.clone()).await else { return };
+        let kept = |name: &str| {
+            let mut changes = tried.get_ref().changes.iter();
+            changes.any(|it| it.kind == "service" && it.name == name && Outcome::of(it) == Some(Outcome::Kept))
+        };
+        for (spec, plain) in request.services.iter_mut().zip(plain.services).filter(|(it, _)| kept(&it.name)) {
+            *spec = plain;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_compose::{Dialect, Source, Surroundings};
+
+    use super::*;
+    use crate::command::stack::request::draft;
+
+    /// What `up` makes of a service with these keys, if it is deployed with these labels.
+    fn up(keys: &str, labels: Option<Labels>) -> Spec {
+        let around =
+            Surroundings { directory: "/shop".to_owned(), dialect: Dialect::Up { name: None }, ..Default::default() };
+        let file = Source { name: "f".to_owned(), text: format!("services: {{app: {{image: i, {keys}}}}}") };
+        let loaded = shoal_compose::load(&[file], &around, &|_| Err(std::io::ErrorKind::NotFound.into())).unwrap();
+        let stack = loaded.project.in_stack("shop").unwrap();
+        let mut specs = draft(&stack, &|_| Ok(Vec::new())).specs;
+        let before = labels.map(|labels| Spec { labels, ..specs[0].clone() });
+        apply(&mut specs, &stack, &Deployed { specs: Vec::from_iter(before), claims: Vec::new() }, true);
+        specs.remove(0)
+    }
+
+    /// The labels of a service of 0.2, of one of 0.3, and none for a new one.
+    fn origins() -> [Option<Labels>; 3] {
+        [Some(Labels::new()), Some([("shoal.resolve-self".to_owned(), "true".to_owned())].into()), None]
+    }
+
+    #[test]
+    fn a_service_keeps_the_restarts_of_its_release_also_after_a_key_was_added_and_deleted() {
+        use RestartCondition::{Any, None as Never, OnFailure};
+        for (keys, expected) in [
+            ("init: true", [OnFailure; 3]),
+            ("deploy: {replicas: 2}", [Any, OnFailure, OnFailure]),
+            ("deploy: {mode: replicated-job}", [OnFailure, Never, Never]),
+            ("deploy: {replicas: 2}, restart: 'no'", [Never; 3]),
+        ] {
+            assert_eq!(origins().map(|it| up(keys, it).restart.condition), expected, "{keys}");
+            let edited = origins().map(|it| up("restart: always, deploy: {labels: {shoal.resolve-self: x}}", it));
+            assert_eq!(edited.map(|it| up(keys, Some(it.labels)).restart.condition), expected, "{keys}");
+        }
+    }
+
+    #[test]
+    fn an_unhealthy_task_is_replaced_if_it_was_before_or_if_a_new_service_has_a_route() {
+        let is_replaced = |spec: Spec| !spec.update.waits_for_health || REPLACE_UNHEALTHY.is_on(&spec.labels);
+        for (keys, expected) in [
+            ("init: true", [true, false, false]),
+            ("x-shoal-routes: ['a.test:80']", [true, false, true]),
+            (
+                "x-shoal-routes: ['a.test:80'], deploy: {labels: {shoal.replace-unhealthy: 'false'}}",
+                [true, false, false],
+            ),
+        ] {
+            assert_eq!(origins().map(|it| is_replaced(up(keys, it))), expected, "{keys}");
+        }
+    }
+}
