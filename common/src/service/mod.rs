@@ -32,7 +32,7 @@ pub use mount::{
     Backing, BindOptions, HostVolumes, Mount, MountSource, Propagation, TmpfsOptions, VolumeName, VolumeOptions,
 };
 pub use names::CAPABILITIES;
-pub use order::Milestone;
+pub use order::{DEPENDENCY_START_TIME, Milestone};
 pub use placement::{Constraint, ConstraintKey, Placement, Preference, ReplaceAfter};
 pub use requested::HOST_NETWORK;
 pub use resources::{Amount, Resources};

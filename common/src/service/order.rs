@@ -1,9 +1,12 @@
 //! The order in which the services of a stack start.
 
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr};
+use std::{fmt, str::FromStr, time::Duration};
 
 use crate::Invalid;
+
+/// How long a new service may fail under `shoal up`, because one that it needs has started and is not ready yet.
+pub const DEPENDENCY_START_TIME: Duration = Duration::from_secs(120);
 
 /// The state that a service must reach before a dependent service starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

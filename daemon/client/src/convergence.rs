@@ -14,7 +14,10 @@ mod observe;
 mod reported;
 mod summary;
 
-use shoal_common::{Timestamp, service::UpdateState};
+use shoal_common::{
+    Timestamp,
+    service::{DEPENDENCY_START_TIME, UpdateState},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -93,6 +96,8 @@ pub struct Watch {
     rolls_back: bool,
     /// The deploy did not change the service, so the wait only checks that it runs.
     is_kept: bool,
+    /// The service may fail while one that it needs is starting.
+    is_patient: bool,
     /// The change only moves tasks, so their versions and the state of an update do not matter.
     only_moves: bool,
     removed: bool,
@@ -117,6 +122,8 @@ struct Update {
 struct Ended {
     name: String,
     why: String,
+    /// When its program has ended. `None` if that never started.
+    exited: Option<Timestamp>,
 }
 
 impl Watch {
@@ -135,6 +142,7 @@ impl Watch {
             update: None,
             rolls_back: false,
             is_kept: false,
+            is_patient: false,
             only_moves: false,
             removed: false,
             summary: Summary::default(),
@@ -150,6 +158,11 @@ impl Watch {
     /// their failures.
     pub fn kept(self) -> Self {
         Self { is_kept: true, ..self }
+    }
+
+    /// Watches a new service whose dependency has only just started. Its program may fail for [`DEPENDENCY_START_TIME`].
+    pub fn patient(self) -> Self {
+        Self { is_patient: true, ..self }
     }
 
     /// Watches a service that is being rebalanced. A paused update does not stop that.
@@ -188,7 +201,7 @@ impl Watch {
             && let Some((failures, (_, last))) = self
                 .failures
                 .values()
-                .filter(|f| f.len() >= self.enough_failures)
+                .filter(|f| self.are_too_many(f))
                 .find_map(|f| Some((f.len(), f.last_key_value()?)))
         {
             return Verdict::Failing { task: last.name.clone(), failures, why: last.why.clone() };
@@ -214,6 +227,14 @@ impl Watch {
             again = again.min(remaining);
         }
         Verdict::Waiting { again }
+    }
+
+    fn are_too_many(&self, failures: &BTreeMap<u64, Ended>) -> bool {
+        let mut exits = failures.values().filter_map(|it| it.exited).filter(|_| self.is_patient);
+        match exits.next().zip(failures.values().next_back().and_then(|last| last.exited)) {
+            Some((first, last)) => last.since(first) >= DEPENDENCY_START_TIME,
+            None => failures.len() >= self.enough_failures,
+        }
     }
 }
 

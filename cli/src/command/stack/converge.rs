@@ -28,6 +28,8 @@ pub(super) struct Accepted {
     /// The services that it removes, at once or when the others run.
     pub(super) pruned: BTreeSet<String>,
     dependencies: Vec<pb::Dependency>,
+    /// The new services that may fail at first, because one that they need starts with them.
+    patient: BTreeSet<String>,
 }
 
 /// Says what has changed, and waits until all services of the deploy run, also those that have not changed.
@@ -63,7 +65,27 @@ impl Accepted {
             }
         }
         clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
-        Ok(Self { services: names.into_iter().zip(found).collect(), changed, pruned, dependencies })
+        Ok(Self {
+            services: names.into_iter().zip(found).collect(),
+            changed,
+            pruned,
+            dependencies,
+            patient: BTreeSet::new(),
+        })
+    }
+
+    /// Compose lets a service fail and restart until what it needs is ready. `present` are the services before the deploy.
+    pub(super) fn allow_for_dependencies(&mut self, present: &[pb::Service]) {
+        let find = |name: &str| self.services.iter().find(|(it, _)| it == name).map(|(_, service)| service);
+        let before = |now: &pb::Service| present.iter().find(|was| was.id == now.id);
+        let starts = |now: &pb::Service| {
+            now.spec.as_ref().is_some_and(|spec| spec.job.is_none())
+                && before(now).is_none_or(|was| was.spec_version != now.spec_version || was.running == 0)
+        };
+        let is_early = |it: &&pb::Dependency| {
+            find(&it.service).is_some_and(|now| before(now).is_none()) && find(&it.on).is_some_and(starts)
+        };
+        self.patient = self.dependencies.iter().filter(is_early).map(|it| it.service.clone()).collect();
     }
 
     /// Also returns the services that have not converged. The second [`Wait`] is for those that have not changed. The wait
@@ -119,7 +141,8 @@ impl Accepted {
         let (wait, began) = (if is_changed { wait } else { of_kept }, now());
         let watch = Watch::new(service.version, wait.timeout, began);
         let watch = if is_changed { watch } else { watch.kept() };
-        let follow = || watched(client, (name, service.id), watch.clone(), wait, remedy);
+        let follow = |watch| Box::pin(watched(client, (name, service.id), watch, wait, remedy));
+        let at_first = if self.patient.contains(name) { watch.clone().patient() } else { watch.clone() };
         // Only earlier services count, so that a cycle in an edited plan blocks nothing.
         let earlier = self.services.iter().map(|(other, _)| other.as_str()).take_while(|other| other != name);
         let needed =
@@ -130,13 +153,13 @@ impl Accepted {
             let known = results.wait_for(|all| failed(all).is_some() || needed.iter().all(|on| all.contains_key(on)));
             known.await.ok().and_then(|results| failed(&results))
         };
-        let (mut first_failed, mut first) = (std::pin::pin!(first_failed), Box::pin(follow()));
+        let (mut first_failed, mut first) = (std::pin::pin!(first_failed), follow(at_first));
         // A service may fail until those that it needs run, so an earlier failure is judged again.
         let (failed, ended) = tokio::select! {
             biased;
             failed = &mut first_failed => (failed, None),
             ended = &mut first => match ended {
-                Err(Unconverged { is_of_service: true, .. }) => (first_failed.await, Some(Box::pin(follow()))),
+                Err(Unconverged { is_of_service: true, .. }) => (first_failed.await, Some(follow(watch))),
                 ended => return (name, ended),
             },
         };

@@ -96,6 +96,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     accepted.services.retain(|(name, _)| selection.deployed.contains(name));
     ended::start_again(&client, &mut accepted, &present).await?;
     loaded::renew(&client, &mut accepted, &present).await?;
+    accepted.allow_for_dependencies(&present);
     let goes_back = |name: &str, why: &Unconverged| {
         !a.no_rollback && why.is_of_service && accepted.changed.contains(name) && !staying.contains(name)
     };

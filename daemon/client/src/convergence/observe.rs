@@ -224,7 +224,8 @@ impl Watch {
             if self.fingerprint.is_none() && !is_fresh && !self.is_kept && !may_be_final {
                 self.old_failures.insert(t.task.id);
             } else if !self.old_failures.contains(&t.task.id) {
-                let ended = Ended { name: t.task.name.clone(), why: why_ended(t.task) };
+                let exited = t.task.status.as_ref().and_then(|it| it.exit_code).map(|_| t.since());
+                let ended = Ended { name: t.task.name.clone(), why: why_ended(t.task), exited };
                 self.failures.entry(t.slot).or_default().insert(t.task.id, ended);
             }
         }

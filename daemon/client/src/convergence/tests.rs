@@ -330,3 +330,20 @@ fn a_server_that_ends_with_0_fails_the_wait_unless_another_replica_goes_on() {
     assert_eq!(watch.verdict(after(5000)), Verdict::Converged);
     assert!(watch.summary().stranded[0].starts_with("web.1 has ended"));
 }
+
+#[test]
+fn a_new_service_may_fail_for_two_minutes_while_its_dependency_starts() {
+    let verdict = |seconds: &[u64], exit_code| {
+        let failed = |(id, second): (u64, &u64)| {
+            let mut task = task(id, 1, 5, D::Running, S::Failed, "no database");
+            task.status.iter_mut().for_each(|it| (it.since_ms, it.exit_code) = (second * 1000, exit_code));
+            task
+        };
+        let mut watch = Watch::new(5, None, T0).patient();
+        watch.observe(&reply(5, 5, 1, "on-failure", (1..).zip(seconds).map(failed).collect()), T0);
+        watch.verdict(T0)
+    };
+    assert!(waits(&verdict(&[0, 5, 10, 15, 25, 45, 85], Some(1))));
+    assert!(matches!(verdict(&[0, 5, 10, 15, 25, 45, 85, 145], Some(1)), Verdict::Failing { failures: 8, .. }));
+    assert!(matches!(verdict(&[0, 5, 10], None), Verdict::Failing { .. }), "its program has never started");
+}
