@@ -78,7 +78,8 @@ impl Level {
     /// for any replacement, tasks of silent hosts are unknown, leases of writers, directories of hosts as data, rights that
     /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots. 7: hosts report the mounts of
     /// tasks, data keeps its history and its owner, an address has one holder on its LAN, a port keeps its address family,
-    /// hosts can be members of overlays, slots judge hosts by results, the log has timelines, and a node is one machine.
+    /// hosts can be members of overlays, slots judge hosts by results, the log has timelines, and a node is one machine. 8: a job
+    /// of a first deploy is retried while its dependency starts.
     pub const KNOWN: Self = Self(8 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
@@ -133,6 +134,7 @@ impl Level {
     pub const GUARDS_CERTIFICATES: Self = Self(7);
     pub const FOLLOWS_COMPOSE: Self = Self(7);
     pub const HAS_ROUTE_OPTIONS: Self = Self(7);
+    pub const RETRIES_FIRST_RUNS: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -243,6 +243,10 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
     };
     let policies = asked.policies.into_iter().map(policy).collect::<Result<_, Invalid>>()?;
     let is_partial = asked.is_partial && !asked.prune && state.level >= shoal_common::Level::LISTS_RELEASES;
+    // `up` adds these automatically, so they must not cause a refusal during an upgrade.
+    let is_deployed = |name: &&String| services.iter().any(|it| it.spec.name.as_str() == *name);
+    let retried = asked.retried_jobs.iter().filter(|_| state.level >= shoal_common::Level::RETRIES_FIRST_RUNS);
+    let retried = retried.filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
     Ok(StackSpec {
         networks,
         files,
@@ -250,5 +254,6 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
         policies,
         is_partial,
         is_for_one_off: is_partial && asked.is_for_one_off,
+        retried,
     })
 }

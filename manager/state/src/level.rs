@@ -287,11 +287,12 @@ fn of_container(spec: &RunSpec) -> Level {
 }
 
 fn of_stack(spec: &StackSpec) -> Level {
-    let StackSpec { networks, services, policies, is_partial, is_for_one_off, files: _ } = spec;
+    let StackSpec { networks, services, policies, is_partial, is_for_one_off, retried, files: _ } = spec;
     let own = Level::highest([
         (true, Level::HAS_GUESTS),
         (!policies.is_empty(), Level::HAS_POLICIES),
         (*is_partial || *is_for_one_off, Level::LISTS_RELEASES),
+        (!retried.is_empty(), Level::RETRIES_FIRST_RUNS),
     ]);
     let of_member = |StackService { spec, networks, after: _ }: &StackService| {
         networks.iter().map(|(_, aliases)| of_aliases(aliases)).fold(of_service(spec), Level::max)

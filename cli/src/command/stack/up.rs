@@ -266,6 +266,7 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
     request.is_partial = !a.services.is_empty() && !a.prune;
+    request.retried_jobs = defaults::retried_jobs(&request, &stack);
     request.commit = history::commit(files.directory());
     selection.restrict(&mut request, &stack, &present);
     hosts.encrypt(&client, &mut request).await?;

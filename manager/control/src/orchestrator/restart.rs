@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use shoal_common::{
     LogIndex, TaskId, Timestamp,
-    service::{RestartCondition, RestartPolicy},
+    service::{DEPENDENCY_START_TIME, RestartCondition, RestartPolicy},
     task::TaskState,
 };
 use shoal_state::Service;
@@ -80,8 +80,10 @@ pub(super) fn after(
         return Replace::Now;
     }
     let is_earlier = service.update_under_way().is_some_and(|it| task.id <= it.after);
+    let is_early = |began: Timestamp| task.status.since.since(began) < DEPENDENCY_START_TIME;
     let retry = match task.status.state {
         TaskState::Complete => policy.condition == RestartCondition::Any,
+        TaskState::Failed if service.retried_since.is_some_and(is_early) => true,
         TaskState::Failed | TaskState::Rejected if !is_earlier => policy.condition != RestartCondition::None,
         // Its host ended it, so the program needs no pause and has used no attempt.
         TaskState::Shutdown if policy.condition == RestartCondition::None => false,

@@ -9,6 +9,7 @@ mod data_path;
 mod deploy;
 pub(crate) mod epoch;
 mod file;
+mod first_run;
 mod guard;
 mod guest;
 pub(crate) mod host_access;

@@ -52,6 +52,7 @@ impl State {
             replaces: BTreeSet::new(),
             renamed_from: BTreeSet::new(),
             pending_routes: None,
+            retried_since: None,
         };
         self.settle_service(&mut service, &BTreeSet::new())?;
         self.borrow_claims(spec);
@@ -107,6 +108,7 @@ impl State {
         if old.needs_new_tasks(spec) {
             let live = self.version_of_live_tasks(&before, spec);
             service.spec_version = live.unwrap_or(entry.index);
+            service.retried_since = None;
             // Nothing is left to wait for: tasks of this version already run, or the user wants new ones at once.
             if live.is_some() || old.forced != spec.forced {
                 service.awaits.clear();

@@ -90,6 +90,9 @@ impl State {
         for service in &spec.services {
             self.order(entry, service);
         }
+        if before.is_none() {
+            spec.retried.iter().for_each(|job| self.retry_first_run(entry, spec, job));
+        }
         let mut left = Stack::default();
         if let Some(before) = before {
             let mut gone = before.without(&stack);
@@ -112,6 +115,8 @@ impl State {
         }
         if spec.is_release() {
             let spec = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
+            // Only a first deploy has retries, and the next one must count as equal.
+            let spec = StackSpec { retried: Default::default(), ..spec };
             self.record_deploy(name, Deploy { spec, left, since: entry.at, completed: Default::default() }, has_failed);
         }
         self.stacks.insert(name.clone(), Arc::new(stack));

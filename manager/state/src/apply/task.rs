@@ -56,7 +56,7 @@ impl State {
             TaskChange::StepUpdate { service, version, to, why } => {
                 self.step_update(entry, *service, *version, *to, why)
             }
-            TaskChange::Begin { service, version } => self.end_wait(*service, *version),
+            TaskChange::Begin { service, version } => self.end_wait(entry, *service, *version),
             TaskChange::Rebalanced { service, version } => {
                 let service = self.services.get_mut(service).filter(|service| service.version == *version);
                 service.is_some_and(|service| service.rebalances_after.take().is_some())

@@ -98,7 +98,7 @@ impl State {
     }
 
     /// Lets a service begin that has waited for others. Returns false if the step was skipped.
-    pub(super) fn end_wait(&mut self, id: ServiceId, version: LogIndex) -> bool {
+    pub(super) fn end_wait(&mut self, entry: Entry, id: ServiceId, version: LogIndex) -> bool {
         let service = self.services.get(&id).filter(|it| it.version == version && !it.awaits.is_empty());
         let Some(service) = service else { return false };
         let is_fresh = |(other, until): (&ServiceId, &Milestone)| {
@@ -111,6 +111,7 @@ impl State {
             && service.awaits.iter().any(is_fresh);
         let Some(service) = self.services.get_mut(&id) else { return false };
         service.awaits.clear();
+        service.retried_since = service.retried_since.and(Some(entry.at));
         service.update.iter_mut().for_each(|update| update.follows_restart |= follows_restart);
         true
     }

@@ -1,7 +1,7 @@
 //! What a deploy asks for.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
     Alias, Name, NetworkId,
@@ -28,6 +28,9 @@ pub struct StackSpec {
     /// Whether this part only adds what a one-off needs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_for_one_off: bool,
+    /// The jobs whose file does not forbid a restart. See [`crate::Service::retried_since`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub retried: BTreeSet<Name>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -36,6 +36,7 @@ fn shop(content: &str) -> StackSpec {
         policies: [].into(),
         is_partial: false,
         is_for_one_off: false,
+        retried: [].into(),
     }
 }
 

@@ -36,6 +36,12 @@ pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, foll
     }
 }
 
+/// The jobs that `up` does not repeat only because they may have done half of their work.
+pub(super) fn retried_jobs(request: &pb::DeployStackRequest, stack: &Stack) -> Vec<String> {
+    let jobs = request.services.iter().filter(|spec| spec.job.is_some()).map(|spec| spec.name.clone());
+    jobs.filter(|name| !stack.project.services[name].up.has_restart).collect()
+}
+
 /// The services that are as release 0.2 has deployed them, each with the labels that its file gives it.
 #[derive(Debug)]
 pub(super) struct Unmarked(BTreeMap<String, Labels>);
