@@ -1,6 +1,6 @@
 //! What becomes of data that a deploy takes from one service of a stack, when the same deploy adds others.
 
-use shoal_common::{Invalid, Level, Name, service::Mode};
+use shoal_common::{Invalid, Level, Name, service::Mode, setting};
 use shoal_state::{Service, State, is_same_program, written_by_both};
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Con
                  {prune}run 'shoal service rm {name}' first",
                 new.spec.name
             );
-            match has_just_left && is_same_program(&new.spec, &old.spec) && old.spec.job.is_none() {
+            match has_just_left && is_second_copy(new, old) && old.spec.job.is_none() {
                 true => found.refusals.push(Invalid::because("service", &new.spec.name, why)),
                 false => found.warnings.push(why),
             }
@@ -77,10 +77,18 @@ fn handed_on(old: &Service, new: &Service, before: &State, after: &State, found:
         "{name} would write to {storage} while the present tasks of {giver} still do; deploy the change of {giver} first, \
          and add {name} afterwards"
     );
-    match is_same_program(&new.spec, &old.spec) {
+    match is_second_copy(new, old) {
         true => found.refusals.push(Invalid::because("service", name, why)),
         false => found.warnings.push(why),
     }
+}
+
+/// Whether the new service may be the old one under another name. Several files of `stack deploy` may share one stack, and the
+/// same image with another command is then a worker beside its web server.
+fn is_second_copy(new: &Service, old: &Service) -> bool {
+    let (a, b) = (&new.spec.container, &old.spec.container);
+    is_same_program(&new.spec, &old.spec)
+        && (setting::is_of_up(&new.spec.labels) || (&a.entrypoint, &a.args) == (&b.entrypoint, &b.args))
 }
 
 fn taken_over(old: &Service, new: &Service, before: &State, after: &State) -> String {

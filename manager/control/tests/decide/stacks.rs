@@ -7,7 +7,7 @@ use shoal_common::{
     label::STACK,
     node::Liveness,
     service::{Milestone, Mode, Mount, Protocol, Publish, PublishMode, RestartCondition, ServiceSpec, UpdateOrder},
-    setting::{CREATE_ONCE, ONE_HOST},
+    setting::{CREATE_ONCE, ONE_HOST, RESOLVE_SELF},
     task::{Slot, TaskState},
 };
 use shoal_control::Consequences;
@@ -120,6 +120,25 @@ fn replicas_and_a_later_reader_run_where_the_volume_is() {
     let copy = service("shop_copy", 2, vec![Mount { read_only: true, ..mount("tables") }]);
     assert_eq!(up(&mut lab, &[&db, &web, &copy]), "");
     assert_eq!((hosts(&lab, "shop_copy"), lab.in_slot(id(&lab, "shop_db"), 1).id), (vec![3, 3], task));
+}
+
+#[test]
+fn a_second_file_may_add_a_writer_only_with_another_command_and_only_by_stack_deploy() {
+    for (command, is_of_up, is_accepted) in [("work", false, true), ("work", true, false), ("serve", false, false)] {
+        let [web, mut worker] = [("shop_web", "serve"), ("shop_worker", command)].map(|(name, command)| {
+            let mut spec = service(name, 1, vec![mount("uploads")]);
+            spec.container.args = vec![command.to_owned()];
+            spec
+        });
+        if is_of_up {
+            RESOLVE_SELF.turn_on(&mut worker.labels);
+        }
+        let mut lab = Lab::new(1);
+        up(&mut lab, &[&web]);
+        let said = change(&mut lab, deploy(&[&worker], false));
+        assert_eq!(said.is_ok(), is_accepted, "{said:?}");
+        has(&said.unwrap_or_else(|why| why), "would write to uploads beside shop_web");
+    }
 }
 
 #[test]
