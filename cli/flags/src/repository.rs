@@ -1,6 +1,6 @@
 //! Reads the env-file that opens the repositories of snapshots.
 //!
-//! Users also give this file to a shell, to run restic by themselves. So each line is read as a shell reads it, or refused.
+//! Users also give this file to a shell, to run restic by themselves. So each line is read as a shell reads it, if possible.
 //! Version 0.2 took the values literally, and the repositories that it created have that password.
 
 use shoal_common::snapshot::{Access, PASSWORD};
@@ -16,7 +16,7 @@ type Variables = BTreeMap<String, String>;
 pub struct Readings {
     /// The file as a shell reads it.
     pub access: Result<Access, Usage>,
-    /// The file as version 0.2 read it, if that differs. It may open repositories, and must never create one.
+    /// The file as version 0.2 read it, if that differs. It may create a repository only if `access` is refused.
     pub literal: Option<Access>,
 }
 

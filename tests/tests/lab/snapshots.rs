@@ -87,7 +87,7 @@ fn a_wrong_setup_changes_nothing(lab: &Lab, url: &str) -> anyhow::Result<()> {
     has(ask(lab, "! shoal snapshot create db")?, "shoal snapshot setup")?;
     has(ask(lab, &format!("! RESTIC_PASSWORD=short shoal snapshot setup {url}"))?, "at least 16")?;
     has(
-        ask(lab, &format!("sed 's/$/\\&/' keys >odd; ! shoal snapshot setup {url} --env-file odd"))?,
+        ask(lab, "sed 's/$/\\&/' keys >odd; ! shoal snapshot setup rest:http://127.0.0.1:1/ --env-file odd")?,
         "quotation marks",
     )?;
     has(ask(lab, "! shoal snapshot setup rest:http://127.0.0.1:1/ --env-file keys")?, "connection refused")?;
