@@ -259,7 +259,7 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     }
     out::warnings(&hosts.partial_views(&draft.specs));
     executable::mark(&mut draft.specs, &stack, &deployed);
-    together::label(&mut draft.specs, &deployed);
+    out::warnings(&together::label(&mut draft.specs, &deployed, &|specs| hosts.have_one_for(specs)));
     out::warnings(&together::copies(&draft.specs, &deployed));
     let needed_volumes =
         mounts::external(draft.specs.iter().filter(|it| selection.deployed.contains(it.name.as_str())), &stack);

@@ -39,6 +39,12 @@ impl Hosts {
         Some(of(&constraints)).filter(|found| !found.is_empty()).unwrap_or_else(|| of(&[]))
     }
 
+    /// Whether some host meets the constraints of all these services.
+    pub(super) fn have_one_for(&self, specs: &[&Spec]) -> bool {
+        let constraints = || specs.iter().flat_map(|spec| &spec.placement.constraints);
+        self.0.iter().any(|(node, host)| constraints().all(|it| is_met(it, node, host)))
+    }
+
     /// Warns of each service that reads Docker's socket, and will miss the project's containers on other hosts.
     pub(super) fn partial_views(&self, specs: &[Spec]) -> Vec<String> {
         let is_used = |(node, host): &&(pb::Node, pb::NodeDescription)| {

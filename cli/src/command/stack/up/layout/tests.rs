@@ -44,7 +44,11 @@ impl Project {
         layout.apply(&mut draft.specs).map_err(|why| why.reason)?;
         self.notes = layout.notes.join("\n");
         absolute::create_missing(&mut draft.specs, &stack, &self.cluster);
-        together::label(&mut draft.specs, &self.cluster);
+        // Each constraint names one host.
+        let has_host = |specs: &[&Spec]| {
+            BTreeSet::from_iter(specs.iter().flat_map(|it| &it.placement.constraints).map(|it| &it.value)).len() <= 1
+        };
+        together::label(&mut draft.specs, &self.cluster, &has_host);
         let specs = draft.specs.clone();
         draft.checked(&loaded, &stack).map_err(|wrong| wrong[0].to_string())?;
         let shown = |spec: &Spec, mount: &Mount| {
@@ -349,4 +353,32 @@ fn neither_another_spelling_nor_a_missing_directory_gives_a_service_an_empty_vol
     assert!(project.notes.contains("warning: ./data does not exist"), "{}", project.notes);
     project.cluster.specs[0].container.mounts[0] = Mount::new(MountSource::Sent("files".to_owned()), "/d");
     assert!(project.up(&[COPY]).unwrap_err().contains("would lose its files"));
+}
+
+#[test]
+fn an_explicit_placement_wins_over_a_guessed_sharing_unless_tasks_are_deployed_together() {
+    let on = |host: &str| {
+        format!("volumes: ['/srv/logs:/d'], deploy: {{placement: {{constraints: [node.hostname=={host}]}}}}")
+    };
+    let (on_a, on_b) = (on("a"), on("b"));
+    let (two, spread) = (
+        "volumes: ['a:/d'], deploy: {replicas: 2}",
+        "volumes: ['a:/d'], deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}",
+    );
+    type Services<'a> = &'a [(&'a str, &'a str)];
+    let cases: [(Services<'_>, Services<'_>, usize); 6] = [
+        (&[], &[("web", spread)], 0),
+        (&[("web", two)], &[("web", spread)], 1),
+        (&[], &[("web", &on_a), ("api", &on_a)], 2),
+        (&[], &[("web", &on_a), ("api", &on_b), ("db", "volumes: ['b:/d']")], 1),
+        (&[("web", &on_a)], &[("web", &on_a), ("api", &on_b)], 0),
+        (&[("web", &on_a), ("api", &on_a)], &[("web", &on_a), ("api", &on_b)], 2),
+    ];
+    for (before, now, tied) in cases {
+        let mut project = Project::new();
+        for services in [before, now, now].into_iter().filter(|it| !it.is_empty()) {
+            project.up(services).unwrap();
+        }
+        assert_eq!(project.labelled().len(), tied, "{before:?} {now:?}");
+    }
 }
