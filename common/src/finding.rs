@@ -13,6 +13,8 @@ pub enum Severity {
     Error,
     /// Everything works, but this may become an error.
     Warning,
+    /// The user may want it so. A note is no finding: it changes no status, and reaches no webhook or metric.
+    Note,
 }
 
 impl Severity {
@@ -20,6 +22,7 @@ impl Severity {
         match self {
             Self::Error => "error",
             Self::Warning => "warning",
+            Self::Note => "note",
         }
     }
 }
@@ -218,6 +221,9 @@ codes! {
     TaskGivenUp: Error,
         "A task has ended, and the restart policy of its service allows no further attempt. Its slot stays empty.",
         "read 'shoal service logs NAME', remove the cause, then start again: shoal service update --force NAME";
+    TaskCompleted: Note,
+        "A replica of a service that 'shoal up' has deployed has ended with exit code 0, and is not started again.",
+        "if it should run for ever, give it 'restart: always' in its Compose file, and run 'shoal up'";
     TaskUnknown: Error,
         "The host of a task is silent, and no other task takes its place. The message says why.",
         "start HOST and its daemon, or repair its network; remove it with 'shoal node rm' only if it is switched off";
@@ -268,9 +274,14 @@ codes! {
          another location";
     NotRestorable: Warning,
         "A slot with a schedule would not survive the loss of its host: one of its volumes is in no snapshot yet, or \
-         no other host could run its task, or has room for its data.",
+         no other host could run its task, or has room for its data. It is only a note if constraints allow no other host.",
         "'shoal snapshot create NAME' saves a new volume now; if no other host fits, add one, or change the \
          service's placement";
+    UnnamedKept: Note,
+        "Release 0.2 has deployed a service that has a volume without a name. What it writes there is now kept, so it \
+         waits for its host instead of moving to another.",
+        "if the data may be lost, deploy the stack again with 'shoal stack deploy'; under 'shoal up', list the path in \
+         x-shoal-disposable";
     RestoreStuck: Error,
         "A host cannot put a restored volume in the place of the old one, so its task does not start.",
         "remove the cause on HOST, which tries again by itself; 'shoal snapshot undo' for the task goes back to the old data";

@@ -50,7 +50,7 @@ fn report(findings: &[pb::Finding], a: &Doctor) -> Result<ExitCode, Failure> {
 }
 
 async fn find(client: &Client, a: &Doctor) -> Result<Vec<pb::Finding>, Failure> {
-    let pb::ListFindingsReply { mut findings, mut unexamined, unprobed } = examine(client).await?;
+    let pb::ListFindingsReply { mut findings, mut unexamined, unprobed, mut notes } = examine(client).await?;
     if let Some(node) = &a.node {
         // A misspelt host must not look healthy.
         let hosts = client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await?.into_inner().hosts;
@@ -58,7 +58,9 @@ async fn find(client: &Client, a: &Doctor) -> Result<Vec<pb::Finding>, Failure> 
         let node = &host.ok_or_else(|| Failure::new(Exit::NotFound, format!("there is no node {node}")))?.name;
         findings.retain(|finding| finding.host == *node || finding.code == Code::NoQuorum.as_str());
         unexamined.retain(|host| host == node);
+        notes.retain(|note| note.host == *node);
     }
+    print_notes(&notes);
     if !unexamined.is_empty() {
         let named = unexamined.iter().take(MAX_NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
         out::note(format!(
@@ -74,6 +76,15 @@ async fn find(client: &Client, a: &Doctor) -> Result<Vec<pb::Finding>, Failure> 
     }
     add_output(client, &mut findings).await;
     Ok(findings)
+}
+
+/// Notes go to stderr, because scripts take each row of the output for a fault.
+pub(super) fn print_notes(notes: &[pb::Finding]) {
+    // They are sorted by code, so neighbours often share their remedy.
+    for alike in notes.chunk_by(|a, b| a.remedy == b.remedy) {
+        alike.iter().for_each(|note| out::note(format!("note: {}: {}", note.code, note.message)));
+        out::note(format!("    {}", alike[0].remedy));
+    }
 }
 
 /// Asks the managers for their findings. On a worker, it returns the conditions of that host instead.

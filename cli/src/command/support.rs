@@ -28,6 +28,7 @@ pub(super) async fn run(client: &Client, a: &Support) -> Result<(), Failure> {
         "ClientVersion": shoal_common::VERSION,
         "Host": part(host),
         "Findings": findings.findings,
+        "Notes": findings.notes,
         "Unexamined": findings.unexamined,
         "Overview": part(overview),
         "Nodes": part(nodes),

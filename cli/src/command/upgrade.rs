@@ -5,7 +5,7 @@ use shoal_client::{
     endpoint::ssh::Destination,
     servers::{self, SSH_LABEL, Server},
 };
-use shoal_common::NodeId;
+use shoal_common::{NodeId, finding};
 use shoal_flags::args::cluster::Upgrade;
 use shoal_proto::pb;
 use std::{
@@ -17,7 +17,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::show;
+use super::{doctor, show};
 use crate::{
     connection::ATTENDED,
     failure::{Exit, Failure},
@@ -71,6 +71,10 @@ async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         server.clean().await;
     }
     out::line(format!("{} hosts run this package. The feature level is {}.", all.len(), level?))?;
+    // The upgrade has succeeded, even if the managers do not answer this.
+    let mut notes = doctor::examine(client).await.unwrap_or_default().notes;
+    notes.retain(|note| note.is(finding::Code::UnnamedKept));
+    doctor::print_notes(&notes);
     if down.is_empty() {
         return Ok(());
     }

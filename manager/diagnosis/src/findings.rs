@@ -53,6 +53,10 @@ const URGENT: &[Code] = &[
 /// Returns all findings, errors first. Every caller sees the findings about hosts, just as every caller may list the
 /// nodes.
 pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
+    findings_and_notes(it, rights).0
+}
+
+pub fn findings_and_notes(it: &ClusterSnapshot, rights: Rights<'_>) -> (Vec<pb::Finding>, Vec<pb::Finding>) {
     let are_most_silent = it.state.level >= Level::KNOWS_SILENCE && it.state.are_most_silent();
     let mut found = Findings { it, rights, are_most_silent, all: Vec::new() };
     found.managers();
@@ -81,8 +85,9 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
         let urgency = URGENT.iter().position(|code| it.is(*code)).unwrap_or(URGENT.len());
         (it.severity.clone(), urgency, it.code.clone(), it.host.clone(), it.object.clone())
     });
-    causes::link(it, &mut found.all);
-    found.all
+    let (notes, mut findings): (Vec<_>, Vec<_>) = found.all.into_iter().partition(pb::Finding::is_note);
+    causes::link(it, &mut findings);
+    (findings, notes)
 }
 
 /// The hosts that are up, but have sent no health report lately.
@@ -377,6 +382,7 @@ impl Findings<'_> {
             self.add(Code::AddressUnheld, None, name, format!("no host has the address of its port {port}"));
         }
         self.all.extend(slots::findings(state, service, *now, self.are_most_silent));
+        self.all.extend(crate::notes::of_service(state, service));
         self.all.extend(self.it.runs_due.get(&service.id).and_then(|due| slots::overdue(state, service, *due, *now)));
         let has_failing_sidecar = |task: &&Task| {
             let is_fine =

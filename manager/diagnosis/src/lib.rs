@@ -21,6 +21,7 @@ pub mod floating;
 pub mod members;
 pub mod mounts;
 pub mod names;
+mod notes;
 pub mod notify;
 pub mod overview;
 mod paths;

@@ -71,6 +71,12 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
     rows.into_values().collect()
 }
 
+/// The paths at which tasks of the service have a volume without a name whose data is kept.
+pub(crate) fn kept_unnamed(state: &State, service: &Service) -> BTreeSet<String> {
+    let kept = reported(state, service).filter(|(_, it, fate)| it.behind == Behind::Unnamed && fate.ties());
+    kept.map(|(_, mount, _)| mount.at.to_string()).collect()
+}
+
 /// What the file or the flags of a service do not show: the fate of its volumes without a name, and of single files.
 pub fn notes(state: &State, service: &Service) -> Vec<String> {
     let (spec, mut kept, mut lost) = (&service.spec, BTreeSet::new(), BTreeSet::new());

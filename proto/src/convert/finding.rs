@@ -26,6 +26,10 @@ impl pb::Finding {
         self.code == code.as_str()
     }
 
+    pub fn is_note(&self) -> bool {
+        self.severity == Severity::Note.as_str()
+    }
+
     pub fn is_error(&self) -> bool {
         self.severity == Severity::Error.as_str()
     }

@@ -13,6 +13,7 @@ use super::{
     choice::{Occasion, choose},
     target::restore_target,
 };
+use crate::meets_constraints;
 
 /// Why a slot with a schedule could not be restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +31,15 @@ pub fn gap(state: &State, slot: &SlotName) -> Option<Gap> {
         return Some(Gap::Unsaved(unsaved.join(", ")));
     }
     restore_target(&without_own_host(state, slot)?, slot, None).err().map(Gap::NoHost)
+}
+
+/// Whether the user has chosen that the slot's data has only its own host: no other meets the constraints of all that mount it.
+pub fn is_bound_by_constraints(state: &State, slot: &SlotName) -> bool {
+    let (volumes, own) = (state.snapshot_volumes(slot), state.snapshot_source(slot).ok());
+    let used = state.claims_of_instances(&volumes).filter(|claim| state.is_used(claim));
+    let users = Vec::from_iter(used.filter_map(|claim| state.services.named(claim.of.service.as_str())));
+    let mut others = state.nodes.values().filter(|node| !node.left && Some(node.id) != own).peekable();
+    others.peek().is_some() && others.all(|node| users.iter().any(|it| !meets_constraints(node, &it.spec.placement)))
 }
 
 /// Whether other hosts could take the slot, and none of these has room for its data.

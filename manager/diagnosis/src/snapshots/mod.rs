@@ -8,10 +8,10 @@ pub mod warnings;
 use shoal_common::{
     Timestamp,
     data::SlotName,
-    finding::Code,
+    finding::{Code, Severity},
     snapshot::{RepositoryName, is_replaced},
 };
-use shoal_control::snapshots::protection::{Gap, gap};
+use shoal_control::snapshots::protection::{Gap, gap, is_bound_by_constraints};
 use shoal_proto::pb;
 use shoal_state::{Claim, Object, Repository, Rights, Service, State, Upkeep};
 use std::time::Duration;
@@ -94,7 +94,7 @@ fn failure(state: &State, service: &Service, slot: &SlotName) -> Option<String> 
 }
 
 pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec<pb::Finding> {
-    let mut found = Vec::new();
+    let (mut found, mut notes) = (Vec::new(), Vec::new());
     let mut add = |code: Code, host: &str, object: &str, message| {
         found.push(pb::Finding::new(code.as_str(), host, object, message))
     };
@@ -144,6 +144,14 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
                 (None, None) if is_late => (Code::SnapshotLate, "it has no snapshot yet".to_owned()),
                 (None, _) if policy.interval().is_none() || setup.is_read_only => continue,
                 (None, _) => match gap(state, &slot) {
+                    Some(Gap::NoHost(_)) if is_bound_by_constraints(state, &slot) => {
+                        let message =
+                            format!("{slot}: if its host is lost, constraints allow no other host to take it");
+                        let finding =
+                            pb::Finding::new(Code::NotRestorable.as_str(), &host(state, &slot), name, message);
+                        notes.push(pb::Finding { severity: Severity::Note.as_str().to_owned(), ..finding });
+                        continue;
+                    }
                     Some(Gap::Unsaved(volumes)) => (Code::NotRestorable, format!("no snapshot has {volumes} yet")),
                     // The reason may name the services of other teams.
                     Some(Gap::NoHost(why)) if rights.sees(Object::All) => {
@@ -178,7 +186,7 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
             }
         }
     }
-    [found, of_repositories].concat()
+    [found, of_repositories, notes].concat()
 }
 
 fn fault(repository: &Repository, is_read_only: bool, now: Timestamp) -> Option<(Code, String)> {

@@ -100,11 +100,11 @@ impl diagnosis_server::Diagnosis for Diagnosis {
     async fn list_findings(&self, request: Request<pb::ListFindingsRequest>) -> Answer<pb::ListFindingsReply> {
         let (it, caller) = self.snapshot(&request).await?;
         let state = caller.knowing(Arc::clone(&it.state));
-        let mut findings = findings::findings(&it, state.rights());
-        state.redact(findings.iter_mut().map(|finding| &mut finding.message));
+        let (mut findings, mut notes) = findings::findings_and_notes(&it, state.rights());
+        state.redact(findings.iter_mut().chain(&mut notes).map(|finding| &mut finding.message));
         let (unexamined, unprobed) =
             (findings::hosts_without_report(&it), findings::unprobed_networks(&it, state.rights()));
-        Ok(Response::new(pb::ListFindingsReply { findings, unexamined, unprobed }))
+        Ok(Response::new(pb::ListFindingsReply { findings, unexamined, unprobed, notes }))
     }
 
     async fn get_usage(&self, request: Request<pb::GetUsageRequest>) -> Answer<pb::Usage> {
