@@ -1,5 +1,7 @@
 //! The shell of the control plane: serves users and agents, and connects Raft with the pure crates.
 
+// The futures of the leader's loops nest deeper than the default allows.
+#![recursion_limit = "256"]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod access;

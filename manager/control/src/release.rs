@@ -16,8 +16,10 @@ pub use comparison::{Answers, Comparison};
 
 use crate::draft::{Draft, due};
 
-/// How long an update waits to learn what the old version answers. It is longer than a host waits for an answer.
-const OLD_ANSWERS_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long the leader waits for the answer of an old task.
+pub const OLD_TASK_TIMEOUT: Duration = Duration::from_millis(7500);
+/// How long an update waits to learn what the old version answers. The leader needs a moment to log that.
+const OLD_ANSWERS_TIMEOUT: Duration = OLD_TASK_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// Whether the leader has to look after the service's update.
 pub fn is_followed(service: &Service, state: &State) -> bool {

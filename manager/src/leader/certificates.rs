@@ -1,30 +1,30 @@
 //! Gives routed names the certificates that need no CA: those of secrets, and self-signed ones. It also forgets old names.
 
 use shoal_common::route::HostName;
-use shoal_control::certificates::{Candidate, Duty, Flaw, Verdict, due, judge};
+use shoal_control::{
+    Decision,
+    certificates::{Candidate, Duty, Flaw, Verdict, due, judge},
+};
 use shoal_rt::{Paced, clock};
 use shoal_state::{Certificate, CertificateSource, RouteChange, State};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
-use super::{PAUSE, propose, retry};
+use super::{PAUSE, driver::drive};
 use crate::{Manager, routes::pem};
 
 /// Duties also arise because time passes.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(manager: Manager) {
-    let (mut states, mut backoff) = (Paced::new(manager.consensus.state(), 2 * PAUSE), retry());
-    while let Some(state) = next(&mut states).await {
-        for (host, duty) in due(&state, clock::now()) {
-            for change in changes(&state, host, duty) {
-                match propose(&manager, change.into()).await {
-                    true => backoff.reset(),
-                    false => sleep(backoff.delay()).await,
-                }
-            }
+    drive(manager, 2 * PAUSE, |state, now| {
+        let all = due(state, now).into_iter().flat_map(|(host, duty)| changes(state, host, duty));
+        Decision {
+            commands: all.map(Into::into).collect(),
+            wake_at: (!state.domains.is_empty()).then(|| now + CHECK_EVERY),
         }
-    }
+    })
+    .await;
 }
 
 /// Waits until a duty may have arisen. Returns `None` when the manager ends.

@@ -1,24 +1,23 @@
 //! Chooses the hosts of floating addresses.
 
-use shoal_control::floating;
-use shoal_rt::{Paced, clock};
-use tokio::time::sleep;
+use shoal_common::Timestamp;
+use shoal_control::{Decision, floating};
+use shoal_state::State;
+use std::time::Duration;
 
-use super::{PAUSE, propose, retry};
+use super::driver::drive;
 use crate::Manager;
 
+const PACE: Duration = Duration::from_millis(500);
+
 pub(super) async fn run(manager: Manager) {
-    let (mut states, mut backoff) = (Paced::new(manager.consensus.state(), 5 * PAUSE), retry());
-    loop {
-        let state = states.borrow_and_update().clone();
-        match floating::decide(&state, clock::now()) {
-            Some(command) => match propose(&manager, command).await {
-                true => backoff.reset(),
-                false => sleep(backoff.delay()).await,
-            },
-            None if floating::has_silent_holder(&state) => sleep(5 * PAUSE).await,
-            None if states.changed().await.is_err() => return,
-            None => {}
-        }
+    drive(manager, PACE, decide).await;
+}
+
+fn decide(state: &State, now: Timestamp) -> Decision {
+    match floating::decide(state, now) {
+        // Each address has a command of its own.
+        Some(command) => Decision { commands: vec![command], wake_at: Some(now) },
+        None => Decision { commands: Vec::new(), wake_at: floating::has_silent_holder(state).then(|| now + PACE) },
     }
 }

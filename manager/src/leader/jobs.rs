@@ -1,42 +1,23 @@
 //! Starts jobs when their schedule says so, and removes the one-offs that their clients have left.
 
 use shoal_common::Timestamp;
-use shoal_rt::clock;
+use shoal_control::Decision;
 use shoal_state::{Command, State};
 use std::time::Duration;
-use tokio::time::sleep;
 
-use super::{propose, retry};
+use super::driver::drive;
 use crate::{Manager, schedule};
 
 /// The pause between two scans of all services, however often the state changes.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(manager: Manager) {
-    let mut states = manager.consensus.state();
-    let mut backoff = retry();
-    loop {
-        let state = states.borrow_and_update().clone();
-        let (commands, next) = decide(&state, clock::now());
-        for command in commands {
-            if propose(&manager, command).await {
-                backoff.reset();
-            } else {
-                sleep(backoff.delay()).await;
-            }
-        }
-        sleep(PAUSE).await;
-        let rest = next.map_or(Duration::MAX, |at| at.since(clock::now()));
-        tokio::select! {
-            changed = states.changed() => if changed.is_err() { return },
-            () = sleep(rest) => {}
-        }
-    }
+    drive(manager, PAUSE, decide).await;
 }
 
 /// The runs that are due, and when the next one is. A run waits until the last one has ended. If several were due
 /// meanwhile, there is only one.
-fn decide(state: &State, now: Timestamp) -> (Vec<Command>, Option<Timestamp>) {
+fn decide(state: &State, now: Timestamp) -> Decision {
     let (mut commands, mut next) = (Vec::new(), None);
     for service in state.services.values() {
         let expires = shoal_control::one_off::expires(service, state);
@@ -49,5 +30,5 @@ fn decide(state: &State, now: Timestamp) -> (Vec<Command>, Option<Timestamp>) {
             commands.push(Command::RunJob { service: service.id, due: now });
         }
     }
-    (commands, next)
+    Decision { commands, wake_at: next }
 }

@@ -6,6 +6,7 @@
 mod announce;
 mod certificates;
 mod deserted;
+mod driver;
 mod floating;
 mod forward;
 mod jobs;

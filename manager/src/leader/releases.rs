@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use shoal_common::{LogIndex, ServiceId, TaskId, Timestamp, route::RouteCheck};
-use shoal_control::release::{self, Answers, Comparison};
+use shoal_control::release::{self, Answers, Comparison, OLD_TASK_TIMEOUT};
 use shoal_diagnosis::trace::url::Url;
 use shoal_proto::pb;
 use shoal_rt::{Channels, Expect, clock, connect::root_cause};
@@ -22,7 +22,6 @@ use crate::{
 
 /// How many old tasks are asked for their answers. One that passes is enough.
 const OLD_TASKS_ASKED: usize = 2;
-const OLD_TASK_TIMEOUT: Duration = Duration::from_millis(7500);
 /// The part of that time which is left for a proxy, if the task's host does not answer.
 const PROXY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How many health checks of one service are asked for at a time, and how long one may take.

@@ -1,11 +1,11 @@
 //! Takes the next step of a rotation of the CA, once all hosts have confirmed the last one.
 
-use shoal_rt::Paced;
+use shoal_control::Decision;
 use shoal_state::{CaStep, Command};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::Instant;
 
-use super::{PAUSE, propose, retry};
+use super::{PAUSE, driver::drive};
 use crate::Manager;
 
 /// When the old CA is dropped, hosts close the connections that were opened with its certificates. Calls on them get
@@ -13,25 +13,20 @@ use crate::Manager;
 const CALLS_END: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(manager: Manager) {
-    let (mut states, mut backoff) = (Paced::new(manager.consensus.state(), PAUSE), retry());
-    loop {
-        let due = {
-            let state = states.borrow_and_update().clone();
-            let cluster = state.cluster.as_ref().filter(|_| state.may_advance_rotation());
-            cluster.and_then(|cluster| Some((cluster.trust.step, cluster.rotation.as_ref()?.issues)))
+    // The step that is due, and since when.
+    let mut due = None;
+    drive(manager, PAUSE, |state, now| {
+        let cluster = state.cluster.as_ref().filter(|_| state.may_advance_rotation());
+        let Some((after, drops)) = cluster.and_then(|it| Some((it.trust.step, it.rotation.as_ref()?.issues))) else {
+            due = None;
+            return Decision::default();
         };
-        if let Some((after, drops)) = due {
-            if drops {
-                sleep(CALLS_END).await;
-            }
-            if !propose(&manager, Command::RotateCa { step: CaStep::Advance { after } }).await {
-                sleep(backoff.delay()).await;
-                continue;
-            }
-            backoff.reset();
+        due.take_if(|(step, _)| *step != after);
+        let rest = CALLS_END.saturating_sub(due.get_or_insert((after, Instant::now())).1.elapsed());
+        match drops && !rest.is_zero() {
+            true => Decision { commands: Vec::new(), wake_at: Some(now + rest) },
+            false => Decision { commands: vec![Command::RotateCa { step: CaStep::Advance { after } }], wake_at: None },
         }
-        if states.changed().await.is_err() {
-            return;
-        }
-    }
+    })
+    .await;
 }

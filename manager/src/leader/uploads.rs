@@ -1,22 +1,20 @@
 //! Proposes the removal of uploads that nothing needs.
 
-use shoal_rt::clock;
+use shoal_control::Decision;
 use shoal_state::{Command, UploadChange};
 use std::time::Duration;
 use tokio::time::sleep;
 
-use super::propose;
+use super::driver::drive;
 use crate::Manager;
 
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(manager: Manager) {
-    loop {
-        sleep(CHECK_EVERY).await;
-        let state = manager.consensus.state().borrow().clone();
-        if state.is_sweep_due(clock::now()) {
-            drop(state);
-            propose(&manager, Command::ChangeUploads { change: UploadChange::Sweep }).await;
-        }
-    }
+    sleep(CHECK_EVERY).await;
+    drive(manager, CHECK_EVERY, |state, now| {
+        let sweep = state.is_sweep_due(now).then_some(Command::ChangeUploads { change: UploadChange::Sweep });
+        Decision { commands: Vec::from_iter(sweep), wake_at: Some(now + CHECK_EVERY) }
+    })
+    .await;
 }
