@@ -1,5 +1,14 @@
 //! What to do to this host: [`desired()`] turns an assignment into a [`World`], [`plan()`] turns two worlds into
-//! operations. Pure: no tokio, no I/O, no clock, no randomness.
+//! operations. Pure: no tokio, no I/O, no clock, no randomness. Start reading at `desired`.
+//!
+//! A *world* describes a kernel's networking: namespaces, links, addresses, routes, forwarding and neighbour entries, and nftables
+//! tables. `shoal-kernel` observes the actual one and carries each [`Op`] out.
+//!
+//! **Invariants**
+//!
+//! - Two equal worlds give an empty plan, whatever has caused an earlier difference.
+//! - A plan may be abandoned after any operation, because the next one begins with what the kernel has.
+//! - No rule leads to a destination before it answers, or after it stops.
 
 mod announce;
 pub mod capacity;

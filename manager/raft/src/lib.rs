@@ -2,6 +2,15 @@
 //!
 //! The only crate that knows `openraft`. Raft: Ongaro and Ousterhout, "In Search of an Understandable
 //! Consensus Algorithm", 2014; pre-vote and membership changes as in Ongaro's dissertation.
+//!
+//! [`Consensus`] proposes commands and publishes each new state. `machine` applies committed entries with `State::apply`, `store` keeps
+//! the log, the vote and snapshots on disk, and `transport` and `server` carry messages between managers. Start reading at `consensus`.
+//!
+//! **Invariants**
+//!
+//! - A proposal is answered only when a majority has its entry on disk.
+//! - A manager that cannot read an entry, or does not know the log's feature level, stops. It never skips one.
+//! - The bytes of a released level never change (`golden`).
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    apply::host_access,
+    apply::network::host_access,
     command::Hook,
     ipam::{
         addresses::{guest_holder, lease_holder},

@@ -21,7 +21,7 @@ pub fn digest(state: &State) -> String {
 /// differently, and must not appear to have diverged while a cluster is upgraded.
 ///
 /// The message of an update stays in, because earlier releases include it in their digests. So the wording of a refused
-/// rollback is fixed (`apply/update.rs`).
+/// rollback is fixed (`apply/service/update.rs`).
 fn without_wording(state: &State) -> State {
     let mut state = state.clone();
     let worded: Vec<_> = state.tasks.values().filter(|t| !t.status.message.is_empty()).cloned().collect();

@@ -27,7 +27,7 @@ pub mod table;
 mod view;
 mod visible;
 
-pub use apply::epoch::Founder;
+pub use apply::cluster::epoch::Founder;
 pub use assign::network_mtu;
 pub use check::violations;
 pub use checkpoint::Verdict;

@@ -1,5 +1,11 @@
 //! The cluster's own settings.
 
+mod authority;
+pub(crate) mod epoch;
+mod machine;
+mod node;
+mod notify;
+
 use ipnet::Ipv4Net;
 use shoal_common::{
     Invalid, NodeId, UnlockKey,

@@ -1,51 +1,19 @@
-//! The only way to change the state. One file for each noun; each function here carries out a committed command.
+//! The only way to change the state. One file for each noun, in a folder for each subject; each function here carries out a committed command.
 
 mod answers;
-mod authority;
-mod claim;
-mod cluster;
+pub(crate) mod cluster;
 mod container;
-mod data_path;
-mod deploy;
-pub(crate) mod epoch;
+mod data;
 mod file;
-mod first_run;
 mod guard;
-mod guest;
-pub(crate) mod host_access;
-mod lan;
-mod lease;
-mod logs;
-mod machine;
-pub(crate) mod member;
-mod network;
-mod node;
-mod notify;
-mod one_off;
-mod outlive;
-mod owner;
-mod ports;
-mod preparation;
-mod quota;
-mod reach;
+pub(crate) mod network;
 mod registry;
-mod release;
-mod report;
-mod restart;
 mod route;
 mod service;
 mod shared;
-mod silence;
-mod snapshot;
-mod stack;
-mod takeover;
-mod task;
-mod update;
+pub(crate) mod stack;
+mod team;
 mod upload;
-mod user;
-mod version;
-mod volume;
-mod writable;
 
 use shoal_common::{Level, LogIndex};
 use std::sync::Arc;

@@ -1,5 +1,14 @@
 //! Creates and removes networks, and each host's default bridge.
 
+mod data_path;
+mod floating;
+mod guest;
+pub(crate) mod host_access;
+mod lan;
+mod lease;
+mod policy;
+pub(super) mod ports;
+
 use shoal_common::{
     Invalid, LinkName, NetworkId, NodeId, ServiceId, WorkloadId,
     container::Wanted,

@@ -1,5 +1,16 @@
 //! Services: what users want to run.
 
+mod logs;
+mod one_off;
+mod preparation;
+mod release;
+mod report;
+mod restart;
+mod silence;
+mod task;
+mod update;
+pub(super) mod version;
+
 use shoal_common::{
     Invalid, Level, LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
     service::{Mode, ServiceSpec},
@@ -9,11 +20,12 @@ use std::{
     sync::Arc,
 };
 
-use super::{Entry, not_found, version::keep_former};
+use super::{Entry, not_found};
 use crate::{
     reply::{Outcome, Rejection, Reply},
     state::{Earlier, Run, Service, State, Task, lease_of},
 };
+use version::keep_former;
 
 impl State {
     pub(super) fn create_service(&mut self, entry: Entry, spec: &ServiceSpec) -> Outcome {

@@ -1,6 +1,11 @@
 //! Stacks: networks, secrets, configs and services that are deployed together. A deploy is one log entry, so the state
 //! has either the old stack or the new one, never a mix.
 
+mod deploy;
+mod first_run;
+pub(crate) mod member;
+mod takeover;
+
 use shoal_common::{
     Level, Name, NetworkId, ServiceId,
     file::{FileKind, FileName},
@@ -11,12 +16,13 @@ use shoal_common::{
 };
 use std::{fmt::Display, sync::Arc};
 
-use super::{Entry, not_found, takeover::snapshot_policy};
+use super::{Entry, not_found};
 use crate::{
     command::{FileSpec, StackNetwork, StackService, StackSpec},
     reply::{Did, Outcome, Rejection, Reply, StackChange},
     state::{Deploy, Node, Service, Stack, State, Task, UpdateStatus},
 };
+use takeover::snapshot_policy;
 
 impl State {
     /// Deploys a stack. With `prune`, the stack's objects that the spec omits are removed. Otherwise they stay in the

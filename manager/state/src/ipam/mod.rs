@@ -1,4 +1,13 @@
-//! Who holds which address, VNI and subnet. All of it is part of the state, so none is ever handed out twice.
+//! Who holds which subnet, VNI and address (IPAM).
+//!
+//! A network takes its subnets from the cluster's pools ([`subnets`]), and an overlay also takes a VNI ([`vni`]). Each subnet has a
+//! [`crate::pool::Pool`], from which VIPs and endpoints take their addresses ([`addresses`]). [`macs`] gives endpoints their MAC addresses,
+//! and [`lan`] says who holds an address that other machines see too. Start reading at `pool`.
+//!
+//! **Invariants**
+//!
+//! - All of it is part of the state, and only `apply` changes it. So two leaders or a repeated proposal hand nothing out twice.
+//! - A freed address is not reused at once, because other hosts may still lead packets to its last holder.
 
 pub(crate) mod addresses;
 pub(crate) mod lan;

@@ -1,0 +1,6 @@
+//! The data of slots: what they claim, what hosts report of it, and its snapshots.
+
+mod claim;
+mod snapshot;
+mod volume;
+mod writable;

@@ -1,0 +1,118 @@
+//! Records the writable mounts of tasks, and what their slots have to find again.
+
+use shoal_common::{
+    Level, NodeId, ServiceId, TaskId,
+    data::Storage,
+    unnamed::UnnamedVolumes,
+    writable::{Behind, Fate, HostMounts},
+};
+use std::sync::Arc;
+
+use crate::{
+    command::StackSpec,
+    reply::{Did, Reply},
+    state::{Data, State},
+};
+
+impl State {
+    pub(in crate::apply) fn note_mounts(&mut self, node: NodeId, reports: &HostMounts) {
+        for (id, mounts) in reports {
+            if self.tasks.get(id).is_some_and(|task| task.node == Some(node) && !task.status.state.is_terminal()) {
+                self.change_task(*id, |task| task.mounts = task.mounts_after(mounts));
+                self.follow_mounts(*id);
+            }
+        }
+    }
+
+    /// Claims the task's volumes without a name, and notes which disks its directories are on. The first claim stays: a
+    /// task that has written to another volume at that path is replaced.
+    pub(in crate::apply) fn follow_mounts(&mut self, id: TaskId) {
+        let Some(task) = self.tasks.get(&id).cloned() else { return };
+        let (of, Some(node)) = (self.claiming_slot(&task), task.node.filter(|_| !task.status.state.is_terminal()))
+        else {
+            return;
+        };
+        for mount in &task.mounts {
+            let Some(source) = task.source_of(mount) else { continue };
+            let claimed = self.claim_for(&of, &source).and_then(|claim| Some((claim.id, claim.data.as_ref()?)));
+            match (task.fate(mount), claimed, &mount.volume) {
+                (Fate::InSnapshots, None, Some(volume)) if mount.behind == Behind::Unnamed => {
+                    let Some(instance) = self.instance_on(node, volume) else { continue };
+                    let (storage, host) = (Storage::Volume(volume.clone()), self.hostname(node));
+                    let data = Data { storage, instance: Some(instance), node, host, lease: None, disk: None };
+                    self.set_claim(&of, &source, Some(data));
+                    if let Some(record) = self.snapshots.slots.get_mut(&of) {
+                        Arc::make_mut(record).to_restore.remove(&mount.at);
+                    }
+                }
+                // The directory may have got a disk of its own since it was claimed.
+                (Fate::Kept, Some((claim, data)), _)
+                    if data.node == node && mount.disk.is_some() && data.disk != mount.disk =>
+                {
+                    self.change_claim(claim, |_, data| data.disk.clone_from(&mount.disk));
+                }
+                // Each task of a global service has the paths of its own host, whatever other hosts have there.
+                (Fate::Shared, ..) if mount.behind == Behind::Network && !of.is_global() => {
+                    let is_new = self.services.get(&task.service).is_some_and(|it| !it.on_network.contains(&source));
+                    if is_new && let Some(service) = self.services.get_mut(&task.service) {
+                        let mounted = |it: &String| service.spec.mounts().any(|mount| mount.directory() == Some(it));
+                        service.on_network =
+                            service.on_network.iter().cloned().chain([source]).filter(mounted).collect();
+                    }
+                }
+                (Fate::InSnapshots | Fate::Kept | Fate::Shared | Fate::ThrownAway, ..) => {}
+            }
+        }
+        let data = self.slot_data(&task, node);
+        if data != task.data {
+            self.change_task(id, |task| task.data = data);
+        }
+    }
+
+    /// A service that is created by itself has Swarm's meaning, also if its labels put it into a stack.
+    pub(in crate::apply) fn discard_unnamed_of(&mut self, created: &Reply) {
+        if let Reply::Service(id, _) = created
+            && self.level >= Level::KNOWS_MOUNTS
+            && self.services.get(id).is_some_and(|service| service.keeps_unnamed())
+        {
+            self.decide_unnamed(*id, UnnamedVolumes::Discard);
+        }
+    }
+
+    /// Gives the services of a deploy its decision, and adds those whose tasks it affects to the changes of `reply`.
+    pub(in crate::apply) fn decide_unnamed_of(
+        &mut self,
+        stack: &StackSpec,
+        decision: UnnamedVolumes,
+        reply: &mut Reply,
+    ) {
+        for name in stack.services.iter().map(|service| &service.spec.name) {
+            let Some(id) = self.services.named(name.as_str()).map(|service| service.id) else { continue };
+            if self.decide_unnamed(id, decision)
+                && let Reply::Stack(changes) = reply
+            {
+                let kept = changes.iter_mut().filter(|it| it.kind == "service" && it.did == Did::Kept);
+                kept.filter(|it| it.name == name.as_str()).for_each(|it| it.did = Did::Changed);
+            }
+        }
+    }
+
+    /// No task is replaced for this. Returns whether tasks keep more from now on, or claims have ended; their
+    /// volumes stay on the hosts.
+    fn decide_unnamed(&mut self, id: ServiceId, decision: UnnamedVolumes) -> bool {
+        let discards = decision == UnnamedVolumes::Discard;
+        let changes = self.services.get(&id).is_some_and(|service| service.discards_unnamed != discards);
+        let Some(service) = changes.then(|| self.services.get_mut(&id)).flatten() else { return false };
+        service.discards_unnamed = discards;
+        let name = service.spec.name.clone();
+        let unnamed = self.claims_of_service(&name).filter(|claim| claim.is_unnamed());
+        let ended = Vec::from_iter(unnamed.filter(|_| discards).map(|claim| claim.id));
+        ended.iter().for_each(|claim| drop(self.claims.remove(claim)));
+        let placed = self.tasks_of_service(id).filter(|task| task.node.is_some() && !task.status.state.is_terminal());
+        for task in Vec::from_iter(placed.map(|task| task.id)) {
+            self.change_task(task, |task| task.data.discards_unnamed = discards);
+            self.follow_mounts(task);
+        }
+        !discards || !ended.is_empty()
+    }
+}

@@ -1,0 +1,199 @@
+//! Records the deploys of a stack, and rolls it back by deploying a spec that it had before.
+
+use shoal_common::{Invalid, Level, Name, file::FileMount, service::ServiceSpec};
+use std::sync::Arc;
+
+use crate::{
+    apply::{Entry, not_found, service::version::has_same_tasks},
+    command::{Command, Proposal, StackSpec},
+    reply::{Did, Outcome, Rejection, Reply},
+    state::{Deploy, Deploys, Release, Service, Stack, State, Task},
+};
+
+impl State {
+    pub(in crate::apply) fn roll_back_stack(&mut self, entry: Entry, name: &Name, to: Option<u64>) -> Outcome {
+        let before = Arc::clone(self.deploy_before(name, to)?);
+        let reply = self.deploy(entry, name, &self.stack_with_guards(name, &before.spec), Some(&before.left), true)?;
+        let services = before.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
+        for id in services.filter(|it| it.spec_version == entry.index).map(|it| it.id).collect::<Vec<_>>() {
+            self.keep_completion(id, before.completed.contains(&self.services[&id].spec.name));
+        }
+        Ok(reply)
+    }
+
+    /// The deploy that a rollback of the stack brings back: that of the release `to`, or else the last one that has not failed.
+    pub fn deploy_before(&self, name: &Name, to: Option<u64>) -> Result<&Arc<Deploy>, Rejection> {
+        self.stacks.get(name).ok_or_else(|| not_found("stack", name))?;
+        let deploys = self.deploys.get(name);
+        let Some(to) = to else {
+            return deploys
+                .and_then(|it| it.before.as_ref())
+                .ok_or_else(|| Rejection::NoEarlierDeploy { stack: name.clone() });
+        };
+        let release = deploys.into_iter().flat_map(|it| &it.releases).find(|release| release.number == to);
+        let expected =
+            format!("the number of one of the last {} releases in 'shoal stack history'", Release::RESTORABLE);
+        Ok(release.and_then(|it| it.deploy.as_ref()).ok_or_else(|| Invalid::new("to", to, expected))?)
+    }
+
+    /// Lists the command as a release, if it is a deploy or a rollback that has changed something.
+    pub(in crate::apply) fn list_release(&mut self, before: &State, proposal: &Proposal, reply: &Reply) {
+        let (name, commit, restored) = match &proposal.command {
+            Command::DeployStack { name, commit, spec, .. } if spec.is_release() => (name, commit.clone(), None),
+            Command::RollBackStack { name, to } => (name, None, before.deploy_before(name, *to).ok()),
+            _ => return,
+        };
+        let (Reply::Stack(changes), true) = (reply, self.level >= Level::LISTS_RELEASES) else { return };
+        let mut changes = Vec::from_iter(changes.iter().filter(|it| !matches!(it.did, Did::Kept | Did::Left)).cloned());
+        let Some(Deploys { present, releases, .. }) = self.deploys.get_mut(name).filter(|_| !changes.is_empty()) else {
+            return;
+        };
+        let has_spec =
+            |it: &&Arc<Release>| it.deploy.as_ref().zip(restored).is_some_and(|(own, other)| own.spec == other.spec);
+        let asked = if let Command::RollBackStack { to, .. } = proposal.command { to } else { None };
+        let restored = releases.iter().rev().filter(has_spec).find(|it| asked.is_none_or(|to| to == it.number));
+        let release = Release {
+            number: releases.last().map_or(1, |last| last.number + 1),
+            at: present.since,
+            user: proposal.by.map(|by| before.name_of(by.principal)).unwrap_or_default(),
+            commit: commit.or_else(|| restored?.commit.clone()),
+            restores: restored.map(|it| it.number),
+            more_changes: changes.drain(changes.len().min(Release::CHANGES_LISTED)..).count() as u64,
+            changes,
+            has_failed: false,
+            deploy: Some(Arc::clone(present)),
+        };
+        if let Some(last) = releases.last_mut() {
+            Arc::make_mut(last).has_failed = before.deploy_has_failed(name);
+        }
+        releases.push(release.into());
+        if let Some(old) = releases.iter_mut().rev().nth(Release::RESTORABLE) {
+            Arc::make_mut(old).deploy = None;
+        }
+        releases.drain(..releases.len().saturating_sub(Release::LISTED));
+    }
+
+    /// Whether a service of the present deploy has failed, or was rolled back since.
+    pub fn deploy_has_failed(&self, name: &Name) -> bool {
+        let Some(Deploys { present, has_gone_back, .. }) = self.deploys.get(name) else { return false };
+        let mut services = present.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
+        *has_gone_back || services.any(|service| self.has_failed(service) || went_back(service, present))
+    }
+
+    /// Call this before a service's update is replaced, because only that shows a rollback.
+    pub(in crate::apply) fn remember_rollback(&mut self, service: &Service) {
+        let stack = service.owner.as_ref().map(|owner| &owner.stack).filter(|_| self.level >= Level::LISTS_RELEASES);
+        let is_news = |it: &Deploys| {
+            !it.has_gone_back
+                && went_back(service, &it.present)
+                && it.present.spec.services.iter().any(|own| own.spec.name == service.spec.name)
+        };
+        let stack = stack.filter(|stack| self.deploys.get(*stack).is_some_and(is_news));
+        if let Some(deploys) = stack.and_then(|stack| self.deploys.get_mut(stack)) {
+            deploys.has_gone_back = true;
+        }
+    }
+
+    /// Call this before a service is changed or removed, because only its tasks show that it has completed.
+    pub(in crate::apply) fn remember_completion(&mut self, service: &Service) {
+        let counts = self.level >= Level::LISTS_RELEASES && service.can_complete() && !service.is_scheduled();
+        let Some(stack) = service.owner.as_ref().map(|owner| &owner.stack).filter(|_| counts) else { return };
+        // A worker that has ended with 0 once, and was started again, must return with a rollback.
+        let serves = |task: &Task| task.is_serving() && task.spec_version == service.spec_version;
+        let runs_on = service.spec.job.is_none() && self.tasks_of_service(service.id).any(serves);
+        if !runs_on && !self.has_completed(service, service.spec_version) {
+            return;
+        }
+        let name = &service.spec.name;
+        let is_outdated =
+            |it: &Arc<Deploy>| it.completed.contains(name) == runs_on && self.gives(&it.spec, &service.spec);
+        let outdated = Vec::from_iter(self.deploys.get(stack).into_iter().flat_map(Deploys::all).map(is_outdated));
+        if !outdated.contains(&true) {
+            return;
+        }
+        let all = self.deploys.get_mut(stack).into_iter().flat_map(Deploys::all_mut);
+        for (deploy, _) in all.zip(outdated).filter(|(_, is_outdated)| *is_outdated) {
+            let completed = &mut Arc::make_mut(deploy).completed;
+            if runs_on {
+                completed.remove(name);
+            } else {
+                completed.insert(name.clone());
+            }
+        }
+    }
+
+    /// Whether the stack gives a service the work that it has with `spec`. A stack's spec has no ids of networks and no versions of
+    /// files, so the content of the files counts.
+    fn gives(&self, stack: &StackSpec, spec: &ServiceSpec) -> bool {
+        let bare = |spec: &ServiceSpec| {
+            let mut spec = ServiceSpec { networks: Vec::new(), ..spec.clone() };
+            spec.files_mut().for_each(|file| file.version = 0);
+            spec
+        };
+        let has_content = |mount: &FileMount| {
+            let given = stack.files.iter().find(|it| (it.kind, &it.name) == (mount.kind, &mount.name));
+            let had = self.files.get(&(mount.kind, mount.name.clone())).and_then(|it| it.versions.get(&mount.version));
+            given.zip(had).is_none_or(|(given, had)| given.content == had.content)
+        };
+        let own = stack.services.iter().find(|own| own.spec.name == spec.name);
+        own.is_some_and(|own| has_same_tasks(&bare(&own.spec), &bare(spec))) && spec.files().all(has_content)
+    }
+
+    /// Adds to a partial spec what the stack still has of its last good deploy, so that a rollback to it brings all of that back.
+    pub(in crate::apply) fn completed(
+        &self,
+        name: &Name,
+        part: &StackSpec,
+        stack: &Stack,
+        present_has_failed: bool,
+    ) -> StackSpec {
+        let last =
+            self.deploys.get(name).map(|it| it.before.as_ref().filter(|_| present_has_failed).unwrap_or(&it.present));
+        let mut whole = last.map(|it| it.spec.clone()).unwrap_or_default();
+        let is_kept =
+            |name: &Name| self.services.named(name.as_str()).is_some_and(|it| stack.services.contains(&it.id));
+        whole.services.retain(|it| is_kept(&it.spec.name));
+        whole.files.retain(|it| stack.files.contains(&(it.kind, it.name.clone())));
+        overlay(&mut whole.services, &part.services, |a, b| a.spec.name == b.spec.name);
+        overlay(&mut whole.networks, &part.networks, |a, b| a.name == b.name);
+        overlay(&mut whole.files, &part.files, |a, b| (a.kind, &a.name) == (b.kind, &b.name));
+        whole.policies.extend(part.policies.clone());
+        whole
+    }
+
+    /// Records a deploy. If `replaced_has_failed`, no rollback returns to the deploy that this one replaces.
+    pub(in crate::apply) fn record_deploy(&mut self, name: &Name, present: Deploy, replaced_has_failed: bool) {
+        if self.level < Level::KNOWS_FAILURES {
+            return;
+        }
+        let mut releases = Vec::new();
+        let before = self.deploys.remove(name).and_then(|old| {
+            releases = old.releases;
+            let is_kept = !replaced_has_failed && old.present.spec != present.spec;
+            if is_kept { Some(old.present) } else { old.before.filter(|before| before.spec != present.spec) }
+        });
+        self.deploys
+            .insert(name.clone(), Deploys { present: Arc::new(present), has_gone_back: false, before, releases });
+    }
+}
+
+impl StackSpec {
+    /// No rollback should stop at what a one-off has needed, or at the edited secret of a restart.
+    pub(in crate::apply) fn is_release(&self) -> bool {
+        !self.is_partial || !(self.services.is_empty() || self.is_for_one_off)
+    }
+}
+
+fn went_back(service: &Service, from: &Deploy) -> bool {
+    service.update.as_ref().is_some_and(|update| update.state.is_rollback() && update.started >= from.since)
+}
+
+/// Replaces or adds the items of `part`. The order stays, so that a part without a change gives an equal spec.
+fn overlay<T: Clone>(whole: &mut Vec<T>, part: &[T], is_same: fn(&T, &T) -> bool) {
+    for new in part {
+        match whole.iter_mut().find(|old| is_same(old, new)) {
+            Some(old) => old.clone_from(new),
+            None => whole.push(new.clone()),
+        }
+    }
+}
