@@ -21,7 +21,6 @@ use tonic::{Code, Status};
 
 use crate::{
     Guests, Host,
-    alone::{Corrections, Peers},
     api::listing,
     containers, failover,
     files::{self, Files},
@@ -31,6 +30,7 @@ use crate::{
         progress::{Converged, LinkFacts},
         reconcile::Reconciler,
     },
+    offline::{Corrections, Peers},
     paths,
     probes::health_report,
     proxy, registries, routes,

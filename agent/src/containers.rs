@@ -2,7 +2,7 @@
 
 use shoal_common::{
     WorkloadId,
-    assignment::{Assignment, ContainerAssignment, TaskAssignment, alone::shared_address},
+    assignment::{Assignment, ContainerAssignment, TaskAssignment, offline::shared_address},
     container::{Kind, Networking, Wanted},
     guest::Wiring,
     label,
@@ -50,13 +50,13 @@ pub(crate) fn is_alive(state: &ContainerState) -> bool {
 /// The task of a sidecar. For any other workload, its own ID.
 pub(crate) fn task_of(assignment: &Assignment, id: WorkloadId) -> WorkloadId {
     let is_sidecar = assignment.containers.get(&id).is_some_and(|container| container.spec.kind == Kind::Sidecar);
-    if is_sidecar { assignment.stack(id) } else { id }
+    if is_sidecar { assignment.netns_owner(id) } else { id }
 }
 
 /// The network namespace of a task, container or guest. A guest whose runtime moves the link itself has the host's.
 pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
     match assignment.guests.get(&id).map(|guest| guest.spec.wiring) {
-        None => Ns::Task(assignment.stack(id)),
+        None => Ns::Task(assignment.netns_owner(id)),
         Some(Wiring::Moved) => Ns::Host,
         Some(Wiring::Ours | Wiring::Theirs) => Ns::Guest(id),
     }
@@ -113,7 +113,7 @@ impl Namespaces {
         let wanted = wanted.map(|(id, _)| *id).chain(standalone.map(|(id, _)| *id)).chain(guests.iter().copied());
         let mut all = Self { wanted: wanted.collect(), held: held.map(|(id, _)| *id).collect(), ..Self::default() };
         let tasks = assignment.tasks.iter().map(|(id, task)| (id, &*task.container));
-        let owners = assignment.containers.iter().filter(|(id, _)| assignment.stack(**id) == **id);
+        let owners = assignment.containers.iter().filter(|(id, _)| assignment.netns_owner(**id) == **id);
         let specs = tasks.chain(owners.map(|(id, container)| (id, &container.spec.container)));
         for (id, _) in specs.filter(|(id, spec)| spec.privileges.administers_network() && all.wanted.contains(id)) {
             let is_shared = || assignment.sharing().any(|(owner, other)| owner == *id && runs(&other));

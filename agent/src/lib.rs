@@ -27,7 +27,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod agent;
-mod alone;
 mod api;
 mod attach;
 mod boot;
@@ -48,6 +47,7 @@ mod learned_keys;
 mod leases;
 mod network;
 mod network_check;
+mod offline;
 mod paths;
 mod probes;
 pub mod proxy;

@@ -43,7 +43,7 @@ impl Host {
         for (id, state) in containers::of(runtime) {
             let started_ms =
                 if let ContainerState::Running { started_at_ms, .. } = state { Some(started_at_ms) } else { None };
-            let (task, container) = (assignment.tasks.get(&assignment.stack(id)), assignment.containers.get(&id));
+            let (task, container) = (assignment.tasks.get(&assignment.netns_owner(id)), assignment.containers.get(&id));
             // A sidecar has the same name in every task, so the task's name goes in front.
             let parts = task.map(|it| it.name.as_str()).into_iter().chain(container.map(|it| it.spec.name.as_str()));
             let name = Some(parts.collect::<Vec<_>>().join("/")).filter(|name| !name.is_empty());

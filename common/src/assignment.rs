@@ -3,9 +3,9 @@
 //! An assignment consists of ordered maps. So a change is a difference of maps: if one task moves, one task and one
 //! endpoint cross the wire, not a network of thousands.
 
-pub mod alone;
 pub mod backends;
 mod ingress;
+pub mod offline;
 mod patch;
 mod routes;
 mod tables;
@@ -454,7 +454,7 @@ impl Assignment {
     }
 
     /// The container whose network stack this one uses, which is usually the container itself.
-    pub fn stack(&self, id: WorkloadId) -> WorkloadId {
+    pub fn netns_owner(&self, id: WorkloadId) -> WorkloadId {
         self.containers.get(&id).and_then(|container| container.spec.networking.shared()).unwrap_or(id)
     }
 
@@ -465,7 +465,7 @@ impl Assignment {
 
     /// The endpoints of a task, container or guest of this node.
     pub fn local_endpoints(&self, id: WorkloadId) -> &[Endpoint] {
-        let id = self.stack(id);
+        let id = self.netns_owner(id);
         let task = self.tasks.get(&id).map(|task| &task.endpoints[..]);
         let container = || self.containers.get(&id).map(|container| &container.endpoints[..]);
         let guest = || self.guests.get(&id).map(|guest| std::slice::from_ref(&guest.endpoint));

@@ -17,6 +17,7 @@ pub mod encoding;
 pub mod file;
 pub mod finding;
 pub mod floating;
+pub mod gateway;
 pub mod guest;
 pub mod health;
 pub mod id;
@@ -60,7 +61,6 @@ pub mod upload;
 pub mod user;
 pub mod version;
 pub mod views;
-pub mod ways;
 pub mod writable;
 
 pub use chain::chain;

@@ -9,7 +9,7 @@ use std::{
     str::FromStr,
 };
 
-use crate::{Invalid, LinkName, Mtu, Name, NodeId, name::Labels, subnet::SubnetSpec, ways::Exit};
+use crate::{Invalid, LinkName, Mtu, Name, NodeId, gateway::Exit, name::Labels, subnet::SubnetSpec};
 
 pub const TRANSIT4: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 0);
 /// "shoal" in ASCII, less its first byte.

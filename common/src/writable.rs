@@ -20,7 +20,7 @@ pub type HostMounts = BTreeMap<TaskId, Vec<WritableMount>>;
 #[serde(deny_unknown_fields)]
 pub struct WritableMount {
     pub at: TaskPath,
-    pub behind: Behind,
+    pub behind: MountKind,
     /// The volume that is mounted. A volume without a name has none until it has become the slot's.
     pub volume: Option<VolumeName>,
     /// The path of the host, or the device of a volume that has a file system of its own.
@@ -43,7 +43,7 @@ impl WritableMount {
 
 /// What is behind a writable mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Behind {
+pub enum MountKind {
     /// A named volume that is a plain directory of its host.
     Volume,
     /// A volume without a name.
@@ -72,7 +72,7 @@ pub enum Fate {
     ThrownAway,
 }
 
-impl Behind {
+impl MountKind {
     pub const ALL: [Self; 7] =
         [Self::Volume, Self::Unnamed, Self::Device, Self::Directory, Self::Network, Self::System, Self::Memory];
 
@@ -97,7 +97,7 @@ impl Behind {
 
     /// Sorts a mount. `asked` is the mount in the spec, which an image's `VOLUME` lacks. `keeps_unnamed` says whether a
     /// volume without a name belongs to the slot at this path.
-    pub fn fate(self, asked: Option<&Mount>, keeps_unnamed: bool) -> Fate {
+    pub fn durability(self, asked: Option<&Mount>, keeps_unnamed: bool) -> Fate {
         let is_anywhere = asked.is_some_and(|mount| mount.volume.anywhere);
         match asked.and_then(|mount| mount.bind.data).map_or(self, Self::of_path) {
             Self::Network => Fate::Shared,

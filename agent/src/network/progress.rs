@@ -93,7 +93,8 @@ impl Converged {
         let failure = needs(assignment, task).iter().find_map(|ns| self.failures.get(ns)).cloned();
         let failure = failure.or_else(unlistened)?;
         // An assignment newer than the last pass may have removed the cause.
-        let may_end = self.seen < assignment.generation || self.awaits_address(assignment, assignment.stack(task));
+        let may_end =
+            self.seen < assignment.generation || self.awaits_address(assignment, assignment.netns_owner(task));
         Some(Failure { is_permanent: failure.is_permanent && !may_end, ..failure })
     }
 

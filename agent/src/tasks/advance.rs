@@ -38,7 +38,7 @@ impl Tasks {
         let (now, container) = (Instant::now(), containers.get(&id));
         let tie = Group { assignment, containers, lives: &self.lives, sharing }.tie(id);
         let assigned = Assigned::find(assignment, id);
-        let stack = assignment.stack(id);
+        let stack = assignment.netns_owner(id);
         let of_stack = Assigned::find(assignment, stack);
         let owner_runs = stack != id && containers.get(&stack).is_some_and(is_alive);
         let is_sidecar = assigned.is_some_and(Assigned::is_sidecar);

@@ -385,7 +385,7 @@ impl Tasks {
         self.files.retain(|id| shall_run(id) || containers.get(&id).is_some_and(containers::is_alive));
         let outside = self.host.dns_listen().map(|_| HOST);
         let guests: Vec<WorkloadId> = self.converged.borrow().present(&assignment).chain(outside).collect();
-        let served = alive.map(|(id, _)| *id).chain(prepared.map(|(id, _)| *id)).map(|id| assignment.stack(id));
+        let served = alive.map(|(id, _)| *id).chain(prepared.map(|(id, _)| *id)).map(|id| assignment.netns_owner(id));
         self.names.retain(served.chain(guests).collect());
     }
 
@@ -399,7 +399,7 @@ impl Tasks {
                 (None, None) => None,
             }
         };
-        let owner = assignment.stack(id);
+        let owner = assignment.netns_owner(id);
         let owner_runs = containers.get(&owner).is_some_and(containers::is_alive);
         if !owner_runs && Assigned::find(assignment, id).is_some_and(Assigned::is_sidecar) {
             // Do not skip a sidecar before its task runs: the task may still fail to start.

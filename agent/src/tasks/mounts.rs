@@ -10,7 +10,7 @@ use shoal_common::{
     container::Kind,
     directory::is_of_system,
     unnamed::{self, TaskPath},
-    writable::{Behind, WritableMount},
+    writable::{MountKind, WritableMount},
 };
 use shoal_runtime::{ContainerState, MountSource, Runtime, Volumes, WritableMounts};
 use std::{path::Path, time::Duration};
@@ -120,7 +120,7 @@ fn described(made: &WritableMounts, sidecar: Option<Name>, known: &Volumes, tabl
     let of_path = |target: &Path, path: &Path, volume| {
         let (kind, disk) = table.holder(path)?;
         let source = path.to_string_lossy().into_owned();
-        let behind = if is_of_system(&source) { Behind::System } else { Behind::of_path(kind) };
+        let behind = if is_of_system(&source) { MountKind::System } else { MountKind::of_path(kind) };
         Some(WritableMount { source: Some(source), disk, ..mount(target, behind, volume) })
     };
     let named = made.named.iter().filter_map(|it| match &it.source {
@@ -128,13 +128,15 @@ fn described(made: &WritableMounts, sidecar: Option<Name>, known: &Volumes, tabl
         MountSource::Volume(name) => {
             let backing = known.get(name).and_then(|about| about.backing.as_ref());
             let source = backing.map(|backing| backing.device.clone());
-            match Behind::of_volume(backing) {
+            match MountKind::of_volume(backing) {
                 Some(behind) => Some(WritableMount { source, ..mount(&it.target, behind, Some(name)) }),
                 None => of_path(&it.target, Path::new(&source?), Some(name)),
             }
         }
-        MountSource::Tmpfs {} => Some(mount(&it.target, Behind::Memory, None)),
+        MountSource::Tmpfs {} => Some(mount(&it.target, MountKind::Memory, None)),
         MountSource::Socket(_) => None,
     });
-    named.chain(made.unnamed.iter().map(|(target, volume)| mount(target, Behind::Unnamed, volume.as_ref()))).collect()
+    named
+        .chain(made.unnamed.iter().map(|(target, volume)| mount(target, MountKind::Unnamed, volume.as_ref())))
+        .collect()
 }

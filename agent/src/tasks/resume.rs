@@ -2,7 +2,7 @@
 
 use shoal_common::{
     WorkloadId,
-    assignment::{Assignment, TaskAssignment, alone},
+    assignment::{Assignment, TaskAssignment, offline},
     service::{ContainerSpec, RestartPolicy},
     task::HOST_NOTE,
 };
@@ -115,7 +115,7 @@ fn obstacle<'a>(
     for sidecar in sidecars {
         mounts.extend(sidecar.mounts.iter().zip(&sidecar.mounts));
     }
-    alone::obstacle(assignment, task, mounts.into_iter(), &|name| volumes.get(name)?.backing.clone())
+    offline::obstacle(assignment, task, mounts.into_iter(), &|name| volumes.get(name)?.backing.clone())
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ impl Group<'_> {
 
     /// Whether a container that shares the stack of another one has to end.
     fn end(&self, id: WorkloadId) -> Option<End> {
-        let owner = self.assignment.stack(id);
+        let owner = self.assignment.netns_owner(id);
         if owner == id {
             return None;
         }

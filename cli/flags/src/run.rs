@@ -3,9 +3,9 @@
 use shoal_common::{
     NetworkId,
     container::{Kind, RestartMode},
+    gateway::{self, Exit},
     port::Protocol,
     service::{ContainerSpec, Privileges, Terminal},
-    ways::{self, Exit},
 };
 use shoal_docker::host::name;
 use shoal_proto::pb;
@@ -166,8 +166,8 @@ pub fn unreached(spec: &pb::RunSpec, known: &[pb::Network]) -> Option<String> {
     // Give no warning if a network is unknown: it may have a default route.
     let on: Vec<&pb::NetworkSpec> = wanted.into_iter().map(find).collect::<Option<_>>()?;
     let exits = || on.iter().map(|n| (n, Exit::of(n.internal, n.driver == "macvlan")));
-    let (network, why) = match ways::default_route(exits()) {
-        _ if ways::of_ports(exits()).is_some() => return None,
+    let (network, why) = match gateway::default_route(exits()) {
+        _ if gateway::of_ports(exits()).is_some() => return None,
         Some((n, _)) => (n, "is macvlan: use the container's own address there"),
         None => (on.first()?, "is internal: it takes no connections from outside"),
     };

@@ -8,7 +8,7 @@ use shoal_common::{
     service::{MountSource, ServiceSpec, UpdateOrder},
     task::Slot,
     unnamed::TaskPath,
-    writable::{Behind, Fate, WritableMount},
+    writable::{Fate, MountKind, WritableMount},
 };
 use shoal_proto::pb;
 use shoal_state::{Node, Rights, Service, State, Task};
@@ -57,12 +57,12 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
             continue;
         }
         let has_snapshots = state.snapshot_data(&claim.of).any(|(.., other)| other.id == claim.id);
-        let behind = if claim.is_unnamed() { Behind::Unnamed } else { Behind::Volume };
+        let behind = if claim.is_unnamed() { MountKind::Unnamed } else { MountKind::Volume };
         rows.entry((claim.of.slot, TaskPath::new(None, path))).or_insert_with(|| pb::TaskMount {
             slot: claim.of.to_string(),
             path: path.to_owned(),
             host: data.host.clone(),
-            kind: data.storage.volume().map_or(Behind::Directory, |_| behind).as_str().to_owned(),
+            kind: data.storage.volume().map_or(MountKind::Directory, |_| behind).as_str().to_owned(),
             source: data.storage.to_string(),
             fate: if has_snapshots { Fate::InSnapshots } else { Fate::Kept }.to_string(),
             snapshot_ms: snapshot_ms(&claim.of, Some(&claim.source)),
@@ -73,7 +73,7 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
 
 /// The paths at which tasks of the service have a volume without a name whose data is kept.
 pub(crate) fn kept_unnamed(state: &State, service: &Service) -> BTreeSet<String> {
-    let kept = reported(state, service).filter(|(_, it, fate)| it.behind == Behind::Unnamed && fate.ties());
+    let kept = reported(state, service).filter(|(_, it, fate)| it.behind == MountKind::Unnamed && fate.ties());
     kept.map(|(_, mount, _)| mount.at.to_string()).collect()
 }
 
@@ -84,9 +84,9 @@ pub fn notes(state: &State, service: &Service) -> Vec<String> {
     for (task, mount, fate) in reported(state, service).filter(|(task, ..)| task.spec_version == service.spec_version) {
         let is_chosen = task.asked_at(&mount.at).is_some_and(|it| it.volume.anywhere || it.bind.data.is_some());
         match (mount.behind, fate) {
-            (Behind::Unnamed, Fate::InSnapshots) => kept.insert(mount.at.to_string()),
-            (Behind::Unnamed, _) if !is_chosen => lost.insert(mount.at.to_string()),
-            (Behind::System, Fate::ThrownAway) if !is_chosen => left.insert(mount.at.to_string()),
+            (MountKind::Unnamed, Fate::InSnapshots) => kept.insert(mount.at.to_string()),
+            (MountKind::Unnamed, _) if !is_chosen => lost.insert(mount.at.to_string()),
+            (MountKind::System, Fate::ThrownAway) if !is_chosen => left.insert(mount.at.to_string()),
             _ => false,
         };
     }
@@ -119,7 +119,7 @@ pub fn notes(state: &State, service: &Service) -> Vec<String> {
 /// Names the volumes without a name that a slot no longer has: a deploy with Swarm's meaning has ended its claim, or their
 /// host has failed before it could report them.
 fn passed_over<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = String> + use<'a> {
-    let kept = reported(state, service).filter(|(_, it, fate)| it.behind == Behind::Unnamed && fate.ties());
+    let kept = reported(state, service).filter(|(_, it, fate)| it.behind == MountKind::Unnamed && fate.ties());
     kept.filter_map(|(task, mount, _)| {
         let usual = mount.at.volume(&task.slot_name());
         let is_used = |node| {
@@ -157,7 +157,7 @@ pub fn of_discarding(state: &State, spec: &ServiceSpec) -> Vec<String> {
 fn left_out(state: &State, service: &Service, counts: impl Fn(Fate) -> bool) -> BTreeSet<String> {
     let holds_data = |task: &Task, mount: &WritableMount| {
         let is_given_up = task.asked_at(&mount.at).is_some_and(|it| it.volume.anywhere) || mount.at.is_scratch();
-        task.fate(mount).ties() || (!is_given_up && !matches!(mount.behind, Behind::Memory | Behind::System))
+        task.fate(mount).ties() || (!is_given_up && !matches!(mount.behind, MountKind::Memory | MountKind::System))
     };
     let mounts = reported(state, service).filter(|(task, mount, fate)| counts(*fate) && holds_data(task, mount));
     let shown = |mount: &WritableMount| match mount.volume.as_ref().map(ToString::to_string).or(mount.source.clone()) {

@@ -5,7 +5,6 @@
 
 mod announce;
 mod certificates;
-mod deserted;
 mod driver;
 mod floating;
 mod forward;
@@ -20,6 +19,7 @@ mod releases;
 mod replaced;
 mod rotation;
 mod snapshots;
+mod split_brain;
 mod uploads;
 
 use shoal_control::snapshots::upkeep::Lane;
@@ -80,7 +80,7 @@ pub async fn run(
                 let diagnosis = Diagnosis::new(handle.clone());
                 begin(&duties, "leader: notifications", notify::run(manager.clone(), diagnosis, hook));
             }
-            begin(&duties, "leader: other histories", deserted::run(manager.clone(), handle.clone()));
+            begin(&duties, "leader: other histories", split_brain::run(manager.clone(), handle.clone()));
             begin(&duties, "leader: replaced nodes", replaced::run(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {

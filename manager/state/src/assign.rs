@@ -8,6 +8,7 @@ use shoal_common::{
         ServiceAssignment, TaskAssignment, TunnelAssignment,
     },
     container::{ContainerLink, ExposedPort, Kind, Networking, Phase, RestartMode, RunSpec, RunStatus, Wanted},
+    gateway,
     mesh::{MeshBackend, MeshPeer},
     name::Labels,
     network::Driver,
@@ -16,7 +17,6 @@ use shoal_common::{
     service::{ContainerSpec, Device, EndpointMode, ServiceSpec, Sidecar},
     setting::RESOLVE_SELF,
     task::{Endpoint, TaskState},
-    ways,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -277,7 +277,7 @@ pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -
     let attachment = service.attachment(network);
     let has_ipv6 = |spec: &ServiceSpec| {
         let link = spec.networks.iter().position(|it| it.network == network).and_then(|at| u8::try_from(at).ok());
-        link.is_some_and(|link| ways::has_ipv6(spec.containers(), link))
+        link.is_some_and(|link| gateway::has_ipv6(spec.containers(), link))
     };
     ServiceAssignment {
         name: service.spec.name.clone(),

@@ -4,7 +4,7 @@ use crate::pb;
 use shoal_common::{
     Invalid, TaskId,
     unnamed::UnnamedVolumes,
-    writable::{Behind, Disk, HostMounts, SlotData, WritableMount},
+    writable::{Disk, HostMounts, MountKind, SlotData, WritableMount},
 };
 
 use super::field::{id, parsed};
@@ -12,7 +12,7 @@ use super::field::{id, parsed};
 pub(super) fn host_mounts(on_wire: Vec<pb::MountReport>) -> Result<HostMounts, Invalid> {
     let (mut all, mut bytes) = (HostMounts::new(), 0);
     for row in on_wire {
-        let behind = Behind::ALL.into_iter().find(|it| it.as_str() == row.behind);
+        let behind = MountKind::ALL.into_iter().find(|it| it.as_str() == row.behind);
         let mount = WritableMount {
             at: parsed("path", &row.path)?,
             behind: behind.ok_or_else(|| Invalid::new("behind", &row.behind, "a kind of mount"))?,

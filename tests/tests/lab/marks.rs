@@ -5,7 +5,7 @@ mod postgres;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
-use shoal_common::writable::Behind;
+use shoal_common::writable::MountKind;
 use shoal_tests::{Lab, Shape, Storage, eventually, in_lab};
 use std::{collections::BTreeSet, fs, path::PathBuf, process::Command, time::Duration};
 
@@ -49,7 +49,7 @@ struct Marks<'l> {
     /// What the names of the services end with.
     suffix: &'static str,
     /// The kinds that the user was told are thrown away.
-    told: BTreeSet<Behind>,
+    told: BTreeSet<MountKind>,
 }
 
 impl Marks<'_> {
@@ -57,25 +57,25 @@ impl Marks<'_> {
         sh(self.lab, "m1", line)
     }
 
-    fn service(&self, kind: Behind) -> String {
+    fn service(&self, kind: MountKind) -> String {
         format!("marks_{}{}", kind.as_str(), self.suffix)
     }
 
     fn up(&self, release: u32) -> anyhow::Result<String> {
         let dir = self.lab.dir("m1")?;
         let mut file = "services:\n".to_owned();
-        for kind in Behind::ALL {
+        for kind in MountKind::ALL {
             let keys = match kind {
-                Behind::Volume => "image: box, volumes: ['rows:/d'], x-shoal-snapshots: {every: 1h}".to_owned(),
-                Behind::Unnamed => "image: declares, x-shoal-snapshots: {every: 1h}".to_owned(),
-                Behind::Device => "image: box, volumes: ['device:/d']".to_owned(),
-                Behind::Directory => "image: box, volumes: ['/run/disk:/d']".to_owned(),
-                Behind::Network => format!(
+                MountKind::Volume => "image: box, volumes: ['rows:/d'], x-shoal-snapshots: {every: 1h}".to_owned(),
+                MountKind::Unnamed => "image: declares, x-shoal-snapshots: {every: 1h}".to_owned(),
+                MountKind::Device => "image: box, volumes: ['device:/d']".to_owned(),
+                MountKind::Directory => "image: box, volumes: ['/run/disk:/d']".to_owned(),
+                MountKind::Network => format!(
                     "image: box, volumes: [{{type: bind, source: '{}/nas', target: /d, bind: {{x-shoal-data: shared}}}}]",
                     dir.display()
                 ),
-                Behind::System => "image: box, volumes: ['/run/file:/d/mark']".to_owned(),
-                Behind::Memory => "image: box, tmpfs: [/d]".to_owned(),
+                MountKind::System => "image: box, volumes: ['/run/file:/d/mark']".to_owned(),
+                MountKind::Memory => "image: box, tmpfs: [/d]".to_owned(),
             };
             let deploy = "{update_config: {monitor: 0s}, restart_policy: {delay: 0s}}";
             let name = format!("{}{}", kind.as_str(), self.suffix);
@@ -96,21 +96,26 @@ impl Marks<'_> {
     }
 
     /// The newest task of a kind: its id, its state and its message.
-    fn task(&self, kind: Behind) -> anyhow::Result<String> {
+    fn task(&self, kind: MountKind) -> anyhow::Result<String> {
         let format = "{{.ID}} {{.CurrentState}} {{.Error}}";
         let all = self.sh(&format!("shoal service ps --no-trunc {} --format '{format}'", self.service(kind)))?;
         Ok(all.lines().next().context("a task")?.to_owned())
     }
 
-    fn mark(&self, kind: Behind) -> anyhow::Result<String> {
+    fn mark(&self, kind: MountKind) -> anyhow::Result<String> {
         self.sh(&format!("shoal exec {}.1 sh -c 'cat /d/mark 2>/dev/null; true'", self.service(kind)))
     }
 
     /// Lets something happen, and judges each kind afterwards. `waiting` are the kinds whose tasks cannot run then.
-    fn after(&self, what: &str, waiting: &[Behind], happen: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let ids = Behind::ALL.map(|kind| self.task(kind).ok().and_then(|it| Some(it.split_once(' ')?.0.to_owned())));
+    fn after(
+        &self,
+        what: &str,
+        waiting: &[MountKind],
+        happen: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let ids = MountKind::ALL.map(|kind| self.task(kind).ok().and_then(|it| Some(it.split_once(' ')?.0.to_owned())));
         happen().context(what.to_owned())?;
-        for (kind, before) in Behind::ALL.into_iter().zip(ids) {
+        for (kind, before) in MountKind::ALL.into_iter().zip(ids) {
             let found = eventually(&format!("{kind:?} after {what}"), SETTLE_TIMEOUT, || {
                 let task = self.task(kind)?;
                 let is_new = before.as_ref().is_none_or(|id| !task.starts_with(&format!("{id} ")));
@@ -127,17 +132,17 @@ impl Marks<'_> {
     }
 
     fn each(&self, line: &str) -> anyhow::Result<()> {
-        Behind::ALL.into_iter().try_for_each(|kind| self.sh(&line.replace("SERVICE", &self.service(kind))).map(drop))
+        MountKind::ALL.into_iter().try_for_each(|kind| self.sh(&line.replace("SERVICE", &self.service(kind))).map(drop))
     }
 
-    fn has_mark(&self, kind: Behind) -> anyhow::Result<()> {
+    fn has_mark(&self, kind: MountKind) -> anyhow::Result<()> {
         let mark = eventually(&format!("{kind:?} runs"), SETTLE_TIMEOUT, || self.mark(kind))?;
         ensure!(mark == "mark\n", "{kind:?} runs without its mark");
         Ok(())
     }
 
     fn restore(&self) -> anyhow::Result<()> {
-        for kind in [Behind::Volume, Behind::Unnamed] {
+        for kind in [MountKind::Volume, MountKind::Unnamed] {
             self.sh(&format!("shoal snapshot restore {}", self.service(kind)))?;
             self.has_mark(kind)?;
         }
@@ -167,29 +172,29 @@ fn a_mark_is_there_or_its_task_waits_or_the_user_was_told() -> anyhow::Result<()
         );
         it.each("shoal exec SERVICE.1 sh -c 'echo mark >/d/mark'")?;
         for row in lab.shoal("m1", ["stack", "data", "marks", "--format", "json"])?.json::<Value>()? {
-            let kind = Behind::ALL.into_iter().find(|kind| row["Task"] == format!("{}.1", it.service(*kind)));
+            let kind = MountKind::ALL.into_iter().find(|kind| row["Task"] == format!("{}.1", it.service(*kind)));
             it.told.extend(kind.filter(|_| row["Data"] == "thrown away"));
         }
-        ensure!(it.told == [Behind::System, Behind::Memory].into(), "{:?}", it.told);
+        ensure!(it.told == [MountKind::System, MountKind::Memory].into(), "{:?}", it.told);
         it.sh("shoal node update --availability active m1 && shoal node update --availability active w2")?;
 
         it.after("a release", &[], || it.up(2).map(drop))?;
         it.after("a crash", &[], || it.each("shoal exec SERVICE.1 kill 1 || true"))?;
         it.sh("shoal node update --availability drain --wait m1 && shoal node update --availability drain --wait w2")?;
-        it.after("a reboot without the disk", &[Behind::Directory], || {
+        it.after("a reboot without the disk", &[MountKind::Directory], || {
             lab.lab(["power-off", "w1"])?.success()?;
             lab.lab(["start", "w1"])?.success()?;
             it.prepare("w1")
         })?;
         eventually("the disk is named", SETTLE_TIMEOUT, || {
-            let task = it.task(Behind::Directory)?;
+            let task = it.task(MountKind::Directory)?;
             ensure!(task.contains("not mounted at /run/disk"), "{task}");
             Ok(())
         })?;
         it.mount_disk()?;
-        it.has_mark(Behind::Directory)?;
+        it.has_mark(MountKind::Directory)?;
 
-        let tied = [Behind::Volume, Behind::Unnamed, Behind::Device, Behind::Directory];
+        let tied = [MountKind::Volume, MountKind::Unnamed, MountKind::Device, MountKind::Directory];
         it.sh("shoal node update --availability active w2")?;
         it.after("a drain", &tied, || it.sh("shoal node update --availability drain w1").map(drop))?;
         it.sh("shoal node update --availability active w1")?;

@@ -19,10 +19,10 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_common::{
     LinkName, MacAddr, Mtu, NetworkId, NodeId, Subnet, Vtep, WorkloadId,
     assignment::{Assignment, Endpoints, NetworkAssignment, NetworkKind, NodeAssignment},
+    gateway::{self, Exit},
     guest::Wiring,
     task::Endpoint,
     tunnel::PublicKey,
-    ways::{self, Exit},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -319,7 +319,7 @@ impl<'a> Context<'a> {
 
     /// The endpoint that carries the container's default route for one address family.
     fn way_out(&self, endpoints: &'a [Endpoint], is_v4: bool) -> Option<WayOut<'a>> {
-        ways::default_route(self.ways(endpoints, is_v4)).map(|(way, _)| way)
+        gateway::default_route(self.ways(endpoints, is_v4)).map(|(way, _)| way)
     }
 }
 

@@ -8,10 +8,10 @@ use shoal_common::{
     LinkName, NetworkId, ServiceId, WorkloadId,
     assignment::{ContainerAssignment, GuestAssignment, IngressAssignment, NetworkKind, TaskAssignment},
     container::Wanted,
+    gateway::{self, PortWay},
     mesh::NodeIndex,
     port::{Protocol, PublishedPort},
     task::DesiredState,
-    ways::{self, PortWay},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -185,7 +185,7 @@ impl Ports {
     }
 
     fn inwards(&mut self, cx: &Context<'_>, id: WorkloadId, port: u16, is_v4: bool, by: Way) -> Option<LocalTarget> {
-        let PortWay { link: way, is_detour } = ways::of_ports(cx.ways(cx.local.get(&id)?, is_v4))?;
+        let PortWay { link: way, is_detour } = gateway::of_ports(cx.ways(cx.local.get(&id)?, is_v4))?;
         // Another link of the same container may have its default route.
         let is_detour = is_detour || !cx.may_route(id) || cx.host.routed_elsewhere.contains(&id);
         let to = SocketAddr::new(way.own, port);

@@ -1,6 +1,6 @@
 //! What users have asked of a container's network namespace itself.
 
-use shoal_common::{LinkName, WorkloadId, assignment::Assignment, ways};
+use shoal_common::{LinkName, WorkloadId, assignment::Assignment, gateway};
 use std::collections::BTreeMap;
 
 /// The combined settings of all containers that share one namespace.
@@ -21,7 +21,7 @@ impl Settings {
         for (id, spec) in tasks.chain(containers) {
             let is_self_managed = spec.privileges.administers_network();
             if is_self_managed || !spec.tuning.sysctls.is_empty() {
-                let own = all.entry(assignment.stack(id)).or_default();
+                let own = all.entry(assignment.netns_owner(id)).or_default();
                 own.is_self_managed |= is_self_managed;
                 own.sysctls
                     .extend(spec.tuning.sysctls.iter().map(|(name, value)| (name.replace('.', "/"), value.clone())));
@@ -39,7 +39,7 @@ impl Settings {
     /// The managers give such a link no IPv6 address, unless it is of an earlier level, or a container that shares it has the
     /// sysctl.
     pub(super) fn is_without_ipv6(&self, link: &LinkName) -> bool {
-        self.sysctls.iter().any(|sysctl| ways::disables_ipv6(sysctl, link.as_str()))
+        self.sysctls.iter().any(|sysctl| gateway::disables_ipv6(sysctl, link.as_str()))
     }
 }
 

@@ -51,7 +51,7 @@ async fn connect(host: &Host, id: WorkloadId, port: u16) -> Result<TcpStream, St
         return Err(Status::failed_precondition(format!("{id} does not run")));
     }
     let assignment = host.assignment();
-    let stack = assignment.stack(id);
+    let stack = assignment.netns_owner(id);
     let has_hosts_network = assignment.tasks.get(&stack).is_some_and(|task| task.container.tuning.host.network)
         || assignment.containers.get(&stack).is_some_and(|it| it.spec.networking == Networking::Host);
     let ns = namespace(host, Some(id).filter(|_| !has_hosts_network)).map_err(|it| Status::internal(chain(&it)))?;

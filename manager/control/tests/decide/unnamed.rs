@@ -10,7 +10,7 @@ use shoal_common::{
     service::{Backing, ServiceSpec, UpdateOrder, VolumeName},
     task::{DesiredState, TaskState},
     unnamed::{TaskPath, UnnamedVolumes},
-    writable::{Behind, Disk, WritableMount},
+    writable::{Disk, MountKind, WritableMount},
 };
 use shoal_control::Consequences;
 use shoal_state::{Command, DataChange, StackService, StackSpec, Task};
@@ -47,13 +47,13 @@ fn reports(lab: &mut Lab, task: TaskId, mount: WritableMount, backing: Option<Ba
     lab.has(node, Inventory { volumes, instances, mounts: [(task, vec![mount])].into(), ..Inventory::default() });
 }
 
-fn made(behind: Behind) -> WritableMount {
+fn made(behind: MountKind) -> WritableMount {
     WritableMount { at: at(), behind, volume: None, source: None, disk: None }
 }
 
 fn writes(lab: &mut Lab, task: TaskId) -> VolumeName {
     let volume = at().volume(&lab.state.tasks[&task].slot_name());
-    reports(lab, task, WritableMount { volume: Some(volume.clone()), ..made(Behind::Unnamed) }, None);
+    reports(lab, task, WritableMount { volume: Some(volume.clone()), ..made(MountKind::Unnamed) }, None);
     volume
 }
 
@@ -67,7 +67,7 @@ fn a_written_volume_ties_its_slot_and_an_unchanged_one_does_not() {
     let db = deploy(&mut lab, Some(UnnamedVolumes::Keep), |_| {});
     lab.settle();
     let first = only(&lab, db);
-    reports(&mut lab, first.id, made(Behind::Unnamed), None);
+    reports(&mut lab, first.id, made(MountKind::Unnamed), None);
     lab.availability(first.node.unwrap().0, Availability::Drain);
     lab.settle_in_time();
     let second = only(&lab, db);
@@ -109,7 +109,7 @@ fn a_renamed_service_gets_the_volume_also_if_the_old_task_first_writes_as_it_end
         let db = deploy(&mut lab, None, |_| {});
         lab.settle();
         let old = only(&lab, db);
-        reports(&mut lab, old.id, made(Behind::Unnamed), None);
+        reports(&mut lab, old.id, made(MountKind::Unnamed), None);
         let early = (!is_late).then(|| writes(&mut lab, old.id));
         let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
         let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
@@ -216,7 +216,7 @@ fn a_successor_makes_way_for_what_its_predecessor_has_written_meanwhile() {
     lab.lead_on();
     lab.agents();
     let next = lab.live(db).into_iter().find(|task| task.id != old.id).unwrap().id;
-    reports(&mut lab, next, made(Behind::Unnamed), None);
+    reports(&mut lab, next, made(MountKind::Unnamed), None);
     let volume = writes(&mut lab, old.id);
     lab.settle_in_time();
     let last = only(&lab, db);
@@ -256,7 +256,7 @@ fn a_task_gets_the_disk_of_its_directory_and_its_user_can_give_that_up() {
     // The host has rebooted before its second report, and has not mounted the disk.
     for disk in ["/srv/db", "/srv"] {
         let (source, disk) = (Some("/srv/db".to_owned()), Some(disk.to_owned()));
-        reports(&mut lab, first, WritableMount { source, disk, ..made(Behind::Directory) }, None);
+        reports(&mut lab, first, WritableMount { source, disk, ..made(MountKind::Directory) }, None);
     }
     lab.report(first, TaskState::Failed);
     lab.pass(std::time::Duration::from_secs(60));
@@ -278,7 +278,7 @@ fn a_task_that_wrote_to_a_network_file_system_does_not_start_on_an_empty_mount_p
     lab.has_path(2, "/srv", Some(DataKind::Shared));
     lab.settle();
     let first = only(&lab, db).id;
-    reports(&mut lab, first, made(Behind::Network), None);
+    reports(&mut lab, first, made(MountKind::Network), None);
     lab.availability(1, Availability::Active);
     lab.availability(2, Availability::Drain);
     lab.settle_in_time();
@@ -311,7 +311,7 @@ fn a_volume_that_stands_for_a_directory_ties_its_slot_and_is_in_no_snapshot() {
     lab.lead_on();
     let task = only(&lab, db);
     let backing = Backing { kind: "none".to_owned(), device: "/srv/db".to_owned(), options: String::new() };
-    let directory = WritableMount { volume: Some("data".parse().unwrap()), ..made(Behind::Directory) };
+    let directory = WritableMount { volume: Some("data".parse().unwrap()), ..made(MountKind::Directory) };
     reports(&mut lab, task.id, directory, Some(backing));
     lab.report(task.id, TaskState::Running);
     lab.availability(task.node.unwrap().0, Availability::Drain);

@@ -3,13 +3,13 @@
 use shoal_common::{
     NetworkId, NodeId, ServiceId, Vni,
     finding::Code,
+    gateway::{self, Exit},
     network::Driver,
     node::Liveness,
     owner::Owner,
     port::{ExposedPort, Protocol, PublishedPort},
     service::IngressPort,
     task::Endpoint,
-    ways::{self, Exit},
 };
 use shoal_proto::pb;
 use shoal_state::{Network, Node, Object, Rights, Service, State, Task};
@@ -165,7 +165,7 @@ impl Route {
     ) -> Result<Self, Verdict> {
         let address = addresses[0];
         let networks: Vec<&Network> = from.networks(state).iter().filter_map(|id| state.networks.get(id)).collect();
-        let way_out = ways::default_route(networks.iter().map(|it| ((), it.spec.exit())));
+        let way_out = gateway::default_route(networks.iter().map(|it| ((), it.spec.exit())));
         let mut route = Self {
             leaves_through_host: from.namespace.is_some() && way_out.is_some_and(|((), exit)| exit == Exit::Host),
             is_neighbour: state

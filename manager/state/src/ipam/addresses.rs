@@ -3,11 +3,11 @@
 use shoal_common::{
     Invalid, Level, Name, NetworkId, WorkloadId,
     container::Attachment,
+    gateway,
     guest::GuestSpec,
     network::Driver,
     service::{ContainerSpec, EndpointMode, NetworkAttachment, ServiceSpec},
     task::Endpoint,
-    ways,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -97,7 +97,7 @@ impl State {
         containers: impl IntoIterator<Item = &'a ContainerSpec>,
     ) {
         let is_unusable =
-            |_: &mut Ipv6Addr| self.level >= Level::KNOWS_WAYS && !ways::has_ipv6(containers, endpoint.link);
+            |_: &mut Ipv6Addr| self.level >= Level::KNOWS_WAYS && !gateway::has_ipv6(containers, endpoint.link);
         let Some(ip) = endpoint.v6.take_if(is_unusable) else { return };
         let pools = self.networks.get_mut(&endpoint.network).into_iter().flat_map(|network| &mut network.pools);
         pools.for_each(|pool| _ = pool.release(ip.into()));

@@ -7,7 +7,7 @@ use shoal_common::{
     service::{Mount, MountSource, ServiceSpec, UpdateOrder},
     task::Slot,
     unnamed::{self, TaskPath},
-    writable::{Behind, Disk, Fate, SlotData, WritableMount},
+    writable::{Disk, Fate, MountKind, SlotData, WritableMount},
 };
 
 use super::{Claim, Data, Service, State, Task};
@@ -38,12 +38,12 @@ impl Task {
     pub fn fate(&self, mount: &WritableMount) -> Fate {
         let keeps = !self.data.discards_unnamed && unnamed::is_kept_by_default(&self.spec.container);
         let keeps = keeps && self.spec.container_of(&mount.at).is_some_and(|container| mount.at.is_kept_in(container));
-        mount.behind.fate(self.asked_at(&mount.at), keeps)
+        mount.behind.durability(self.asked_at(&mount.at), keeps)
     }
 
     /// The source under which the slot would claim the data in one of the task's mounts.
     pub fn source_of(&self, mount: &WritableMount) -> Option<String> {
-        match mount.behind == Behind::Unnamed {
+        match mount.behind == MountKind::Unnamed {
             true => Some(mount.at.source()),
             false => self.asked_at(&mount.at)?.claimed_source().map(str::to_owned),
         }
@@ -100,7 +100,7 @@ impl State {
     /// The slot's data at a path where this task has another volume without a name. The task that it has replaced may
     /// have written there first while both ran.
     pub fn data_lacked_by<'a>(&'a self, task: &Task) -> Option<&'a Data> {
-        let mut own = task.mounts.iter().filter(|it| it.behind == Behind::Unnamed && task.fate(it).ties());
+        let mut own = task.mounts.iter().filter(|it| it.behind == MountKind::Unnamed && task.fate(it).ties());
         own.find_map(|mount| {
             let (.., data) = self.unnamed_claims(task.slot_name()).find(|(at, ..)| *at == mount.at)?;
             (Some(data.node) != task.node || data.storage.volume() != mount.volume.as_ref()).then_some(data)

@@ -34,7 +34,7 @@ fn a_pod_starts_stops_and_goes_with_its_containers() {
     let web = sharing(&mut w, 1, "web", pod).unwrap();
     let all = [pod, web, sharing(&mut w, 1, "log", web).unwrap()];
     let cut = assignment(&w.state, NodeId(1)).unwrap();
-    assert_eq!(all.map(|id| cut.stack(id)), [pod; 3], "log shares the network of web, which is the pod's");
+    assert_eq!(all.map(|id| cut.netns_owner(id)), [pod; 3], "log shares the network of web, which is the pod's");
     assert_eq!(cut.endpoints.values().map(|rows| rows.len()).sum::<usize>(), 1, "they have one address");
 
     start(&mut w, web).unwrap();

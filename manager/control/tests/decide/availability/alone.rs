@@ -4,8 +4,9 @@
 use shoal_common::{
     TaskId,
     assignment::{
-        Assignment, TaskAssignment, alone,
+        Assignment, TaskAssignment,
         backends::{Observed, correct, serving},
+        offline,
     },
     task::{DesiredState, TaskState},
 };
@@ -38,7 +39,7 @@ impl World {
             let mounts = task.container.mounts.iter().zip(&task.container.mounts);
             if (task.desired, task.stage()) == (DesiredState::Running, TaskState::Running)
                 && task.restart.is_some()
-                && alone::obstacle(&assignment, task, mounts, &|_| None).is_none()
+                && offline::obstacle(&assignment, task, mounts, &|_| None).is_none()
             {
                 process.start_again(clock, host.is_bad);
             }

@@ -4,7 +4,7 @@ use shoal_common::{
     Level, NodeId, ServiceId, TaskId,
     data::Storage,
     unnamed::UnnamedVolumes,
-    writable::{Behind, Fate, HostMounts},
+    writable::{Fate, HostMounts, MountKind},
 };
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl State {
             let Some(source) = task.source_of(mount) else { continue };
             let claimed = self.claim_for(&of, &source).and_then(|claim| Some((claim.id, claim.data.as_ref()?)));
             match (task.fate(mount), claimed, &mount.volume) {
-                (Fate::InSnapshots, None, Some(volume)) if mount.behind == Behind::Unnamed => {
+                (Fate::InSnapshots, None, Some(volume)) if mount.behind == MountKind::Unnamed => {
                     let Some(instance) = self.instance_on(node, volume) else { continue };
                     let (storage, host) = (Storage::Volume(volume.clone()), self.hostname(node));
                     let data = Data { storage, instance: Some(instance), node, host, lease: None, disk: None };
@@ -52,7 +52,7 @@ impl State {
                     self.change_claim(claim, |_, data| data.disk.clone_from(&mount.disk));
                 }
                 // Each task of a global service has the paths of its own host, whatever other hosts have there.
-                (Fate::Shared, ..) if mount.behind == Behind::Network && !of.is_global() => {
+                (Fate::Shared, ..) if mount.behind == MountKind::Network && !of.is_global() => {
                     let is_new = self.services.get(&task.service).is_some_and(|it| !it.on_network.contains(&source));
                     if is_new && let Some(service) = self.services.get_mut(&task.service) {
                         let mounted = |it: &String| service.spec.mounts().any(|mount| mount.directory() == Some(it));

@@ -3,11 +3,11 @@
 use shoal_common::{
     Invalid, NetworkId, NodeId, ServiceId,
     container::{PortSpec, PublishedPort},
+    gateway::{self, PortWay},
     port::Binding,
     route::{HTTP_PORT, HTTPS_PORT},
     service::{IngressPort, Protocol, Publish, PublishMode, ServiceSpec},
     task::Endpoint,
-    ways::{self, PortWay},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -183,7 +183,7 @@ impl State {
 
     /// The one of these networks over which published ports reach a workload.
     pub fn port_way(&self, networks: impl IntoIterator<Item = NetworkId>) -> Option<PortWay<&Network>> {
-        ways::of_ports(networks.into_iter().filter_map(|id| self.networks.get(&id)).map(|it| (it, it.spec.exit())))
+        gateway::of_ports(networks.into_iter().filter_map(|id| self.networks.get(&id)).map(|it| (it, it.spec.exit())))
     }
 
     /// Published ports need a network that is not internal. (A task without networks is on its host's default bridge.)

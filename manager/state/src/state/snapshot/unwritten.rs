@@ -4,7 +4,7 @@ use shoal_common::{
     NodeId,
     data::{SlotName, Storage, VolumeInstanceId},
     unnamed::TaskPath,
-    writable::{Behind, Fate},
+    writable::{Fate, MountKind},
 };
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ impl State {
             let is_wanted = self.slots.contains_key(&(service.id, task.slot));
             let Some(node) = task.node.filter(|node| is_wanted && self.is_up(*node)) else { continue };
             let kept =
-                task.mounts.iter().filter(|it| it.behind == Behind::Unnamed && task.fate(it) == Fate::InSnapshots);
+                task.mounts.iter().filter(|it| it.behind == MountKind::Unnamed && task.fate(it) == Fate::InSnapshots);
             let unclaimed = kept.filter(|it| self.unnamed_claims(task.slot_name()).all(|(at, ..)| at != it.at));
             found.extend(unclaimed.map(|mount| (task.slot_name(), mount.at.clone(), node)));
         }

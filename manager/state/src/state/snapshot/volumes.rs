@@ -7,7 +7,7 @@ use shoal_common::{
     service::VolumeName,
     snapshot::{SnapshotAssignment, replaced_name},
     task::Slot,
-    writable::{Behind, Fate},
+    writable::{Fate, MountKind},
 };
 use std::collections::BTreeSet;
 
@@ -29,8 +29,8 @@ impl State {
             let asked = spec.mounts().filter(|mount| mount.claimed_source() == Some(&claim.source));
             let asked = asked.min_by_key(|mount| mount.volume.backing.is_some());
             // The host may be gone, and its report with it.
-            let behind = Behind::of_volume(backing.or(asked.and_then(|mount| mount.volume.backing.as_ref())))?;
-            (behind.fate(asked, true) == Fate::InSnapshots).then_some((volume, data, claim))
+            let behind = MountKind::of_volume(backing.or(asked.and_then(|mount| mount.volume.backing.as_ref())))?;
+            (behind.durability(asked, true) == Fate::InSnapshots).then_some((volume, data, claim))
         })
     }
 
