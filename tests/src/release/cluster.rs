@@ -48,6 +48,29 @@ const LEVEL_6: &[&str] = &[
     "exec loose_db.1 /busybox cp /hello /unnamed/in-volume",
 ];
 
+/// What the releases with feature level 7 can make too.
+const LEVEL_7: &[&str] = &[
+    "exec copied_app.1 /busybox cp /hello /site/by-task",
+    "compose -p copied stop idle",
+    "network create -d overlay --opt host-access reached",
+];
+
+/// A project with a writable copy of a directory, and a service whose output outlasts its stop.
+const COPIED: &str = "
+services:
+  app:
+    image: tiny
+    command: /busybox sleep 1d
+    init: true
+    volumes: ['./site:/site']
+    deploy: &here { update_config: { monitor: 0s }, placement: { constraints: [node.hostname==m1] } }
+  idle:
+    image: tiny
+    command: /busybox tail -f /hello
+    init: true
+    deploy: *here
+";
+
 /// A project for `up`, with a sent mount and a volume without a name.
 const PROJECT: &str = "
 services:
@@ -103,6 +126,8 @@ const SHOWN: &[(&str, &[&str])] = &[
     ("service inspect guarded", &["/ID", "/Spec"]),
     ("route ls", &[]),
     ("service inspect routed loose_db", &["/ID", "/Spec"]),
+    ("service inspect copied_app copied_idle", &["/ID", "/Spec"]),
+    ("stack history copied", &["/Number"]),
 ];
 
 /// By command. It lacks the commands that the release did not have.
@@ -129,6 +154,9 @@ impl User<'_> {
         fs::write(files.join("hello"), "hello\n")?;
         fs::write(files.join("stack.yml"), STACK)?;
         fs::write(files.join("project.yml"), PROJECT)?;
+        fs::write(files.join("copied.yml"), COPIED)?;
+        fs::create_dir(files.join("site"))?;
+        fs::write(files.join("site/index.html"), "hello\n")?;
         tar(files, &["-chf", "tiny.tar", "hello", "-C", "/bin", "busybox"])?;
         let files = files.display();
         for host in self.lab.hosts() {
@@ -145,6 +173,10 @@ impl User<'_> {
             self.run("m1", &format!("up -f {files}/project.yml -p loose --resolve-image never"))?.success()?;
             LEVEL_6.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
         }
+        if self.knows("stack history")? {
+            self.run("m1", &format!("up -f {files}/copied.yml -p copied --resolve-image never"))?.success()?;
+            LEVEL_7.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
+        }
         Ok(())
     }
 
@@ -158,6 +190,9 @@ impl User<'_> {
         }
         if !self.knows("snapshot setup")? {
             unknown.push("route");
+        }
+        if !self.knows("stack history")? {
+            unknown.push("copied");
         }
         let known = SHOWN.iter().filter(|(line, _)| !unknown.iter().any(|word| line.contains(word)));
         known.map(|(line, _)| Ok(((*line).to_owned(), self.json(line)?))).collect()
@@ -184,6 +219,15 @@ impl User<'_> {
         if before.contains_key("route ls") {
             eventually("a volume without a name has its file", SETTLE_TIMEOUT, || {
                 self.run("m1", "exec loose_db.1 /busybox cat /unnamed/in-volume")?.success()
+            })?;
+        }
+        if before.contains_key("stack history copied") {
+            eventually("a copy has its files, and a stopped service its output", SETTLE_TIMEOUT, || {
+                let files =
+                    self.run("m1", "exec copied_app.1 /busybox cat /site/index.html /site/by-task")?.success()?;
+                let output = self.run("m1", "service logs copied_idle")?.success()?;
+                ensure!(files == "hello\nhello\n" && output.contains("hello"), "{files:?} {output:?}");
+                Ok(())
             })?;
         }
         eventually("the name, the VIP and the port of web answer", SETTLE_TIMEOUT, || {
