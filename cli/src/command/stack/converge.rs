@@ -78,12 +78,13 @@ impl Accepted {
     pub(super) fn allow_for_dependencies(&mut self, present: &[pb::Service]) {
         let find = |name: &str| self.services.iter().find(|(it, _)| it == name).map(|(_, service)| service);
         let before = |now: &pb::Service| present.iter().find(|was| was.id == now.id);
-        let starts = |now: &pb::Service| {
-            now.spec.as_ref().is_some_and(|spec| spec.job.is_none())
-                && before(now).is_none_or(|was| was.spec_version != now.spec_version || was.running == 0)
-        };
+        let is_job = |it: &pb::Service| it.spec.as_ref().is_some_and(|spec| spec.job.is_some());
+        let starts =
+            |now: &pb::Service| before(now).is_none_or(|was| was.spec_version != now.spec_version || was.running == 0);
+        // The managers also retry a job that waits for another job.
         let is_early = |it: &&pb::Dependency| {
-            find(&it.service).is_some_and(|now| before(now).is_none()) && find(&it.on).is_some_and(starts)
+            let both = find(&it.service).zip(find(&it.on));
+            both.is_some_and(|(own, other)| before(own).is_none() && starts(other) && (is_job(own) || !is_job(other)))
         };
         self.patient = self.dependencies.iter().filter(is_early).map(|it| it.service.clone()).collect();
     }

@@ -97,7 +97,7 @@ impl State {
             self.order(entry, service);
         }
         if before.is_none() {
-            spec.retried.iter().for_each(|job| self.retry_first_run(entry, spec, job));
+            self.retry_first_runs(entry, spec);
         }
         let mut left = Stack::default();
         if let Some(before) = before {

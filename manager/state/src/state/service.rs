@@ -86,7 +86,7 @@ pub struct Service {
     /// Set until the first task serves, if the service was created for requests that other services got.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_routes: Option<PendingRoutes>,
-    /// When a job of a stack's first deploy began, if it and all that it waits for had no data. It can spoil nothing, so its failures
+    /// When a job of a stack's first deploy began, if that stack had no data. It can spoil nothing, so its failures
     /// are retried for [`shoal_common::service::DEPENDENCY_START_TIME`], whatever its policy says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retried_since: Option<Timestamp>,

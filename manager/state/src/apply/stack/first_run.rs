@@ -1,31 +1,34 @@
 //! The first run of a stack's job, such as a migration, may come before its new database is ready.
 
-use shoal_common::{
-    Name,
-    service::{Mount, MountSource},
-};
-use std::collections::BTreeSet;
+use shoal_common::service::{Mount, MountSource};
 
 use crate::{
     apply::Entry,
-    command::StackSpec,
+    command::{StackNetwork, StackService, StackSpec},
     state::{Service, State},
 };
 
 impl State {
-    /// Sets [`Service::retried_since`] for a job of a stack that has just been deployed for the first time.
-    pub(in crate::apply) fn retry_first_run(&mut self, entry: Entry, stack: &StackSpec, name: &Name) {
-        let is_listed = stack.services.iter().any(|it| it.spec.name == *name);
-        let job = self.services.named(name.as_str()).filter(|it| is_listed && it.spec.job.is_some());
-        let Some(job) = job.filter(|it| !it.is_scheduled() && !it.awaits.is_empty()) else { return };
-        let (id, mut open, mut seen) = (job.id, vec![job], BTreeSet::new());
-        while let Some(service) = open.pop() {
-            if service.spec_version != entry.index || self.may_find_data(service) {
-                return;
-            }
-            open.extend(service.awaits.keys().filter(|id| seen.insert(**id)).filter_map(|id| self.services.get(id)));
+    /// Sets [`Service::retried_since`] for the jobs of a stack that has just been deployed for the first time. `depends_on` need not
+    /// name the database, so no service of the stack may have data, and no job a network on which another stack's could be.
+    pub(in crate::apply) fn retry_first_runs(&mut self, entry: Entry, stack: &StackSpec) {
+        let deployed = |own: &StackService| self.services.named(own.spec.name.as_str());
+        let is_empty =
+            |own: &StackService| deployed(own).is_some_and(|it| it.version == entry.index && !self.may_find_data(it));
+        if stack.retried.is_empty() || !stack.services.iter().all(is_empty) {
+            return;
         }
-        self.services.get_mut(&id).into_iter().for_each(|job| job.retried_since = Some(entry.at));
+        let is_inside = |own: &&StackService| own.networks.iter().all(|(it, _)| matches!(it, StackNetwork::Own(_)));
+        let jobs = stack
+            .services
+            .iter()
+            .filter(|own| stack.retried.contains(&own.spec.name))
+            .filter(is_inside)
+            .filter_map(deployed);
+        let jobs = jobs.filter(|it| it.spec.job.is_some() && !it.is_scheduled() && !it.awaits.is_empty());
+        for id in Vec::from_iter(jobs.map(|job| job.id)) {
+            self.services.get_mut(&id).into_iter().for_each(|job| job.retried_since = Some(entry.at));
+        }
     }
 
     /// Whether a new service may start on earlier data. Hosts have not checked its directories yet, so each of them counts.
