@@ -7,7 +7,7 @@
 //!
 //! A task of a silent host does not count as running, and no wait expects its end. If nothing can replace it, a release
 //! or an unchanged service converges without it, as long as another task runs. Any wait does so without a replica
-//! that has ended with 0.
+//! that has ended with 0, as long as not all have.
 
 mod later;
 mod observe;

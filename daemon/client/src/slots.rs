@@ -34,6 +34,13 @@ pub fn has_ended(service: &pb::Service, tasks: &[pb::Task]) -> bool {
     tasks.iter().any(starts_again) && tasks.iter().all(|task| task.state().is_some_and(TaskState::is_terminal))
 }
 
+/// Whether an exit with 0 fails no deploy, although the slot counts as ended. A command that runs once often inherits the health
+/// check of a server, and its file then says `restart: "no"`.
+pub fn may_end(service: &pb::Service) -> bool {
+    restart(service) == RestartCondition::None
+        && service.spec.iter().all(|it| it.publish.is_empty() && it.routes.is_empty())
+}
+
 /// Whether a task of the service's newest version may change data so that the version `before` cannot use it.
 pub async fn may_convert_data(client: &Client, service: &pb::Service, before: &pb::Service) -> Result<bool, Status> {
     if let Some(answer) = service.may_convert_data {
@@ -76,6 +83,7 @@ pub(crate) fn with_states<'t>(service: &pb::Service, tasks: &'t [pb::Task]) -> C
         TaskState::Running if !it.task.is_unknown => SlotState::Serving,
         TaskState::Complete if condition != RestartCondition::Any && !is_server => SlotState::Completed,
         TaskState::Complete if condition != RestartCondition::Any && !is_updating => SlotState::Ended,
+        state if state.is_terminal() && (service.next_run_ms > 0 || service.has_completed_before) => SlotState::Past,
         _ => SlotState::Starting,
     };
     let with_state = |task: &pb::Task| pb::Task {

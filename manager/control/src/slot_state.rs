@@ -63,10 +63,12 @@ pub fn slot_states(
         }
         Mode::Replicated { .. } | Mode::Global => last.len(),
     };
+    // No task follows a job between its runs, or one that a rollback has left as it is.
+    let is_idle = service.rests() || service.waits_for_its_time() || service.has_completed_before();
     for (nth, task) in last.into_values().enumerate() {
         if is_blocked(task) {
             states.insert(task.id, SlotState::Ended);
-        } else if nth < missing {
+        } else if nth < missing && (task.status.state == TaskState::Complete || !is_idle) {
             states.insert(task.id, after_end(task, service));
         }
     }

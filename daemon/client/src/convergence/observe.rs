@@ -16,7 +16,7 @@ use super::{
     reported::{ParsedTask, Slot, monitor, next_check, restart, why_ended},
     summary::{Summary, TaskLine},
 };
-use crate::slots::with_states;
+use crate::slots::{may_end, with_states};
 
 const REPEATS: &str = "its command ends with 0 and is started again and again; to run it once, make the service a job \
                        (mode replicated-job), or set its restart condition to on-failure";
@@ -138,8 +138,8 @@ impl Watch {
     fn do_without(&self, service: &pb::Service, tasks: &mut Vec<ParsedTask<'_>>) -> Vec<String> {
         let is_live = |t: &ParsedTask<'_>| t.wanted && !t.state.is_terminal() && !t.task.is_unknown;
         let has_left = |t: &ParsedTask<'_>| t.task.slot_state() == SlotState::Ended && t.state == TaskState::Complete;
-        let others_go_on = tasks.iter().any(is_live);
-        let left = tasks.extract_if(.., |t| others_go_on && has_left(t));
+        let is_excused = count(tasks.iter().filter(|t| has_left(t)).count()) < service.wanted || may_end(service);
+        let left = tasks.extract_if(.., |t| is_excused && has_left(t));
         let mut described =
             BTreeMap::from_iter(left.map(|t| (t.slot, format!("{} has ended: {SERVER_HAS_ENDED}", t.task.name))));
         let is_release = is_changed_by_update(service);

@@ -4,10 +4,11 @@ use shoal_common::{
     ServiceId,
     health::HealthTest,
     node::Liveness,
-    service::{RestartCondition, ServiceSpec},
+    service::{Job, RestartCondition, ServiceSpec},
     task::TaskState,
 };
 use shoal_control::{SlotState, explain, may_convert_any, slot_states};
+use shoal_state::Command;
 
 use crate::{
     data::{bind, mount},
@@ -66,4 +67,18 @@ fn every_writable_mount_may_be_converted_before_anything_has_claimed_it() {
         let id = lab.create("app", 1, |spec: &mut ServiceSpec| spec.container.mounts = mounts);
         assert_eq!(may_convert_any(lab.service(id), &lab.state), expected);
     }
+}
+
+#[test]
+fn a_failed_run_of_a_scheduled_job_is_not_about_to_restart() {
+    let mut lab = Lab::new(1);
+    let id = lab.create("dump", 1, |spec| {
+        spec.job = Some(Job { max_concurrent: 0, schedule: Some("0 3 * * *".to_owned()) });
+        spec.restart.condition = RestartCondition::None;
+    });
+    lab.propose(Command::RunJob { service: id, due: lab.now }).unwrap();
+    lab.settle();
+    lab.report(lab.in_slot(id, 1).id, TaskState::Failed);
+    lab.lead_on();
+    assert_eq!(states(&lab, id), []);
 }
