@@ -196,12 +196,14 @@ impl Watch {
         if let Some(given_up) = self.given_up.as_ref().filter(|_| self.whole_since.is_none()) {
             return given_up.clone();
         }
+        // A wait that runs out of time has no patience left, so that the command can still roll back.
+        let is_patient = self.is_patient && self.timeout.is_none_or(|timeout| !left(self.started, timeout).is_zero());
         // While all tasks run, earlier failures do not matter: the start may have taken several attempts.
         if self.whole_since.is_none()
             && let Some((failures, (_, last))) = self
                 .failures
                 .values()
-                .filter(|f| self.are_too_many(f))
+                .filter(|f| self.are_too_many(f, is_patient))
                 .find_map(|f| Some((f.len(), f.last_key_value()?)))
         {
             return Verdict::Failing { task: last.name.clone(), failures, why: last.why.clone() };
@@ -229,8 +231,8 @@ impl Watch {
         Verdict::Waiting { again }
     }
 
-    fn are_too_many(&self, failures: &BTreeMap<u64, Ended>) -> bool {
-        let mut exits = failures.values().filter_map(|it| it.exited).filter(|_| self.is_patient);
+    fn are_too_many(&self, failures: &BTreeMap<u64, Ended>, is_patient: bool) -> bool {
+        let mut exits = failures.values().filter_map(|it| it.exited).filter(|_| is_patient);
         match exits.next().zip(failures.values().next_back().and_then(|last| last.exited)) {
             Some((first, last)) => last.since(first) >= DEPENDENCY_START_TIME,
             None => failures.len() >= self.enough_failures,

@@ -339,17 +339,18 @@ fn a_server_that_ends_with_0_fails_the_wait_unless_another_replica_goes_on() {
 
 #[test]
 fn a_new_service_may_fail_for_two_minutes_while_its_dependency_starts() {
-    let verdict = |seconds: &[u64], exit_code| {
+    let verdict = |seconds: &[u64], exit_code, at| {
         let failed = |(id, second): (u64, &u64)| {
             let mut task = task(id, 1, 5, D::Running, S::Failed, "no database");
             task.status.iter_mut().for_each(|it| (it.since_ms, it.exit_code) = (second * 1000, exit_code));
             task
         };
-        let mut watch = Watch::new(5, None, T0).patient();
+        let mut watch = Watch::new(5, Some(Duration::from_secs(60)), T0).patient();
         watch.observe(&reply(5, 5, 1, "on-failure", (1..).zip(seconds).map(failed).collect()), T0);
-        watch.verdict(T0)
+        watch.verdict(after(at))
     };
-    assert!(waits(&verdict(&[0, 5, 10, 15, 25, 45, 85], Some(1))));
-    assert!(matches!(verdict(&[0, 5, 10, 15, 25, 45, 85, 145], Some(1)), Verdict::Failing { failures: 8, .. }));
-    assert!(matches!(verdict(&[0, 5, 10], None), Verdict::Failing { .. }), "its program has never started");
+    assert!(waits(&verdict(&[0, 5, 10, 15, 25, 45, 85], Some(1), 0)));
+    assert!(matches!(verdict(&[0, 5, 10], Some(1), 60_000), Verdict::Failing { .. }), "the timeout has passed");
+    assert!(matches!(verdict(&[0, 5, 10, 15, 25, 45, 85, 145], Some(1), 0), Verdict::Failing { failures: 8, .. }));
+    assert!(matches!(verdict(&[0, 5, 10], None, 0), Verdict::Failing { .. }), "its program has never started");
 }
