@@ -21,7 +21,6 @@ pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, foll
         let file = &stack.project.services[spec.name.as_str()].up;
         defaults.note(&mut spec.labels);
         if defaults == Defaults::V0_2 {
-            spec.update.waits_for_health = false;
             if !file.has_restart {
                 let restarts_all = file.has_deploy && spec.job.is_none();
                 spec.restart.condition = if restarts_all { RestartCondition::Any } else { RestartCondition::OnFailure };
@@ -29,8 +28,13 @@ pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, foll
         } else if follows_compose {
             RESOLVE_SELF.turn_on(&mut spec.labels);
         }
-        // A route leaves an unhealthy task out, so only another task brings the site back.
-        if defaults == Defaults::V0_4 && !spec.routes.is_empty() {
+        let replaces_unhealthy = match defaults {
+            Defaults::V0_2 => spec.job.is_none(),
+            Defaults::V0_3 => false,
+            // A route leaves an unhealthy task out, so only another task brings the site back.
+            Defaults::V0_4 => !spec.routes.is_empty(),
+        };
+        if replaces_unhealthy {
             REPLACE_UNHEALTHY.turn_on_by_default(&mut spec.labels);
         }
     }
@@ -63,7 +67,9 @@ impl Unmarked {
         for spec in &mut plain.services {
             let Some(labels) = self.0.get(&spec.name) else { continue };
             spec.labels.clone_from(labels);
-            spec.update.iter_mut().for_each(|it| (it.doubles, it.stays_on_data) = (false, false));
+            spec.update
+                .iter_mut()
+                .for_each(|it| (it.doubles, it.waits_for_health, it.stays_on_data) = (false, false, false));
         }
         // The deploy itself reports a refusal.
         let Ok(tried) = client.control().deploy_stack(plain.clone()).await else { return };
@@ -119,14 +125,11 @@ mod tests {
 
     #[test]
     fn an_unhealthy_task_is_replaced_if_it_was_before_or_if_a_new_service_has_a_route() {
-        let is_replaced = |spec: Spec| !spec.update.waits_for_health || REPLACE_UNHEALTHY.is_on(&spec.labels);
+        let is_replaced = |spec: Spec| REPLACE_UNHEALTHY.is_on(&spec.labels);
         for (keys, expected) in [
             ("init: true", [true, false, false]),
             ("x-shoal-routes: ['a.test:80']", [true, false, true]),
-            (
-                "x-shoal-routes: ['a.test:80'], deploy: {labels: {shoal.replace-unhealthy: 'false'}}",
-                [true, false, false],
-            ),
+            ("x-shoal-routes: ['a.test:80'], deploy: {labels: {shoal.replace-unhealthy: 'false'}}", [false; 3]),
         ] {
             assert_eq!(origins().map(|it| is_replaced(up(keys, it))), expected, "{keys}");
         }
