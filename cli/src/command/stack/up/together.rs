@@ -27,16 +27,28 @@ pub(super) fn label(specs: &mut [Spec], deployed: &Deployed, has_host: HasHost<'
         let sources = spec.mounts().filter_map(Mount::kept_source).chain(paths);
         BTreeSet::from_iter(sources.filter(|it| !ContainerSpec::is_template(it)).map(str::to_owned))
     };
-    let mut apart = groups(&given, &shared);
-    apart.retain(|group| is_placed_apart(group, deployed, has_host));
+    let users = |source: &String| {
+        let overlap = |other: &String| Path::new(source).starts_with(other) || Path::new(other).starts_with(source);
+        Vec::from_iter(given.iter().filter(|it| it.mode != Mode::Global && shared(it).iter().any(overlap)))
+    };
+    let mut warnings = BTreeSet::new();
     for spec in specs {
         let (before, sources) = (deployed.service(spec), shared(spec));
         let stays_apart = before.filter(|it| !ONE_HOST.is_on(&it.labels)).is_some_and(|before| {
             let had = shared(before);
             !had.is_empty() && (replicas(before) > 1 || (had == sources && replicas(spec) <= 1))
         });
-        let is_apart = stays_apart || apart.iter().flatten().any(|it| it.name == spec.name);
-        if spec.mode != Mode::Global && !sources.is_empty() && !is_apart {
+        let (apart, others): (Vec<_>, Vec<_>) =
+            sources.iter().partition(|it| is_placed_apart(&users(it), deployed, has_host));
+        let is_apart =
+            !apart.is_empty() && others.into_iter().all(|it| users(it).into_iter().map(replicas).sum::<u32>() <= 1);
+        // Once the service has run, `copies` warns.
+        if is_apart && before.is_none_or(|it| ONE_HOST.is_on(&it.labels)) {
+            warnings.extend(apart.into_iter().map(|it| {
+                format!("the file places the tasks that mount {it} on several hosts, so they share it only if it is on a network file system")
+            }));
+        }
+        if spec.mode != Mode::Global && !sources.is_empty() && !stays_apart && !is_apart {
             ONE_HOST.turn_on(&mut spec.labels);
         }
         // Managers below feature level 7 know the label only on a mount.
@@ -56,36 +68,10 @@ pub(super) fn label(specs: &mut [Spec], deployed: &Deployed, has_host: HasHost<'
             }
         }
     }
-    // Once they have run, `copies` warns.
-    let is_new = |spec: &&Spec| deployed.service(spec).is_none_or(|it| ONE_HOST.is_on(&it.labels));
-    let warning = |group: &Vec<&Spec>| {
-        let names = Vec::from_iter(group.iter().map(|it| it.name.as_str())).join(" and ");
-        let sources = Vec::from_iter(BTreeSet::from_iter(group.iter().flat_map(|it| shared(it)))).join(", ");
-        format!(
-            "the placement of {names} asks for several hosts, and tasks on different hosts do not see the same files in {sources}"
-        )
-    };
-    apart.iter().filter(|group| group.iter().any(is_new)).map(warning).collect()
+    warnings.into_iter().collect()
 }
 
-/// The replicated services that share files with each other, also through others.
-fn groups<'s>(specs: &'s [Spec], shared: &dyn Fn(&Spec) -> BTreeSet<String>) -> Vec<Vec<&'s Spec>> {
-    let overlap = |a: &String, b: &String| Path::new(a).starts_with(b) || Path::new(b).starts_with(a);
-    let mut groups: Vec<(Vec<&Spec>, BTreeSet<String>)> = Vec::new();
-    for spec in specs.iter().filter(|it| it.mode != Mode::Global) {
-        let (own, mut members) = (shared(spec), Vec::new());
-        let mut sources = own.clone();
-        for (others, theirs) in groups.extract_if(.., |(_, it)| it.iter().any(|a| own.iter().any(|b| overlap(a, b)))) {
-            members.extend(others);
-            sources.extend(theirs);
-        }
-        members.push(spec);
-        groups.extend((!own.is_empty()).then_some((members, sources)));
-    }
-    groups.into_iter().map(|(members, _)| members).collect()
-}
-
-/// Whether the file puts the group's tasks on several hosts. That wins over the guess that they need the same files, unless some of
+/// Whether the file puts the tasks that mount one source on several hosts. That wins over the guess that they need the same files, unless some of
 /// them are deployed together already.
 fn is_placed_apart(group: &[&Spec], deployed: &Deployed, has_host: HasHost<'_>) -> bool {
     let is_spread = |spec: &&Spec| (1..replicas(spec)).contains(&spec.placement.max_replicas_per_node);

@@ -366,8 +366,9 @@ fn an_explicit_placement_wins_over_a_guessed_sharing_unless_tasks_are_deployed_t
         "volumes: ['a:/d'], deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}",
     );
     type Services<'a> = &'a [(&'a str, &'a str)];
-    let cases: [(Services<'_>, Services<'_>, usize); 6] = [
+    let cases: [(Services<'_>, Services<'_>, usize); 7] = [
         (&[], &[("web", spread)], 0),
+        (&[], &[("web", spread), ("app", "volumes: ['a:/d', 'b:/e']"), ("backup", "volumes: ['b:/e']")], 2),
         (&[("web", two)], &[("web", spread)], 1),
         (&[], &[("web", &on_a), ("api", &on_a)], 2),
         (&[], &[("web", &on_a), ("api", &on_b), ("db", "volumes: ['b:/d']")], 1),
