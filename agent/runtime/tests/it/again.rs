@@ -165,7 +165,9 @@ async fn privileges_are_added_and_dropped() {
     assert!(said.contains(&"CapEff:\t0000000000000001".to_owned()), "{said:?}");
     assert!(!said.contains(&"mounted".to_owned()), "{said:?}");
 
-    let options = Options { cap_add: list(&["SYS_ADMIN"]), ..Options::default() };
+    let mut options = Options { cap_add: list(&["SYS_ADMIN"]), ..Options::default() };
+    // As in Docker, the AppArmor profile denies mounts whatever the capabilities are.
+    options.tuning.apparmor = Some("unconfined".to_owned());
     let (said, _) = run(&runtime, with(host.container("t2", caps), options)).await;
     assert!(said.contains(&"mounted".to_owned()) && said.contains(&"unshared".to_owned()), "{said:?}");
 
