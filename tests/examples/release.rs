@@ -1,9 +1,20 @@
-//! Records what a release has promised: `release PROGRAM SOURCES DIR`. Run it with `tests/scripts/release.sh`.
+//! Records what a release has promised, and judges a program by that. Run it with `tests/scripts/release.sh` and
+//! `tests/scripts/behaviour.sh`.
 
-use std::path::{PathBuf, absolute};
+use std::path::absolute;
+
+use shoal_tests::release::{self, behaviour};
+
+const USAGE: &str =
+    "usage: release record PROGRAM SOURCES DIR | behaviour PROGRAM DIR | judge PROGRAM [RELEASE OLD_PROGRAM]";
 
 fn main() -> anyhow::Result<()> {
-    let paths: Vec<PathBuf> = std::env::args_os().skip(1).map(absolute).collect::<Result<_, _>>()?;
-    let [program, sources, dir] = paths.as_slice() else { anyhow::bail!("usage: release PROGRAM SOURCES DIR") };
-    shoal_tests::release::record(program, sources, dir)
+    let args = Vec::from_iter(std::env::args().skip(1));
+    match Vec::from_iter(args.iter().map(String::as_str))[..] {
+        ["record", program, sources, dir] => release::record(&absolute(program)?, &absolute(sources)?, &absolute(dir)?),
+        ["behaviour", program, dir] => behaviour::record(&absolute(program)?, &absolute(dir)?),
+        ["judge", program] => behaviour::judge(&absolute(program)?, None),
+        ["judge", program, release, old] => behaviour::judge(&absolute(program)?, Some((release, &absolute(old)?))),
+        _ => anyhow::bail!(USAGE),
+    }
 }

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# release.sh --build COMMIT   builds the program of a commit, and prints its path; the sources stay beside it
-# release.sh COMMIT           records what that release has promised in tests/testdata/releases/COMMIT, for the tests
+# release.sh --build COMMIT       builds the program of a commit, and prints its path; the sources stay beside it
+# release.sh COMMIT               records what that release has promised in tests/testdata/releases/COMMIT, for the tests
+# release.sh --behaviour COMMIT   adds to that record only the answers for the cases of tests/testdata/behaviour that it lacks
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . deploy/build.sh
-if [ $# -ne 1 ] && { [ $# -ne 2 ] || [ "$1" != --build ]; }; then
-    echo "usage: release.sh [--build] COMMIT" >&2
+if [ $# -ne 1 ] && { [ $# -ne 2 ] || [[ $1 != --build && $1 != --behaviour ]]; }; then
+    echo "usage: release.sh [--build | --behaviour] COMMIT" >&2
     exit 2
 fi
 commit=$(git rev-parse --verify --short=7 "${*: -1}^{commit}")
@@ -30,4 +31,5 @@ if [ "$1" = --build ]; then
 fi
 deps
 build_program --quiet --example release
-exec "$built/examples/release" "$program" "$sources" "tests/testdata/releases/$commit"
+[ "$1" != --behaviour ] || exec "$built/examples/release" behaviour "$program" "tests/testdata/releases/$commit"
+exec "$built/examples/release" record "$program" "$sources" "tests/testdata/releases/$commit"

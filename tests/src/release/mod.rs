@@ -1,8 +1,10 @@
-//! What a release has promised: its API and its commands ([`surface`]), and a cluster that it has stored ([`cluster`]).
+//! What a release has promised: its API and its commands ([`surface`]), a cluster that it has stored ([`cluster`]), and
+//! what its defaults do ([`behaviour`]).
 //!
-//! `tests/scripts/release.sh` records both with the release's own program, in `tests/testdata/releases/COMMIT`. Those files
+//! `tests/scripts/release.sh` records them with the release's own program, in `tests/testdata/releases/COMMIT`. Those files
 //! never change. `tests/tests/upgrade` compares this build with them.
 
+pub mod behaviour;
 pub mod cluster;
 pub mod surface;
 
@@ -19,5 +21,6 @@ pub fn record(program: &Path, sources: &Path, dir: &Path) -> anyhow::Result<()> 
     fs::write(new.path().join("api.txt"), text(surface::api(&sources.join("proto"))?))?;
     fs::write(new.path().join("commands.txt"), text(surface::commands(program)?))?;
     cluster::record(program, new.path())?;
+    behaviour::record(program, new.path())?;
     Ok(fs::rename(new.keep(), dir)?)
 }
