@@ -3,5 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 mod corpus;
+mod defaults;
 mod guide;
 mod projects;
