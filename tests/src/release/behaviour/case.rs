@@ -5,7 +5,7 @@
 
 use std::{fs, path::Path};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 
 #[derive(Debug)]
 pub(super) struct Case {
@@ -90,11 +90,14 @@ impl Case {
         let lines = parts.next().unwrap_or_default().lines().filter(|line| !line.starts_with('#'));
         let steps = lines.map(Step::parse).collect::<anyhow::Result<_>>()?;
         let files = parts.filter_map(|part| part.split_once('\n'));
-        Ok(Self { name, steps, files: files.map(|(name, text)| (name.to_owned(), text.to_owned())).collect() })
+        let case = Self { name, steps, files: files.map(|(name, text)| (name.to_owned(), text.to_owned())).collect() };
+        let is_run = |step: &Step| !case.is_apart() || matches!(step.phase, Phase::First | Phase::Again);
+        ensure!(!case.steps.is_empty() && case.steps.iter().all(is_run), "it has no step, or one that would not run");
+        Ok(case)
     }
 
-    /// Whether it asks about a whole cluster, and so runs in the second one. Those cases run one after the other, and have
-    /// only the first two phases.
+    /// A case whose name begins with `apart-` asks about a whole cluster, and so runs in the second one. Those cases run one
+    /// after the other, and have only the first two phases.
     pub(super) fn is_apart(&self) -> bool {
         self.name.starts_with("apart-")
     }

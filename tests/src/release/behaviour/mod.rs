@@ -12,7 +12,7 @@ mod promise;
 
 use std::{
     collections::BTreeMap,
-    fs,
+    env, fs,
     path::{Path, PathBuf},
 };
 
@@ -28,6 +28,7 @@ type Record = BTreeMap<String, Vec<String>>;
 
 /// Adds the cases that it lacks to the record in a release's directory. Recorded answers stay as they are.
 pub fn record(program: &Path, dir: &Path) -> anyhow::Result<()> {
+    ensure!(dir.is_dir(), "there is no {}: record the whole release", dir.display());
     let mut record = read(dir)?.unwrap_or_default();
     let mut cases = Case::all(&data().join("cases"))?;
     cases.retain(|case| !record.contains_key(&case.name));
@@ -51,11 +52,12 @@ pub fn promise() -> anyhow::Result<Promise> {
 }
 
 /// Fails unless `program` gives the promised answers. With `from`, the name and the program of a release, that release
-/// deploys the cases, and is then upgraded.
+/// deploys the cases, and is then upgraded. `SHOAL_TEST_SCENARIO` selects the cases whose names contain its value.
 pub fn judge(program: &Path, from: Option<(&str, &Path)>) -> anyhow::Result<()> {
     let (promise, release) = (promise()?, from.map(|(name, _)| name));
     let (mut cases, mut expected) = (Vec::new(), BTreeMap::new());
-    for case in Case::all(&data().join("cases"))? {
+    let selected = env::var("SHOAL_TEST_SCENARIO").unwrap_or_default();
+    for case in Case::all(&data().join("cases"))?.into_iter().filter(|case| case.name.contains(&selected)) {
         // A release need not have every case, but some release must.
         promise.answers(&case.name, None)?.with_context(|| format!("no release has answers for {}", case.name))?;
         if let Some(answers) = promise.answers(&case.name, release)? {
@@ -63,7 +65,7 @@ pub fn judge(program: &Path, from: Option<(&str, &Path)>) -> anyhow::Result<()> 
             cases.push(case);
         }
     }
-    ensure!(!cases.is_empty(), "the release has no {FILE}");
+    ensure!(!cases.is_empty(), "no selected case has recorded answers");
     let mut wrong = Vec::new();
     for project in phases::run(&cases, from.map_or(program, |(_, old)| old), program)? {
         let (name, seen) = (&project.case.name, &project.answers);

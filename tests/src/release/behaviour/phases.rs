@@ -18,9 +18,9 @@ use crate::{Lab, release::cluster::User};
 /// More deploys at once would delay the heartbeats on a machine with two cores.
 const CASES_AT_ONCE: usize = 10;
 
-/// Its health check is that of the cases.
+/// Its health check notices a hang later than those of the cases.
 const CREATE_CLOCK: &str = "service create --detach --no-resolve-image --name clock --constraint node.labels.movable==true \
-                            --health-cmd healthy --health-interval 3s --health-retries 1 app";
+                            --health-cmd healthy --health-interval 3s --health-retries 2 app";
 const CLOCK: &str = "clock-";
 
 /// Runs the first phase with `first`, and the others with `then`. If those differ, the hosts are upgraded in between.
