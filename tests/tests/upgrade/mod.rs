@@ -1,6 +1,7 @@
 //! A rolling upgrade to a build that knows one more feature level, with one more command and one more field in the
 //! assignments, and the way back. `tests/scripts/upgrade.sh` does the same with any two programs.
 
+mod behaviour;
 mod releases;
 
 use std::{collections::BTreeSet, time::Duration};
