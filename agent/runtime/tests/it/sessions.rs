@@ -86,8 +86,9 @@ async fn exec_returns_the_output_and_exit_code_of_a_process() {
         ..command("id -u; id -G; pwd; echo $A; grep CapEff /proc/self/status; echo x > /dev/stdout")
     };
     assert_eq!(said(&runtime, own).await.0, "33\n34 70\n/tmp\nown\nCapEff:\t0000000000000000\nx\n");
-    let power =
-        ExecConfig { privileged: true, ..command("mount -t tmpfs x /mnt || mount -t tmpfs x /tmp && echo yes") };
+    // As in Docker, the process keeps the container's AppArmor profile, which denies mounts. This needs the same capability.
+    assert!(!said(&runtime, command("unshare -n true 2>&1 && echo yes")).await.0.ends_with("yes\n"));
+    let power = ExecConfig { privileged: true, ..command("unshare -n true && echo yes") };
     assert!(said(&runtime, power).await.0.ends_with("yes\n"));
 
     let missing = ExecConfig { args: vec!["/no/such".into()], ..ExecConfig::default() };
