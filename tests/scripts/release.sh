@@ -32,4 +32,5 @@ fi
 deps
 build_program --quiet --example release
 [ "$1" != --behaviour ] || exec "$built/examples/release" behaviour "$program" "tests/testdata/releases/$commit"
-exec "$built/examples/release" record "$program" "$sources" "tests/testdata/releases/$commit"
+"$built/examples/release" record "$program" "$sources" "tests/testdata/releases/$commit"
+CARGO_TARGET_DIR=$releases/target tests/scripts/digests.sh "$sources" "tests/testdata/releases/$commit/histories.zst"
