@@ -9,6 +9,7 @@
 //! or an unchanged service converges without it, as long as another task runs. Any wait does so without a replica
 //! that has ended with 0, as long as not all have.
 
+pub(crate) mod derived;
 mod later;
 mod observe;
 mod reported;
@@ -25,8 +26,8 @@ use std::{
 
 pub use later::{LaterFailure, later_failure};
 use reported::Slot;
-pub use reported::why_ended;
-pub(crate) use reported::{ParsedTask, monitor, restart};
+pub use reported::{may_end, why_ended};
+pub(crate) use reported::{monitor, restart};
 pub use summary::{Summary, TaskLine};
 
 /// How long all tasks must keep running if the service has no new tasks.

@@ -5,7 +5,7 @@ use shoal_proto::pb;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 
-use crate::{Client, state::TaskExt as _, wait::tasks};
+use crate::{Client, state::TaskExt as _};
 
 /// How long the successor of a failed task may take to start, and how long it is watched at most.
 const SUCCESSOR_MAX: Duration = Duration::from_secs(60);
@@ -26,7 +26,8 @@ pub async fn later_failure(
     ran: &BTreeSet<u64>,
 ) -> Option<LaterFailure> {
     let of_version = async || {
-        let all = tasks(client, name, "").await.ok()?.into_iter();
+        let request = pb::ListTasksRequest { service: name.to_owned(), node: String::new() };
+        let all = client.control().list_tasks(request).await.ok()?.into_inner().tasks.into_iter();
         Some(Vec::from_iter(all.filter(|task| task.spec_version == spec_version)))
     };
     let has_failed = |task: &pb::Task| matches!(task.state(), Some(TaskState::Failed | TaskState::Unhealthy));

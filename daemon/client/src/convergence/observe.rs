@@ -13,10 +13,10 @@ use std::{
 
 use super::{
     Ended, FAILURES, SETTLE, Update, Verdict, Watch,
-    reported::{ParsedTask, Slot, monitor, next_check, restart, why_ended},
+    derived::with_states,
+    reported::{ParsedTask, Slot, may_end, monitor, next_check, restart, why_ended},
     summary::{Summary, TaskLine},
 };
-use crate::slots::{may_end, with_states};
 
 const REPEATS: &str = "its command ends with 0 and is started again and again; to run it once, make the service a job \
                        (mode replicated-job), or set its restart condition to on-failure";

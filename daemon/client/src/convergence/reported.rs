@@ -14,7 +14,7 @@ use crate::state::TaskExt as _;
 const NEXT_CHECK_MAX: Duration = Duration::from_secs(40);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Slot {
+pub(super) enum Slot {
     Replica(u32),
     Node(u64),
 }
@@ -26,15 +26,15 @@ pub(super) fn next_check(service: &pb::Service) -> Duration {
 
 /// A task with its enums parsed. A task in a state that this version does not know is ignored.
 #[derive(Debug)]
-pub(crate) struct ParsedTask<'a> {
-    pub(crate) task: &'a pb::Task,
-    pub(crate) slot: Slot,
-    pub(crate) state: TaskState,
-    pub(crate) wanted: bool,
+pub(super) struct ParsedTask<'a> {
+    pub(super) task: &'a pb::Task,
+    pub(super) slot: Slot,
+    pub(super) state: TaskState,
+    pub(super) wanted: bool,
 }
 
 impl<'a> ParsedTask<'a> {
-    pub(crate) fn of(task: &'a pb::Task) -> Option<Self> {
+    pub(super) fn of(task: &'a pb::Task) -> Option<Self> {
         let slot = match task.slot?.slot? {
             pb::slot::Slot::Replica(n) => Slot::Replica(n),
             pb::slot::Slot::Node(n) => Slot::Node(n),
@@ -42,7 +42,7 @@ impl<'a> ParsedTask<'a> {
         Some(Self { task, slot, state: task.state()?, wanted: task.is_wanted() })
     }
 
-    pub(crate) fn message(&self) -> &'a str {
+    pub(super) fn message(&self) -> &'a str {
         self.task.status.as_ref().map_or("", |s| &s.message)
     }
 
@@ -69,4 +69,11 @@ pub(crate) fn monitor(service: &pb::Service) -> Duration {
 pub(crate) fn restart(service: &pb::Service) -> RestartCondition {
     let policy = service.spec.as_ref().and_then(|spec| spec.restart.as_ref());
     policy.and_then(|policy| policy.condition.parse().ok()).unwrap_or(RestartCondition::Any)
+}
+
+/// Whether an exit with 0 fails no deploy, although the slot counts as ended. A command that runs once often inherits the health
+/// check of a server, and its file then says `restart: "no"`.
+pub fn may_end(service: &pb::Service) -> bool {
+    restart(service) == RestartCondition::None
+        && service.spec.iter().all(|it| it.publish.is_empty() && it.routes.is_empty())
 }
