@@ -7,6 +7,7 @@ mod defaults;
 mod discovery;
 mod heartbeats;
 mod limits;
+pub mod lost_history;
 pub mod parts;
 mod revision;
 

@@ -74,7 +74,7 @@ impl Session {
                 Ok(_) if stall.end() => return End::Renewed,
                 Ok(acknowledge) => acknowledge,
                 Err(end) => {
-                    if let End::Lost(why) = &end {
+                    if let End::Lost(why) | End::OtherHistory(why) = &end {
                         stall.failed(why);
                     }
                     return end;

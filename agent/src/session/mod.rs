@@ -30,7 +30,10 @@ use std::{
     collections::BTreeSet,
     future::Future,
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -119,6 +122,8 @@ enum End {
     Removed(String),
     /// The manager says that this machine is a copy, which it has found in this boot.
     Copy(u64, String),
+    /// The manager has another history than this host.
+    OtherHistory(String),
     Lost(String),
 }
 
@@ -137,6 +142,7 @@ impl End {
         // A refusal that names another node is not meant for this host, and must not end its containers.
         match Removed::in_status(status) {
             Some(removed) if removed.node == own => End::Removed(reason),
+            Some(_) | None if shoal_proto::lost_history::is_in(status) => End::OtherHistory(reason),
             Some(_) | None => End::Lost(reason),
         }
     }
@@ -145,24 +151,25 @@ impl End {
 impl Session {
     /// Talks to managers until `shutdown`.
     pub(crate) async fn run(self, shutdown: CancellationToken) {
+        let has_other_history = AtomicBool::new(false);
         tokio::select! {
-            () = self.rounds(shutdown) => {}
-            () = self.notice_when_alone() => {}
+            () = self.rounds(&has_other_history, shutdown) => {}
+            () = self.notice_when_alone(&has_other_history) => {}
             () = flows::run(&self.host, self.assignment.subscribe(), self.manager.subscribe()) => {}
         }
     }
 
-    async fn notice_when_alone(&self) {
+    async fn notice_when_alone(&self, has_other_history: &AtomicBool) {
         loop {
             let is_unheard = timeout(ALONE_AFTER, self.heard.notified()).await.is_err();
             // Managers of another history accept heartbeats, but replace no task.
-            let is_refused = self.lost.borrow().contains(shoal_common::finding::Code::HistoryLost.as_str());
+            let is_refused = has_other_history.load(Ordering::Relaxed);
             let is_alone = is_unheard || (is_refused && !self.session_state.borrow().connected);
             self.session_state.send_if_modified(|state| std::mem::replace(&mut state.is_alone, is_alone) != is_alone);
         }
     }
 
-    async fn rounds(&self, shutdown: CancellationToken) {
+    async fn rounds(&self, has_other_history: &AtomicBool, shutdown: CancellationToken) {
         let (mut tempo, mut stall) = (Tempo::default(), Stall::default());
         let (mut last, mut attempts) = (None, Attempts::default());
         let mut removal = Removal::default();
@@ -184,7 +191,7 @@ impl Session {
                     Some(Err(why)) => (asked, addr, End::Lost(why)),
                     Some(Ok((node, (addr, channel)))) => {
                         let end = self.with((node, addr), channel, &mut tempo, &mut stall, &shutdown).await;
-                        if matches!(end, End::Lost(_)) {
+                        if matches!(end, End::Lost(_) | End::OtherHistory(_)) {
                             shutdown.run_until_cancelled(self.fetch_secrets(node, addr)).await;
                         }
                         (node, addr, end)
@@ -196,6 +203,9 @@ impl Session {
                     is_settled = tempo.served(begun.elapsed());
                 }
                 last = Some(node);
+                if !matches!(end, End::Renewed) {
+                    has_other_history.store(matches!(end, End::OtherHistory(_)), Ordering::Relaxed);
+                }
                 match end {
                     End::Shutdown => return,
                     End::Renewed => continue 'rounds,
@@ -207,7 +217,7 @@ impl Session {
                         self.stand_down(boot).await;
                         self.log_failure(&format!("manager {node} at {addr} refuses this machine"), reason);
                     }
-                    End::Lost(reason) => {
+                    End::Lost(reason) | End::OtherHistory(reason) => {
                         self.log_failure(&format!("no session with manager {node} at {addr}"), reason);
                         if is_settled {
                             shutdown.run_until_cancelled(sleep(tempo.session_failed())).await;

@@ -10,7 +10,7 @@ use shoal_common::{
     timeline::Position,
 };
 use shoal_proto::{
-    Call, Who,
+    Call, Who, lost_history,
     pb::{HeartbeatRequest, dispatcher_client::DispatcherClient},
 };
 use shoal_rt::{clock, connect::connect_at, introduction};
@@ -198,10 +198,9 @@ async fn check_history(
 }
 
 fn history_lost(position: Position) -> Status {
-    Status::unavailable(format!(
-        "{}: this host has acted on entry {} of a history that the managers do not have, so it keeps what it runs and gets no \
+    lost_history::refusal(&format!(
+        "this host has acted on entry {} of a history that the managers do not have, so it keeps what it runs and gets no \
          changes; see 'shoal doctor' on a manager",
-        Code::HistoryLost,
         position.index
     ))
 }
@@ -219,10 +218,9 @@ pub(super) async fn refuse_lost_host(
     let own_key = state.nodes.get(&node).and_then(|it| join_key(&it.public_key_sha256));
     if own_key.zip(caller.join_key).is_some_and(|(own, callers)| own != callers) {
         handle.lost_hosts().note(node, address.ip());
-        return Err(Status::unavailable(format!(
-            "{}: this host has joined in a history that the managers do not have, and {node} is another host now; run 'shoal leave \
-             --force' here, and join again",
-            Code::HistoryLost
+        return Err(lost_history::refusal(&format!(
+            "this host has joined in a history that the managers do not have, and {node} is another host now; run 'shoal leave \
+             --force' here, and join again"
         )));
     }
     if is_known(&state) {
