@@ -33,9 +33,13 @@ pub(super) async fn trace(
         tokio::join!(join_all(requests), async { if is_brief { None } else { Some(addresses(&url.host).await) } });
     let ends = pb::TraceReply { from: url.to_string(), to: routed.address().to_owned(), ..Default::default() };
     let mut reply = routed.judge(&answers, addresses.as_ref(), clock::now()).reply(ends);
-    let failed = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).find(|it| it.status >= 502);
+    let failed_from = |status| {
+        let failed = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).find(|it| it.status >= status);
+        failed.and_then(|it| it.task.as_deref()).unwrap_or_default()
+    };
+    reply.failed_task = Some(failed_from(500).to_owned());
     if reply.code == Code::RouteUnanswered.as_str()
-        && let Some((task, port)) = routed.task(failed.and_then(|it| it.task.as_deref()).unwrap_or_default())
+        && let Some((task, port)) = routed.task(failed_from(502))
         && let Some(address) = task.endpoints.iter().flat_map(|it| it.addresses()).find(|ip| ip.is_ipv4())
     {
         // A packet from the task to itself shows whether it listens.
@@ -44,10 +48,13 @@ pub(super) async fn trace(
             reply.hops.extend(packet.hops);
             if !packet.arrived {
                 (reply.code, reply.message, reply.remedy) = (packet.code, packet.message, packet.remedy);
+                reply.failed_task = Some(task.name());
             }
         }
     }
     // A canary of another stack may have answered.
-    known.redact(reply.hops.iter_mut().map(|hop| &mut hop.saw).chain([&mut reply.message]));
+    known.redact(
+        reply.hops.iter_mut().map(|hop| &mut hop.saw).chain([&mut reply.message]).chain(&mut reply.failed_task),
+    );
     Ok(reply)
 }

@@ -60,12 +60,14 @@ impl Answered {
     async fn canary_fault(&self, client: &Client, service: &str, route: Route) -> Option<String> {
         let url = url(&route).filter(|url| self.0.contains(url))?;
         let requests = CANARY_REQUESTS * 100 / route.weight.map(u32::from).filter(|weight| *weight > 0)?;
-        let (own, end) = (format!(" {service}."), Instant::now() + ERRORS_MAX);
+        let end = Instant::now() + ERRORS_MAX;
         loop {
             let mut fault = None;
             for _ in 0..requests {
-                if let Answer::Error(why) | Answer::None(why) = ask(client, &url).await {
-                    fault = Some(why).filter(|why| why.contains(&own));
+                if let Some(reply) = trace(client, &url).await.filter(|reply| has_failed_at(reply, service))
+                    && let Answer::Error(why) | Answer::None(why) = answer(reply)
+                {
+                    fault = Some(why);
                 }
                 if fault.is_some() || Instant::now() > end + ERRORS_MAX {
                     break;
@@ -111,10 +113,24 @@ fn urls(spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {
     routes(spec).filter_map(|route| url(&route))
 }
 
-async fn ask(client: &Client, url: &str) -> Answer {
+async fn trace(client: &Client, url: &str) -> Option<pb::TraceReply> {
     let asked = pb::TraceRequest { from: url.to_owned(), is_brief: true, ..Default::default() };
-    let Ok(reply) = client.diagnosis().trace(asked).await else { return Answer::Unknown };
-    let pb::TraceReply { code, message, .. } = reply.into_inner();
+    Some(client.diagnosis().trace(asked).await.ok()?.into_inner())
+}
+
+async fn ask(client: &Client, url: &str) -> Answer {
+    trace(client, url).await.map_or(Answer::Unknown, answer)
+}
+
+fn has_failed_at(reply: &pb::TraceReply, service: &str) -> bool {
+    match &reply.failed_task {
+        Some(task) => task.rsplit_once('.').is_some_and(|(of, _)| of == service),
+        // Managers before 0.4 name the task only in the message.
+        None => reply.message.contains(&format!(" {service}.")),
+    }
+}
+
+fn answer(pb::TraceReply { code, message, .. }: pb::TraceReply) -> Answer {
     match code.parse() {
         Ok(Code::RouteUnanswered | Code::NothingListens | Code::ListensOnLoopback) => Answer::None(message),
         Ok(Code::RouteFailing) => Answer::Error(message),
@@ -180,4 +196,22 @@ async fn has_ended(client: &Client, service: &pb::Service) -> bool {
     should_serve
         && service.running == 0
         && slots::tasks(client, service).await.is_ok_and(|all| all.iter().any(is_ended))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_canary_is_blamed_only_for_its_own_tasks() {
+        let reply = |failed_task: Option<&str>| pb::TraceReply {
+            message: "on m1, shop_next.1 answers with 500".to_owned(),
+            failed_task: failed_task.map(str::to_owned),
+            ..Default::default()
+        };
+        assert!(has_failed_at(&reply(Some("shop_next.1")), "shop_next") && has_failed_at(&reply(None), "shop_next"));
+        for other in ["", "shop_web.1", "shop_next.old.1"] {
+            assert!(!has_failed_at(&reply(Some(other)), "shop_next"), "{other}");
+        }
+    }
 }
