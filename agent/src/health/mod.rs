@@ -35,23 +35,30 @@ pub(crate) struct HealthReport {
 pub(crate) struct WorkloadCondition {
     /// The container or the service that it concerns. `None` stands for the whole host.
     pub(crate) subject: Option<Publisher>,
+    /// The published port that it concerns.
+    pub(crate) port: Option<u16>,
     pub(crate) condition: Condition,
 }
 
 impl WorkloadCondition {
+    pub(crate) fn of_host(condition: Condition) -> Self {
+        Self { subject: None, port: None, condition }
+    }
+
     pub(crate) fn of_container(id: WorkloadId, condition: Condition) -> Self {
-        Self { subject: Some(Publisher::Container(id)), condition }
+        Self { subject: Some(Publisher::Container(id)), port: None, condition }
     }
 }
 
 impl From<&WorkloadCondition> for pb::Symptom {
-    fn from(WorkloadCondition { subject, condition }: &WorkloadCondition) -> Self {
+    fn from(WorkloadCondition { subject, port, condition }: &WorkloadCondition) -> Self {
         let (workload, service) = match subject {
             Some(Publisher::Container(id)) => (id.0, 0),
             Some(Publisher::Service(id)) => (0, id.0),
             None => (0, 0),
         };
-        Self { code: condition.code().to_owned(), message: condition.message().to_owned(), workload, service }
+        let port = port.map_or(0, u32::from);
+        Self { code: condition.code().to_owned(), message: condition.message().to_owned(), workload, service, port }
     }
 }
 

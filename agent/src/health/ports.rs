@@ -101,6 +101,7 @@ impl Ports {
             let message = format!("{family} connections to port {port} that go on to {vtep} get no answer");
             WorkloadCondition {
                 subject: Some(Publisher::Service(*service)),
+                port: None,
                 condition: Condition::warning(Code::PortDark, &message),
             }
         };

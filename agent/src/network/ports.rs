@@ -139,7 +139,7 @@ impl Ports {
 
     /// A message for each port that cannot be published. A service's port that is bound to one address is left out on hosts that
     /// neither have nor advertise that address.
-    pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Publisher, String)> {
+    pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Publisher, u16, String)> {
         let status = self.status.borrow();
         let mut once = BTreeSet::new();
         let is_of_service = |listener| matches!(self.publisher(listener), Some(Publisher::Service(_)));
@@ -154,7 +154,11 @@ impl Ports {
                 if is_translated(why) { "; a router translates it, so bind the port to the private one" } else { "" };
             format!("port {} is not published here: {why}{hint}", listener.at.port())
         };
-        closed.filter_map(|(listener, why)| Some((self.publisher(listener)?, sentence(listener, why)))).collect()
+        closed
+            .filter_map(|(listener, why)| {
+                Some((self.publisher(listener)?, listener.at.port(), sentence(listener, why)))
+            })
+            .collect()
     }
 
     /// Containers and services with a port that the resolver has not answered for yet.

@@ -32,8 +32,8 @@ pub(crate) struct Converged {
     pub(crate) failed_operations: u32,
     /// Containers that cannot have one of their published ports, and why: mostly, another program of the host has it.
     pub(crate) closed: BTreeMap<WorkloadId, String>,
-    /// A message for each port that cannot be published, with the container or service that it belongs to.
-    pub(crate) taken: Vec<(Publisher, String)>,
+    /// Each port that cannot be published, with the container or service that it belongs to, and a message.
+    pub(crate) taken: Vec<(Publisher, u16, String)>,
     /// The guests that exist. Any other assigned guest has been deleted by its runtime.
     pub(crate) guests: BTreeSet<WorkloadId>,
     /// The workloads that are not ready to start, because the resolver does not listen at one of their published ports yet.

@@ -95,7 +95,7 @@ pub(crate) async fn run(
         let mut conditions = of_network(&converged.borrow());
         conditions.extend(failing);
         let unserved = proxy.borrow().problem.as_ref().map(|why| Condition::warning(Code::ProxyDown, why));
-        conditions.extend(unserved.map(|condition| WorkloadCondition { subject: None, condition }));
+        conditions.extend(unserved.map(WorkloadCondition::of_host));
         conditions.extend(ports.conditions(|node| paths.fails_to(node)));
         conditions.extend(of_containers.iter().cloned());
         conditions.extend(host.history().borrow().conditions.iter().cloned());
@@ -128,7 +128,7 @@ async fn failing_routes(host: &Host, assignment: &Assignment, requests: &mut Req
         let (id, _) =
             rows.find(|(_, row)| row.routes.as_ref().is_some_and(|routes| routes.service.as_str() == name))?;
         let condition = Condition::warning(code, &why);
-        Some(WorkloadCondition { subject: Some(Publisher::Service(*id)), condition })
+        Some(WorkloadCondition { subject: Some(Publisher::Service(*id)), port: None, condition })
     };
     let looping = redirect_loops.iter().filter_map(|RedirectLoop { route, service, sender }| {
         let why = format!("{sender} sends requests for {route} with X-Forwarded-Proto: https, and is not trusted");
@@ -139,7 +139,7 @@ async fn failing_routes(host: &Host, assignment: &Assignment, requests: &mut Req
             Code::ProxyOverloaded,
             "its proxy has refused or cut off visitors in the last 2 minutes",
         );
-        WorkloadCondition { subject: None, condition }
+        WorkloadCondition::of_host(condition)
     });
     let failing = requests.failing().filter_map(|(name, why)| condition(Code::RouteFailing, name, why));
     failing.chain(looping).chain(lack).collect()
@@ -199,11 +199,14 @@ pub(super) fn paused(host: &Host, id: WorkloadId) -> Option<WorkloadCondition> {
 }
 
 fn of_network(converged: &Converged) -> Vec<WorkloadCondition> {
-    let taken = converged.taken.iter().map(|(holder, message)| (Some(*holder), Code::PortTaken, message));
+    let taken = converged.taken.iter().map(|(holder, port, message)| WorkloadCondition {
+        subject: Some(*holder),
+        port: Some(*port),
+        condition: Condition::warning(Code::PortTaken, message),
+    });
     // The reconciler has retried each failure several times. Only the first is reported, because the others usually follow.
-    let failed = converged.failures.values().take(1).map(|it| (None, Code::KernelDiffers, &it.why));
-    let all = failed.chain(taken);
-    all.map(|(subject, code, why)| WorkloadCondition { subject, condition: Condition::warning(code, why) }).collect()
+    let failed = converged.failures.values().take(1).map(|it| Condition::warning(Code::KernelDiffers, &it.why));
+    failed.map(WorkloadCondition::of_host).chain(taken).collect()
 }
 
 async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<WorkloadCondition> {

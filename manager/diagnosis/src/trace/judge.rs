@@ -203,12 +203,16 @@ impl<'a> Probe<'a> {
     }
 
     fn taken(&self, ingress: &End, service: u64, to: &Backend) -> Option<String> {
-        // The wire format has no field for the port, so only the message tells the ports of one workload apart.
-        let port = format!("port {} ", self.route.port);
+        let port = self.route.port;
+        let has_port = |it: &pb::Symptom| match it.port {
+            // Hosts before 0.4 name it only in the message.
+            0 => it.message.starts_with(&format!("port {port} ")),
+            reported => reported == u32::from(port),
+        };
         let mut conditions =
             self.evidence.report(ingress.node)?.symptoms.iter().filter(|it| it.code == Code::PortTaken.as_str());
         let is_its = |it: &&pb::Symptom| {
-            it.message.starts_with(&port) && it.service == service && (service != 0 || it.workload == to.end.workload())
+            has_port(it) && it.service == service && (service != 0 || it.workload == to.end.workload())
         };
         conditions.find(is_its).map(|it| it.message.clone())
     }
