@@ -79,7 +79,7 @@ impl Level {
     /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots. 7: hosts report the mounts of
     /// tasks, data keeps its history and its owner, an address has one holder on its LAN, a port keeps its address family,
     /// hosts can be members of overlays, slots judge hosts by results, the log has timelines, and a node is one machine. 8: a job
-    /// of a first deploy is retried while its dependency starts.
+    /// of a first deploy is retried while its dependency starts, and a service with an inherited health check can complete.
     pub const KNOWN: Self = Self(8 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
@@ -135,6 +135,7 @@ impl Level {
     pub const FOLLOWS_COMPOSE: Self = Self(7);
     pub const HAS_ROUTE_OPTIONS: Self = Self(7);
     pub const RETRIES_FIRST_RUNS: Self = Self(8);
+    pub const COMPLETES_WITH_CHECK: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

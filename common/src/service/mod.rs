@@ -169,6 +169,14 @@ impl<N> ServiceSpec<N> {
         self.job.is_none() && (is_checked || !self.publish.is_empty() || !self.routes.is_empty())
     }
 
+    /// Whether an exit with 0 is a fault. That holds for servers, except that a command which runs once often inherits the health
+    /// check of a server, and its file then says `restart: "no"`.
+    pub fn must_go_on(&self) -> bool {
+        let may_run_once =
+            self.restart.condition == RestartCondition::None && self.publish.is_empty() && self.routes.is_empty();
+        self.is_server() && !may_run_once
+    }
+
     /// The mounts of all containers of a task.
     pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
         self.containers().flat_map(|container| &container.mounts)

@@ -26,7 +26,7 @@ use std::{
 
 pub use later::{LaterFailure, later_failure};
 use reported::Slot;
-pub use reported::{may_end, why_ended};
+pub use reported::why_ended;
 pub(crate) use reported::{monitor, restart};
 pub use summary::{Summary, TaskLine};
 

@@ -90,7 +90,7 @@ fn after_end(task: &Task, service: &Service) -> SlotState {
     let is_final = task.status.state == TaskState::Complete
         && service.spec.restart.condition != RestartCondition::Any
         && (task.spec_version == service.spec_version || is_paused);
-    match (is_final, service.spec.is_server()) {
+    match (is_final, service.spec.must_go_on()) {
         (true, false) => SlotState::Completed,
         // The orchestrator takes an exit with 0 for a completion, and the clients of a server do not. An update counts it as a failure.
         (true, true) if service.update_under_way().is_none() => SlotState::Ended,

@@ -25,7 +25,7 @@ pub(crate) fn with_states<'t>(service: &pb::Service, tasks: &'t [pb::Task]) -> C
         let id = newest.entry(it.slot).or_default();
         *id = it.task.id.max(*id);
     }
-    let (condition, is_server) = (restart(service), typed(service).is_some_and(|spec| spec.is_server()));
+    let (condition, must_go_on) = (restart(service), typed(service).is_some_and(|spec| spec.must_go_on()));
     let is_updating =
         service.update.as_ref().and_then(|it| it.state.parse().ok()).is_some_and(UpdateState::is_under_way);
     let state = |it: ParsedTask<'_>| match it.state {
@@ -34,7 +34,7 @@ pub(crate) fn with_states<'t>(service: &pb::Service, tasks: &'t [pb::Task]) -> C
         _ if it.task.is_unknown && it.task.is_blocked => SlotState::Stranded,
         TaskState::Pending if !it.message().is_empty() && lost.contains(&it.slot) => SlotState::Stranded,
         TaskState::Running if !it.task.is_unknown => SlotState::Serving,
-        TaskState::Complete if condition != RestartCondition::Any && !is_server => SlotState::Completed,
+        TaskState::Complete if condition != RestartCondition::Any && !must_go_on => SlotState::Completed,
         TaskState::Complete if condition != RestartCondition::Any && !is_updating => SlotState::Ended,
         state if state.is_terminal() && (service.next_run_ms > 0 || service.has_completed_before) => SlotState::Past,
         _ => SlotState::Starting,

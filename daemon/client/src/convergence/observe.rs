@@ -14,7 +14,7 @@ use std::{
 use super::{
     Ended, FAILURES, SETTLE, Update, Verdict, Watch,
     derived::with_states,
-    reported::{ParsedTask, Slot, may_end, monitor, next_check, restart, why_ended},
+    reported::{ParsedTask, Slot, monitor, next_check, restart, why_ended},
     summary::{Summary, TaskLine},
 };
 
@@ -138,7 +138,7 @@ impl Watch {
     fn do_without(&self, service: &pb::Service, tasks: &mut Vec<ParsedTask<'_>>) -> Vec<String> {
         let is_live = |t: &ParsedTask<'_>| t.wanted && !t.state.is_terminal() && !t.task.is_unknown;
         let has_left = |t: &ParsedTask<'_>| t.task.slot_state() == SlotState::Ended && t.state == TaskState::Complete;
-        let is_excused = count(tasks.iter().filter(|t| has_left(t)).count()) < service.wanted || may_end(service);
+        let is_excused = count(tasks.iter().filter(|t| has_left(t)).count()) < service.wanted;
         let left = tasks.extract_if(.., |t| is_excused && has_left(t));
         let mut described =
             BTreeMap::from_iter(left.map(|t| (t.slot, format!("{} has ended: {SERVER_HAS_ENDED}", t.task.name))));

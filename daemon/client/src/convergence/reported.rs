@@ -70,10 +70,3 @@ pub(crate) fn restart(service: &pb::Service) -> RestartCondition {
     let policy = service.spec.as_ref().and_then(|spec| spec.restart.as_ref());
     policy.and_then(|policy| policy.condition.parse().ok()).unwrap_or(RestartCondition::Any)
 }
-
-/// Whether an exit with 0 fails no deploy, although the slot counts as ended. A command that runs once often inherits the health
-/// check of a server, and its file then says `restart: "no"`.
-pub fn may_end(service: &pb::Service) -> bool {
-    restart(service) == RestartCondition::None
-        && service.spec.iter().all(|it| it.publish.is_empty() && it.routes.is_empty())
-}

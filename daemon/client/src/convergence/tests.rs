@@ -328,7 +328,6 @@ fn a_server_that_ends_with_0_fails_the_wait_unless_another_replica_goes_on() {
         waits(&verdict_after(5, &[(0, reply(5, 5, 2, "on-failure", vec![ended()]))], 0)),
         "a scaling has added a slot"
     );
-    assert_eq!(verdict_after(5, &[(0, reply(5, 5, 1, "none", vec![ended()]))], 1000), Verdict::Converged);
 
     let other = said(pb::SlotState::Serving, task(2, 2, 5, D::Running, S::Running, ""));
     let mut watch = Watch::new(5, None, T0);

@@ -121,7 +121,7 @@ impl<'u> Update<'u> {
             || (policy.max_attempts > 0 && failed.len() > policy.max_attempts as usize);
         let has_passed = proven.is_some()
             || own().any(|view| self.has_done_its_work(view))
-            || (restart::has_completed(self.service, history) && is_new(&history.last()) && !self.service.spec.is_server())
+            || (restart::has_completed(self.service, history) && is_new(&history.last()) && !self.service.spec.must_go_on())
             // A slot that has never had a host was no better off before.
             || history.tasks().iter().all(|view| view.task.node.is_none()) && history.current().is_some();
         let progress = match serving {
@@ -160,7 +160,7 @@ impl<'u> Update<'u> {
     /// from time to time, and a host may reboot.
     fn has_done_its_work(&self, view: &TaskView<'_>) -> bool {
         view.ended_by_itself()
-            && !(self.service.spec.is_server() && restart::is_complete(self.service, view))
+            && !(self.service.spec.must_go_on() && restart::is_complete(self.service, view))
             && !matches!(view.task.status.state, TaskState::Failed | TaskState::Rejected)
             && lifetime(view).is_some_and(|ran| ran >= self.watch)
     }
@@ -168,7 +168,7 @@ impl<'u> Update<'u> {
     fn has_failed(&self, view: &TaskView<'_>) -> bool {
         view.task.status.state == TaskState::Unhealthy
             || is_attempt(self.service.spec_version, view)
-                && (self.service.spec.is_server() || !restart::is_complete(self.service, view))
+                && (self.service.spec.must_go_on() || !restart::is_complete(self.service, view))
     }
 
     /// Pauses the update or rolls it back, if more slots have failed than the policy tolerates.

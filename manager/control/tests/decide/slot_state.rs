@@ -26,6 +26,7 @@ fn an_end_means_what_the_policy_and_the_clients_of_the_service_expect() {
     for (condition, is_checked, end, expected) in [
         (OnFailure, false, TaskState::Complete, SlotState::Completed),
         (OnFailure, true, TaskState::Complete, SlotState::Ended),
+        (None, true, TaskState::Complete, SlotState::Completed),
         (Any, true, TaskState::Complete, SlotState::Starting),
         (OnFailure, false, TaskState::Failed, SlotState::Starting),
         (None, false, TaskState::Failed, SlotState::Ended),

@@ -606,6 +606,20 @@ fn a_rollback_repeats_a_pruned_job_only_if_that_version_had_not_completed() {
 }
 
 #[test]
+fn a_migration_that_inherits_a_health_check_completes_and_no_rollback_repeats_it() {
+    let mut lab = Lab::new(1);
+    for image in ["old", "new"] {
+        let mut migration = migration(image, false);
+        migration.container.health.test = Some(shoal_common::health::HealthTest::Shell("true".to_owned()));
+        up(&mut lab, &[&migration]);
+        assert_eq!(images(&lab, "shop_migrate"), [image]);
+        end_migration(&mut lab, TaskState::Complete);
+    }
+    go_back(&mut lab, None);
+    assert_eq!(images(&lab, "shop_migrate"), [""; 0]);
+}
+
+#[test]
 fn a_completion_outlasts_a_stop_but_not_a_new_start_as_a_worker() {
     for runs_again in [false, true] {
         let mut lab = Lab::new(1);

@@ -196,7 +196,7 @@ impl State {
             let has_completed = |task: &Task| {
                 (task.status.state, task.desired) == (TaskState::Complete, DesiredState::Running)
                     && knows_ends
-                    && service.can_complete()
+                    && service.can_complete(self.level)
             };
             let is_new =
                 |task: &&Task| (task.is_serving() || has_completed(task)) && task.spec_version == service.spec_version;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use shoal_common::{
-    LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
+    Level, LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
     file::{FileKind, FileName},
     owner::Owner,
     service::{IngressPort, Milestone, ServiceSpec, UpdateState},
@@ -199,9 +199,10 @@ impl Service {
     }
 
     /// Whether the service has done its work when its tasks have ended with 0. A project's migration need not be a job.
-    pub(crate) fn can_complete(&self) -> bool {
+    pub(crate) fn can_complete(&self, level: Level) -> bool {
+        let goes_on = if level >= Level::COMPLETES_WITH_CHECK { self.spec.must_go_on() } else { self.spec.is_server() };
         let restarts = self.spec.restart.condition == shoal_common::service::RestartCondition::Any;
-        self.spec.job.is_some() || !(self.spec.is_server() || restarts)
+        self.spec.job.is_some() || !(goes_on || restarts)
     }
 
     /// Whether the service is a job between two runs.

@@ -4,7 +4,7 @@
 use futures::future::join_all;
 use shoal_client::{
     Client,
-    convergence::{LaterFailure, later_failure, may_end, why_ended},
+    convergence::{LaterFailure, later_failure, why_ended},
     findings::last_words,
     slots,
 };
@@ -190,8 +190,7 @@ async fn lasting_failure(client: &Client, name: &str, deployed: &pb::Service, co
 
 /// Whether the service has ended for good while `up` waited for others.
 async fn has_ended(client: &Client, service: &pb::Service) -> bool {
-    let is_ended =
-        |task: &pb::Task| task.slot_state() == pb::SlotState::Ended && (task.is_blocked || !may_end(service));
+    let is_ended = |task: &pb::Task| task.slot_state() == pb::SlotState::Ended;
     let should_serve = service.wanted > 0 && service.spec.as_ref().is_some_and(|spec| spec.job.is_none());
     should_serve
         && service.running == 0

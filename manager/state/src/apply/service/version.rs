@@ -42,7 +42,7 @@ impl State {
     }
 
     fn counts_as_job(&self, service: &Service) -> bool {
-        service.spec.job.is_some() || (self.level >= Level::FOLLOWS_COMPOSE && service.can_complete())
+        service.spec.job.is_some() || (self.level >= Level::FOLLOWS_COMPOSE && service.can_complete(self.level))
     }
 
     /// Whether each slot of a job has completed with this version.

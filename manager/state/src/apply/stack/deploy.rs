@@ -96,7 +96,7 @@ impl State {
 
     /// Call this before a service is changed or removed, because only its tasks show that it has completed.
     pub(in crate::apply) fn remember_completion(&mut self, service: &Service) {
-        let counts = self.level >= Level::LISTS_RELEASES && service.can_complete() && !service.is_scheduled();
+        let counts = self.level >= Level::LISTS_RELEASES && service.can_complete(self.level) && !service.is_scheduled();
         let Some(stack) = service.owner.as_ref().map(|owner| &owner.stack).filter(|_| counts) else { return };
         // A worker that has ended with 0 once, and was started again, must return with a rollback.
         let serves = |task: &Task| task.is_serving() && task.spec_version == service.spec_version;
