@@ -90,6 +90,7 @@ fn web() -> pb::Service {
         has_completed_before: false,
         pending_routes: Vec::new(),
         may_convert_data: None,
+        discards_unnamed: false,
         update: Some(pb::UpdateStatus {
             good_version: 0,
             excused_nodes: Vec::new(),

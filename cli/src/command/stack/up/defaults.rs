@@ -1,7 +1,10 @@
 //! What `up` gives a service where its file is silent. A service keeps the defaults of the release that deployed it first, so an
 //! upgrade changes no behaviour, and a key that is deleted returns to the same default.
 
-use shoal_client::{Client, state::Outcome};
+use shoal_client::{
+    Client,
+    state::{ClaimExt as _, Outcome},
+};
 use shoal_common::{
     name::Labels,
     service::RestartCondition,
@@ -17,7 +20,7 @@ use super::layout::Deployed;
 /// `specs` have the defaults of release 0.3 so far. `follows_compose` says that all hosts know that release's settings.
 pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, follows_compose: bool) {
     for spec in specs {
-        let defaults = deployed.service(spec).map_or(Defaults::V0_4, |it| Defaults::of(&it.labels));
+        let defaults = defaults_of(spec, deployed);
         let file = &stack.project.services[spec.name.as_str()].up;
         defaults.note(&mut spec.labels);
         if defaults == Defaults::V0_2 {
@@ -25,6 +28,10 @@ pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, foll
                 let restarts_all = file.has_deploy && spec.job.is_none();
                 spec.restart.condition = if restarts_all { RestartCondition::Any } else { RestartCondition::OnFailure };
             }
+            // A broken release goes back at once, unless it may be converting data.
+            let mut claims = deployed.claims.iter();
+            spec.update.waits_for_health &= spec.mounts().any(|it| !it.read_only && it.claimed_source().is_some())
+                || claims.any(|it| it.used && it.service() == spec.name.as_str());
         } else if follows_compose {
             RESOLVE_SELF.turn_on(&mut spec.labels);
         }
@@ -37,6 +44,15 @@ pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, foll
         if replaces_unhealthy {
             REPLACE_UNHEALTHY.turn_on_by_default(&mut spec.labels);
         }
+    }
+}
+
+fn defaults_of(spec: &Spec, deployed: &Deployed) -> Defaults {
+    match deployed.service(spec) {
+        None => Defaults::V0_4,
+        // That command leaves no label either, and `up` of 0.3 gave such a service its own defaults.
+        Some(_) if deployed.of_stack_deploy.contains(spec.name.as_str()) => Defaults::V0_3,
+        Some(it) => Defaults::of(&it.labels),
     }
 }
 
@@ -53,7 +69,8 @@ pub(super) struct Unmarked(BTreeMap<String, Labels>);
 impl Unmarked {
     /// Call this before `up` adds labels of its own.
     pub(super) fn of(specs: &[Spec], deployed: &Deployed) -> Self {
-        let unmarked = specs.iter().filter(|it| deployed.service(it).is_some_and(|it| !setting::is_of_up(&it.labels)));
+        let is_unmarked = |spec: &Spec| deployed.service(spec).is_some_and(|it| !setting::is_of_up(&it.labels));
+        let unmarked = specs.iter().filter(|it| is_unmarked(it) && defaults_of(it, deployed) == Defaults::V0_2);
         Self(unmarked.map(|spec| (spec.name.to_string(), spec.labels.clone())).collect())
     }
 
@@ -99,7 +116,7 @@ mod tests {
         let stack = loaded.project.in_stack("shop").unwrap();
         let mut specs = draft(&stack, &|_| Ok(Vec::new())).specs;
         let before = labels.map(|labels| Spec { labels, ..specs[0].clone() });
-        apply(&mut specs, &stack, &Deployed { specs: Vec::from_iter(before), claims: Vec::new() }, true);
+        apply(&mut specs, &stack, &Deployed { specs: Vec::from_iter(before), ..Default::default() }, true);
         specs.remove(0)
     }
 
@@ -121,6 +138,23 @@ mod tests {
             let edited = origins().map(|it| up("restart: always, deploy: {labels: {shoal.resolve-self: x}}", it));
             assert_eq!(edited.map(|it| up(keys, Some(it.labels)).restart.condition), expected, "{keys}");
         }
+    }
+
+    #[test]
+    fn a_broken_release_of_a_0_2_service_is_only_waited_for_if_it_has_data() {
+        let waits = |spec: Spec| (spec.update.waits_for_health, spec.update.stays_on_data);
+        assert_eq!(origins().map(|it| waits(up("init: true", it))), [(false, true), (true, true), (true, true)]);
+        assert_eq!(origins().map(|it| waits(up("volumes: ['/srv/db:/db']", it))), [(true, true); 3]);
+    }
+
+    #[test]
+    fn a_service_that_stack_deploy_has_changed_is_not_taken_for_one_of_0_2() {
+        let spec = Spec { labels: Labels::new(), ..up("init: true", None) };
+        let of = |discards_unnamed| {
+            let service = pb::Service { spec: Some(spec.clone().into()), discards_unnamed, ..Default::default() };
+            defaults_of(&spec, &Deployed::of(&[service], Vec::new()))
+        };
+        assert_eq!([of(false), of(true)], [Defaults::V0_2, Defaults::V0_3]);
     }
 
     #[test]

@@ -33,11 +33,18 @@ pub(super) struct Deployed {
     pub(super) specs: Vec<Spec>,
     /// They outlast services, so they also know the volumes of a stack that was removed.
     pub(super) claims: Vec<pb::Claim>,
+    /// The names of the services that `stack deploy` has deployed last, since release 0.3.
+    pub(super) of_stack_deploy: BTreeSet<String>,
 }
 
 impl Deployed {
     pub(super) fn of(services: &[pb::Service], claims: Vec<pb::Claim>) -> Self {
-        Self { specs: services.iter().filter_map(|it| it.spec.clone()?.try_into().ok()).collect(), claims }
+        let discarding = services.iter().filter(|it| it.discards_unnamed);
+        Self {
+            specs: services.iter().filter_map(|it| it.spec.clone()?.try_into().ok()).collect(),
+            claims,
+            of_stack_deploy: discarding.filter_map(|it| Some(it.spec.as_ref()?.name.clone())).collect(),
+        }
     }
 
     pub(super) fn service(&self, spec: &Spec) -> Option<&Spec> {
