@@ -43,9 +43,8 @@ keys! {
         pub waits_for_health: bool,
         pub stays_on_data: bool,
         pub has_failure_action: bool,
-        /// Whether the file has `restart` or a `restart_policy`.
-        pub has_restart: bool,
-        pub has_deploy: bool,
+        /// Whether the file names no restart condition where the defaults of releases differ: for a job, or beside `deploy`.
+        pub leaves_restart_open: bool,
         pub always_pulls: bool,
         pub never_pulls: bool,
         /// Braces that name no node, service or task are no template.

@@ -70,6 +70,9 @@ fn restore_choices(service: &mut Node) {
             *service.slot("pull_policy") = Node::text(policy, &choices.at);
         }
     }
+    if is_chosen("leaves_restart_open") {
+        service.slot("deploy").take("restart_policy");
+    }
     // Batches double only if the file names no order.
     if is_chosen("doubles") {
         service.slot("deploy.update_config").take("order");
@@ -98,6 +101,8 @@ mod tests {
             "volumes: ['/srv/$$hop/a:/a', '/b:/b:ro,rslave', {type: bind, source: /c, target: /c}]",
             "pull_policy: never, command: 'echo $$PWD'",
             "pull_policy: daily",
+            "deploy: {replicas: 2}",
+            "deploy: {}",
             "build: ./app, platform: linux/arm64",
             "x-shoal-routes: ['a.test:80']",
             "depends_on: {db: {condition: service_completed_successfully}}",

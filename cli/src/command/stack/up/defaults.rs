@@ -24,9 +24,9 @@ pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, foll
         let file = &stack.project.services[spec.name.as_str()].up;
         defaults.note(&mut spec.labels);
         if defaults == Defaults::V0_2 {
-            if !file.has_restart {
-                let restarts_all = file.has_deploy && spec.job.is_none();
-                spec.restart.condition = if restarts_all { RestartCondition::Any } else { RestartCondition::OnFailure };
+            if file.leaves_restart_open {
+                spec.restart.condition =
+                    if spec.job.is_none() { RestartCondition::Any } else { RestartCondition::OnFailure };
             }
             // A broken release goes back at once, unless it may be converting data.
             let mut claims = deployed.claims.iter();
@@ -59,7 +59,7 @@ fn defaults_of(spec: &Spec, deployed: &Deployed) -> Defaults {
 /// The jobs that `up` does not repeat only because they may have done half of their work.
 pub(super) fn retried_jobs(request: &pb::DeployStackRequest, stack: &Stack) -> Vec<String> {
     let jobs = request.services.iter().filter(|spec| spec.job.is_some()).map(|spec| spec.name.clone());
-    jobs.filter(|name| !stack.project.services[name].up.has_restart).collect()
+    jobs.filter(|name| stack.project.services[name].up.leaves_restart_open).collect()
 }
 
 /// The services that are as release 0.2 has deployed them, each with the labels that its file gives it.
