@@ -139,7 +139,8 @@ fn network_mode(service: &mut Node, loader: &mut Loader<'_>) -> Option<String> {
             Some(mode.to_owned())
         }
         mode if mode.starts_with("service:") || mode.starts_with("container:") => {
-            let advice = "let the services share a network; they find each other by name";
+            let advice = "run both in one task with `shoal service create --sidecar`; if they only share a network, \
+                          this service's traffic bypasses a VPN that the other one runs";
             loader.report.error(&node.at, format!("network_mode {mode} is not supported"), advice);
             None
         }
