@@ -338,6 +338,7 @@ mod tests {
                 // Two hosts may each have a container with the same name.
                 user(15, "by-hand", "container", "10.0.1.6", ""),
             ],
+            reservations: Vec::new(),
             scope: "cluster".into(),
             node_name: String::new(),
             hosts: Vec::new(),

@@ -91,6 +91,7 @@ pub(super) fn network(state: &State, network: &Network, users: Vec<pb::NetworkUs
         subnets: subnets(network),
         created_ms: network.created.0,
         users,
+        reservations: Vec::new(),
         hosts: hosts(state, network),
         mtu: network_mtu(state, network).map_or(0, Mtu::get),
         policy: policy(state, network),
