@@ -136,6 +136,7 @@ impl Level {
     pub const HAS_ROUTE_OPTIONS: Self = Self(7);
     pub const RETRIES_FIRST_RUNS: Self = Self(8);
     pub const COMPLETES_WITH_CHECK: Self = Self(8);
+    pub const AVOIDS_SURROUNDINGS: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {
