@@ -337,5 +337,6 @@ fn initialised(done: &Initialised) -> pb::InitReply {
         worker_token: done.worker_token.to_string(),
         manager_token: done.manager_token.to_string(),
         manager_addr: done.control_addr.to_string(),
+        warnings: done.warnings.clone(),
     }
 }

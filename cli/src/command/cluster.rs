@@ -59,8 +59,9 @@ async fn warn_of_translation(client: &Client) {
     }
 }
 
-/// Prints how other hosts join.
+/// Prints the daemon's warnings, and how other hosts join.
 pub(super) fn invite(r: &pb::InitReply) -> Result<(), Failure> {
+    out::warnings(&r.warnings);
     out::line(format!(
         "\nTo add a worker, run on another host:\n\n    shoal join --token {} {addr}\n\n\
          To add a manager, run on another host:\n\n    shoal join --token {} {addr}\n",

@@ -96,6 +96,7 @@ pub(crate) struct Initialised {
     pub(crate) worker_token: JoinToken,
     pub(crate) manager_token: JoinToken,
     pub(crate) control_addr: SocketAddr,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The cluster part of `shoal info`.
@@ -294,7 +295,8 @@ impl Cluster {
         *active = Some(self.activate(credentials, joined, description, listener, Some(founded.manager)));
         // Wait for the manager, because the user's next command may need it.
         self.handle.settled().await;
-        Ok(Initialised { node, worker_token: founded.worker_token, manager_token: founded.manager_token, control_addr })
+        let (worker_token, manager_token) = (founded.worker_token, founded.manager_token);
+        Ok(Initialised { node, worker_token, manager_token, control_addr, warnings: Vec::new() })
     }
 
     /// Marks the membership as complete once the identity is stored. Without this, a host that loses its identity later

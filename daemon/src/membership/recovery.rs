@@ -136,7 +136,7 @@ impl Cluster {
         let (workers, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
             others.into_iter().partition(|(other, _)| survey.answering.contains(other));
         tracing::warn!(%node, ?workers, ?removed, "this manager continues the cluster alone");
-        let manager = Initialised { node, worker_token, manager_token, control_addr };
+        let manager = Initialised { node, worker_token, manager_token, control_addr, warnings: Vec::new() };
         Ok(Continued { manager, workers: shown(workers), removed: shown(removed) })
     }
 
