@@ -134,6 +134,7 @@ impl Level {
     pub const GUARDS_CERTIFICATES: Self = Self(7);
     pub const FOLLOWS_COMPOSE: Self = Self(7);
     pub const HAS_ROUTE_OPTIONS: Self = Self(7);
+    pub const WATCHES_SIDECARS: Self = Self(8);
     pub const RETRIES_FIRST_RUNS: Self = Self(8);
     pub const COMPLETES_WITH_CHECK: Self = Self(8);
     pub const AVOIDS_SURROUNDINGS: Self = Self(8);

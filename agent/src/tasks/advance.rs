@@ -132,7 +132,7 @@ impl Tasks {
                     }
                 }
             }
-            // A sidecar is reported as part of its task.
+            // A sidecar is reported after its task, by `report_sidecars`.
             Some(Assigned::Container(_)) if is_sidecar => {}
             // Do not report the removal while the container's network namespace still has its addresses: after that report, the
             // managers give the addresses and the name to other containers.

@@ -68,6 +68,8 @@ pub(super) struct Life {
     pub(super) waits_for: Option<String>,
     /// The last reported problem of one of this task's sidecars.
     pub(super) sidecar_problem: Option<String>,
+    /// Set for a sidecar while its task runs.
+    pub(super) stability: Option<Stability>,
     /// The restart state of a standalone container.
     pub(super) run: Run,
     pub(super) examined: Examined,
@@ -103,6 +105,16 @@ pub(super) struct Checks {
     pub(super) started_at_ms: u64,
     /// `None` if the container has no health check, or must stop.
     pub(super) watch: Option<HealthMonitor>,
+}
+
+/// How a sidecar has fared since its task began to run.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stability {
+    /// How often it has exited, also before that.
+    pub(super) exits: u32,
+    pub(super) is_failing: bool,
+    /// When it stops failing, if it goes on running.
+    pub(super) recovers_at: Option<Instant>,
 }
 
 /// The restart state of a standalone container since the user last started it.
@@ -175,6 +187,7 @@ impl Default for Life {
             grace: ContainerSpec::DEFAULT_STOP_GRACE,
             waits_for: None,
             sidecar_problem: None,
+            stability: None,
             run: Run::new(0, 0),
             examined: Examined::default(),
             waits: false,
@@ -212,6 +225,17 @@ impl Run {
             self.pause.reset();
             self.endings = 0;
         }
+    }
+
+    /// When the running container counts as stable.
+    pub(super) fn stable_at(&self) -> Option<Instant> {
+        self.running_since.map(|since| since + STABLE_AFTER)
+    }
+
+    /// Lets a container that waits for its restart start now, and resets the backoff.
+    pub(super) fn end_pause(&mut self, now: Instant) {
+        self.pause.reset();
+        self.restart_at = self.restart_at.map(|_| now);
     }
 
     /// Whether the container is in a crash loop.
@@ -255,6 +279,7 @@ impl Life {
         } else {
             // The task is no longer assigned, so it waits for no network.
             self.unwired_since = None;
+            self.stability = None;
         }
         match container {
             Some(ContainerState::Running { .. }) => self.run.note_running(now),
@@ -276,6 +301,7 @@ impl Life {
             self.wire_deadline(),
             self.drain.map(|drain| drain.due()),
             self.run.restart_at,
+            self.stability.and_then(|it| it.recovers_at),
             self.examined.again_at,
             self.watch().and_then(HealthMonitor::due),
         ];

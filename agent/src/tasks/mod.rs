@@ -20,6 +20,7 @@ mod preparations;
 mod resume;
 mod routed;
 mod shared;
+mod sidecar;
 mod socket;
 mod status;
 mod step;
@@ -374,6 +375,7 @@ impl Tasks {
             }
             self.advance(id, &assignment, &containers, &sharing, kept.contains(&id));
             self.explain(id, &assignment, containers.get(&id));
+            self.report_sidecars(id, &assignment, &containers, &sharing);
             if let Some(life) = self.lives.get_mut(&id) {
                 life.steady = steady.filter(|_| is_quiet && life.waits && !life.run.is_renamed);
             }

@@ -123,18 +123,21 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
                 continue;
             }
         };
+        let report = ContainerReport {
+            node,
+            container: report.container,
+            start: report.start,
+            phase: report.phase,
+            message: report.message,
+            exit_code: report.exit_code,
+            restarts: report.restarts,
+            health: report.health,
+            unstarted: report.unstarted,
+        };
         match state.containers.get(&report.container).map(|c| c.node) {
-            Some(owner) if owner == node => rows.containers.push(ContainerReport {
-                node,
-                container: report.container,
-                start: report.start,
-                phase: report.phase,
-                message: report.message,
-                exit_code: report.exit_code,
-                restarts: report.restarts,
-                health: report.health,
-                unstarted: report.unstarted,
-            }),
+            Some(owner) if owner == node => rows.containers.push(report),
+            // A host repeats its reports of sidecars, because its assignment does not show them.
+            None if state.sidecar_news(&report).is_some() => rows.containers.push(report),
             Some(_) => left_out("containers", n, &format_args!("{} is on another node", report.container)),
             // The container was removed. If this manager is only behind, the agent notices the missing report and
             // repeats it.

@@ -99,8 +99,8 @@ pub(crate) fn container_assignment(state: &State, container: &Container) -> Cont
     }
 }
 
-/// A sidecar is a container that shares the network of its task. Its host decides when it runs, and reports nothing about
-/// it.
+/// A sidecar is a container that shares the network of its task. Its host decides when it runs, and reports only whether
+/// it is failing.
 pub(crate) fn sidecar_assignment(task: &Task, sidecar: &Sidecar) -> ContainerAssignment {
     let Sidecar { name, container, resources } = sidecar.clone();
     ContainerAssignment {

@@ -91,6 +91,7 @@ impl From<FirstState> for State {
                 route_ports: Default::default(),
                 restart: None,
                 may_waive_lease: false,
+                failed_sidecars: Default::default(),
                 lease_term: Default::default(),
                 may_recover: false,
                 never_pulls: false,

@@ -94,7 +94,7 @@ pub use snapshot::{
     Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Saved, Setup, SlotSnapshots, Snapshots, Undo,
     VolumeHistory,
 };
-pub use task::{Task, TaskSpec, TriedHosts};
+pub use task::{SidecarFailure, Task, TaskSpec, TriedHosts};
 pub use upload::{Upload, UploadName};
 pub use user::{Key, User};
 

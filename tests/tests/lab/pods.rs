@@ -163,6 +163,13 @@ fn each_task_of_a_service_has_its_sidecars() -> anyhow::Result<()> {
         }
         ensure!(tasks()? == before, "{:?}", tasks()?);
 
+        // A release whose sidecar crashes fails, and leaves both replicas with the one that works.
+        let said =
+            lab.shoal("m1", ["service", "update", "--sidecar-add", "--name side page httpd -f -h /nosuch", "web"])?;
+        ensure!(said.stderr.contains("its sidecar side has exited"), "{said}");
+        ensure!(page(lab, "m1", &["web.2"], "http://localhost:81/")? == "web-2");
+        eventually("the first replica has its old sidecar", SETTLE_TIMEOUT, works)?;
+
         // Whoever looks into a task does not keep its address from the next one.
         let debug = ["run", "-d", "--name", "debug", "--network", "container:web.1", "page", "sleep", "1000"];
         lab.shoal("m1", debug)?.success()?;
@@ -201,6 +208,9 @@ fn each_task_of_a_service_has_its_sidecars() -> anyhow::Result<()> {
             ensure!(lines == "side\n", "{lines}");
             Ok(())
         })?;
+        // A sidecar that has always failed holds up no release.
+        lab.shoal("m1", ["service", "update", "--update-monitor", "1s", "--env-add", "A=new", "fails"])?.success()?;
+        ensure!(lab.shoal("m1", ["exec", "fails.1", "sh", "-c", "echo $A"])?.success()? == "new\n");
         lab.shoal("m1", ["service", "rm", "web", "typo", "ends", "fails"])?.success()?;
         eventually("nothing is left of the tasks", SETTLE_TIMEOUT, || {
             let left = lab.exec("w1", ["ip", "netns", "list"])?.success()?;

@@ -17,6 +17,7 @@ mod rebalance;
 mod replace;
 mod replicated;
 mod restart;
+mod sidecar;
 pub(crate) mod silence;
 mod update;
 
@@ -81,7 +82,7 @@ pub(crate) fn decide<'a>(
 ) -> Interest {
     let state = board.state;
     silence::follow(Some(service), tasks, state, now, draft);
-    if claim::claim(tasks, state, draft) {
+    if claim::claim(tasks, state, draft) || sidecar::reject_failed(service, tasks, draft) {
         return Interest::default();
     }
     claim::end_move_leases(service, state, now, draft);

@@ -24,6 +24,7 @@ mod replicated;
 mod restart;
 mod scheduler;
 mod seeded;
+mod sidecars;
 mod silence;
 mod slot_state;
 mod snapshots;

@@ -260,7 +260,10 @@ impl State {
     }
 
     pub(super) fn report_containers(&mut self, entry: Entry, reports: &[ContainerReport]) -> Outcome {
-        let made = reports.iter().filter(|report| self.note_container(entry, report)).count();
+        let made = reports
+            .iter()
+            .filter(|report| self.note_container(entry, report) || self.note_sidecar(entry, report))
+            .count();
         Ok(Reply::Made(made))
     }
 

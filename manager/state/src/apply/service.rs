@@ -6,6 +6,7 @@ mod preparation;
 mod release;
 mod report;
 mod restart;
+mod sidecar;
 mod silence;
 mod task;
 mod update;

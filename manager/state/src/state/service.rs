@@ -8,7 +8,7 @@ use std::{
 };
 
 use shoal_common::{
-    Level, LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
+    Level, LogIndex, Name, NetworkId, ServiceId, TaskId, Timestamp,
     file::{FileKind, FileName},
     owner::Owner,
     service::{IngressPort, Milestone, ServiceSpec, UpdateState},
@@ -165,6 +165,10 @@ pub struct UpdateStatus {
     /// Whether the update began when a service that it needs had only just restarted, and so may not have been ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_restart: bool,
+    /// The sidecars whose failure during the monitor time fails the update: those that it adds or changes, and those that have
+    /// worked in the last good version. A rollback has none.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub watched_sidecars: BTreeSet<Name>,
 }
 
 /// A version of a service that a later one has replaced.

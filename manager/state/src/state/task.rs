@@ -105,6 +105,18 @@ pub struct Task {
     /// See [`shoal_common::assignment::TaskAssignment::restart`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<RestartPolicy>,
+    /// The sidecars that have exited or become unhealthy while the task ran. Empty before level 8.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failed_sidecars: BTreeMap<Name, SidecarFailure>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SidecarFailure {
+    /// When the sidecar's first failure was reported.
+    pub first: Timestamp,
+    /// Whether it has not run for a while since its last failure.
+    pub is_failing: bool,
 }
 
 impl Task {
@@ -125,6 +137,12 @@ impl Task {
     /// The task's sidecars, each with its id.
     pub fn sidecars(&self) -> impl Iterator<Item = (WorkloadId, &Sidecar)> {
         self.sidecars.iter().copied().zip(&self.spec.sidecars)
+    }
+
+    /// Whether this sidecar has failed less than `time` after the task's start.
+    pub fn has_early_failure(&self, sidecar: &Name, time: Duration) -> bool {
+        let failure = self.failed_sidecars.get(sidecar).zip(self.started);
+        failure.is_some_and(|(failure, started)| failure.first.since(started) < time)
     }
 
     /// Whether the task should run and has not ended, so that it occupies its slot.

@@ -163,6 +163,7 @@ fn what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
         good: None,
         answered: None,
         follows_restart: false,
+        watched_sidecars: Default::default(),
         state: UpdateState::RollbackCompleted,
         started: db.updated,
         since: db.updated,

@@ -201,6 +201,7 @@ impl State {
             route_ports: Default::default(),
             restart: self.restart_in_place(&service.spec),
             may_waive_lease: false,
+            failed_sidecars: Default::default(),
             lease_term: Default::default(),
             may_recover: false,
             never_pulls: self.never_pulls(service),

@@ -5,7 +5,7 @@ use shoal_common::{
     service::{Milestone, ServiceSpec, UpdateState},
     task::{DesiredState, TaskState},
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::version::has_same_tasks;
 use crate::{
@@ -85,6 +85,9 @@ impl State {
             (false, false) => before.unfinished_update().and_then(|update| update.back_to),
         };
         let state = if rollback { UpdateState::RollbackStarted } else { UpdateState::Updating };
+        let good = self.last_good(before);
+        let watched_sidecars =
+            if rollback { BTreeSet::new() } else { self.sidecars_to_watch(before, good, now, entry.at) };
         Some(UpdateStatus {
             state,
             started: entry.at,
@@ -92,9 +95,10 @@ impl State {
             message: String::new(),
             after: TaskId(self.last_id),
             back_to,
-            good: self.last_good(before),
+            good,
             answered: self.still_answered(before).filter(|_| !rollback),
             follows_restart: false,
+            watched_sidecars,
         })
     }
 
