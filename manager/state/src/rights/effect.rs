@@ -7,6 +7,7 @@ use imbl::ordmap::DiffItem;
 use shoal_common::{
     NetworkId, Timestamp, UserId,
     container::Wanted,
+    network::NetworkSpec,
     route::Route,
     service::{ContainerSpec, ServiceSpec},
     user::{Grant, Right, Stacks},
@@ -292,7 +293,9 @@ impl Effect<'_> {
             [old, new] => {
                 old.map_or(Ok(()), |old| self.was.may_touch(Object::Network(old), "network"))?;
                 let Some(new) = new else { return Ok(()) };
-                self.is.may_lay(Object::Network(new), &new.spec)?;
+                // Host access that an admin has given does not keep the network's team from changing the rest.
+                let host_access = new.spec.host_access && !old.is_some_and(|old| old.spec.host_access);
+                self.is.may_lay(Object::Network(new), &NetworkSpec { host_access, ..new.spec.clone() })?;
                 self.is.may_take_subnets(new)
             }
         }
