@@ -358,9 +358,10 @@ mod tests {
 
     #[test]
     fn inspect_has_dockers_shape_and_our_own_fields() {
-        let lacks = pb::CheckNetworkReply { generation: 7, differences: vec!["ip netns add net-4".to_owned()] };
+        let lacks =
+            pb::CheckNetworkReply { generation: 7, differences: vec!["ip netns add net-4".to_owned()], vxlan: None };
         let checks = NetworkChecks::from([
-            ("m1".to_owned(), Ok(pb::CheckNetworkReply { generation: 7, differences: Vec::new() })),
+            ("m1".to_owned(), Ok(pb::CheckNetworkReply { generation: 7, differences: Vec::new(), vxlan: None })),
             ("w1".to_owned(), Ok(lacks)),
             ("w2".to_owned(), Err("no answer".to_owned())),
         ]);
