@@ -138,6 +138,7 @@ impl Level {
     pub const RETRIES_FIRST_RUNS: Self = Self(8);
     pub const COMPLETES_WITH_CHECK: Self = Self(8);
     pub const AVOIDS_SURROUNDINGS: Self = Self(8);
+    pub const CHANGES_NETWORKS: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

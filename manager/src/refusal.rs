@@ -137,6 +137,7 @@ fn of_rejection(rejection: &Rejection) -> Code {
         Rejection::AlreadyInitialised
         | Rejection::NotInitialised
         | Rejection::NetworkInUse { .. }
+        | Rejection::NetworkCannotChange { .. }
         | Rejection::FileInUse { .. }
         | Rejection::OverlapInService { .. }
         | Rejection::ContainerRuns { .. }

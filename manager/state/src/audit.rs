@@ -147,7 +147,9 @@ impl State {
                 name.to_string()
             }
             Command::CreateNetwork { spec } => spec.name.to_string(),
-            Command::RemoveNetwork { network } => self.networks.get(network)?.name().to_string(),
+            Command::RemoveNetwork { network } | Command::UpdateNetwork { network, .. } => {
+                self.networks.get(network)?.name().to_string()
+            }
             Command::SetPolicy { network, mode } => format!("{} {mode}", self.networks.get(network)?.name()),
             Command::SetHostAccess { network, is_on } => {
                 format!("{} {}", self.networks.get(network)?.name(), if *is_on { "on" } else { "off" })

@@ -4,6 +4,7 @@ mod authority;
 mod change;
 mod data;
 mod machine;
+mod network;
 mod notify;
 mod report;
 mod restore;
@@ -44,6 +45,7 @@ pub use authority::{CaSecrets, CaStep};
 pub use change::{Contact, TaskChange};
 pub use data::DataChange;
 pub use machine::MachineChange;
+pub use network::{MtuChoice, NetworkChange};
 pub use notify::{Hook, NotifyChange, SecretUrl, Topic};
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
 pub use restore::{PlannedVolume, RestorePlan, SnapshotOwner};
@@ -172,6 +174,10 @@ pub enum Command {
     },
     RemoveNetwork {
         network: NetworkId,
+    },
+    UpdateNetwork {
+        network: NetworkId,
+        change: NetworkChange,
     },
     SetPolicy {
         network: NetworkId,

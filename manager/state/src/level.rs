@@ -113,6 +113,7 @@ impl Command {
             Self::ReportLan { node: _, report: _ } => Level::KNOWS_LANS,
             Self::PublishGuest { guest: _, ports: _ } => Level::KNOWS_WAYS,
             Self::SetHostAccess { network: _, is_on: _ } => Level::HAS_HOST_ACCESS,
+            Self::UpdateNetwork { network: _, change: _ } => Level::CHANGES_NETWORKS,
             #[cfg(feature = "next-level")]
             Self::NextLevel { node: _, text: _ } => Level::KNOWN,
         }
@@ -155,6 +156,7 @@ impl Command {
             Command::Note { .. } => "Note",
             Command::CreateNetwork { .. } => "CreateNetwork",
             Command::RemoveNetwork { .. } => "RemoveNetwork",
+            Command::UpdateNetwork { .. } => "UpdateNetwork",
             Command::SetPolicy { .. } => "SetPolicy",
             Command::SetHostAccess { .. } => "SetHostAccess",
             Command::LearnFlows { .. } => "LearnTalks",

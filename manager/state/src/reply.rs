@@ -100,6 +100,8 @@ pub enum Rejection {
     AddressesExhausted { network: Name, subnet: String, total: u128, holders: String },
     #[error("network {network} is in use by {users}; remove them first")]
     NetworkInUse { network: Name, users: String },
+    #[error("network {network} cannot change {change} while it is in use by {users}; {advice}")]
+    NetworkCannotChange { network: Name, change: String, users: String, advice: String },
     #[error(
         "networks {first} and {second} have overlapping subnets ({subnet} and {other}), so no container can be on both"
     )]
@@ -133,7 +135,9 @@ pub enum Rejection {
     NeverConnected { container: Name, stack: String },
     #[error("container {container} is already connected to network {network}")]
     ConnectedAlready { container: Name, network: Name },
-    #[error("network {network} is not attachable: create it with --attachable, or run a service on it")]
+    #[error(
+        "network {network} is not attachable: run 'shoal network update --attachable {network}', or run a service on it"
+    )]
     NotAttachable { network: Name },
     #[error("network {network} belongs to another host; a bridge network exists on one host only")]
     NetworkElsewhere { network: Name, node: NodeId },

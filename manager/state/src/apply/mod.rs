@@ -118,6 +118,7 @@ impl State {
             Command::Note { .. } => Ok(Reply::Done),
             Command::CreateNetwork { spec } => self.create_network(entry, spec),
             Command::RemoveNetwork { network } => self.remove_network(*network),
+            Command::UpdateNetwork { network, change } => self.update_network(*network, change),
             Command::SetPolicy { network, mode } => self.set_policy(entry, *network, *mode),
             Command::SetHostAccess { network, is_on } => self.set_host_access(*network, *is_on),
             Command::LearnFlows { network, flows } => self.learn_flows(*network, flows),

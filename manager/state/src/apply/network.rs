@@ -1,6 +1,8 @@
 //! Creates and removes networks, and each host's default bridge.
 
+mod change;
 mod data_path;
+mod difference;
 mod floating;
 mod guest;
 pub(crate) mod host_access;
@@ -96,19 +98,14 @@ impl State {
         if matches!(&network.spec.driver, Driver::Bridge(bridge) if bridge.is_default) {
             return Err(Rejection::PredefinedNetwork { network: network.name().to_string() });
         }
-        let users: BTreeSet<String> = self.users_of_network(id).collect();
-        if users.is_empty() {
-            let hosts = Vec::from_iter(self.hosts_of_network(id).map(|(node, _)| node));
-            hosts.into_iter().for_each(|node| self.release_host(id, node));
-            self.networks.remove(&id);
-            self.policies.remove(&id);
-            return Ok(Reply::Done);
+        if let Some(users) = listed_users(self.users_of_network(id)) {
+            return Err(Rejection::NetworkInUse { network: network.name().clone(), users });
         }
-        let mut named: Vec<String> = users.iter().take(USERS_NAMED).cloned().collect();
-        if users.len() > USERS_NAMED {
-            named.push(format!("{} more", users.len() - USERS_NAMED));
-        }
-        Err(Rejection::NetworkInUse { network: network.name().clone(), users: named.join(", ") })
+        let hosts = Vec::from_iter(self.hosts_of_network(id).map(|(node, _)| node));
+        hosts.into_iter().for_each(|node| self.release_host(id, node));
+        self.networks.remove(&id);
+        self.policies.remove(&id);
+        Ok(Reply::Done)
     }
 
     /// Names what keeps a network from being removed.
@@ -119,13 +116,20 @@ impl State {
             .tasks_of_network(id)
             .filter(move |t| !self.services_by_network.contains(&(id, t.service)))
             .map(|t| format!("task {} (still ending)", t.name()));
-        let containers =
-            self.containers_of_network(id).map(|c| format!("container {} of {}", c.spec.name, self.node_name(c.node)));
-        let guests = self
-            .guests_of_network(id)
-            .map(|g| format!("{} of {}", guest_holder(&g.assigned.spec), self.node_name(g.node)));
-        let leases = self.leases_of(id).map(|(key, _)| lease_holder(key));
-        services.chain(leaving).chain(containers).chain(guests).chain(leases)
+        let others = self.containers_named(id).chain(self.guests_named(id)).chain(self.leases_named(id));
+        services.chain(leaving).chain(others)
+    }
+
+    fn containers_named(&self, id: NetworkId) -> impl Iterator<Item = String> {
+        self.containers_of_network(id).map(|c| format!("container {} of {}", c.spec.name, self.node_name(c.node)))
+    }
+
+    fn guests_named(&self, id: NetworkId) -> impl Iterator<Item = String> {
+        self.guests_of_network(id).map(|g| format!("{} of {}", guest_holder(&g.assigned.spec), self.node_name(g.node)))
+    }
+
+    fn leases_named(&self, id: NetworkId) -> impl Iterator<Item = String> {
+        self.leases_of(id).map(|(key, _)| lease_holder(key))
     }
 
     /// Whether the network is in use, but only by tasks and containers that are being removed.
@@ -199,6 +203,16 @@ impl State {
             .range((id, ServiceId(0))..=(id, ServiceId(u64::MAX)))
             .filter_map(|(_, service)| self.services.get(service))
     }
+}
+
+/// The users of a network, for a rejection. `None` if it has none.
+fn listed_users(users: impl Iterator<Item = String>) -> Option<String> {
+    let users = BTreeSet::from_iter(users);
+    let mut named: Vec<String> = users.iter().take(USERS_NAMED).cloned().collect();
+    if users.len() > USERS_NAMED {
+        named.push(format!("{} more", users.len() - USERS_NAMED));
+    }
+    (!named.is_empty()).then(|| named.join(", "))
 }
 
 fn default_bridge_spec(node: NodeId, wanted: DefaultBridge) -> Result<NetworkSpec, Invalid> {

@@ -244,18 +244,19 @@ impl State {
         Ok((id, if did == Did::Kept { Did::Changed } else { did }))
     }
 
-    /// A network whose spec has changed is removed and created again, which is only possible while nothing uses it.
+    /// A network that cannot change in place is removed and created again, which is only possible while nothing uses it.
     fn lay_network(&mut self, entry: Entry, spec: &NetworkSpec) -> Result<(NetworkId, Did), Rejection> {
         let there = self.networks.named(spec.name.as_str(), None);
         let mut did = Did::Created;
         if let Some((id, old)) = there.map(|network| (network.id, network.spec.clone())) {
-            if old == (NetworkSpec { encrypted: self.encrypts(spec)?, host_access: old.host_access, ..spec.clone() }) {
+            let wanted = NetworkSpec { encrypted: self.encrypts(spec)?, host_access: old.host_access, ..spec.clone() };
+            if let Some(did) = self.keep_network(id, &wanted)? {
                 self.leaving.remove(&id);
                 // Like a policy, host access that no file has asked for stays as an admin has set it.
                 if spec.host_access && !old.host_access {
                     return self.set_host_access(id, true).map(|_| (id, Did::Changed));
                 }
-                return Ok((id, Did::Kept));
+                return Ok((id, did));
             }
             self.remove_network(id)?;
             did = Did::Changed;

@@ -60,6 +60,7 @@ impl Rights<'_> {
 
             Command::CreateNetwork { spec } => self.may_lay(Object::Named(spec.name.as_str()), spec),
             Command::RemoveNetwork { network }
+            | Command::UpdateNetwork { network, .. }
             | Command::SetPolicy { network, .. }
             | Command::ReserveAddress { network, .. }
             | Command::ReleaseAddress { network, .. } => self.may_change_network(*network),

@@ -67,6 +67,7 @@ impl HiddenNames {
             | Rejection::SubnetOverlap { holder: text, .. }
             | Rejection::AddressesExhausted { holders: text, .. }
             | Rejection::NetworkInUse { users: text, .. }
+            | Rejection::NetworkCannotChange { users: text, .. }
             | Rejection::AddressTaken { holder: text, .. }
             | Rejection::PortTaken { holder: text, .. }
             | Rejection::RouteTaken { holder: text, .. }

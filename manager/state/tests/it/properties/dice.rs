@@ -17,7 +17,7 @@ use shoal_common::{
 use shoal_state::{
     Command, Contact, ContainerReport, DataChange, LeaseSpec, PathsReport, Preparation, PreparationReport, State, Task,
     TaskChange, TaskReport,
-    command::{Hook, NotifyChange, SecretUrl, Topic},
+    command::{Hook, MtuChoice, NetworkChange, NotifyChange, SecretUrl, Topic},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -423,6 +423,11 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             Command::DescribeNode { node: node(a), description }
         }
         54 if b % 2 == 0 => Command::SetHostAccess { network: net(a), is_on: n > 0 },
+        54 if b % 4 == 1 => {
+            let mtu = (n > 0).then(|| MtuChoice::Bytes((1300 + n).try_into().unwrap()));
+            let change = NetworkChange { attachable: Some(n % 2 == 0), mtu, ..NetworkChange::default() };
+            Command::UpdateNetwork { network: net(a), change }
+        }
         54 => Command::SetPolicy {
             network: net(a),
             mode: [PolicyMode::Open, PolicyMode::Learn, PolicyMode::Enforce][n as usize % 3],

@@ -1,0 +1,94 @@
+//! Changes a network in place, for a deploy and for `network update`. Such a change alters no address, and re-creates no
+//! link.
+
+use shoal_common::{
+    Invalid, Level, NetworkId,
+    network::{Driver, NetworkSpec},
+};
+
+use super::{
+    difference::{Difference, Kind},
+    listed_users,
+};
+use crate::{
+    command::NetworkChange,
+    reply::{Did, Outcome, Rejection, Reply},
+    state::{Network, State},
+};
+
+const MOVE_USERS: &str = "to keep them running, add a new network with another name and subnet to all of them, and then \
+                          take the old one away (in a stack: two deploys); or remove them first, as 'shoal down' and \
+                          'shoal stack rm' do";
+
+impl State {
+    pub(in crate::apply) fn update_network(&mut self, id: NetworkId, change: &NetworkChange) -> Outcome {
+        let spec = &self.network(id)?.spec;
+        if spec.driver.is_default_bridge() {
+            return Err(Invalid::because("network", &spec.name, "only the settings of its daemon change it").into());
+        }
+        let wanted = change.applied_to(spec);
+        self.change_network(id, &wanted).map(|_| Reply::Done)
+    }
+
+    /// Gives a network the spec of a deploy. `None`: it has to be removed and created again.
+    pub(in crate::apply) fn keep_network(
+        &mut self,
+        id: NetworkId,
+        wanted: &NetworkSpec,
+    ) -> Result<Option<Did>, Rejection> {
+        if self.level < Level::CHANGES_NETWORKS {
+            return Ok((self.network(id)?.spec == *wanted).then_some(Did::Kept));
+        }
+        match self.change_network(id, wanted) {
+            Err(_) if self.users_of_network(id).next().is_none() || self.is_only_ended_on(id) => Ok(None),
+            changed => changed.map(Some),
+        }
+    }
+
+    /// A refusal changes nothing.
+    fn change_network(&mut self, id: NetworkId, wanted: &NetworkSpec) -> Result<Did, Rejection> {
+        let network = self.network(id)?;
+        let differences = network.differences(wanted);
+        if differences.is_empty() {
+            return Ok(Did::Kept);
+        }
+        for kind in [Kind::Fixed, Kind::Mtu, Kind::Attachable] {
+            self.refuse_change(network, wanted, &Vec::from_iter(differences.iter().filter(|it| it.kind == kind)))?;
+        }
+        let (labels, attachable, mtu) = (wanted.labels.clone(), wanted.attachable, wanted.mtu);
+        let changed =
+            Network { spec: NetworkSpec { labels, attachable, mtu, ..network.spec.clone() }, ..network.clone() };
+        self.networks.insert(id, changed);
+        Ok(Did::Changed)
+    }
+
+    /// Refuses differences of one kind, unless they can be made in place.
+    fn refuse_change(&self, network: &Network, wanted: &NetworkSpec, these: &[&Difference]) -> Result<(), Rejection> {
+        let (id, Some(first)) = (network.id, these.first()) else { return Ok(()) };
+        let (users, advice) = match first.kind {
+            Kind::Fixed => (listed_users(self.users_of_network(id)), MOVE_USERS),
+            Kind::Mtu => {
+                (listed_users(self.guests_named(id)), "containers of other runtimes keep their MTU, so stop them first")
+            }
+            // Workers renew leases only on the cluster's attachable networks.
+            Kind::Attachable if !wanted.attachable && network.spec.driver.node().is_none() => {
+                let attached = self.containers_named(id).chain(self.guests_named(id));
+                let attached = attached.filter(|_| network.spec.driver == Driver::Overlay);
+                (listed_users(attached.chain(self.leases_named(id))), "disconnect or release them first")
+            }
+            Kind::Attachable | Kind::Label => return Ok(()),
+        };
+        let change = Vec::from_iter(these.iter().map(ToString::to_string)).join(" and ");
+        match users {
+            Some(users) => {
+                let (network, advice) = (network.name().clone(), advice.to_owned());
+                Err(Rejection::NetworkCannotChange { network, change, users, advice })
+            }
+            None if first.kind == Kind::Fixed => {
+                let why = format!("it cannot change {change}; remove it, and create it again");
+                Err(Invalid::because("network", network.name(), why).into())
+            }
+            None => Ok(()),
+        }
+    }
+}
