@@ -2,6 +2,7 @@
 //! passes, so an operation that it is about to do does not count as a difference.
 
 use shoal_common::{Generation, NetworkId};
+use shoal_proto::pb;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
@@ -21,6 +22,8 @@ pub(crate) struct Checked {
     pub(crate) generation: Generation,
     /// The commands that would remove the differences.
     pub(crate) differences: Vec<String>,
+    /// The entries of the VXLAN link, if the network is an overlay.
+    pub(crate) vxlan: Option<pb::VxlanEntries>,
     /// The firewall rule of another program that cuts containers off, if the check asked for it.
     pub(crate) firewall: Option<String>,
 }

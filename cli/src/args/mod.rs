@@ -112,7 +112,7 @@ pub(crate) enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(network::Network),
-    /// Reserve addresses of networks for containers and machines that are not Shoal's
+    /// List address pools and addresses, and reserve addresses for other machines
     #[command(subcommand)]
     Ipam(ipam::Ipam),
     /// Manage floating addresses, which fail over to another host when theirs is lost

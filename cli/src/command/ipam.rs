@@ -1,7 +1,16 @@
-//! `ipam …`: addresses for containers and machines that are not Shoal's.
+//! `ipam …`: pools, the addresses in use, and leases for containers and machines that are not Shoal's.
 
-use shoal_client::Client;
-use shoal_flags::args::ipam::{Ipam, Renew};
+use shoal_client::{
+    Client,
+    networks::{
+        self,
+        ipam::{Address, Addresses, Subnet, subnets},
+    },
+};
+use shoal_flags::args::{
+    Format,
+    ipam::{Ipam, Ls, Renew},
+};
 use shoal_proto::pb;
 
 use super::{each, show};
@@ -23,6 +32,8 @@ pub(super) async fn run(client: &Client, verb: &Ipam) -> Result<(), Failure> {
             })
             .await
         }
+        Ipam::Pools(format) => pools(client, format).await,
+        Ipam::Ls(a) if a.all => addresses(client, a).await,
         Ipam::Ls(a) => {
             let request = pb::ListLeasesRequest { network: a.network.clone() };
             let leases = client.hosts().list_leases(request).await?.into_inner().leases;
@@ -37,6 +48,37 @@ pub(super) async fn run(client: &Client, verb: &Ipam) -> Result<(), Failure> {
             })
         }
     }
+}
+
+async fn addresses(client: &Client, a: &Ls) -> Result<(), Failure> {
+    let Addresses { addresses, hidden } = Addresses::of(&networks::one(client, &a.network).await?);
+    if a.listing.quiet {
+        addresses.iter().try_for_each(|it| out::line(it.address.to_string()))?;
+    } else {
+        let cells = |it: &Address| {
+            vec![it.address.to_string(), it.kind.clone(), it.holder.clone(), it.mac.clone(), it.node.clone()]
+        };
+        show::rows(a.listing.format.as_ref(), "ADDRESS", &addresses, || {
+            out::table(&["ADDRESS", "KIND", "HOLDER", "MAC", "NODE"], addresses.iter().map(cells).collect())
+        })?;
+    }
+    if hidden > 0 {
+        out::note(format!("note: addresses in use whose holders you may not see: {hidden}"));
+    }
+    Ok(())
+}
+
+async fn pools(client: &Client, format: &Format) -> Result<(), Failure> {
+    let rows = subnets(client).await?;
+    let cells = |it: &Subnet| {
+        let vni = if it.vni == 0 { String::new() } else { it.vni.to_string() };
+        let used = if it.subnet.is_empty() { String::new() } else { it.used.to_string() };
+        [&it.pool, &it.subnet, &it.network, &it.driver, &vni, &used, &it.addresses].map(Clone::clone).into()
+    };
+    show::rows(format.format.as_ref(), "SUBNET", &rows, || {
+        let header = ["POOL", "SUBNET", "NETWORK", "DRIVER", "VNI", "USED", "ADDRESSES"];
+        out::table(&header, rows.iter().map(cells).collect())
+    })
 }
 
 fn asked(a: &Renew) -> pb::ReserveAddressRequest {

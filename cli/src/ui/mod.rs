@@ -6,6 +6,7 @@
 //! `--write`, and must come from the page itself.
 
 mod actions;
+mod networks;
 mod service;
 mod streams;
 
@@ -18,7 +19,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
-use shoal_client::Client;
+use shoal_client::{Client, networks::ipam};
 use shoal_flags::args::diagnosis::Ui;
 use shoal_proto::pb;
 use std::{convert::Infallible, net::Ipv4Addr, sync::Arc};
@@ -130,6 +131,11 @@ impl Server {
                 json(StatusCode::OK, &client.diagnosis().get_usage(request).await?.into_inner())
             }
             ("GET", "api/service") => json(StatusCode::OK, &service::details(&client, &text("service")).await?),
+            ("GET", "api/pools") => json(StatusCode::OK, &ipam::subnets(&client).await?),
+            ("GET", "api/addresses") => json(StatusCode::OK, &networks::addresses(&client, &text("network")).await?),
+            ("GET", "api/network-hosts") => {
+                json(StatusCode::OK, &networks::hosts(&client, &text("network"), value("node")).await?)
+            }
             ("GET", "api/plan") => json(
                 StatusCode::OK,
                 &Action::parse(&text("action"), &text("replicas"))?.plan(&client, &text("target")).await?,

@@ -1,5 +1,7 @@
 //! Networks, and what their hosts say about them.
 
+pub mod ipam;
+
 use shoal_proto::pb;
 use std::{collections::BTreeMap, time::Duration};
 use tonic::Status;
@@ -32,6 +34,12 @@ pub async fn checked(
 pub async fn list(client: &Client, names: &[String], node: &str) -> Result<Vec<pb::Network>, Status> {
     let request = pb::ListNetworksRequest { networks: names.to_vec(), node: node.to_owned() };
     Ok(client.hosts().list_host_networks(request).await?.into_inner().networks)
+}
+
+/// Finds a network of the cluster or of the daemon's own host.
+pub async fn one(client: &Client, name: &str) -> Result<pb::Network, Status> {
+    let found = list(client, &[name.to_owned()], "").await?.pop();
+    found.ok_or_else(|| Status::not_found(format!("there is no network {name}")))
 }
 
 /// Removes a network of the cluster or of one host. An empty `node` is the daemon's own.

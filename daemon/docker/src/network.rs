@@ -102,6 +102,8 @@ pub struct Network {
     pub policy: String,
     pub hosts: BTreeMap<String, HostCheck>,
     pub leases: BTreeMap<String, Lease>,
+    /// The addresses that empty slots keep for their next tasks.
+    pub reservations: BTreeMap<String, Lease>,
     /// The addresses of the hosts, if the network has host access.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub host_addresses: BTreeMap<String, Lease>,
@@ -161,6 +163,21 @@ pub struct HostCheck {
     pub generation: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// This and the counts are only known for an overlay, from a host that has answered.
+    #[serde(rename = "VTEP", skip_serializing_if = "Option::is_none")]
+    pub vtep: Option<String>,
+    #[serde(rename = "FDB", skip_serializing_if = "Option::is_none")]
+    pub fdb: Option<Entries>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub neighbours: Option<Entries>,
+}
+
+/// How many entries a VXLAN link should have, and how many the kernel has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Entries {
+    pub desired: u64,
+    pub actual: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -181,6 +198,10 @@ pub struct VirtualIps {
     pub v6: String,
 }
 
+pub fn host_checks(checks: &NetworkChecks) -> BTreeMap<String, HostCheck> {
+    checks.iter().map(|(name, reply)| (name.clone(), host_check(reply.clone()))).collect()
+}
+
 fn host_check(reply: Result<pb::CheckNetworkReply, String>) -> HostCheck {
     match reply {
         Ok(checked) => HostCheck {
@@ -188,6 +209,12 @@ fn host_check(reply: Result<pb::CheckNetworkReply, String>) -> HostCheck {
             differences: Some(checked.differences),
             generation: Some(checked.generation),
             error: None,
+            fdb: checked.vxlan.as_ref().map(|it| Entries { desired: it.desired_fdb, actual: it.actual_fdb }),
+            neighbours: checked
+                .vxlan
+                .as_ref()
+                .map(|it| Entries { desired: it.desired_neighbours, actual: it.actual_neighbours }),
+            vtep: checked.vxlan.map(|it| it.vtep),
         },
         Err(why) => HostCheck { error: Some(why), ..HostCheck::default() },
     }
@@ -222,11 +249,16 @@ pub fn inspected(n: &pb::Network, checks: &NetworkChecks) -> Network {
         mtu: n.mtu,
         allow_overlap: spec.allow_overlap,
         policy: n.policy.clone(),
-        hosts: checks.iter().map(|(name, reply)| (name.clone(), host_check(reply.clone()))).collect(),
-        leases: leases.map(|u| (u.name.clone(), Lease { ipv4: u.v4.clone(), ipv6: u.v6.clone() })).collect(),
-        host_addresses: members.map(|u| (u.name.clone(), Lease { ipv4: u.v4.clone(), ipv6: u.v6.clone() })).collect(),
+        hosts: host_checks(checks),
+        leases: leases.map(by_name).collect(),
+        reservations: n.reservations.iter().map(by_name).collect(),
+        host_addresses: members.map(by_name).collect(),
         services: vips.map(|u| (u.name.clone(), VirtualIps { v4: u.v4.clone(), v6: u.v6.clone() })).collect(),
     }
+}
+
+fn by_name(user: &pb::NetworkUser) -> (String, Lease) {
+    (user.name.clone(), Lease { ipv4: user.v4.clone(), ipv6: user.v6.clone() })
 }
 
 /// Tasks and containers share one sequence of ids.
@@ -338,7 +370,7 @@ mod tests {
                 // Two hosts may each have a container with the same name.
                 user(15, "by-hand", "container", "10.0.1.6", ""),
             ],
-            reservations: Vec::new(),
+            reservations: vec![user(9, "web.2", "reservation", "10.0.1.7", "fd00::7")],
             scope: "cluster".into(),
             node_name: String::new(),
             hosts: Vec::new(),
@@ -358,8 +390,9 @@ mod tests {
 
     #[test]
     fn inspect_has_dockers_shape_and_our_own_fields() {
-        let lacks =
-            pb::CheckNetworkReply { generation: 7, differences: vec!["ip netns add net-4".to_owned()], vxlan: None };
+        let vtep = "192.0.2.2".to_owned();
+        let vxlan = Some(pb::VxlanEntries { vtep, desired_fdb: 2, desired_neighbours: 3, ..Default::default() });
+        let lacks = pb::CheckNetworkReply { generation: 7, differences: vec!["ip netns add net-4".to_owned()], vxlan };
         let checks = NetworkChecks::from([
             ("m1".to_owned(), Ok(pb::CheckNetworkReply { generation: 7, differences: Vec::new(), vxlan: None })),
             ("w1".to_owned(), Ok(lacks)),
@@ -386,9 +419,12 @@ mod tests {
             "Options": {}, "Labels": { "a": "1", "b": "2" },
             "Node": "", "VNI": 4096, "MTU": 1450, "AllowOverlap": false, "Policy": "open",
             "Leases": {}, "Services": { "web": { "VIPv4": "10.0.1.2", "VIPv6": "fd00::2" } },
+            "Reservations": { "web.2": { "IPv4": "10.0.1.7", "IPv6": "fd00::7" } },
             "Hosts": {
                 "m1": { "KernelAgrees": true, "Differences": [], "Generation": 7 },
-                "w1": { "KernelAgrees": false, "Differences": ["ip netns add net-4"], "Generation": 7 },
+                "w1": { "KernelAgrees": false, "Differences": ["ip netns add net-4"], "Generation": 7,
+                        "VTEP": "192.0.2.2", "FDB": { "Desired": 2, "Actual": 0 },
+                        "Neighbours": { "Desired": 3, "Actual": 0 } },
                 "w2": { "KernelAgrees": null, "Error": "no answer" },
             },
         });

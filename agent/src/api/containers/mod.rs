@@ -211,7 +211,7 @@ impl node_containers_server::NodeContainers for Sessions {
             Some(Ok(checked)) => Ok(Response::new(pb::CheckNetworkReply {
                 generation: checked.generation.0,
                 differences: checked.differences,
-                vxlan: None,
+                vxlan: checked.vxlan,
             })),
             Some(Err(why)) => Err(Status::unavailable(why)),
             None => Err(Status::failed_precondition("this host is in no cluster")),

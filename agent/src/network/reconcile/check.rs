@@ -6,7 +6,8 @@ use shoal_common::{
     chain,
     finding::Code,
 };
-use shoal_plan::{HostFacts, Ns, Op, link_of, plan};
+use shoal_plan::{HostFacts, Ns, Op, World, link_of, names, plan};
+use shoal_proto::pb;
 use std::collections::BTreeSet;
 
 use super::{Due, Reconciler};
@@ -63,8 +64,21 @@ impl Reconciler {
         });
         let paths = self.host.health_report().borrow().paths.conditions(Some(network));
         let paths = paths.into_iter().map(|condition| format!("# {condition}"));
-        Ok(Checked { differences: differences.chain(too_large).chain(silent).chain(paths).collect(), ..nothing })
+        let differences = differences.chain(too_large).chain(silent).chain(paths).collect();
+        let vxlan = matches!(assigned.kind, NetworkKind::Overlay { .. }).then(|| {
+            let [(desired_fdb, desired_neighbours), (actual_fdb, actual_neighbours)] =
+                [entries(&self.desired, network), entries(&actual, network)];
+            let vtep = self.facts.vtep.to_string();
+            pb::VxlanEntries { vtep, desired_fdb, actual_fdb, desired_neighbours, actual_neighbours }
+        });
+        Ok(Checked { differences, vxlan, ..nothing })
     }
+}
+
+/// Counts the FDB and neighbour entries of an overlay's VXLAN link.
+fn entries(world: &World, network: NetworkId) -> (u64, u64) {
+    let link = world.namespaces.get(&Ns::Sandbox(network)).and_then(|sandbox| sandbox.links.get(&names::vxlan()));
+    link.map_or((0, 0), |link| (link.fdb.len() as u64, link.neighbours.len() as u64))
 }
 
 /// If the underlay cannot carry the overlay's configured MTU unfragmented, returns that MTU and the largest that fits.

@@ -14,9 +14,11 @@ pub enum Ipam {
     /// End leases
     #[command(visible_alias = "rm")]
     Release(Release),
-    /// List the leases of a network
+    /// List the leases of a network, or with --all every address in use
     #[command(visible_alias = "list")]
     Ls(Ls),
+    /// List the cluster's address pools, and each subnet with its VNI and usage
+    Pools(Format),
 }
 
 #[derive(Debug, Args)]
@@ -54,6 +56,9 @@ pub struct Release {
 
 #[derive(Debug, Args)]
 pub struct Ls {
+    /// List every address in use, with its kind, holder, MAC address and host
+    #[arg(short, long)]
+    pub all: bool,
     /// Network by name or id
     pub network: String,
     #[command(flatten)]
