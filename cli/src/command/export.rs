@@ -96,7 +96,9 @@ fn refuse_closed(spec: &pb::NetworkSpec) -> Result<(), Failure> {
         return Ok(());
     }
     let name = &spec.name;
-    Err(Failure::usage(format!("network {name} is not attachable: create it with --attachable to use it elsewhere")))
+    Err(Failure::usage(format!(
+        "network {name} is not attachable: run 'shoal network update --attachable {name}' to use it elsewhere"
+    )))
 }
 
 /// Links this program into each of the directories that exists. If none exists, it creates the first one.

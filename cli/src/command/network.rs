@@ -6,7 +6,7 @@ use shoal_client::{
     networks::{checked, list, remove},
     request_id,
 };
-use shoal_common::NetworkId;
+use shoal_common::{Level, NetworkId};
 use shoal_docker::{
     filters::network::{fits, truth},
     network::{NetworkChecks, PREDEFINED, inspected as shown, predefined, row},
@@ -14,7 +14,7 @@ use shoal_docker::{
 use shoal_flags::{
     args::{
         container::On,
-        network::{Connect, Disconnect, Ls, Network},
+        network::{Connect, Disconnect, Ls, Network, Update},
     },
     units::KeyValue,
 };
@@ -57,16 +57,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
         #[cfg(not(feature = "host"))]
         Network::Export(_) => Err(Failure::usage(crate::args::unbuilt::ONLY_A_CLIENT)),
         Network::Ls(a) => ls(client, a).await,
-        Network::Update(u) => {
-            need_host_access(client, u.host_access.is_some()).await?;
-            let policy = u.policy.map(|it| pb::UpdateNetworkRequest { policy: it.to_string(), ..update(&u.network) });
-            let access =
-                u.host_access.map(|it| pb::UpdateNetworkRequest { host_access: Some(it), ..update(&u.network) });
-            for request in policy.into_iter().chain(access) {
-                out::warnings(&client.control().update_network(request).await?.into_inner().warnings);
-            }
-            out::line(&u.network)
-        }
+        Network::Update(u) => change(client, u).await,
         Network::Inspect(i) => {
             inspect_each(
                 i.format.format.as_ref(),
@@ -114,17 +105,39 @@ pub(super) async fn inspected(client: &Client, name: &str, on: &On) -> Result<Ve
     Ok(all)
 }
 
-/// A manager of an earlier release would ignore the option without a word.
-pub(super) async fn need_host_access(client: &shoal_client::Client, is_asked_for: bool) -> Result<(), Failure> {
-    if !is_asked_for {
-        return Ok(());
+async fn change(client: &Client, u: &Update) -> Result<(), Failure> {
+    let (labels_add, labels_remove) = (shoal_flags::map(&u.label_add), u.label_rm.clone());
+    let change = Some(pb::NetworkChange { labels_add, labels_remove, attachable: u.attachable, mtu: u.mtu });
+    let change = change.filter(|it| *it != pb::NetworkChange::default());
+    if change.is_some() {
+        need_level(client, Level::CHANGES_NETWORKS, "this change of a network").await?;
     }
-    let needed = shoal_common::Level::HAS_HOST_ACCESS.0;
+    need_host_access(client, u.host_access.is_some()).await?;
+    let requests = [
+        change.map(|it| pb::UpdateNetworkRequest { change: Some(it), ..update(&u.network) }),
+        u.policy.map(|it| pb::UpdateNetworkRequest { policy: it.to_string(), ..update(&u.network) }),
+        u.host_access.map(|it| pb::UpdateNetworkRequest { host_access: Some(it), ..update(&u.network) }),
+    ];
+    let mut shown = Vec::new();
+    for request in requests.into_iter().flatten() {
+        let mut warnings = client.control().update_network(request).await?.into_inner().warnings;
+        warnings.retain(|warning| !shown.contains(warning));
+        out::warnings(&warnings);
+        shown.extend(warnings);
+    }
+    out::line(&u.network)
+}
+
+pub(super) async fn need_host_access(client: &Client, is_asked_for: bool) -> Result<(), Failure> {
+    if is_asked_for { need_level(client, Level::HAS_HOST_ACCESS, "host access").await } else { Ok(()) }
+}
+
+/// A manager of an earlier release would ignore a new option without a word.
+async fn need_level(client: &Client, Level(needed): Level, what: &str) -> Result<(), Failure> {
     // A worker has no cluster to show, and refuses the change itself.
     match client.control().get_cluster(pb::GetClusterRequest {}).await.map(|reply| reply.into_inner().level()) {
         Ok(level) if level < needed => {
-            let why =
-                format!("host access needs feature level {needed}, and the cluster has {level}: upgrade all hosts");
+            let why = format!("{what} needs feature level {needed}, and the cluster has {level}: upgrade all hosts");
             Err(tonic::Status::failed_precondition(why).into())
         }
         Ok(_) | Err(_) => Ok(()),

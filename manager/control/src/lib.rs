@@ -44,7 +44,10 @@ use shoal_common::{TaskId, Timestamp, service::Placement};
 use shoal_state::{Command, Node, Service, State};
 use std::collections::BTreeMap;
 
-pub use consequences::{Consequences, networks::of_network as network_warnings};
+pub use consequences::{
+    Consequences,
+    networks::{of_network as network_warnings, of_silent_hosts as silent_hosts_warning},
+};
 pub use draft::{BATCH_CHANGES, ENTRY_CHANGES, Reason};
 pub use keys::Keys;
 pub use leases::Leases;

@@ -207,7 +207,7 @@ impl control_server::Control for Control {
     }
 
     async fn update_network(&self, r: Request<pb::UpdateNetworkRequest>) -> Answer<pb::UpdateNetworkReply> {
-        answer!(self, policy::set, for caller of r)
+        answer!(self, network::update, for caller of r)
     }
 
     async fn suggest_policy(&self, r: Request<pb::SuggestPolicyRequest>) -> Answer<pb::SuggestPolicyReply> {

@@ -1,20 +1,26 @@
-//! Creates, lists and removes networks.
+//! Creates, lists, changes and removes networks.
 
-use shoal_common::{Invalid, NetworkId, network::NetworkSpec, node::Role, task::Endpoint, user::Right};
+use shoal_common::{Invalid, NetworkId, name::Labels, network::NetworkSpec, node::Role, task::Endpoint, user::Right};
+use shoal_diagnosis::policy::warnings;
 use shoal_proto::{Call, convert::network_spec, pb};
-use shoal_state::{Command, Network, Object, Rejection, Reply, State};
+use shoal_state::{
+    Command, Network, Object, Rejection, Reply, State,
+    command::{MtuChoice, NetworkChange},
+};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
 
 use super::{
     caller::{Caller, CallerState},
-    find, view,
+    find, policy, view,
     write::{new_request, request, reused, write, write_on},
 };
 use crate::{Manager, refusal::Refusal};
 
 /// How many local networks a worker may create itself. Every manager keeps each of them in memory.
 const NETWORKS: usize = 500;
+/// The size to which updates may let the labels of a network grow. Every manager keeps them in memory.
+const LABELS_MAX_BYTES: usize = 64 << 10;
 /// How long the removal of a network waits for containers that are ending: a little longer than the default stop grace.
 const ENDING_LIMIT: Duration = Duration::from_secs(20);
 
@@ -84,6 +90,52 @@ fn sees_users(state: &State, caller: Caller, network: NetworkId) -> bool {
                 || state.guests_of_node(caller.node).any(|guest| guest.assigned.endpoint.network == network)
         }
     }
+}
+
+pub(super) async fn update(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::UpdateNetworkRequest,
+) -> Result<pb::UpdateNetworkReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlUpdateNetwork, &asked)?;
+    let state = caller.read(manager).await?;
+    let found = policy::known(&state, caller, &asked.network)?;
+    let network = found.id;
+    let (command, mut warnings) = match (asked.policy.as_str(), asked.host_access, asked.change) {
+        (mode, None, None) => {
+            let mode = mode.parse()?;
+            (Command::SetPolicy { network, mode }, warnings::of_network(state.whole(), state.rights(), found, mode))
+        }
+        ("", Some(is_on), None) => {
+            let cut_off = warnings::of_hosts(found, state.policy_of(network)).filter(|_| is_on);
+            (Command::SetHostAccess { network, is_on }, Vec::from_iter(cut_off))
+        }
+        ("", None, Some(change)) => (Command::UpdateNetwork { network, change: change_of(found, change)? }, Vec::new()),
+        _ => return Err(Invalid::new("request", &asked.network, "only one of policy, host_access and change").into()),
+    };
+    // Hosts know neither the labels of a network, nor whether it is attachable.
+    if !matches!(&command, Command::UpdateNetwork { change, .. } if change.mtu.is_none()) {
+        warnings.extend(shoal_control::silent_hosts_warning(state.whole(), found));
+    }
+    write(manager, caller, request, command).await?;
+    Ok(pb::UpdateNetworkReply { warnings })
+}
+
+fn change_of(network: &Network, asked: pb::NetworkChange) -> Result<NetworkChange, Invalid> {
+    let pb::NetworkChange { labels_add, labels_remove, attachable, mtu } = asked;
+    if let Some(value) = labels_add.get("") {
+        return Err(Invalid::new("label", format!("={value}"), "a label that has a key"));
+    }
+    let mtu =
+        mtu.map(|bytes| if bytes == 0 { Ok(MtuChoice::Automatic) } else { bytes.try_into().map(MtuChoice::Bytes) });
+    let change = NetworkChange { labels_add, labels_remove, attachable, mtu: mtu.transpose()? };
+    let size = |labels: &Labels| labels.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+    let bytes = size(&change.applied_to(&network.spec).labels);
+    if bytes > LABELS_MAX_BYTES.max(size(&network.spec.labels)) {
+        let expected = format!("at most {LABELS_MAX_BYTES} bytes in all");
+        return Err(Invalid::new("labels", format!("{bytes} bytes"), expected));
+    }
+    Ok(change)
 }
 
 pub(super) async fn remove(

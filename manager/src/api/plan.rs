@@ -55,11 +55,13 @@ pub(super) fn plan(
             ("network", ..) if change.did != "kept" => {
                 let network = after.find_network(&change.name, None);
                 let subnets = network.into_iter().flat_map(|network| network.subnets());
+                let sides = state.find_network(&change.name, None).zip(network);
+                let changes = sides.into_iter().flat_map(|(old, new)| old.changes_to(&new.spec));
                 let mode = |state: &State| state.find_network(&change.name, None).map(|it| state.policy_of(it.id));
                 let mode = mode(&after).filter(|new| *new != mode(state).unwrap_or_default());
                 let subnets = subnets.map(|subnet| format!("subnet {}", subnet.net));
                 pb::StackChange {
-                    details: subnets.chain(mode.map(|mode| format!("policy {mode}"))).collect(),
+                    details: subnets.chain(changes).chain(mode.map(|mode| format!("policy {mode}"))).collect(),
                     ..change
                 }
             }

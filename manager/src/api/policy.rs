@@ -1,51 +1,22 @@
-//! The policies of networks: their modes, what they have learned, and warnings for users.
+//! What the policies of networks have learned.
 
 #[cfg(test)]
 mod tests;
 
 use shoal_common::{
     Invalid, Timestamp,
-    policy::{AllowFrom, Allowed, ObservedFlow, PolicyMode, Rule},
+    policy::{AllowFrom, Allowed, ObservedFlow, Rule},
 };
-use shoal_diagnosis::policy::{Learned, missing, warnings};
-use shoal_proto::{Call, pb};
+use shoal_diagnosis::policy::{Learned, missing};
+use shoal_proto::pb;
 use shoal_rt::clock;
-use shoal_state::{Command, Network, Object, Rejection, Rights, Service, State};
+use shoal_state::{Network, Object, Rejection, Rights, Service, State};
 
 use super::{
     caller::{Caller, CallerState},
     find,
-    write::{request, write},
 };
 use crate::{Manager, refusal::Refusal};
-
-pub(super) async fn set(
-    manager: &Manager,
-    caller: Caller,
-    asked: pb::UpdateNetworkRequest,
-) -> Result<pb::UpdateNetworkReply, Refusal> {
-    let request = request(&asked.request_id, caller, Call::ControlUpdateNetwork, &asked)?;
-    let mode = match asked.host_access {
-        None => Some(asked.policy.parse::<PolicyMode>()?),
-        Some(_) if asked.policy.is_empty() => None,
-        Some(_) => return Err(Invalid::new("policy", &asked.policy, "nothing in a request with host_access").into()),
-    };
-    let state = caller.read(manager).await?;
-    let network = known(&state, caller, &asked.network)?;
-    let is_on = asked.host_access == Some(true);
-    let (command, warnings) = match mode {
-        Some(mode) => (
-            Command::SetPolicy { network: network.id, mode },
-            warnings::of_network(state.whole(), state.rights(), network, mode),
-        ),
-        None => (
-            Command::SetHostAccess { network: network.id, is_on },
-            Vec::from_iter(warnings::of_hosts(network, state.policy_of(network.id)).filter(|_| is_on)),
-        ),
-    };
-    write(manager, caller, request, command).await?;
-    Ok(pb::UpdateNetworkReply { warnings })
-}
 
 pub(super) async fn suggest(
     manager: &Manager,
@@ -56,7 +27,7 @@ pub(super) async fn suggest(
     Ok(suggestion(state.whole(), state.rights(), known(&state, caller, &asked.network)?, clock::now())?)
 }
 
-fn known<'a>(state: &'a CallerState, caller: Caller, name: &str) -> Result<&'a Network, Rejection> {
+pub(super) fn known<'a>(state: &'a CallerState, caller: Caller, name: &str) -> Result<&'a Network, Rejection> {
     let network = find::network(state, name, caller.node)?;
     Some(network)
         .filter(|it| state.rights().knows_of(Object::Network(it)))

@@ -15,7 +15,7 @@ pub enum Network {
     /// List the networks of the cluster and of this host
     #[command(visible_alias = "list")]
     Ls(Ls),
-    /// Change the policy or the host access of an overlay network
+    /// Change a network while it is in use
     Update(Update),
     /// Connect a running or stopped container to a network
     Connect(Connect),
@@ -148,6 +148,18 @@ pub struct Update {
     /// Let each host with containers on the network reach all of its addresses; =false ends that
     #[arg(long, value_name = "BOOL", group = "change", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub host_access: Option<bool>,
+    /// Allow standalone containers to join; =false ends that
+    #[arg(long, value_name = "BOOL", group = "change", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub attachable: Option<bool>,
+    /// MTU of an overlay, from 1280 to 65535; 0 derives it from the links of the hosts
+    #[arg(long, value_name = "BYTES", group = "change")]
+    pub mtu: Option<u32>,
+    /// Label to add: KEY or KEY=VALUE; repeatable
+    #[arg(long, value_parser = key_value, group = "change")]
+    pub label_add: Vec<KeyValue>,
+    /// Label to remove: KEY; repeatable
+    #[arg(long, group = "change")]
+    pub label_rm: Vec<String>,
     /// Name or id
     pub network: String,
 }

@@ -16,6 +16,7 @@ use shoal_proto::pb;
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 use tonic::{Code, Status};
 
@@ -23,24 +24,31 @@ use super::{Answer, Engine, query::Query, refusal::Refusal};
 
 /// [`Cache`] is emptied when it would exceed this many networks. The largest cluster has fewer hosts.
 const MAX_CACHED: usize = 1 << 15;
+/// [`Cache`] is also emptied after this time, so that tasks show the new labels of their networks.
+const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// Caches the networks that services and tasks refer to, because a manager reads all tasks to describe one network.
-/// Entries never go stale: a network's name and subnets do not change, and its id is not reused.
+/// A network's name and subnets do not change, and its id is not reused. Only its labels can be stale.
 #[derive(Clone, Default)]
-pub(super) struct Cache(Arc<Mutex<Networks>>);
+pub(super) struct Cache(Arc<Mutex<(Networks, Option<Instant>)>>);
 
 impl Cache {
-    fn lock(&self) -> MutexGuard<'_, Networks> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The entries, and when the cache was last emptied.
+    fn lock(&self) -> MutexGuard<'_, (Networks, Option<Instant>)> {
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.1.is_none_or(|emptied| emptied.elapsed() > MAX_AGE) {
+            *cached = (Networks::default(), Some(Instant::now()));
+        }
+        cached
     }
 
     fn some(&self, ids: &BTreeSet<u64>) -> Networks {
-        let all = self.lock();
+        let (all, _) = &*self.lock();
         Networks(ids.iter().filter_map(|id| Some((*id, Arc::clone(all.0.get(id)?)))).collect())
     }
 
     fn add(&self, new: &Networks) {
-        let mut all = self.lock();
+        let (all, _) = &mut *self.lock();
         if all.0.len() + new.0.len() > MAX_CACHED {
             all.0.clear();
         }
@@ -76,7 +84,10 @@ impl Engine {
         let all = all.chain(PREDEFINED.map(|(name, driver)| predefined(name, driver)));
         let mut wanted: Vec<_> = all.filter(|network| is_wanted(&filters, network)).collect();
         // As in Docker, only `inspect` lists the containers.
-        wanted.iter_mut().for_each(|network| network.users.clear());
+        for network in &mut wanted {
+            network.users.clear();
+            network.reservations.clear();
+        }
         Ok(wanted.iter().map(network::shown).collect())
     }
 

@@ -40,6 +40,7 @@ impl Consequences {
             let [None, Some(new)] = sides(&row) else { continue };
             found.warnings.extend(networks::of_network(&new.spec));
         }
+        found.warnings.extend(networks::of_changes(before, after));
         for row in before.deploys.diff(&after.deploys) {
             let (name, [old, Some(new)]) = (key_of(&row), sides(&row)) else { continue };
             if old.is_some_and(|old| old.is_same_apart_from_outcomes(new)) {

@@ -2,9 +2,15 @@
 
 use shoal_common::{
     network::{Driver, NetworkSpec},
+    node::Liveness,
     service::{Publish, ServiceSpec},
+    task::TaskState,
 };
-use shoal_state::State;
+use shoal_state::{Network, Node, State, Task, table::key_of};
+use std::collections::BTreeSet;
+
+/// How many silent hosts a warning names; the others are counted.
+const HOSTS_NAMED: usize = 5;
 
 /// What the creator of this network has to know.
 pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
@@ -19,6 +25,47 @@ pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
     });
     let lacks_v4 = !spec.subnets.is_empty() && spec.subnets.iter().all(|it| it.net.addr().is_ipv6());
     whole.chain(lacks_v4.then(|| format!("network {name} gets an IPv4 subnet too"))).collect()
+}
+
+/// Names the silent hosts that miss a change of the policy, the MTU or the host access of a network.
+pub(super) fn of_changes(before: &State, after: &State) -> Vec<String> {
+    let policies = before.policies.diff(&after.policies).map(|row| *key_of(&row));
+    let ids = BTreeSet::from_iter(before.networks.diff(&after.networks).map(|row| *key_of(&row)).chain(policies));
+    let changed = ids.into_iter().filter_map(|id| {
+        let [old, new] = [before, after].map(|state| {
+            state.networks.get(&id).map(|network| (state.policy_of(id), network.spec.mtu, network.spec.host_access))
+        });
+        after.networks.get(&id).filter(|_| old != new)
+    });
+    changed.filter_map(|network| of_silent_hosts(before, network)).collect()
+}
+
+/// Names the silent hosts on which containers of the network may still run.
+pub fn of_silent_hosts(state: &State, network: &Network) -> Option<String> {
+    // A task that was given up has lost its endpoints here, but not on its host.
+    let may_run = |task: &Task| {
+        (!task.status.state.is_terminal() || task.status.state == TaskState::Orphaned)
+            && task.networks.iter().any(|it| it.network == network.id)
+    };
+    let is_on_it = |node: &&Node| {
+        state.tasks_of_node(node.id).any(may_run)
+            || state.containers_of_node(node.id).flat_map(|it| &it.endpoints).any(|it| it.network == network.id)
+            || state.guests_of_node(node.id).any(|it| it.assigned.endpoint.network == network.id)
+    };
+    let silent = state.nodes.values().filter(|node| node.liveness != Liveness::Ready && !node.left);
+    let mut hosts = Vec::from_iter(silent.filter(is_on_it).map(|node| node.description.hostname.clone()));
+    if hosts.len() > HOSTS_NAMED {
+        let more = hosts.split_off(HOSTS_NAMED).len();
+        hosts.push(format!("{more} more"));
+    }
+    (!hosts.is_empty()).then(|| {
+        format!(
+            "silent hosts get this change only when they answer again; until then, their containers on {} keep the old \
+             settings: {}",
+            network.name(),
+            hosts.join(", ")
+        )
+    })
 }
 
 /// What a change does to the ports of a service.

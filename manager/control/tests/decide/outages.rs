@@ -7,6 +7,7 @@ use shoal_common::{
     condition::Condition,
     finding::Code,
     node::{Availability, Liveness},
+    policy::PolicyMode,
     service::{FailureAction, Job, Mode, RestartCondition, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
 };
@@ -361,4 +362,31 @@ fn a_host_that_hangs_or_always_fails_holds_up_no_next_run_of_a_global_job() {
         live(&mut lab, 20, fails);
         assert!(may_run_again(lab.service(job), &lab.state, lab.now), "{hangs}");
     }
+}
+
+#[test]
+fn a_new_policy_names_a_silent_host_also_after_its_task_was_given_up() {
+    let mut lab = Lab::new(3);
+    let blue = lab.network("blue", "10.1.0.0/24");
+    let network = blue.network;
+    let web = lab.create("web", 2, |spec| spec.networks = vec![blue]);
+    lab.settle();
+    let warnings = |lab: &mut Lab, mode| {
+        let before = lab.state.clone();
+        lab.propose(Command::SetPolicy { network, mode }).unwrap();
+        Consequences::of(&before, &lab.state).warnings
+    };
+    let used = [1, 2].map(|slot| lab.in_slot(web, slot).node.unwrap().0);
+    let unused = (1..=3).find(|node| !used.contains(node)).unwrap();
+    lab.liveness(unused, Liveness::Down);
+    assert_eq!(warnings(&mut lab, PolicyMode::Learn), [""; 0]);
+    lab.liveness(unused, Liveness::Ready);
+
+    let lost = lab.in_slot(web, 2).id;
+    lab.liveness(used[1], Liveness::Down);
+    let named = format!("on blue keep the old settings: {}", lab.state.nodes[&NodeId(used[1])].description.hostname);
+    assert!(warnings(&mut lab, PolicyMode::Enforce).concat().ends_with(&named));
+    live(&mut lab, 70, |_| false);
+    assert_eq!(lab.state.tasks[&lost].status.state, TaskState::Orphaned);
+    assert!(warnings(&mut lab, PolicyMode::Open).concat().ends_with(&named));
 }
