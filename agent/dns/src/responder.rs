@@ -12,7 +12,7 @@ use crate::{
     probe::{FORWARDED, QUERIES},
     query::Transport,
     scope::Scope,
-    share::Share,
+    share::{Permit, Share},
     upstream::{self, Servers},
     zone::Zone,
 };
@@ -45,11 +45,11 @@ impl Responder {
         })
     }
 
-    pub(crate) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    pub(crate) async fn forward(&self, query: &[u8], transport: Transport, permit: Option<Permit>) -> Option<Vec<u8>> {
         FORWARDED.fetch_add(1, Ordering::Relaxed);
         let asker = self.asker.borrow().clone();
         let servers = asker.servers.addresses.borrow().clone();
-        upstream::forward(query, transport, &servers, &*asker.servers.way, &self.share).await
+        upstream::forward(query, transport, &servers, &*asker.servers.way, &self.share, permit).await
     }
 
     /// Waits if the container exceeds its rate of answers.

@@ -25,10 +25,6 @@ const QUERY_BYTES: usize = 4096;
 /// The most datagrams that are answered in a row before other containers get a turn.
 const BATCH: usize = 64;
 
-/// The most forwarded UDP queries that one container may have in flight. Further ones are dropped, and the client
-/// retries. The limit is lower while other containers compete ([`Share`]).
-const FORWARDS_PER_CONTAINER: usize = 128;
-
 /// The pause after a panic. Without it, a panic that repeats at once would use up a CPU.
 const BEGIN_AGAIN: Duration = Duration::from_millis(100);
 
@@ -132,15 +128,19 @@ fn answer_batch(socket: &Arc<UdpSocket>, responder: &Arc<Responder>, forwards: &
         let query = &buffer[..length];
         match responder.answer(query, Transport::Udp) {
             Outcome::Reply(reply) => send(socket, &reply, client),
-            Outcome::Forward if forwards.len() < FORWARDS_PER_CONTAINER => {
+            Outcome::Forward => {
+                // The permit also limits the number of tasks. The client repeats a query that is dropped.
+                let Some(permit) = responder.share.forward() else {
+                    tracing::debug!(%client, "too many forwarded DNS queries; dropping one");
+                    continue;
+                };
                 let (socket, responder, query) = (Arc::clone(socket), Arc::clone(responder), query.to_vec());
                 forwards.spawn(async move {
-                    if let Some(reply) = responder.forward(&query, Transport::Udp).await {
+                    if let Some(reply) = responder.forward(&query, Transport::Udp, Some(permit)).await {
                         send(&socket, &reply, client);
                     }
                 });
             }
-            Outcome::Forward => tracing::debug!(%client, "too many forwarded DNS queries; dropping one"),
             Outcome::Drop => {}
         }
     }

@@ -57,33 +57,36 @@ impl Recent {
 pub(crate) struct Share {
     pool: Pool,
     number: usize,
-    own: AtomicUsize,
+    own: Arc<AtomicUsize>,
     pace: Mutex<Pace>,
 }
 
 /// One query in flight.
 #[derive(Debug)]
-pub(crate) struct Permit<'a>(&'a Share);
+pub(crate) struct Permit {
+    own: Arc<AtomicUsize>,
+    all: Arc<AtomicUsize>,
+}
 
-impl Drop for Permit<'_> {
+impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.own.fetch_sub(1, Ordering::Relaxed);
-        self.0.pool.in_flight.fetch_sub(1, Ordering::Relaxed);
+        self.own.fetch_sub(1, Ordering::Relaxed);
+        self.all.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Share {
     pub(crate) fn of(pool: &Pool) -> Self {
         let number = pool.next.fetch_add(1, Ordering::Relaxed);
-        Self { pool: pool.clone(), number, own: AtomicUsize::new(0), pace: Mutex::new(Pace::full(Instant::now())) }
+        Self { pool: pool.clone(), number, own: Arc::default(), pace: Mutex::new(Pace::full(Instant::now())) }
     }
 
     /// A permit for one more query, if this container may have one.
-    pub(crate) fn forward(&self) -> Option<Permit<'_>> {
+    pub(crate) fn forward(&self) -> Option<Permit> {
         // Count first, so that two concurrent queries cannot both take the last permit.
         let own = self.own.fetch_add(1, Ordering::Relaxed);
         let all = self.pool.in_flight.fetch_add(1, Ordering::Relaxed);
-        let permit = Permit(self);
+        let permit = Permit { own: Arc::clone(&self.own), all: Arc::clone(&self.pool.in_flight) };
         may_forward(own, all).then_some(permit)
     }
 

@@ -58,7 +58,7 @@ async fn converse(mut stream: TcpStream, responder: &Responder) -> io::Result<()
         responder.pace(1).await;
         let reply = match responder.answer(&query, Transport::Tcp) {
             Outcome::Reply(reply) => Some(reply),
-            Outcome::Forward => responder.forward(&query, Transport::Tcp).await,
+            Outcome::Forward => responder.forward(&query, Transport::Tcp, None).await,
             Outcome::Drop => None,
         };
         // The message was not a query, so the client expects nothing. Close the connection.

@@ -26,7 +26,7 @@ use crate::{
     query::{Parsed, parse},
     reply::server_failure,
     resolv_conf::RESOLVER_ADDRESS,
-    share::Share,
+    share::{Permit, Share},
 };
 
 /// How long to wait for a reply before the next attempt starts in parallel.
@@ -72,13 +72,14 @@ pub struct Servers {
 
 /// Queries the servers one after the other, within the container's `share`, and keeps listening to the earlier ones.
 /// Returns a server's reply with the ID of the original query, or `SERVFAIL` if no server replied. `None` if `query` is
-/// not a query.
+/// not a query. `permit` is for the first attempt, if the caller has taken one already.
 pub(crate) async fn forward(
     query: &[u8],
     transport: Transport,
     servers: &[SocketAddr],
     way: &dyn Way,
     share: &Share,
+    mut permit: Option<Permit>,
 ) -> Option<Vec<u8>> {
     let Parsed::Asked(asked) = parse(query) else { return None };
     let failure = || server_failure(&asked.metadata, &asked.question, asked.edns.as_ref());
@@ -96,7 +97,7 @@ pub(crate) async fn forward(
     while Instant::now() < end {
         // Do not ask again if the only server has refused.
         if let Some(server) = turns.next().filter(|_| poor.is_none() || servers.len() > 1) {
-            match share.forward() {
+            match permit.take().or_else(|| share.forward()) {
                 Some(permit) => attempts.push(exchange(*server, permit)),
                 None => tracing::debug!("a container has too many queries to upstream servers in flight"),
             }

@@ -3,6 +3,7 @@ use crate::{
     OwnWay, Scope, Servers,
     fixture::{BLUE, assignment},
     frame::{read_frame, write_frame},
+    share::IN_FLIGHT,
 };
 use hickory_proto::{
     op::{Message, MessageType, OpCode, Query, ResponseCode},
@@ -146,19 +147,19 @@ async fn a_forwarded_query_does_not_delay_the_others() {
 }
 
 #[tokio::test]
-async fn the_forwarded_queries_of_a_container_are_limited() {
+async fn a_container_alone_may_have_half_of_the_hosts_forwarded_queries() {
     let served = Served::begin();
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     served.servers.send_replace(vec![silent.local_addr().unwrap()]);
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     client.connect(served.address).await.unwrap();
-    for _ in 0..FORWARDS_PER_CONTAINER + 20 {
-        client.send(&query(1, "example.com.", RecordType::A)).await.unwrap();
-    }
     let mut buffer = [0; 512];
-    for _ in 0..FORWARDS_PER_CONTAINER {
+    // One at a time, so that no socket's buffer overflows.
+    for _ in 0..IN_FLIGHT / 2 {
+        client.send(&query(1, "example.com.", RecordType::A)).await.unwrap();
         timeout(DEADLINE, silent.recv(&mut buffer)).await.expect("a question").unwrap();
     }
+    client.send(&query(1, "example.com.", RecordType::A)).await.unwrap();
     // This is well before the first query is retried.
     assert!(timeout(Duration::from_millis(200), silent.recv(&mut buffer)).await.is_err(), "one more than the limit");
 }
@@ -172,7 +173,7 @@ async fn eight_containers_with_silent_servers_leave_room_for_a_ninth() {
         served.servers.send_replace(vec![silent.local_addr().unwrap()]);
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         client.connect(served.address).await.unwrap();
-        for _ in 0..FORWARDS_PER_CONTAINER {
+        for _ in 0..IN_FLIGHT / 8 {
             client.send(&query(1, "example.com.", RecordType::A)).await.unwrap();
         }
     }

@@ -41,7 +41,7 @@ fn share() -> Share {
 
 async fn forward(servers: &[SocketAddr]) -> Message {
     let bytes = query().to_vec().unwrap();
-    let reply = super::forward(&bytes, Transport::Udp, servers, &OwnWay, &share()).await.unwrap();
+    let reply = super::forward(&bytes, Transport::Udp, servers, &OwnWay, &share(), None).await.unwrap();
     let reply = Message::from_vec(&reply).unwrap();
     assert_eq!((reply.id, &reply.queries), (0xbeef, &query().queries));
     reply
@@ -170,7 +170,7 @@ async fn only_a_silent_server_delays_the_next_and_servfail_comes_before_libc_giv
     let servers = ["192.0.2.1:53", "192.0.2.2:53"].map(|server| server.parse().unwrap());
     for (refuses, delay) in [(true, Duration::ZERO), (false, HEAD_START)] {
         let (way, begun) = (Failing { refuses, attempts: Default::default() }, Instant::now());
-        let reply = super::forward(&query().to_vec().unwrap(), Transport::Udp, &servers, &way, &share()).await;
+        let reply = super::forward(&query().to_vec().unwrap(), Transport::Udp, &servers, &way, &share(), None).await;
         assert_eq!(Message::from_vec(&reply.unwrap()).unwrap().response_code, ResponseCode::ServFail);
         assert_eq!(way.attempts.into_inner().unwrap(), [begun, begun + delay, begun + delay * 2]);
         assert!(begun.elapsed() < Duration::from_secs(5));
@@ -197,7 +197,7 @@ async fn queries_beyond_a_containers_share_fail_at_once() {
     let ask = || async {
         let bytes = query().to_vec().unwrap();
         let good = fake(|query| vec![reply_to(query, 6)]).await;
-        let reply = super::forward(&bytes, Transport::Udp, &[good], &OwnWay, &share).await.unwrap();
+        let reply = super::forward(&bytes, Transport::Udp, &[good], &OwnWay, &share, None).await.unwrap();
         Message::from_vec(&reply).unwrap().response_code
     };
     assert_eq!(ask().await, ResponseCode::ServFail);
@@ -215,7 +215,7 @@ async fn a_tcp_query_is_forwarded_over_tcp() {
         write_frame(&mut stream, &reply_to(&query, 5).to_vec().unwrap()).await.unwrap();
     });
     let bytes = query().to_vec().unwrap();
-    let reply = super::forward(&bytes, Transport::Tcp, &[server], &OwnWay, &share()).await.unwrap();
+    let reply = super::forward(&bytes, Transport::Tcp, &[server], &OwnWay, &share(), None).await.unwrap();
     let reply = Message::from_vec(&reply).unwrap();
     assert_eq!((reply.id, address(&reply).as_str()), (0xbeef, "192.0.2.5"));
 }
