@@ -1,6 +1,6 @@
 //! Decides when the hosts rotate the keys of their tunnels.
 
-use shoal_common::{Level, Timestamp, node::Liveness, tunnel::Turn};
+use shoal_common::{Level, NodeId, Timestamp, node::Liveness, tunnel::Turn};
 use shoal_state::{Command, State};
 use std::time::Duration;
 
@@ -36,21 +36,34 @@ impl Keys {
 }
 
 /// Whether every host that has keys has those of this rotation. A host that is down gets new keys when it returns, so it
-/// counts only while clients are still led to one of its tasks.
+/// counts only while clients are still led to one of its workloads: only its daemon may be down.
 fn have_keys(state: &State, turn: Turn) -> bool {
     let is_late = |node: &shoal_state::Node| {
         let keys = &node.description.keys;
-        let is_needed = || state.tasks_of_node(node.id).any(|task| task.gets_traffic() || task.keeps_name());
-        !keys.is_empty() && !keys.contains_key(&turn) && (node.liveness == Liveness::Ready || is_needed())
+        !keys.is_empty() && !keys.contains_key(&turn) && (node.liveness == Liveness::Ready || is_needed(state, node.id))
     };
     state.level >= Level::ENCRYPTS && !state.nodes.values().any(is_late)
+}
+
+/// Standalone containers and guests are never given up, so they count only on encrypted networks. Otherwise any of them would stop
+/// the rotation until its lost host is removed.
+fn is_needed(state: &State, node: NodeId) -> bool {
+    let containers = state.containers_of_node(node).filter(|it| it.is_serving()).flat_map(|it| &it.endpoints);
+    let mut endpoints = containers.chain(state.guests_of_node(node).map(|guest| &guest.assigned.endpoint));
+    state.tasks_of_node(node).any(|task| task.gets_traffic() || task.keeps_name())
+        || endpoints.any(|it| state.networks.get(&it.network).is_some_and(|network| network.spec.is_encrypted()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::lab::Lab;
-    use shoal_common::{NodeId, tunnel::PublicKey};
+    use shoal_common::{
+        container::{Attachment, Kind, Networking, Phase, RestartMode, RunSpec},
+        network::NetworkSpec,
+        tunnel::PublicKey,
+    };
+    use shoal_state::{ContainerReport, Reply};
 
     #[test]
     fn keys_turn_when_their_life_is_over_and_every_host_has_had_them_for_a_while() {
@@ -90,5 +103,41 @@ mod tests {
         lab.settle();
         lab.state.nodes.get_mut(&NodeId(2)).unwrap().description.keys = [(Turn(1), PublicKey([0; 32]))].into();
         assert!(have_keys(&lab.state, Turn(1)) && !have_keys(&lab.state, Turn(2)));
+    }
+
+    #[test]
+    fn keys_do_not_turn_past_a_silent_host_with_a_running_container_on_an_encrypted_network() {
+        for (encrypted, phase, holds) in
+            [(true, Phase::Running, true), (true, Phase::Exited, false), (false, Phase::Running, false)]
+        {
+            let (mut lab, node) = (Lab::new(2), NodeId(2));
+            let plain = lab.network("plain", "10.9.0.0/24").network;
+            let (name, subnets, like) = ("blue".parse().unwrap(), vec![], lab.state.networks[&plain].spec.clone());
+            let spec = NetworkSpec { name, subnets, encrypted: Some(encrypted), attachable: true, ..like };
+            let Ok(Reply::Network(network)) = lab.propose(Command::CreateNetwork { spec }) else { panic!() };
+            let spec = Box::new(RunSpec {
+                name: "box".parse().unwrap(),
+                container: crate::lab::spec("box", 1).container,
+                resources: Default::default(),
+                networking: Networking::Own(vec![Attachment::to(network)]),
+                ports: vec![],
+                exposed: Default::default(),
+                restart: RestartMode::No,
+                auto_remove: false,
+                links: vec![],
+                kind: Kind::Container,
+                ipc_of: None,
+            });
+            let created = lab.propose(Command::CreateContainer { node, spec });
+            let Ok(Reply::Container(container, _)) = created else { panic!("{created:?}") };
+            lab.propose(Command::StartContainer { container, again: false }).unwrap();
+            let (message, exit_code, restarts, health, unstarted) = Default::default();
+            let report =
+                ContainerReport { node, container, start: 1, phase, message, exit_code, restarts, health, unstarted };
+            lab.propose(Command::ReportContainers { reports: vec![report], volumes: vec![] }).unwrap();
+            lab.liveness(2, Liveness::Down);
+            lab.state.nodes.get_mut(&node).unwrap().description.keys = [(Turn(1), PublicKey([0; 32]))].into();
+            assert_eq!(have_keys(&lab.state, Turn(2)), !holds, "{encrypted} {phase}");
+        }
     }
 }
