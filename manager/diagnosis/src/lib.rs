@@ -5,6 +5,7 @@
 //! - [`trace`] predicts the path of a packet, and names the hop at which it was lost.
 //! - [`floating`], [`routes`], [`snapshots`], [`policy`] and [`names`] explain the state of floating addresses, routes,
 //!   snapshots of volumes, network policies and DNS names.
+//! - [`exposure`] warns of specs whose traffic passes by an encryption or a guard.
 //! - [`notify`] decides which findings a webhook gets, and in which words.
 //!
 //! The inputs from hosts and the results are protobuf messages, because nothing stores them and no decision reads them. A
@@ -14,6 +15,7 @@
 
 mod addresses;
 mod causes;
+pub mod exposure;
 pub mod findings;
 #[cfg(test)]
 mod fixture;

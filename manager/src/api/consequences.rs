@@ -1,13 +1,14 @@
-//! Tries a change on a copy of the state, to refuse it or to warn of what it does to data and certificates.
+//! Tries a change on a copy of the state, to refuse it or to warn of what it does to data, certificates and privacy.
 
 use shoal_common::{
-    Invalid, Level,
+    Invalid, Level, Name,
     service::{ServiceSpec, VolumeName},
     setting::CREATE_SUBPATH,
 };
 use shoal_control::Consequences;
+use shoal_diagnosis::exposure;
 use shoal_rt::clock;
-use shoal_state::{Command, State};
+use shoal_state::{Command, StackSpec, State};
 use std::time::Duration;
 
 use super::{
@@ -40,9 +41,27 @@ fn of(state: &CallerState, caller: Caller, command: &Command) -> Consequences {
     let Ok((after, _)) = try_for(state, caller, command.clone(), clock::now()) else { return Consequences::default() };
     let mut found = Consequences::of(state.whole(), &after);
     found.warnings.extend(guards::warnings(state.whole(), &after, state.rights(), command));
+    found.warnings.extend(exposures(state, caller, &after, command));
     found.refusals.extend(certificates::refusals(state, caller, &after));
     state.redact(found.refusals.iter_mut().map(|it| &mut it.reason).chain(&mut found.warnings));
     found
+}
+
+/// Like its other warnings, those of a stack are repeated at each deploy, and those of a single service only while they are new.
+fn exposures(state: &CallerState, caller: Caller, after: &State, command: &Command) -> Vec<String> {
+    let of = |whole: &State, names: &[&Name]| exposure::warnings(whole, whole.rights(caller.actor.principal), names);
+    let of_stack = |stack: &StackSpec| of(after, &Vec::from_iter(stack.services.iter().map(|it| &it.spec.name)));
+    match command {
+        Command::CreateService { spec } | Command::UpdateService { spec, .. } => {
+            let known = of(state.whole(), &[&spec.name]);
+            of(after, &[&spec.name]).into_iter().filter(|warning| !known.contains(warning)).collect()
+        }
+        Command::DeployStack { spec, .. } => of_stack(spec),
+        Command::RollBackStack { name, to } => {
+            state.deploy_before(name, *to).map(|deploy| of_stack(&deploy.spec)).unwrap_or_default()
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Refuses a deploy that needs a volume which no host has. A volume that a slot has claimed counts: that slot waits.

@@ -30,7 +30,10 @@ pub(super) async fn create(
         let mut warnings = warnings(state, &spec, None);
         warnings.extend(zeros);
         warnings.extend(asked.spec.as_ref().and_then(|it| opened_for_both(state, it)));
-        let has_consequences = spec.mounts().next().is_some() || !spec.publish.is_empty() || !spec.routes.is_empty();
+        let has_consequences = spec.mounts().next().is_some()
+            || !spec.publish.is_empty()
+            || !spec.routes.is_empty()
+            || spec.networks.len() > 1;
         let command = Command::CreateService { spec };
         if has_consequences {
             warnings.extend(consequences::check(state, caller, &command)?);

@@ -6,9 +6,7 @@ use shoal_state::{Network, Object, Rights, StackNetwork, StackService, StackSpec
 use std::collections::BTreeSet;
 
 use super::learned::Learned;
-
-/// How many names one warning lists.
-const MAX_NAMED: usize = 5;
+use crate::show::{MAX_NAMED, listed};
 
 /// The warnings for changing a network to `mode`. `state` is the state before that change.
 pub fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: PolicyMode) -> Vec<String> {
@@ -146,10 +144,4 @@ pub fn unmatched(state: &State, rights: Rights<'_>, spec: &ServiceSpec, peers: &
     };
     listed(named.into_iter().filter(is_unknown))
         .map(|them| format!("rules of {} name unknown services: {them}", spec.name))
-}
-
-fn listed(all: impl Iterator<Item: ToString>) -> Option<String> {
-    let all: Vec<String> = all.map(|one| one.to_string()).collect();
-    let more = all.len().checked_sub(MAX_NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
-    (!all.is_empty()).then(|| all[..all.len().min(MAX_NAMED)].join(", ") + &more.unwrap_or_default())
 }
