@@ -1,10 +1,16 @@
 //! A subnet from which addresses are handed out.
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use crate::Invalid;
+
+/// The address pool of a cluster whose founder has chosen none.
+pub const DEFAULT_POOL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8);
 
 /// A complete subnet of a network: its base address, its gateway, and the range for automatic addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +36,27 @@ pub struct SubnetSpec {
     pub ip_range: Option<IpNet>,
     #[serde(default)]
     pub aux: BTreeMap<String, IpAddr>,
+}
+
+/// Checks the address pools of a cluster, and the prefix length of the subnets that are cut from them.
+pub fn check_pools(pools: &[Ipv4Net], length: u8) -> Result<(), Invalid> {
+    // A subnet with fewer than 5 usable addresses is of no use; see `SubnetSpec::settle`.
+    if length > 29 {
+        return Err(Invalid::new("subnet prefix length", length, "a prefix length of at most 29"));
+    }
+    if pools.is_empty() {
+        return Err(Invalid::new("address pool", "", "at least one subnet"));
+    }
+    for pool in pools {
+        if pool.prefix_len() > length || pool.prefix_len() == 0 || pool.trunc() != *pool {
+            return Err(Invalid::new("address pool", pool, format!("a base address with a prefix of /1 to /{length}")));
+        }
+        let overlaps = |other: &&Ipv4Net| other.contains(&pool.network()) || pool.contains(&other.network());
+        if pools.iter().filter(overlaps).count() > 1 {
+            return Err(Invalid::new("address pool", pool, "pools that do not overlap"));
+        }
+    }
+    Ok(())
 }
 
 impl SubnetSpec {

@@ -2,7 +2,9 @@
 
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use ipnet::Ipv4Net;
-use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement, snapshot::Access};
+use shoal_common::{
+    Invalid, UnlockKey, node::Availability, service::Placement, snapshot::Access, subnet::DEFAULT_POOL,
+};
 use shoal_image::{Credentials, Login};
 use shoal_manager::access::KeepsImages;
 use shoal_manager::{Encryption, membership::backup};
@@ -64,7 +66,7 @@ impl LocalNode for Local {
             address_pools.push(pool);
         }
         if address_pools.is_empty() {
-            address_pools.push(Ipv4Net::new_assert([10, 0, 0, 0].into(), 8));
+            address_pools.push(DEFAULT_POOL);
         }
         let subnet_prefix_len = match r.default_addr_pool_mask_length {
             0 => 24,

@@ -6,10 +6,10 @@ mod machine;
 mod node;
 mod notify;
 
-use ipnet::Ipv4Net;
 use shoal_common::{
     Invalid, NodeId, UnlockKey,
     node::{NodeDescription, Role},
+    subnet::check_pools,
     tunnel::Turn,
     views::Views,
 };
@@ -90,23 +90,7 @@ impl State {
 }
 
 fn check_settings(settings: &ClusterSettings) -> Result<(), Invalid> {
-    let length = settings.subnet_prefix_len;
-    // A subnet with fewer than 5 usable addresses is of no use; see `SubnetSpec::settle`.
-    if length > 29 {
-        return Err(Invalid::new("subnet prefix length", length, "a prefix length of at most 29"));
-    }
-    if settings.address_pools.is_empty() {
-        return Err(Invalid::new("address pool", "", "at least one subnet"));
-    }
-    for pool in &settings.address_pools {
-        if pool.prefix_len() > length || pool.prefix_len() == 0 || pool.trunc() != *pool {
-            return Err(Invalid::new("address pool", pool, format!("a base address with a prefix of /1 to /{length}")));
-        }
-        let overlaps = |other: &&Ipv4Net| other.contains(&pool.network()) || pool.contains(&other.network());
-        if settings.address_pools.iter().filter(overlaps).count() > 1 {
-            return Err(Invalid::new("address pool", pool, "pools that do not overlap"));
-        }
-    }
+    check_pools(&settings.address_pools, settings.subnet_prefix_len)?;
     let life = settings.encryption.key_life;
     if life < Encryption::SHORTEST {
         return Err(Invalid::new("key life", format!("{} s", life.as_secs()), "at least 30 s"));

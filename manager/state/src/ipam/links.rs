@@ -6,7 +6,7 @@
 //! [`State::overlapped_links`] lists the links that are not avoided.
 
 use ipnet::{IpNet, Ipv4Net};
-use shoal_common::NodeId;
+use shoal_common::{Level, NodeId};
 use std::cmp::Reverse;
 
 use crate::{
@@ -17,6 +17,10 @@ use crate::{
 /// The shortest prefix of a link that networks avoid, for IPv4 and IPv6. A shorter prefix is really a catch-all route,
 /// because no link has that many neighbours.
 const SHORTEST: (u8, u8) = (8, 16);
+
+/// The prefix length of a host's surroundings. A cloud's network is usually a /16, and a host reaches its other subnets by
+/// the default route, so no route shows them.
+const SURROUNDINGS_PREFIX_LEN: u8 = 16;
 
 #[derive(Default)]
 struct Links {
@@ -40,6 +44,16 @@ impl State {
     pub(crate) fn routed_subnets(&self, on: Option<NodeId>) -> Vec<IpNet> {
         let nodes = self.nodes.values().filter(|node| !node.left && on.is_none_or(|on| on == node.id));
         IpNet::aggregate(&nodes.flat_map(|node| &node.description.routes).copied().collect())
+    }
+
+    /// The IPv4 ranges around the links of the hosts (or only of the host `on`), where other machines are likely to be.
+    pub(crate) fn surroundings(&self, on: Option<NodeId>) -> Vec<IpNet> {
+        if self.level < Level::AVOIDS_SURROUNDINGS {
+            return Vec::new();
+        }
+        let nodes = self.nodes.values().filter(|node| !node.left && on.is_none_or(|on| on == node.id));
+        let links = nodes.flat_map(|node| &node.description.underlay).filter(|link| link.addr().is_ipv4());
+        links.map(|link| IpNet::new_assert(link.addr(), SURROUNDINGS_PREFIX_LEN).trunc()).collect()
     }
 
     fn links(&self) -> Links {

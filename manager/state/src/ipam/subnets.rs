@@ -4,7 +4,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_common::{
     Invalid, Level, NodeId, Subnet,
     network::{Driver, NetworkSpec},
-    subnet::SubnetSpec,
+    subnet::{DEFAULT_POOL, SubnetSpec},
 };
 use std::{collections::BTreeMap, net::Ipv6Addr};
 
@@ -130,7 +130,9 @@ impl State {
         let first = from.iter().take(1).map(|pool| (pool, if start.is_some() { after } else { 0 }));
         let rest = from.iter().skip(1).chain(before).chain(from.iter().take(1)).map(|pool| (pool, 0));
         let places: Vec<_> = first.chain(rest).map(|(pool, at)| (*pool, settings.subnet_prefix_len, at)).collect();
-        let found = self.first_free(&places, None);
+        // Whoever has chosen the pools knows better what is around the hosts.
+        let surroundings = if settings.address_pools == [DEFAULT_POOL] { self.surroundings(None) } else { Vec::new() };
+        let found = self.first_free(&places, None, surroundings);
         let Some(net) = found else {
             let pools: Vec<String> = settings.address_pools.iter().map(Ipv4Net::to_string).collect();
             let used = self.networks.values().flat_map(|n| n.subnets()).filter(|s| s.net.addr().is_ipv4()).count();
@@ -144,7 +146,7 @@ impl State {
     /// never meet.
     fn next_local_v4(&self, node: NodeId) -> Result<Subnet, Rejection> {
         let places = local_pools().map(|(pool, length)| (pool, length, 0));
-        match self.first_free(&places, Some(node)) {
+        match self.first_free(&places, Some(node), self.surroundings(Some(node))) {
             Some(net) => settled(IpNet::V4(net)),
             None => {
                 let pools: Vec<&str> = LOCAL_POOLS.iter().map(|(pool, _)| *pool).collect();
@@ -153,19 +155,24 @@ impl State {
         }
     }
 
-    /// Searches pools, each given with a prefix length and a start address. A subnet that hosts have routes into is the
-    /// last resort, because containers could not reach what is there. It is still allowed, so that a wide route does
-    /// not leave the cluster without subnets.
-    fn first_free(&self, places: &[(Ipv4Net, u8, u64)], on: Option<NodeId>) -> Option<Ipv4Net> {
+    /// Searches pools, each given with a prefix length and a start address. Containers cannot reach the machines that are
+    /// in their own subnet. So a subnet in the hosts' `surroundings` is the second choice, and one that hosts have routes
+    /// into is the last. Both are still allowed, so that a wide route does not leave the cluster without subnets.
+    fn first_free(
+        &self,
+        places: &[(Ipv4Net, u8, u64)],
+        on: Option<NodeId>,
+        surroundings: Vec<IpNet>,
+    ) -> Option<Ipv4Net> {
         let (taken, routes) = (self.obstacles(on), self.routed_subnets(on));
-        let routed = |net: IpNet| {
-            let next = routes.partition_point(|route| route.broadcast() < net.network());
-            routes.get(next).copied().filter(|route| overlap(net, *route))
-        };
-        let search = |taken: &dyn Fn(IpNet) -> Option<IpNet>| {
-            places.iter().find_map(|(pool, length, at)| first_gap(pool, *length, *at, &taken))
-        };
-        search(&|net| routed(net).or_else(|| taken(net))).or_else(|| search(&taken))
+        let both = IpNet::aggregate(&surroundings.into_iter().chain(routes.iter().copied()).collect());
+        [both, routes, Vec::new()].iter().find_map(|avoided| {
+            let in_the_way = |net: IpNet| {
+                let next = avoided.partition_point(|other| other.broadcast() < net.network());
+                avoided.get(next).copied().filter(|other| overlap(net, *other)).or_else(|| taken(net))
+            };
+            places.iter().find_map(|(pool, length, at)| first_gap(pool, *length, *at, &in_the_way))
+        })
     }
 
     /// Finds a link or a subnet that a new subnet (local to `on`, if given) would overlap.

@@ -128,6 +128,47 @@ fn chosen_subnets_avoid_the_routes_of_hosts_while_there_are_others() {
 }
 
 #[test]
+fn subnets_of_the_default_pool_avoid_the_surroundings_of_hosts_while_there_are_others() {
+    let subnet = |level, pools: &[&str], links: &[&str], routes: &[&str], spec: NetworkSpec| {
+        let mut w = World::three_nodes();
+        let nets = |all: &[&str]| all.iter().map(|net| net.parse().unwrap()).collect();
+        let description = NodeDescription { underlay: nets(links), routes: nets(routes), ..description("w2") };
+        w.apply(Command::DescribeNode { node: NodeId(2), description }).unwrap();
+        w.state.cluster.as_mut().unwrap().settings.address_pools = pools.iter().map(|it| it.parse().unwrap()).collect();
+        w.state.level = level;
+        let id = w.network(spec);
+        w.state.networks.get(&id).unwrap().subnets().next().unwrap().net.to_string()
+    };
+    // The other hosts have 10.0.2.128/25.
+    let (now, default, link) = (Level::AVOIDS_SURROUNDINGS, &["10.0.0.0/8"][..], &["10.1.200.0/24"][..]);
+    for (level, pools, routes, expected) in [
+        (now, default, &[][..], "10.2.0.0/24"),
+        (now, default, &["10.2.0.0/23"], "10.2.2.0/24"),
+        (
+            now,
+            default,
+            &[
+                "10.0.0.0/24",
+                "10.2.0.0/15",
+                "10.4.0.0/14",
+                "10.8.0.0/13",
+                "10.16.0.0/12",
+                "10.32.0.0/11",
+                "10.64.0.0/10",
+                "10.128.0.0/9",
+            ],
+            "10.0.1.0/24",
+        ),
+        (now, &["10.0.0.0/16", "10.9.0.0/16"], &[], "10.0.0.0/24"),
+        (Level(7), default, &[], "10.0.0.0/24"),
+    ] {
+        assert_eq!(subnet(level, pools, link, routes, network("blue", &[])), expected, "{level} {pools:?} {routes:?}");
+    }
+    let bridge = NetworkSpec { driver: Driver::Bridge(BridgeOptions::on(NodeId(2))), ..network("here", &[]) };
+    assert_eq!(subnet(now, default, &["192.168.1.0/24"], &["172.16.0.0/12"], bridge), "10.128.0.0/20");
+}
+
+#[test]
 fn subnets_that_users_name_are_checked() {
     let mut w = World::three_nodes();
     w.network(network("blue", &["10.50.0.0/24"]));
