@@ -24,8 +24,8 @@ pub(super) async fn init(client: &Client, a: &Init) -> Result<(), Failure> {
     }
     let request = pb::InitRequest {
         advertise_addr: a.advertise_addr.clone(),
-        default_addr_pools: a.default_addr_pool.iter().map(ToString::to_string).collect(),
-        default_addr_pool_mask_length: a.default_addr_pool_mask_length,
+        default_addr_pools: a.pools.default_addr_pool.iter().map(ToString::to_string).collect(),
+        default_addr_pool_mask_length: a.pools.default_addr_pool_mask_length,
         data_path_port: a.data_path_port,
         availability: a.availability.to_string(),
         encrypted: a.encrypted,

@@ -2,7 +2,7 @@
 
 use shoal_client::{
     context::store::Store,
-    servers::{self, Server},
+    servers::{self, Pools, Server},
 };
 use shoal_flags::args::{
     cluster::{Create, Servers},
@@ -22,8 +22,10 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<ExitCode, 
     let (store, proxy) = (Store::of_user(), a.acme.change(&[], &[])?);
     // This refuses a name that no context can have.
     store.directory(&a.name)?;
-    let (client, answer) =
-        servers::create(&store, &a.name, examine(&a.servers).await?, a.servers.subnet, proxy.clone(), ATTENDED).await?;
+    let pools = Pools::new(&a.pools.default_addr_pool, a.pools.default_addr_pool_mask_length);
+    let pools = pools.map_err(|why| Failure::usage(why.to_string()))?;
+    let (all, subnet) = (examine(&a.servers).await?, a.servers.subnet);
+    let (client, answer) = servers::create(&store, &a.name, all, subnet, &pools, proxy.clone(), ATTENDED).await?;
     store.set_current(&a.name)?;
     certificates::show_answer(proxy.as_ref(), answer)?;
     if daemon.choice().ok() != Some(Choice::Context(a.name.clone())) {

@@ -5,6 +5,7 @@
 
 mod address;
 mod packages;
+mod pools;
 pub mod probe;
 mod server;
 mod trial;
@@ -36,6 +37,7 @@ use crate::{
 };
 
 pub use address::is_public;
+pub use pools::Pools;
 pub use server::Server;
 
 /// How many servers install their package at a time.
@@ -127,11 +129,12 @@ pub async fn create(
     name: &Name,
     mut servers: Vec<Server>,
     subnet: Option<IpNet>,
+    pools: &Pools,
     proxy: Option<pb::ProxyChange>,
     attendance: Attendance,
 ) -> Result<(Client, Option<pb::CaAnswer>), Error> {
     let stored = store.check_free(name).is_err().then(|| store.get(name)).transpose()?;
-    let nodes = match resumed(&servers, name, stored.as_ref()).await {
+    let nodes = match resumed(&servers, name, stored.as_ref(), pools).await {
         Ok(nodes) => nodes,
         Err(problem) => refuse(&servers, vec![problem]).await.map(|()| Vec::new())?,
     };
@@ -148,7 +151,7 @@ pub async fn create(
         joining_addresses(&client, &servers, subnet, advice, attendance).await?
     } else {
         let addresses = trial::of_new_cluster(&Vec::from_iter(&servers), subnet, attendance).await?;
-        let request = pb::InitRequest { advertise_addr: text(addresses[0]), ..Default::default() };
+        let request = pb::InitRequest { advertise_addr: text(addresses[0]), ..pools.request() };
         let reply = client
             .local()
             .init(request)
@@ -179,7 +182,12 @@ pub async fn create(
 
 /// The hosts of the cluster that an earlier run has begun with the first server. Any other cluster is refused, and so is a
 /// context that may still lead to one.
-async fn resumed(servers: &[Server], name: &Name, stored: Option<&Context>) -> Result<Vec<pb::Node>, Error> {
+async fn resumed(
+    servers: &[Server],
+    name: &Name,
+    stored: Option<&Context>,
+    pools: &Pools,
+) -> Result<Vec<pb::Node>, Error> {
     let first = &servers[0];
     let in_another =
         || first.refused("is in another cluster: run 'shoal leave' there, or reach it with 'shoal context create'");
@@ -194,12 +202,15 @@ async fn resumed(servers: &[Server], name: &Name, stored: Option<&Context>) -> R
         Some(_) => {}
     }
     let client = first.daemon().await?;
-    let id = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().id;
+    let cluster = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
     let nodes = nodes::list(&client, &[]).await?;
     let services = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
     // The earlier run may have ended before it stored the context.
     let is_new = is_name_free && nodes.len() == 1 && services.is_empty();
-    if is_new || stored.is_some_and(|context| context.cluster == id) { Ok(nodes) } else { Err(in_another()) }
+    if !is_new && stored.is_none_or(|context| context.cluster != cluster.id) {
+        return Err(in_another());
+    }
+    pools.conflict(&cluster).map_or(Ok(nodes), |why| Err(first.refused(why)))
 }
 
 /// Joins the servers to the client's cluster. With a `subnet`, they advertise their addresses in it.

@@ -45,6 +45,8 @@ pub struct Create {
     #[command(flatten)]
     pub servers: Servers,
     #[command(flatten)]
+    pub pools: Pools,
+    #[command(flatten)]
     pub acme: Acme,
 }
 
@@ -131,15 +133,12 @@ pub struct Upgrade {
 
 #[derive(Debug, Args)]
 pub struct Init {
-    /// IP or IP:PORT at which other hosts reach this one (default: the address of the default route's link)
+    /// The IP address at which other hosts reach this one, or its link, with an optional :PORT (default: the default
+    /// route's link)
     #[arg(long, default_value = "", hide_default_value = true)]
     pub advertise_addr: String,
-    /// Subnet from which networks without --subnet get theirs; repeatable
-    #[arg(long, value_name = "SUBNET", value_delimiter = ',', value_parser = subnet)]
-    pub default_addr_pool: Vec<IpNet>,
-    /// Prefix length of the subnets that are cut from the pool
-    #[arg(long, value_name = "LENGTH", default_value_t = 24, value_parser = clap::value_parser!(u32).range(8..=29))]
-    pub default_addr_pool_mask_length: u32,
+    #[command(flatten)]
+    pub pools: Pools,
     /// UDP port that VXLAN uses on every host
     #[arg(long, value_name = "PORT", default_value_t = 4789, value_parser = clap::value_parser!(u32).range(1024..=49151))]
     pub data_path_port: u32,
@@ -170,6 +169,17 @@ pub struct Init {
     pub force_new_cluster: bool,
 }
 
+/// The address pools of a new cluster.
+#[derive(Debug, Args)]
+pub struct Pools {
+    /// Subnet from which networks without --subnet get theirs; repeatable (default: 10.0.0.0/8)
+    #[arg(long, value_name = "SUBNET", value_delimiter = ',', value_parser = subnet)]
+    pub default_addr_pool: Vec<IpNet>,
+    /// Prefix length of the subnets that are cut from the pool
+    #[arg(long, value_name = "LENGTH", default_value_t = 24, value_parser = clap::value_parser!(u32).range(8..=29))]
+    pub default_addr_pool_mask_length: u32,
+}
+
 #[derive(Debug, Args)]
 pub struct Backup {
     /// The file to create, or - for stdout. Keep it secret: anyone who has it can take over the cluster
@@ -191,7 +201,8 @@ pub struct Restore {
     /// Only check the backup and show what is in it
     #[arg(long)]
     pub dry_run: bool,
-    /// IP or IP:PORT at which other hosts reach this one (default: the address of the default route's link)
+    /// The IP address at which other hosts reach this one, or its link, with an optional :PORT (default: the default
+    /// route's link)
     #[arg(long, default_value = "", hide_default_value = true)]
     pub advertise_addr: String,
     /// Whether this host takes tasks: active, pause or drain
@@ -204,7 +215,8 @@ pub struct Join {
     /// The token that 'shoal join-token' printed on a manager
     #[arg(long)]
     pub token: String,
-    /// IP or IP:PORT at which other hosts reach this one (default: the one from which it reaches the manager)
+    /// The IP address at which other hosts reach this one, or its link, with an optional :PORT (default: the address
+    /// from which it reaches the manager)
     #[arg(long, default_value = "", hide_default_value = true)]
     pub advertise_addr: String,
     /// Whether this host takes tasks: active, pause or drain

@@ -86,8 +86,12 @@ fn with_a_private_network(cloud: &Cloud<'_>) -> anyhow::Result<()> {
     // Nothing says that the context's cluster has ended on m1.
     has(&cloud.run("shoal cluster create prod ssh://root@m2")?.failure(4)?, "shoal context rm prod")?;
 
-    let said = cloud.succeeds(CREATE)?;
+    has(&cloud.run(&format!("{CREATE} --default-addr-pool 10.77.0.1/16"))?.failure(2)?, "a base address")?;
+    let said =
+        cloud.succeeds(&format!("{CREATE} --default-addr-pool 10.77.0.0/16 --default-addr-pool-mask-length 26"))?;
     ensure!(!said.contains(PUBLIC_WARNING), "{said}");
+    has(&cloud.on("m1", "shoal network create -d overlay blue; shoal network inspect blue")?, "10.77.0.0/26")?;
+    has(&cloud.run(&format!("{CREATE} --default-addr-pool 10.78.0.0/16"))?.failure(1)?, "pools are 10.77.0.0/16")?;
     cloud.is_connected("m2", "10.0.0.12", "10.0.0.11")?;
     has(&cloud.run(ADD)?.failure(1)?, "10.0.0.11 from ssh://root@w2")?;
     attach(SERVERS[2])?;
