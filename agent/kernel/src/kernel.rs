@@ -276,6 +276,12 @@ impl Kernel {
         blocking(move || Ok(underlay::mtu(&mut inner.host().route(), local, is_ours)?)).await
     }
 
+    /// The addresses that this host could advertise.
+    pub async fn candidates(&self) -> Result<underlay::Candidates, Error> {
+        let inner = self.inner.clone();
+        blocking(move || Ok(underlay::candidates(&mut inner.host().route(), is_ours)?)).await
+    }
+
     /// The address at which other hosts most likely reach this one.
     pub async fn default_advertise_addr(&self) -> Result<IpAddr, Error> {
         let inner = self.inner.clone();

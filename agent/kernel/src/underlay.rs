@@ -1,15 +1,18 @@
 //! The host's own network: the link that carries the overlays, and the subnets that are in use.
 
+mod candidates;
+
 use ipnet::IpNet;
 use rtnetlink::packet_route::{
     AddressFamily,
     address::{AddressHeaderFlags, AddressMessage, AddressScope},
-    link::{LinkAttribute, LinkFlags, LinkMessage},
+    link::{InfoKind, LinkAttribute, LinkFlags, LinkMessage},
     route::{RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType},
 };
 use shoal_common::{LinkName, Mtu, node::NodeDescription};
 use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
+use self::candidates::Candidate;
 use crate::{
     floating::is_floating,
     netlink::{
@@ -18,6 +21,8 @@ use crate::{
     },
 };
 
+pub use candidates::Candidates;
+
 /// What overlays need to know about the host's network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostFacts {
@@ -25,7 +30,7 @@ pub struct HostFacts {
     pub link: LinkName,
     /// The MTU of that link, and so of the underlay.
     pub mtu: Mtu,
-    /// `advertise`, and the first global address of the other family on that link, if there is one.
+    /// `advertise`, and the first lasting global address of the other family on that link, if there is one.
     pub addresses: Vec<IpAddr>,
     /// `advertise`, and the lasting global addresses of all links but ours. At most [`NodeDescription::MAX_LOCAL`].
     pub own: Vec<IpAddr>,
@@ -67,6 +72,13 @@ struct Address {
     reaches_out: bool,
     /// Whether it is a temporary address of IPv6's privacy extensions (RFC 8981).
     is_temporary: bool,
+}
+
+impl Address {
+    /// Whether other hosts can use it, also after a reboot.
+    fn lasts(&self) -> bool {
+        self.reaches_out && !self.is_temporary
+    }
 }
 
 /// The host's addresses, without floating ones, which may move to another host.
@@ -121,12 +133,9 @@ pub(crate) fn facts(
         return Err(Error::NotHere(local, there));
     };
     let name = route::name(link).unwrap_or_default();
-    let other = |a: &&Address| {
-        let lasts = a.reaches_out && a.ip.is_ipv4() != advertise.is_ipv4();
-        lasts && a.link == link.header.index
-    };
+    let other = |a: &&Address| a.lasts() && a.ip.is_ipv4() != advertise.is_ipv4() && a.link == link.header.index;
     let other = addresses.iter().find(other).map(|a| a.ip);
-    let lasting = addresses.iter().filter(|a| a.reaches_out && !a.is_temporary && of(a).is_some()).map(|a| a.ip);
+    let lasting = addresses.iter().filter(|a| a.lasts() && of(a).is_some()).map(|a| a.ip);
     let mut own: Vec<IpAddr> = lasting.chain([advertise]).collect();
     own.sort_by_key(|ip| (*ip != advertise, *ip != local, *ip));
     own.dedup();
@@ -216,8 +225,34 @@ fn mtu_of(link: &LinkMessage) -> Result<Mtu, Error> {
     Mtu::try_from(mtu.min(65_535)).map_err(|_| narrow())
 }
 
-/// The address at which other hosts most likely reach this one: that of the default route's link, IPv4 first. Without a
-/// default route, the only address, if there is just one.
+/// Reads the addresses among which a user may choose. Ignores links for which `ours` holds.
+pub(crate) fn candidates(socket: &mut Socket, ours: impl Fn(&LinkMessage) -> bool) -> Result<Candidates, Error> {
+    let links = foreign_links(socket, ours)?;
+    let controller = |link: &LinkMessage| {
+        link.attributes.iter().find_map(|a| if let LinkAttribute::Controller(index) = a { Some(*index) } else { None })
+    };
+    // The bridges of Docker and libvirt have only containers and virtual machines as their ports.
+    let leads_out = |link: &LinkMessage| {
+        let mut ports = links.iter().filter(|port| controller(port) == Some(link.header.index));
+        let is_local = route::kind(link) == Some(&InfoKind::Bridge)
+            && ports.all(|port| matches!(route::kind(port), Some(InfoKind::Veth | InfoKind::Tun)));
+        link.header.flags.contains(LinkFlags::Running) && !link.header.flags.contains(LinkFlags::Loopback) && !is_local
+    };
+    let candidate = |address: Address| {
+        let link = links.iter().find(|link| address.reaches_out && link.header.index == address.link)?;
+        Some(Candidate {
+            link: route::name(link)?.to_owned(),
+            ip: address.ip,
+            net: address.net,
+            lasts: address.lasts(),
+            leads_out: leads_out(link),
+        })
+    };
+    Ok(Candidates(addresses(socket)?.into_iter().filter_map(candidate).collect()))
+}
+
+/// The address at which other hosts most likely reach this one: the lasting one of the default route's link, IPv4 first.
+/// Without a default route, the only address, if there is just one.
 pub(crate) fn default_advertise_addr(
     socket: &mut Socket,
     ours: impl Fn(&LinkMessage) -> bool,
@@ -225,7 +260,7 @@ pub(crate) fn default_advertise_addr(
     let links = foreign_links(socket, ours)?;
     let usable = |a: &Address| {
         let link = links.iter().find(|l| l.header.index == a.link);
-        a.reaches_out && link.is_some_and(|l| !l.header.flags.contains(LinkFlags::Loopback))
+        a.lasts() && link.is_some_and(|l| !l.header.flags.contains(LinkFlags::Loopback))
     };
     let addresses: Vec<Address> = addresses(socket)?.into_iter().filter(usable).collect();
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {

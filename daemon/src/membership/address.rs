@@ -2,9 +2,12 @@
 //! none of the host's links.
 
 use anyhow::Context;
-use shoal_common::{Invalid, node::NodeDescription};
+use shoal_common::{Invalid, NodeId, node::NodeDescription};
 use shoal_rt::incoming;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+};
 use tokio::net::TcpListener;
 use tonic::Status;
 
@@ -12,6 +15,9 @@ use super::{
     Cluster, failed,
     joined::{AddressOrigin, Joined},
 };
+
+/// How many addresses or links a message names.
+const LISTED_MAX: usize = 8;
 
 impl Cluster {
     pub(super) async fn describe(
@@ -63,7 +69,7 @@ impl Cluster {
         let local = match before.origin.and_then(|origin| origin.local) {
             Some(local) => {
                 let is_here = local.is_ipv4() == advertised.is_ipv4() && UdpSocket::bind((local, 0)).is_ok();
-                listening.or(is_here.then_some(local)).or_else(|| source_towards(advertised).ok())
+                listening.or(is_here.then_some(local)).or(self.source_towards(advertised).await.ok())
             }
             None => listening.filter(|_| self.config.advertise_addr == Some(advertised)),
         };
@@ -96,24 +102,98 @@ impl Cluster {
         let (port, manager) = (self.config.listen_addr.port(), manager.map(|manager| manager.ip()));
         let control_addr = match (given, self.config.advertise_addr, manager) {
             ("", Some(ip), _) => (ip, port).into(),
-            ("", None, Some(manager)) => (source_towards(manager).map_err(failed)?, port).into(),
+            ("", None, Some(manager)) => (self.source_towards(manager).await.map_err(failed)?, port).into(),
             ("", None, None) => (self.host.kernel().default_advertise_addr().await.map_err(failed)?, port).into(),
-            (_, _, _) => {
-                given.parse().or_else(|_| given.parse().map(|ip| SocketAddr::new(ip, port))).map_err(|_| {
-                    let expected = "an IP address of this host, or IP:PORT";
-                    Status::invalid_argument(Invalid::new("advertise-addr", given, expected).to_string())
-                })?
-            }
+            (_, _, _) => self.named(given, manager).await?,
         };
-        let ip = control_addr.ip();
+        Ok((control_addr, self.origin_of_new(control_addr.ip(), manager).await?))
+    }
+
+    /// The address that `--advertise-addr` names. A link stands for its address in the family of `like`, or else in IPv4.
+    pub(super) async fn named(&self, given: &str, like: Option<IpAddr>) -> Result<SocketAddr, Status> {
+        let port = self.config.listen_addr.port();
+        if let Ok(address) = given.parse().or_else(|_| given.parse().map(|ip| SocketAddr::new(ip, port))) {
+            return Ok(address);
+        }
+        let with_port = given.split_once(':').and_then(|(link, port)| Some((link, port.parse().ok()?)));
+        let (link, port) = with_port.unwrap_or((given, port));
+        let candidates = self.host.kernel().candidates().await.map_err(failed)?;
+        let expected = match &candidates.of_link(link, like.is_none_or(|ip| ip.is_ipv4()))[..] {
+            [ip] => return Ok((*ip, port).into()),
+            [] => format!(
+                "an IP address of this host, or a link that has one ({}), with an optional :PORT",
+                listed(candidates.links())
+            ),
+            several => format!("one of the addresses of {link}, because it has several: {}", listed(several)),
+        };
+        Err(Status::invalid_argument(Invalid::new("advertise-addr", given, expected).to_string()))
+    }
+
+    /// Decides whether an address that this host begins to advertise is behind NAT.
+    pub(super) async fn origin_of_new(&self, ip: IpAddr, manager: Option<IpAddr>) -> Result<AddressOrigin, Status> {
         let towards = manager.filter(|manager| manager.is_ipv4() == ip.is_ipv4()).unwrap_or(ip);
-        let local = self.listening(ip).or_else(|| source_towards(towards).ok());
-        Ok((control_addr, self.origin(ip, local).await.map_err(failed)?))
+        let local = self.listening(ip).or(self.source_towards(towards).await.ok());
+        self.origin(ip, local).await.map_err(failed)
+    }
+
+    /// Warns if the first host of a cluster has chosen its address by itself, and has others.
+    pub(super) async fn warning_of_choice(&self, given: &str, chosen: IpAddr) -> Option<String> {
+        if !given.is_empty() || self.config.advertise_addr.is_some() {
+            return None;
+        }
+        let candidates = self.host.kernel().candidates().await.ok()?;
+        let others = candidates.besides(chosen);
+        let (_, example) = others.first()?;
+        Some(format!(
+            "this host advertises {chosen}, but it also has {}. If the other hosts should use one of those, run 'shoal leave \
+             --force', and repeat this command with a flag such as --advertise-addr {example}",
+            listed(others.iter().map(|(link, ip)| format!("{ip} on {link}")))
+        ))
+    }
+
+    /// Warns if this host's packets to a manager leave by another network than the one of its advertised address. A
+    /// provider may drop them there, because of their foreign source.
+    pub(super) async fn warning_of_route(
+        &self,
+        description: &NodeDescription,
+        origin: AddressOrigin,
+        managers: &BTreeMap<NodeId, SocketAddr>,
+    ) -> Option<String> {
+        let (advertised, local) = (description.vtep, origin.local.unwrap_or(description.vtep));
+        for manager in managers.values().map(SocketAddr::ip).filter(|ip| *ip != advertised && !ip.is_loopback()) {
+            let Ok(source) = self.source_towards(manager).await else { continue };
+            // Another machine may have an address of this host, and the join then fails for that reason.
+            let is_elsewhere = source != local && source != manager;
+            if is_elsewhere && !description.underlay.iter().any(|net| net.contains(&source) && net.contains(&local)) {
+                return Some(format!(
+                    "this host advertises {advertised}, but its route to the manager at {manager} has the source {source}. \
+                     Overlays and published ports fail if that network drops packets from {local}. All hosts should \
+                     advertise addresses of one network: set advertise-addr in the configuration of this host (to {source}) \
+                     or of that manager, and restart its daemon"
+                ));
+            }
+        }
+        None
+    }
+
+    /// The lasting address from which this host reaches `other`.
+    async fn source_towards(&self, other: IpAddr) -> anyhow::Result<IpAddr> {
+        let source = preferred_source(other)?;
+        Ok(self.host.kernel().candidates().await.context("cannot read the host's network")?.lasting(source))
     }
 }
 
+/// Joins the first [`LISTED_MAX`] items with commas.
+fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut items = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
+    if items.len() > LISTED_MAX {
+        items.splice(LISTED_MAX.., ["and others".to_owned()]);
+    }
+    items.join(", ")
+}
+
 /// The source address that the kernel chooses for packets to `other`. Nothing is sent.
-fn source_towards(other: IpAddr) -> anyhow::Result<IpAddr> {
+fn preferred_source(other: IpAddr) -> anyhow::Result<IpAddr> {
     let any = if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
     let socket = UdpSocket::bind((any, 0)).context("cannot open a socket")?;
     socket

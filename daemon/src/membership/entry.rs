@@ -90,6 +90,7 @@ impl Cluster {
         identity.store(&self.config.identity()).map_err(failed)?;
         let joined = self.entered(joined).map_err(failed)?;
         let mut warnings = Vec::from_iter(hidden_by_router(&description, &reply.seen_from));
+        warnings.extend(self.warning_of_route(&description, origin, &joined.managers).await);
         let (node, role) = (identity.node, identity.role);
         let present = self.activate(Credentials::new(identity), joined, description, listener, None);
         if let Err(why) = self.works(&present, role).await {
@@ -159,9 +160,10 @@ impl Cluster {
 /// Returns a warning if the manager has seen an address that this host neither has nor advertises, which suggests NAT.
 /// The join is not refused, because the request may have passed a load balancer.
 fn hidden_by_router(description: &NodeDescription, seen_from: &str) -> Option<String> {
-    let NodeDescription { vtep, own, .. } = description;
-    let seen =
-        seen_from.parse().ok().filter(|seen: &IpAddr| seen != vtep && !seen.is_loopback() && !own.contains(seen))?;
+    let NodeDescription { vtep, own, underlay, .. } = description;
+    // A connection may come from a temporary IPv6 address, which the description does not list.
+    let is_own = |ip: &IpAddr| own.contains(ip) || (ip.is_ipv6() && underlay.iter().any(|net| net.contains(ip)));
+    let seen = seen_from.parse().ok().filter(|seen: &IpAddr| seen != vtep && !seen.is_loopback() && !is_own(seen))?;
     Some(format!(
         "this host advertises {vtep}, but the manager sees it as {seen}; hosts accept overlays and published ports only from \
          advertised addresses. If a router translates this one, run 'shoal leave', remove the node with \

@@ -255,7 +255,10 @@ impl Cluster {
         let incarnation = founding.incarnation.clone();
         let (dir, heartbeat) = (self.config.raft_dir(), self.config.raft_heartbeat);
         let founded = async move { bootstrap::found(&dir, founding, heartbeat).await };
-        self.enter_first(&mut active, bootstrap::FIRST, description, origin, incarnation, founded).await
+        let mut done =
+            self.enter_first(&mut active, bootstrap::FIRST, description, origin, incarnation, founded).await?;
+        done.warnings.extend(self.warning_of_choice(&init.advertise_addr, control_addr.ip()).await);
+        Ok(done)
     }
 
     /// Makes this host the first manager of a cluster, which `founded` creates in the directory of the log.

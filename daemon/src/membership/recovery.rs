@@ -69,7 +69,8 @@ impl Cluster {
         let (control_addr, origin) = if advertise_addr.is_empty() {
             (present.control_addr, None)
         } else {
-            self.control_addr(advertise_addr, None).await.map(|(addr, origin)| (addr, Some(origin)))?
+            let named = self.named(advertise_addr, Some(present.control_addr.ip())).await?;
+            (named, Some(self.origin_of_new(named.ip(), None).await?))
         };
         let mut others = present.agent.managers();
         others.remove(&node);
@@ -212,7 +213,9 @@ impl Cluster {
         let (first, incarnation, dir) = (restoring.node, bootstrap::new_incarnation(), self.config.raft_dir());
         let (named, heartbeat) = (incarnation.clone(), self.config.raft_heartbeat);
         let founded = async move { bootstrap::restore(&dir, restoring, named, heartbeat).await };
-        self.enter_first(&mut active, first, description, origin, incarnation, founded).await
+        let mut done = self.enter_first(&mut active, first, description, origin, incarnation, founded).await?;
+        done.warnings.extend(self.warning_of_choice(advertise_addr, control_addr.ip()).await);
+        Ok(done)
     }
 }
 

@@ -21,6 +21,37 @@ async fn the_underlay_is_the_link_with_the_advertised_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_has_a_choice_only_among_links_that_lead_to_other_machines() {
+    let [a, _b] = Host::pair();
+    let (chosen, ip) = (IpAddr::from([192, 0, 2, 1]), |text: &str| text.parse::<IpAddr>().unwrap());
+    a.run(Ns::Host, "ip addr add 2001:db8:7::1/64 dev wire0 nodad");
+    a.run(Ns::Host, "ip link add docker0 up type bridge; ip addr add 172.17.0.1/16 dev docker0");
+    a.run(Ns::Host, "ip link add port0 up master docker0 type veth peer name end0; ip link set end0 up");
+    a.run(Ns::Host, "ip link add unplugged0 up type veth peer name end1; ip addr add 10.9.0.1/24 dev unplugged0");
+    assert_eq!(a.kernel.candidates().await.unwrap().besides(chosen), []);
+
+    a.run(Ns::Host, "ip link add private0 link wire0 up type macvlan; ip addr add 10.0.0.2/24 dev private0");
+    a.run(Ns::Host, "ip addr add fd00:7::2/64 dev private0 nodad");
+    a.run(Ns::Host, "timeout 5 /bin/sh -c 'until ip link show private0 | grep -q \"state UP\"; do sleep 0.01; done'");
+    let candidates = a.kernel.candidates().await.unwrap();
+    assert_eq!(candidates.besides(chosen), [("private0", ip("10.0.0.2"))]);
+    assert_eq!([true, false].map(|v4| candidates.of_link("private0", v4)), [[ip("10.0.0.2")], [ip("fd00:7::2")]]);
+    assert_eq!(candidates.of_link("docker0", false), [ip("172.17.0.1")]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_temporary_address_is_never_advertised() {
+    let [a, _b] = Host::pair();
+    let lasting: IpAddr = "2001:db8:7::1".parse().unwrap();
+    a.run(Ns::Host, "echo 2 >/proc/sys/net/ipv6/conf/wire0/use_tempaddr");
+    a.run(Ns::Host, "ip addr add 2001:db8:7::1/64 dev wire0 nodad mngtmpaddr; ip route add default via 2001:db8:7::9");
+    let temporary = a.run(Ns::Host, "ip -6 -o addr show temporary | sed 's,.*inet6 ,,; s,/.*,,'");
+    assert_eq!(a.kernel.candidates().await.unwrap().lasting(temporary.trim().parse().unwrap()), lasting);
+    assert_eq!(a.kernel.default_advertise_addr().await.unwrap(), lasting);
+    assert_eq!(a.kernel.host_facts([192, 0, 2, 1].into()).await.unwrap().addresses[1], lasting);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_knows_where_its_routes_lead_except_for_very_wide_ones() {
     let [a, _b] = Host::pair();
     let facts = async || a.kernel.host_facts([192, 0, 2, 1].into()).await.unwrap();

@@ -74,7 +74,13 @@ pub(super) fn untried(all: &[&Facts], subnet: Option<IpNet>) -> Option<IpAddr> {
 /// The address that a server advertises if its packets to the manager come from `source`, and its settings name none.
 pub(super) fn of_other(facts: &Facts, source: Option<IpAddr>, subnet: Option<IpNet>) -> Option<IpAddr> {
     let others = facts.addresses.iter().map(|it| it.net.addr()).filter(|_| subnet.is_some());
-    source.into_iter().chain(others).find(|ip| is_in(subnet, *ip))
+    source.map(|ip| lasting(facts, ip)).into_iter().chain(others).find(|ip| is_in(subnet, *ip))
+}
+
+/// The kernel may prefer a temporary IPv6 address as a source. The facts have only the lasting one of its subnet.
+fn lasting(facts: &Facts, source: IpAddr) -> IpAddr {
+    let near = facts.addresses.iter().filter(|it| source.is_ipv6() && it.net.contains(&source));
+    near.map(|it| it.net.addr()).min_by_key(|ip| *ip != source).unwrap_or(source)
 }
 
 pub(super) fn is_in(subnet: Option<IpNet>, address: IpAddr) -> bool {
@@ -133,6 +139,13 @@ mod tests {
         assert_eq!(shown(""), "[10.114.0.2, 10.19.0.5, 203.0.113.1, 2001:db8::1, 172.17.0.1]");
         assert_eq!(shown("172.16.0.0/12"), "[172.17.0.1]");
         assert_eq!(shown("192.168.0.0/16"), "[]");
+    }
+
+    #[test]
+    fn a_server_does_not_advertise_a_temporary_address() {
+        let facts = facts("a=2001:db8::1/64 a=2001:db8::2/64");
+        let of = |source: &str| of_other(&facts, source.parse().ok(), None).unwrap().to_string();
+        assert_eq!(["2001:db8::9f3a:17", "2001:db8::2"].map(of), ["2001:db8::1", "2001:db8::2"]);
     }
 
     #[test]
