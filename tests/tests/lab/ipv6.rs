@@ -10,10 +10,33 @@ const W1: &str = "fd5a:10ab::65";
 #[test]
 fn hosts_without_ipv4_are_a_cluster_with_overlays_and_published_ports() -> anyhow::Result<()> {
     in_ipv6_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        ["m1", "w1", "w2"].into_iter().try_for_each(|host| prefer_temporary_address(lab, host))?;
         super::first::tell(lab)?;
         publishes(lab)?;
+        reaches_out(lab)?;
         encrypts(lab)?;
         joins(lab)
+    })
+}
+
+/// Desktop systems and some servers connect from a temporary address, which is gone after a reboot.
+fn prefer_temporary_address(lab: &Lab, host: &str) -> anyhow::Result<()> {
+    let script = "cd /proc/sys/net/ipv6/conf/eth0; echo 2 >use_tempaddr; echo 0 >accept_dad
+        ip address change $(ip -o -6 address show eth0 scope global | sed 's/.*inet6 //; s/ .*//') dev eth0 nodad mngtmpaddr";
+    lab.exec(host, ["sh", "-ec", script])?.success()?;
+    eventually("the host has a temporary address", Duration::from_secs(10), || {
+        lab.exec(host, ["sh", "-c", "ip -6 address show eth0 temporary -tentative | grep inet6"])?.success().map(drop)
+    })
+}
+
+/// The lab's switch stands for the world outside.
+fn reaches_out(lab: &Lab) -> anyhow::Result<()> {
+    let file = "services: {app: {image: page, pull_policy: never, command: idle, deploy: {placement: {constraints: [node.hostname==m1]}}}}";
+    let up = format!("mkdir /run/shop; cd /run/shop; echo '{file}' >compose.yaml; shoal up; shoal up");
+    lab.exec("m1", ["sh", "-ec", &up])?.success()?;
+    let ping = "cd /run/shop; shoal compose exec -T app ping -c1 -W2 fd5a:10ab::1";
+    eventually("the switch answers", Duration::from_secs(10), || {
+        lab.exec("m1", ["sh", "-ec", ping])?.success().map(drop)
     })
 }
 
@@ -54,13 +77,15 @@ fn joins(lab: &Lab) -> anyhow::Result<()> {
     let refused = join(&["--advertise-addr", "172.31.0.101", M1])?;
     ensure!(!refused.status.success() && refused.stderr.contains("an IPv6 address"), "{refused}");
     // The host has both now, and chooses the family that the manager has.
-    let joined = join(&[&format!("[{M1}]:2377")])?.success()?;
+    let joined = join(&[&format!("[{M1}]:2377")])?;
+    ensure!(!joined.stderr.contains("warning"), "{joined}");
+    let joined = joined.success()?;
     let node = joined.split(['(', ')']).nth(1).context("the answer names the node")?;
     let node = lab.shoal("m1", ["node", "inspect", node])?.success()?;
-    ensure!(node.contains(&format!("\"{W1}\"")), "{node}");
+    ensure!(node.contains(&format!("\"Addr\": \"{W1}\"")), "{node}");
 
     lab.shoal("w1", ["leave"])?.success()?;
     let name = format!("echo {M1} manager.test >/run/hosts && mount --bind /run/hosts /etc/hosts");
     lab.exec("w1", ["sh", "-c", &name])?.success()?;
-    join(&["manager.test"])?.success().map(drop)
+    join(&["--advertise-addr", "eth0", "manager.test"])?.success().map(drop)
 }

@@ -11,6 +11,7 @@ mod ended;
 mod executable;
 mod found;
 mod hosts;
+mod ipv6;
 mod layout;
 mod loaded;
 mod mounts;
@@ -268,8 +269,12 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     request.is_partial = !a.services.is_empty() && !a.prune;
     request.retried_jobs = defaults::retried_jobs(&request, &stack);
     request.commit = history::commit(files.directory());
+    let ipv6 = ipv6::Choice::of(&request, &stack);
     selection.restrict(&mut request, &stack, &present);
-    hosts.encrypt(&client, &mut request).await?;
+    let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+    let networks = Vec::from_iter(networks.into_iter().filter_map(|it| it.spec));
+    hosts.encrypt(&networks, &mut request);
+    ipv6.apply(&networks, hosts.without_ipv4(), &mut request).iter().for_each(out::note);
     let builds = Build::all(&stack, &loaded, (&request, &selection.deployed), &hosts)?;
     let of_flag = Resolve::of_flag(&a.resolve_image);
     if of_flag != Resolve::Never {

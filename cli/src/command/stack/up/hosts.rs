@@ -65,11 +65,10 @@ impl Hosts {
     }
 
     /// Encrypts the new overlays of a cluster whose hosts talk over the internet. An existing one stays as it is.
-    pub(super) async fn encrypt(&self, client: &Client, request: &mut pb::DeployStackRequest) -> Result<(), Failure> {
-        let present = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+    pub(super) fn encrypt(&self, present: &[pb::NetworkSpec], request: &mut pb::DeployStackRequest) {
         let public = self.0.iter().map(|(_, host)| host).find(|host| host.vtep.parse().is_ok_and(is_public));
         for network in request.networks.iter_mut().filter(|it| it.driver == "overlay" && it.encrypted.is_none()) {
-            match (present.iter().filter_map(|it| it.spec.as_ref()).find(|it| it.name == network.name), public) {
+            match (present.iter().find(|it| it.name == network.name), public) {
                 (Some(present), _) => network.encrypted = present.encrypted.filter(|is_on| *is_on),
                 (None, Some(host)) => {
                     out::note(format!(
@@ -81,7 +80,18 @@ impl Hosts {
                 (None, None) => {}
             }
         }
-        Ok(())
+    }
+
+    /// The name of a host that has only IPv6. All other hosts then have IPv6 too, because a cluster uses one family.
+    pub(super) fn without_ipv4(&self) -> Option<&str> {
+        let is_v6 = |text: &String| text.contains(':');
+        let mut hosts = self.0.iter().map(|(_, host)| host);
+        // Docker's bridge has an IPv4 subnet on any host, but no carrier while Docker runs no containers.
+        let has_only_v6 = |host: &&pb::NodeDescription| {
+            let mut plugged = host.underlay.iter().filter(|net| !host.unplugged.contains(net)).peekable();
+            is_v6(&host.vtep) && plugged.peek().is_some() && plugged.all(is_v6)
+        };
+        hosts.find(has_only_v6).map(|host| host.hostname.as_str())
     }
 
     /// One line for each service that publishes ports.
@@ -171,6 +181,18 @@ mod tests {
             specs[pinned].placement.constraints.push("node.hostname==a".parse().unwrap());
             assert_eq!(two.partial_views(&specs).len(), warnings);
         }
+    }
+
+    #[test]
+    fn a_host_lacks_ipv4_if_none_of_its_working_links_has_it() {
+        let lacks = |vtep: &str, underlay: &[&str]| {
+            let (underlay, unplugged) =
+                (underlay.iter().map(ToString::to_string).collect(), vec!["172.17.0.0/16".into()]);
+            let host = pb::NodeDescription { vtep: vtep.into(), underlay, unplugged, ..Default::default() };
+            Hosts(vec![(pb::Node::default(), host)]).without_ipv4().is_some()
+        };
+        assert!(lacks("fd00::1", &["fd00::/64", "172.17.0.0/16"]));
+        assert!(!lacks("fd00::1", &["fd00::/64", "192.0.2.0/24"]) && !lacks("fd00::1", &[]));
     }
 
     #[test]
