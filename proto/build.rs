@@ -38,6 +38,7 @@ const REVISED: &[(&str, &str)] = &[
     ("placement", "Placement"),
     ("update", "UpdatePolicy"),
     ("publish", "Publish"),
+    ("network", "NetworkAttachment"),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -5,13 +5,14 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::WorkloadId;
 
-/// Addresses of macvlan networks, each with the workload that has it.
+/// Addresses, each with the workload that has it.
 pub type LanAddresses = BTreeSet<(WorkloadId, IpAddr)>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LanReport {
-    /// The addresses that the managers had given up, and that no link of the host has any more.
+    /// The addresses of ended or given-up workloads, also on overlays, that no link of the host has any more. The stored
+    /// assignment no longer has those workloads, so the host cannot start them again.
     pub released: LanAddresses,
     /// The addresses that no link has got, because another machine answers for them.
     pub answered: LanAddresses,

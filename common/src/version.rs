@@ -139,6 +139,7 @@ impl Level {
     pub const COMPLETES_WITH_CHECK: Self = Self(8);
     pub const AVOIDS_SURROUNDINGS: Self = Self(8);
     pub const CHANGES_NETWORKS: Self = Self(8);
+    pub const KEEPS_ADDRESSES: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -24,21 +24,23 @@ struct Known {
     placement: u32,
     update: u32,
     publish: u32,
+    network: u32,
 }
 
 /// The fields that each earlier revision knows. The first two releases send no revision number.
 const REVISIONS: [Known; SPEC_REVISION as usize] = [
-    Known { service: 12, container: 29, mount: 9, placement: 9, update: 9, publish: 4 },
-    Known { service: 22, container: 50, mount: 22, placement: 11, update: 14, publish: 4 },
-    Known { service: 25, container: 66, mount: 22, placement: 12, update: 14, publish: 6 },
-    Known { service: 27, container: 66, mount: 23, placement: 13, update: 14, publish: 6 },
+    Known { service: 12, container: 29, mount: 9, placement: 9, update: 9, publish: 4, network: 2 },
+    Known { service: 22, container: 50, mount: 22, placement: 11, update: 14, publish: 4, network: 2 },
+    Known { service: 25, container: 66, mount: 22, placement: 12, update: 14, publish: 6, network: 2 },
+    Known { service: 27, container: 66, mount: 23, placement: 13, update: 14, publish: 6, network: 2 },
 ];
 
 /// The fields of [`SPEC_REVISION`]. Once it is released, it moves to the list above before a field is added.
-const PRESENT: Known = Known { service: 27, container: 66, mount: 23, placement: 13, update: 17, publish: 6 };
+const PRESENT: Known =
+    Known { service: 27, container: 66, mount: 23, placement: 13, update: 17, publish: 6, network: 5 };
 
 const _: () = {
-    let Known { service, container, mount, placement, update, publish } =
+    let Known { service, container, mount, placement, update, publish, network } =
         include!(concat!(env!("OUT_DIR"), "/highest.rs"));
     assert!(
         service == PRESENT.service
@@ -46,7 +48,8 @@ const _: () = {
             && mount == PRESENT.mount
             && placement == PRESENT.placement
             && update == PRESENT.update
-            && publish == PRESENT.publish,
+            && publish == PRESENT.publish
+            && network == PRESENT.network,
         "a spec has a new field, which earlier clients would erase: give it a revision"
     );
 };
@@ -107,6 +110,11 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
             if publish.host_ip.is_empty() && present.host_ip.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
                 publish.host_ip = present.host_ip;
             }
+        }
+    }
+    for attachment in &mut spec.networks {
+        if let Some(same) = present.networks.iter().find(|other| other.network == attachment.network) {
+            complete(attachment, same, known.network);
         }
     }
     keep_guards(&mut spec.routes, &present.routes);
@@ -172,6 +180,16 @@ fn only(message: &impl Message, mut is_wanted: impl FnMut(u32) -> bool) -> Vec<u
 mod tests {
     use super::*;
     use pb::service_spec::Mode;
+
+    #[test]
+    fn an_earlier_client_keeps_fixed_addresses() {
+        let plain = pb::NetworkAttachment { network: "net-4".into(), ..Default::default() };
+        let fixed = pb::NetworkAttachment { ip: "10.0.0.9".into(), requires_ip: true, ..plain.clone() };
+        let with = |network| pb::ServiceSpec { networks: vec![network], ..Default::default() };
+        let mut sent = with(plain);
+        complete_service(&mut sent, with(fixed.clone()), REVISIONS[3]);
+        assert_eq!(sent, with(fixed));
+    }
 
     fn rich() -> pb::ServiceSpec {
         let mount = pb::Mount { source: "data".into(), target: "/d".into(), no_copy: true, ..Default::default() };

@@ -69,7 +69,11 @@ impl<'a> Cluster<'a> {
     }
 
     pub(crate) fn create_service(&self, name: &str, replicas: usize, network: Option<&str>) -> anyhow::Result<()> {
-        let attachment = |network: &str| pb::NetworkAttachment { network: network.to_owned(), aliases: Vec::new() };
+        let attachment = |network: &str| pb::NetworkAttachment {
+            network: network.to_owned(),
+            aliases: Vec::new(),
+            ..Default::default()
+        };
         let spec = pb::ServiceSpec {
             name: name.to_owned(),
             mode: Some(Mode::Replicas(u32::try_from(replicas)?)),

@@ -28,7 +28,6 @@ const WINDOWS: &str = "only Windows containers have it";
 const UNLIMITED: &str = "Shoal cannot enforce this limit; remove it to run without";
 const CPUS: &str = "use deploy.resources.limits.cpus";
 const DEVICES: &str = "offer GPUs with --node-generic-resource of their hosts, and use generic_resources";
-const VIRTUAL_IP: &str = "the service has a virtual IP, which Shoal assigns";
 const HOOKS: &str = "run the command from the entrypoint";
 const ADDRESSES: &str = "Shoal assigns MAC and link-local addresses";
 const OWN_NAMESPACE: &str = "each container has its own namespace";
@@ -193,8 +192,8 @@ pub const KEYS: &[Key] = &[
     key("services.*.networks.*.driver_opts", Pairs, Ignored("only the network itself has options")),
     key("services.*.networks.*.gw_priority", Text, Ignored("the first network has the default route")),
     key("services.*.networks.*.interface_name", Text, Ignored("Shoal names the links of containers")),
-    key("services.*.networks.*.ipv4_address", Text, Ignored(VIRTUAL_IP)),
-    key("services.*.networks.*.ipv6_address", Text, Ignored(VIRTUAL_IP)),
+    key("services.*.networks.*.ipv4_address", Text, Done),
+    key("services.*.networks.*.ipv6_address", Text, Done),
     key("services.*.networks.*.link_local_ips", List, Ignored(ADDRESSES)),
     key("services.*.networks.*.mac_address", Text, Ignored(ADDRESSES)),
     key("services.*.networks.*.priority", Text, Ignored("the first network has the default route")),

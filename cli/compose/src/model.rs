@@ -150,6 +150,8 @@ keys! {
 
     pub struct Attachment {
         pub aliases: Vec<Spanned<String>>,
+        pub ipv4_address: Option<Spanned<String>>,
+        pub ipv6_address: Option<Spanned<String>>,
     }
 
     pub struct Port {

@@ -7,8 +7,8 @@ use shoal_common::{
     policy::Allowed,
     port::{Publish, PublishMode},
     service::{
-        self, Amount, HOST_NETWORK, NetworkAttachment, Placement, Resources, ServiceSpec, UpdateOrder, UpdatePolicy,
-        generic::Need,
+        self, Amount, FixedAddresses, HOST_NETWORK, NetworkAttachment, Placement, Resources, ServiceSpec, UpdateOrder,
+        UpdatePolicy, generic::Need,
     },
 };
 use std::str::FromStr;
@@ -83,6 +83,15 @@ fn parsed<T: FromStr<Err = Invalid>>(text: &str, at: &Position) -> Result<T, Dia
     text.parse().map_err(|invalid| refusal(at, invalid))
 }
 
+/// Earlier releases accepted any text here, so one that is no address only gets a note.
+fn address<T: FromStr>(key: &str, text: &Spanned<String>, report: &mut Report) -> Option<T> {
+    let address = text.parse().ok();
+    if address.is_none() && !text.is_empty() {
+        report.note(&text.at, format!("`{key}` has no effect"), "its value is no address of that family");
+    }
+    address
+}
+
 fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) -> Result<(), Diagnostic> {
     for (network, attachment) in &service.networks {
         // A task without a network is on the default bridge of its host.
@@ -94,7 +103,10 @@ fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) 
             return Err(error(&attachment.at, format!("a service cannot use network {network} here"), advice));
         }
         let aliases = attachment.aliases.iter().map(|alias| parsed(alias, &alias.at)).collect::<Result<_, _>>()?;
-        spec.join(NetworkAttachment { network: network.clone(), aliases });
+        let v4 = attachment.ipv4_address.as_ref().and_then(|text| address("ipv4_address", text, report));
+        let v6 = attachment.ipv6_address.as_ref().and_then(|text| address("ipv6_address", text, report));
+        let fixed = FixedAddresses { v4, v6, is_required: false };
+        spec.join(NetworkAttachment { network: network.clone(), aliases, fixed });
     }
     if let Some(port) = service.ports.first().filter(|_| service.networks.contains_key(HOST_NETWORK)) {
         report.note(&port.at, "`ports` has no effect", "the program listens on the ports of its host itself");

@@ -284,9 +284,9 @@ fn text(field: &mut Option<String>, value: Option<&String>) {
 }
 
 fn join(spec: &mut Spec, networks: &[Attachment]) -> Result<(), Invalid> {
-    for Attachment { network, aliases } in networks {
+    for Attachment { network, aliases, fixed } in networks {
         let aliases = aliases.iter().map(|alias| alias.parse()).collect::<Result<_, _>>()?;
-        spec.join(NetworkAttachment { network: network.clone(), aliases });
+        spec.join(NetworkAttachment { network: network.clone(), aliases, fixed: *fixed });
     }
     Ok(())
 }

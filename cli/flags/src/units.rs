@@ -1,7 +1,11 @@
 //! Parses and formats the small values of the command line.
 
 pub use shoal_common::parse::{bytes, cpus, duration, ip, pids, subnet};
-use shoal_common::{Timestamp, port::Protocol, service::ReplaceAfter};
+use shoal_common::{
+    Timestamp,
+    port::Protocol,
+    service::{FixedAddresses, HOST_NETWORK, ReplaceAfter},
+};
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
     time::Duration,
@@ -55,22 +59,33 @@ pub fn replace_after(s: &str) -> Result<OrDefault<ReplaceAfter>, String> {
 pub struct Attachment {
     pub network: String,
     pub aliases: Vec<String>,
+    pub fixed: FixedAddresses,
 }
 
 pub fn attachment(s: &str) -> Result<Attachment, String> {
+    let mut out = Attachment { network: String::new(), aliases: vec![], fixed: FixedAddresses::default() };
     if !s.contains('=') {
-        return Ok(Attachment { network: s.to_owned(), aliases: vec![] });
+        return Ok(Attachment { network: s.to_owned(), ..out });
     }
-    let mut out = Attachment { network: String::new(), aliases: vec![] };
     for part in s.split(',') {
         match part.split_once('=') {
             Some(("name", v)) => v.clone_into(&mut out.network),
             Some(("alias", v)) => out.aliases.push(v.to_owned()),
-            Some((k @ ("driver-opt" | "mac-address" | "ip" | "ip6"), _)) => {
+            Some(("ip", v)) => {
+                out.fixed.v4 = Some(v.parse().map_err(|_| "ip: expected an IPv4 address, such as 10.0.1.3")?)
+            }
+            Some(("ip6", v)) => {
+                out.fixed.v6 = Some(v.parse().map_err(|_| "ip6: expected an IPv6 address, such as fd00::3")?)
+            }
+            Some((k @ ("driver-opt" | "mac-address"), _)) => {
                 return Err(format!("{k} is not supported for services yet"));
             }
-            Some(_) | None => return Err("expected NAME, or name=NAME,alias=ALIAS".to_owned()),
+            Some(_) | None => return Err("expected NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS".to_owned()),
         }
+    }
+    out.fixed.is_required = !out.fixed.is_unset();
+    if out.fixed.is_required && out.network == HOST_NETWORK {
+        return Err("a task on the host's network has no address of its own".to_owned());
     }
     if out.network.is_empty() { Err("name=NAME is missing".to_owned()) } else { Ok(out) }
 }

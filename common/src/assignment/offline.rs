@@ -5,8 +5,9 @@
 //!
 //! - Its data must have no second writer. Local volumes and claimed directories are this host's own. A task with a lease
 //!   never resumes.
-//! - The addresses of a bridge are this host's own. An address of an overlay is reused only after all others, and other
-//!   hosts then send its packets to the new owner. So the task is in the position of one that runs on behind a partition.
+//! - The addresses of a bridge are this host's own. An address of an overlay passes to another host only after this one has
+//!   confirmed that the task is gone. Otherwise it is reused only after all others, and other hosts then send its packets to the
+//!   new owner. So the task is in the position of one that runs on behind a partition.
 //! - An address of a macvlan network would be on the LAN twice.
 
 use super::{Assignment, NetworkKind, TaskAssignment};

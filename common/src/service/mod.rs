@@ -1,5 +1,6 @@
 //! Services, as users specify them.
 
+mod attachment;
 mod check;
 mod container;
 pub mod generic;
@@ -21,9 +22,10 @@ mod update;
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, fmt, str::FromStr};
 
-use crate::{Alias, Invalid, Name, NetworkId, file::FileMount, name::Labels, policy::Allowed, route::Route};
+use crate::{Invalid, Name, NetworkId, file::FileMount, name::Labels, policy::Allowed, route::Route};
 
 pub use crate::port::{IngressPort, NamedPort, Protocol, Publish, PublishMode};
+pub use attachment::{FixedAddresses, NetworkAttachment};
 pub use container::{ContainerSpec, Dns, HostAddress, Privileges, Terminal};
 use generic::Need;
 pub use job::Job;
@@ -119,11 +121,13 @@ impl ServiceSpec {
             routes: _,
             snapshots: _,
         } = self;
+        // A task keeps its addresses, whichever the spec names.
+        let joined = |NetworkAttachment { network, aliases, fixed: _ }: &NetworkAttachment| (*network, aliases.clone());
         let next = &*next.with_live_files_of(self);
         *container != next.container
             || *sidecars != next.sidecars
             || *forced != next.forced
-            || *networks != next.networks
+            || !networks.iter().map(joined).eq(next.networks.iter().map(joined))
             || *resources != next.resources
             || *generic != next.generic
             || *resolve_early != next.resolve_early
@@ -264,12 +268,4 @@ impl fmt::Display for EndpointMode {
             Self::DnsRr => "dnsrr",
         })
     }
-}
-
-/// A network that the tasks of a service join, and the service's additional names in it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct NetworkAttachment<N = NetworkId> {
-    pub network: N,
-    pub aliases: Vec<Alias>,
 }

@@ -52,14 +52,14 @@ impl ServiceSpec<String> {
         resolve: impl Fn(&str) -> Result<N, E>,
     ) -> Result<ServiceSpec<N>, E> {
         let mut networks: Vec<NetworkAttachment<N>> = Vec::new();
-        for (n, NetworkAttachment { network: name, aliases }) in self.networks.into_iter().enumerate() {
+        for (n, NetworkAttachment { network: name, aliases, fixed }) in self.networks.into_iter().enumerate() {
             let network = resolve(&name)?;
             if networks.iter().any(|other| other.network == network) {
                 return Err(
                     Invalid::because(format!("networks[{n}].network"), name, "this network is given twice").into()
                 );
             }
-            networks.push(NetworkAttachment { network, aliases });
+            networks.push(NetworkAttachment { network, aliases, fixed });
         }
         Ok(ServiceSpec {
             name: self.name,

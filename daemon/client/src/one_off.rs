@@ -29,8 +29,8 @@ fn spec(base: pb::ServiceSpec, random: u32) -> Result<pb::ServiceSpec, Status> {
     }
     ONE_OFF.set(&mut container.labels, base.name.clone());
     container.health = Some(pb::HealthCheck { test: vec!["NONE".to_owned()], ..Default::default() });
-    let mut networks = base.networks;
-    networks.iter_mut().for_each(|it| it.aliases.clear());
+    let plain = |it: pb::NetworkAttachment| pb::NetworkAttachment { network: it.network, ..Default::default() };
+    let networks = base.networks.into_iter().map(plain).collect();
     Ok(pb::ServiceSpec {
         name: one_off::name(&base.name, random),
         labels: setting::of_one_off(&base.labels),

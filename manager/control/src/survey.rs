@@ -236,7 +236,13 @@ impl Survey {
         }
         capacity_changed |= before.lans.given_up.diff(&state.lans.given_up).next().is_some();
         capacity_changed |= before.floating.diff(&state.floating).next().is_some();
-        let networks: BTreeSet<NetworkId> = before.networks.diff(&state.networks).map(|row| key(&row)).collect();
+        // A slot that is no longer due to run gives up its addresses if a subnet is full.
+        capacity_changed |= moved.iter().filter_map(|id| state.services.get(id)).any(|it| state.has_reservations(it));
+        let (had, has) = (&before.reservations, &state.reservations);
+        let networks: BTreeSet<NetworkId> = (before.networks.diff(&state.networks).map(|row| key(&row)))
+            .chain(had.slots.diff(&has.slots).map(|row| key(&row).0))
+            .chain(had.unconfirmed.diff(&has.unconfirmed).map(|row| key(&row).0))
+            .collect();
         let is_on_one = |id: &ServiceId| {
             let service = state.services.get(id);
             !networks.is_empty() && service.is_some_and(|service| !service.networks().is_disjoint(&networks))

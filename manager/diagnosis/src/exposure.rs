@@ -127,8 +127,7 @@ mod tests {
             let safe = NetworkSpec { name: "safe".parse().unwrap(), encrypted: Some(true), subnets: vec![], ..blue };
             let Reply::Network(safe) = apply(&mut state, Command::CreateNetwork { spec: safe }) else { panic!() };
             for (name, networks) in [("app", of_app), ("db", of_db)] {
-                let joined =
-                    |it| NetworkAttachment { network: if it == "safe" { safe } else { BLUE }, aliases: vec![] };
+                let joined = |it| NetworkAttachment::to(if it == "safe" { safe } else { BLUE });
                 let (name, networks) = (name.parse().unwrap(), networks.split(' ').map(joined).collect());
                 create(&mut state, ServiceSpec { name, networks, ..spec(Mode::Global) });
             }

@@ -106,7 +106,7 @@ pub(crate) fn spec(mode: Mode) -> ServiceSpec {
         labels: BTreeMap::new(),
         mode,
         endpoint_mode: EndpointMode::Vip,
-        networks: vec![NetworkAttachment { network: BLUE, aliases: vec![] }],
+        networks: vec![NetworkAttachment::to(BLUE)],
         container: ContainerSpec { image: "busybox".into(), ..ContainerSpec::default() },
         resources: Resources::default(),
         restart: RestartPolicy::default(),

@@ -123,7 +123,8 @@ mod tests {
             if unnamed == UnnamedVolumes::Keep {
                 setting::RESOLVE_SELF.turn_on(&mut spec.labels);
             }
-            let services = vec![StackService { networks: Vec::new(), spec, after: Vec::new() }];
+            let services =
+                vec![StackService { networks: Vec::new(), spec, after: Vec::new(), fixed: Default::default() }];
             let (name, spec) = (stack.parse().unwrap(), Box::new(StackSpec { services, ..StackSpec::default() }));
             apply(&mut state, Command::DeployStack { name, spec, prune: false, unnamed: Some(unnamed), commit: None });
         }

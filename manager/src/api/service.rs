@@ -1,7 +1,11 @@
 //! Creates, lists, updates, rebalances and removes services.
 
 use shoal_common::{
-    Invalid, Level, LogIndex, NodeId, docker_socket::DockerSocket, label, service::ServiceSpec, user::Right,
+    Invalid, Level, LogIndex, NodeId,
+    docker_socket::DockerSocket,
+    label,
+    service::{FixedAddresses, ServiceSpec},
+    user::Right,
 };
 use shoal_control::{check_spare_capacity, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
@@ -29,11 +33,12 @@ pub(super) async fn create(
         let spec = Box::new(spec(state, filled, manager.node, None)?);
         let mut warnings = warnings(state, &spec, None);
         warnings.extend(zeros);
-        warnings.extend(asked.spec.as_ref().and_then(|it| opened_for_both(state, it)));
+        warnings.extend(asked.spec.iter().flat_map(|it| until_upgrade(state, it)));
         let has_consequences = spec.mounts().next().is_some()
             || !spec.publish.is_empty()
             || !spec.routes.is_empty()
-            || spec.networks.len() > 1;
+            || spec.networks.len() > 1
+            || spec.networks.iter().any(|it| !it.fixed.is_unset());
         let command = Command::CreateService { spec };
         if has_consequences {
             warnings.extend(consequences::check(state, caller, &command)?);
@@ -67,7 +72,7 @@ pub(super) async fn update(
         }
         let mut warnings = warnings(state, &spec, Some(&service.spec));
         warnings.extend(zeros);
-        warnings.extend(asked.spec.as_ref().and_then(|it| opened_for_both(state, it)));
+        warnings.extend(asked.spec.iter().flat_map(|it| until_upgrade(state, it)));
         let command = Command::UpdateService { service: service.id, version, spec, rollback };
         warnings.extend(match rollback {
             true => consequences::warnings(state, caller, &command),
@@ -175,8 +180,15 @@ fn warnings(state: &CallerState, spec: &ServiceSpec, before: Option<&ServiceSpec
     of(spec).into_iter().filter(|warning| !known.contains(warning)).collect()
 }
 
-/// Says so if [`accepted`] opens a port of one address family for both.
-pub(super) fn opened_for_both(state: &State, asked: &pb::ServiceSpec) -> Option<String> {
+/// Says what [`accepted`] leaves out of a spec, because the cluster's level is too low.
+pub(super) fn until_upgrade(state: &State, asked: &pb::ServiceSpec) -> Vec<String> {
+    let is_fixed = asked.networks.iter().any(|it| !it.ip.is_empty() || !it.ip6.is_empty());
+    let automatic = (is_fixed && state.level < Level::KEEPS_ADDRESSES)
+        .then(|| format!("{} has automatic addresses, because not all hosts have this version of Shoal", asked.name));
+    opened_for_both(state, asked).into_iter().chain(automatic).collect()
+}
+
+fn opened_for_both(state: &State, asked: &pb::ServiceSpec) -> Option<String> {
     let mut addresses = asked.publish.iter().filter_map(|it| it.host_ip.parse::<std::net::IpAddr>().ok());
     let ip = addresses.find(|ip| ip.is_unspecified() && state.level < Level::KNOWS_WAYS)?;
     Some(format!(
@@ -220,6 +232,11 @@ pub(super) fn accepted(
     // Hosts of an earlier release would take the address of a whole family for a single one.
     for publish in spec.publish.iter_mut().filter(|_| state.level < Level::KNOWS_WAYS) {
         publish.host_ip.take_if(|ip| ip.is_unspecified());
+    }
+    for attachment in
+        spec.networks.iter_mut().filter(|it| state.level < Level::KEEPS_ADDRESSES && !it.fixed.is_required)
+    {
+        attachment.fixed = FixedAddresses::default();
     }
     let had: Vec<_> = before.into_iter().flat_map(ServiceSpec::containers).map(|container| &container.labels).collect();
     spec.containers().try_for_each(|container| label::refuse_reserved(&container.labels, &had))?;

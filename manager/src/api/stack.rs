@@ -41,7 +41,7 @@ pub(super) async fn deploy(
     let unnamed = asked.unnamed_volumes().filter(|_| state.level >= shoal_common::Level::KNOWS_MOUNTS);
     let commit = commit(&asked.commit)?.filter(|_| state.level >= shoal_common::Level::LISTS_RELEASES);
     let needed = asked.needed_volumes.clone();
-    let opened = Vec::from_iter(asked.services.iter().filter_map(|it| super::service::opened_for_both(&state, it)));
+    let opened = Vec::from_iter(asked.services.iter().flat_map(|it| service::until_upgrade(&state, it)));
     let zeros = Vec::from_iter(asked.services.iter_mut().filter_map(|it| {
         let present = state.find_service(&it.name);
         it.fill_defaults(asked.revision, || present.map(|service| service.spec.clone().into()))
@@ -231,11 +231,12 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
             Rejection::Invalid(invalid) => Rejection::Invalid(invalid.clone().at(format!("{name}.{}", invalid.field))),
             other => other,
         })?;
+        let fixed = spec.networks.iter().map(|it| it.fixed).enumerate().filter(|(_, it)| !it.is_unset()).collect();
         let attached = std::mem::take(&mut spec.networks).into_iter().map(|network| network.aliases);
         let networks = found.into_inner().into_iter().zip(attached).collect();
         let after = asked.dependencies.iter().filter(|dependency| dependency.service == name);
         let after = after.map(|dependency| Ok((dependency.on.parse()?, dependency.until.parse()?)));
-        services.push(StackService { spec, networks, after: after.collect::<Result<_, Invalid>>()? });
+        services.push(StackService { spec, networks, fixed, after: after.collect::<Result<_, Invalid>>()? });
     }
     let policy = |(name, mode): (String, String)| {
         let own = networks.iter().find(|own| own.name.as_str() == name);

@@ -171,6 +171,8 @@ impl State {
         }
         let given_up = before.lans.given_up.diff(&self.lans.given_up);
         touched.nodes.extend(given_up.flat_map(|row| both(sides(&row))).map(|it| it.node));
+        let unconfirmed = before.reservations.unconfirmed_by_node.diff(&self.reservations.unconfirmed_by_node);
+        touched.nodes.extend(unconfirmed.map(|row| key(&row).0));
         let policies = before.policies.diff(&self.policies).map(|row| key(&row));
         touched.networks.extend(policies.filter(|network| before.policy_of(*network) != self.policy_of(*network)));
         // The fields of an endpoint depend on the level.

@@ -16,7 +16,7 @@ use crate::{
         macs::has_other_mac,
     },
     pool::overlap,
-    state::{Network, Notifications, State, Task, derived::Visible},
+    state::{Network, Notifications, Reservations, State, Task, derived::Visible},
 };
 
 /// Describes each broken invariant in a sentence. The list is empty for every state that `apply` can reach.
@@ -29,6 +29,7 @@ pub fn violations(state: &State) -> Vec<String> {
     names(state, &mut found);
     networks(state, &mut found);
     addresses(state, &mut found);
+    reservations(state, &mut found);
     lans(state, &mut found);
     hosts(state, &mut found);
     tasks(state, &mut found);
@@ -201,7 +202,8 @@ fn addresses(state: &State, found: &mut Vec<String>) {
     let guests = state.guests.values().map(|guest| &guest.assigned.endpoint).chain(state.host_endpoints.values());
     let guests = guests.flat_map(|e| e.addresses().map(move |ip| (e.network, ip)));
     let leases = state.leases.iter().flat_map(|((on, _), lease)| lease.addresses().map(move |ip| (*on, ip)));
-    for (network, ip) in endpoints.chain(standalone).chain(guests).chain(leases).chain(vips) {
+    let reserved = state.reservations.slots.iter().flat_map(|((on, ..), it)| it.addresses().map(move |ip| (*on, ip)));
+    for (network, ip) in endpoints.chain(standalone).chain(guests).chain(leases).chain(vips).chain(reserved) {
         if !held.entry(network).or_default().insert(ip) {
             found.push(format!("{ip} is held twice on {network}"));
         }
@@ -226,6 +228,31 @@ fn addresses(state: &State, found: &mut Vec<String>) {
             found.push(format!("{} has VIPs on {has:?} and wants them on {wants:?}", service.id));
         }
     }
+}
+
+/// Only a service of the network has a reservation, and only a member of the cluster is asked for a confirmation.
+fn reservations(state: &State, found: &mut Vec<String>) {
+    let Reservations { slots, unconfirmed, unconfirmed_by_node } = &state.reservations;
+    for ((network, id, slot), reserved) in slots {
+        let Some(service) = state.services.get(id).filter(|it| it.attachment(*network).is_some()) else {
+            found.push(format!("{id} has a reservation on {network}, and is not on it"));
+            continue;
+        };
+        let is_empty = state.endpoints_of_slot(service, *slot, *network).next().is_none();
+        if !state.is_fixed(service, *network, reserved.addresses())
+            && !(is_empty && state.keeps_addresses(service, *network))
+        {
+            found.push(format!("slot {slot} of {id} has a reservation on {network}, and needs none"));
+        }
+    }
+    for ((network, ip), end) in unconfirmed {
+        if !state.nodes.contains_key(&end.node) || !state.networks.contains_key(network) {
+            found.push(format!("{ip} on {network} waits for {}, and one of the two is gone", end.node));
+        }
+    }
+    let rows = unconfirmed.iter().map(|((network, ip), end)| ((end.node, end.task, *ip), *network)).collect();
+    let indexed = Vec::from_iter(unconfirmed_by_node.iter().map(|(key, network)| (*key, *network)));
+    agree("unconfirmed addresses", &rows, indexed.iter(), found);
 }
 
 /// No address or MAC address has two holders where its packets are delivered. A host may report an address that a
@@ -441,6 +468,10 @@ fn indexes(state: &State, found: &mut Vec<String>) {
         for network in service.vips.keys() {
             *places.entry((*network, format!("service {}", service.spec.name))).or_default() += 1;
         }
+    }
+    for (network, service, _) in state.reservations.slots.keys() {
+        let name = state.services.get(service).map(|it| it.spec.name.to_string()).unwrap_or_default();
+        *places.entry((*network, format!("service {name}"))).or_default() += 1;
     }
     let held: Vec<_> = state.holders.iter().map(|(who, places)| (who.clone(), *places)).collect();
     agree("holders", &places.into_iter().collect(), held.iter(), found);

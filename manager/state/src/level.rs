@@ -296,8 +296,9 @@ fn of_stack(spec: &StackSpec) -> Level {
         (*is_partial || *is_for_one_off, Level::LISTS_RELEASES),
         (!retried.is_empty(), Level::RETRIES_FIRST_RUNS),
     ]);
-    let of_member = |StackService { spec, networks, after: _ }: &StackService| {
-        networks.iter().map(|(_, aliases)| of_aliases(aliases)).fold(of_service(spec), Level::max)
+    let of_member = |StackService { spec, networks, fixed, after: _ }: &StackService| {
+        let own = of_service(spec).max(Level::highest([(!fixed.is_empty(), Level::KEEPS_ADDRESSES)]));
+        networks.iter().map(|(_, aliases)| of_aliases(aliases)).fold(own, Level::max)
     };
     services.iter().map(of_member).chain(networks.iter().map(of_network)).fold(own, Level::max)
 }
@@ -340,6 +341,7 @@ fn of_service(spec: &ServiceSpec) -> Level {
         (!routes.is_empty(), Level::HAS_ROUTES),
         (!snapshots.is_unset(), Level::HAS_SNAPSHOTS),
         (publish.iter().any(|it| it.host_ip.is_some_and(|ip| ip.is_unspecified())), Level::KNOWS_WAYS),
+        (networks.iter().any(|it| !it.fixed.is_unset()), Level::KEEPS_ADDRESSES),
         (routes.iter().any(|route| route.check != Check::LikeOld), Level::PROVES_RELEASES),
         (routes.iter().any(|it| it.options != Options::default() || it.host.is_wildcard()), Level::HAS_ROUTE_OPTIONS),
     ]);

@@ -39,15 +39,18 @@ pub use command::{
 };
 pub use digest::digest;
 pub use first_level::FirstState;
-pub use ipam::lan::{Holder, Lan};
+pub use ipam::{
+    fixed::Unmet,
+    lan::{Holder, Lan},
+};
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
 pub use state::takeover::{is_same_program, written_by_both};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Domain, Event, File, FileVersion, Floating, Former,
     Guest, Happened, Key, KnownCopy, Machines, Network, Node, Order, Policy, Preparation, Recognition, Record,
-    Repository, RestoreRequest, Rotation, Service, SlotSnapshots, Stack, State, Subject, Takeover, Task, TaskSpec,
-    TriedHosts, Undo, UpdateStatus, Upload, User, VolumeHistory, Workload, called,
+    Repository, Reservation, RestoreRequest, Rotation, Service, SlotSnapshots, Stack, State, Subject, Takeover, Task,
+    TaskSpec, TriedHosts, Undo, UpdateStatus, Upload, User, VolumeHistory, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

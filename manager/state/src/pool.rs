@@ -99,7 +99,7 @@ impl Pool {
     /// Takes this address. It may be outside of the range, which limits only automatic addresses. Returns false, and
     /// changes nothing, if it is in use, reserved, or not in the subnet.
     pub fn take_exactly(&mut self, ip: IpAddr) -> bool {
-        if !self.subnet.net.contains(&ip) || self.reserved().contains(&ip) || self.is_used(ip) {
+        if !self.offers(ip) || self.is_used(ip) {
             return false;
         }
         let Some(offset) = self.offset(ip) else {
@@ -112,6 +112,16 @@ impl Pool {
         }
         self.used += 1;
         true
+    }
+
+    /// Whether a user may request this address while it is free.
+    pub(crate) fn offers(&self, ip: IpAddr) -> bool {
+        self.subnet.net.contains(&ip) && !self.reserved().contains(&ip)
+    }
+
+    /// Whether the pool hands out this address by itself.
+    pub(crate) fn is_in_range(&self, ip: IpAddr) -> bool {
+        self.offset(ip).is_some()
     }
 
     /// Describes the addresses that users can request, for messages.

@@ -20,6 +20,7 @@ mod owner;
 mod preparation;
 mod reach;
 mod record;
+mod reservation;
 mod route;
 mod service;
 mod silence;
@@ -87,6 +88,8 @@ pub(crate) use owner::{FormerService, UploadOwner, labelled_stack};
 pub use preparation::Preparation;
 pub use reach::{Floating, Policy, Takeover};
 pub use record::Record;
+pub(crate) use reservation::SlotKey;
+pub use reservation::{Reservation, Reservations, Unconfirmed};
 pub use route::{Attempts, Domain, Proxy};
 pub use service::{Earlier, Former, PendingRoutes, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub(crate) use silence::lease_of;
@@ -243,6 +246,8 @@ pub struct State {
     pub(crate) other_macs: Index<(MacAddr, NetworkId)>,
     #[serde(default, skip_serializing_if = "Lans::is_unused")]
     pub lans: Lans,
+    #[serde(default, skip_serializing_if = "Reservations::is_unused")]
+    pub reservations: Reservations,
     /// The endpoints of hosts, on networks with host access. Empty before level 7.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub host_endpoints: Table<(NetworkId, NodeId), Endpoint>,

@@ -5,13 +5,13 @@ use shoal_common::{
     Invalid, NetworkId, Reference,
     port::{Binding, IngressPort, Publish, PublishMode},
     service::{
-        ContainerSpec, EndpointMode, HOST_NETWORK, Job, Mode, NetworkAttachment, Resources, RestartPolicy, ServiceSpec,
-        Sidecar, UpdatePolicy,
+        ContainerSpec, EndpointMode, FixedAddresses, HOST_NETWORK, Job, Mode, NetworkAttachment, Resources,
+        RestartPolicy, ServiceSpec, Sidecar, UpdatePolicy,
     },
 };
 
 use super::{
-    field::{Inside, each, labels, message, parsed, port},
+    field::{AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, Inside, each, labels, message, parsed, port, read_unless_empty, text},
     reach::{allowed, texts},
     run::refuse_own_stack,
 };
@@ -84,9 +84,13 @@ impl TryFrom<pb::ServiceSpec> for ServiceSpec<String> {
             resolve_early: s.resolve_early,
             routes: s.routes.iter().map(|route| route.parse()).collect::<Result<_, _>>()?,
         };
-        for (n, pb::NetworkAttachment { network, aliases }) in s.networks.into_iter().enumerate() {
+        for (n, pb::NetworkAttachment { network, aliases, ip, ip6, requires_ip }) in s.networks.into_iter().enumerate()
+        {
             let aliases = each(&format!("networks[{n}].aliases"), aliases, |field, alias| parsed(field, &alias))?;
-            spec.join(NetworkAttachment { network, aliases });
+            let v4 = read_unless_empty(&format!("networks[{n}].ip"), &ip, AN_IPV4_ADDRESS)?;
+            let v6 = read_unless_empty(&format!("networks[{n}].ip6"), &ip6, AN_IPV6_ADDRESS)?;
+            let fixed = FixedAddresses { v4, v6, is_required: requires_ip && (v4.is_some() || v6.is_some()) };
+            spec.join(NetworkAttachment { network, aliases, fixed });
         }
         Ok(spec)
     }
@@ -205,7 +209,14 @@ fn mode(m: Option<pb::service_spec::Mode>) -> Result<Mode, Invalid> {
 
 impl<N: ToString> From<NetworkAttachment<N>> for pb::NetworkAttachment {
     fn from(n: NetworkAttachment<N>) -> Self {
-        Self { network: n.network.to_string(), aliases: n.aliases.into_iter().map(Into::into).collect() }
+        let FixedAddresses { v4, v6, is_required } = n.fixed;
+        Self {
+            network: n.network.to_string(),
+            aliases: n.aliases.into_iter().map(Into::into).collect(),
+            ip: text(v4),
+            ip6: text(v6),
+            requires_ip: is_required,
+        }
     }
 }
 
@@ -216,7 +227,7 @@ impl<N: ToString> From<ServiceSpec<N>> for pb::ServiceSpec {
             .tuning
             .host
             .network
-            .then(|| pb::NetworkAttachment { network: HOST_NETWORK.to_owned(), aliases: Vec::new() });
+            .then(|| pb::NetworkAttachment { network: HOST_NETWORK.to_owned(), ..Default::default() });
         Self {
             name: s.name.into(),
             labels: s.labels,

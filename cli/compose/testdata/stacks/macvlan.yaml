@@ -1,7 +1,7 @@
 services:
   camera:
     image: camera
-    networks: {lan: {ipv4_address: 192.168.1.40}}  #~ 22: `ipv4_address` has no effect
+    networks: {lan: {ipv4_address: 192.168.1.40}}
 networks:
   lan:
     driver: macvlan

@@ -35,11 +35,17 @@ fn each_flag_of_create_sets_its_field_alone() {
         ("--mode global", |s| s.mode = Some(Mode::Global(true))),
         ("--mode replicated", |_| ()),
         ("--endpoint-mode dnsrr", |s| s.endpoint_mode = "dnsrr".into()),
-        ("--network blue", |s| s.networks = vec![pb::NetworkAttachment { network: "blue".into(), aliases: vec![] }]),
+        ("--network name=blue,ip=10.0.0.9,ip6=fd00::9", |s| {
+            let (network, ip, ip6) = ("blue".into(), "10.0.0.9".into(), "fd00::9".into());
+            s.networks = vec![pb::NetworkAttachment { network, aliases: vec![], ip, ip6, requires_ip: true }];
+        }),
+        ("--network blue", |s| {
+            s.networks = vec![pb::NetworkAttachment { network: "blue".into(), aliases: vec![], ..Default::default() }]
+        }),
         ("--network name=blue,alias=db --network red", |s| {
             s.networks = vec![
-                pb::NetworkAttachment { network: "blue".into(), aliases: vec!["db".into()] },
-                pb::NetworkAttachment { network: "red".into(), aliases: vec![] },
+                pb::NetworkAttachment { network: "blue".into(), aliases: vec!["db".into()], ..Default::default() },
+                pb::NetworkAttachment { network: "red".into(), aliases: vec![], ..Default::default() },
             ];
         }),
         ("-e A=1 --env B=x=y", |s| c(s).env = [("A".into(), "1".into()), ("B".into(), "x=y".into())].into()),
@@ -208,7 +214,7 @@ fn an_update_changes_what_it_names_and_nothing_else() {
          --service-port http=80 --limit-memory 1g --container-label k=v nginx:1 serve",
     )
     .expect("accepted");
-    old.networks = vec![pb::NetworkAttachment { network: "net-4".into(), aliases: vec![] }];
+    old.networks = vec![pb::NetworkAttachment { network: "net-4".into(), aliases: vec![], ..Default::default() }];
     assert_eq!(updated(old.clone(), ""), Ok(old.clone()));
 
     let new = updated(
@@ -222,7 +228,7 @@ fn an_update_changes_what_it_names_and_nothing_else() {
     let mut want = old;
     want.mode = Some(Mode::Replicas(5));
     want.labels = [("y".to_owned(), "2".to_owned())].into();
-    want.networks = vec![pb::NetworkAttachment { network: "red".into(), aliases: vec![] }];
+    want.networks = vec![pb::NetworkAttachment { network: "red".into(), aliases: vec![], ..Default::default() }];
     want.placement = Some(pb::Placement { constraints: vec!["node.hostname==w1".into()], ..Default::default() });
     want.restart.as_mut().expect("some").condition = "none".into();
     want.update.as_mut().expect("some").parallelism = Some(2);

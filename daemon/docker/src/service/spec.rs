@@ -74,6 +74,10 @@ pub struct LogDriver {
 pub struct NetworkAttachment {
     pub target: String,
     pub aliases: Vec<String>,
+    #[serde(rename = "IPv4Address", skip_serializing_if = "String::is_empty")]
+    pub ipv4_address: String,
+    #[serde(rename = "IPv6Address", skip_serializing_if = "String::is_empty")]
+    pub ipv6_address: String,
 }
 
 /// A missing field means the image's own value.
@@ -302,7 +306,12 @@ impl From<pb::ServiceSpec> for ServiceSpec {
         };
         let endpoint_spec = EndpointSpec::from(&spec);
         let restart = spec.restart.unwrap_or_default();
-        let network = |n: pb::NetworkAttachment| NetworkAttachment { target: n.network, aliases: n.aliases };
+        let network = |n: pb::NetworkAttachment| NetworkAttachment {
+            target: n.network,
+            aliases: n.aliases,
+            ipv4_address: n.ip,
+            ipv6_address: n.ip6,
+        };
         Self {
             name: spec.name,
             labels: spec.labels,

@@ -31,7 +31,11 @@ fn web() -> pb::Service {
         labels: map("a", "1"),
         mode: Some(pb::service_spec::Mode::Replicas(3)),
         endpoint_mode: "vip".into(),
-        networks: vec![pb::NetworkAttachment { network: "net-4".into(), aliases: vec!["www".into()] }],
+        networks: vec![pb::NetworkAttachment {
+            network: "net-4".into(),
+            aliases: vec!["www".into()],
+            ..Default::default()
+        }],
         container: Some(container),
         resources: Some(pb::Resources {
             limits: Some(pb::Amount { nano_cpus: 500_000_000, memory_bytes: 1024 }),

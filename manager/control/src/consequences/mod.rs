@@ -1,6 +1,7 @@
 //! What a user's change does to data and to ports, found by comparing the states before and after it. So the messages do not depend
 //! on which command has made the change.
 
+mod addresses;
 pub(crate) mod networks;
 mod schedules;
 mod split;
@@ -30,6 +31,7 @@ impl Consequences {
         for row in before.services.diff(&after.services) {
             let [old, Some(new)] = sides(&row) else { continue };
             split::check(old, new, after, &mut found);
+            addresses::check(old, new, [before, after], &mut found);
             found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
             found.warnings.extend(fits_nowhere(old, new, after));
             found.warnings.extend(freezes_with_a_manager(old, new, after));

@@ -6,8 +6,7 @@ use std::{
 };
 
 use shoal_common::{
-    Level, LogIndex, NodeId, Timestamp, data::SlotName, node::Availability, preparation::PreparationStatus,
-    service::NetworkAttachment, task::Slot,
+    Level, LogIndex, NodeId, Timestamp, data::SlotName, node::Availability, preparation::PreparationStatus, task::Slot,
 };
 use shoal_state::{Node, Service};
 
@@ -34,8 +33,8 @@ pub(super) struct Hosts<'h, 'a> {
     histories: &'h [SlotHistory<'h, 'a>],
     spreads: BTreeMap<LogIndex, Spread<'h>>,
     with_images: BTreeMap<LogIndex, BTreeSet<NodeId>>,
-    /// Whether the networks of each version have free addresses.
-    addresses: BTreeMap<LogIndex, Result<(), String>>,
+    /// Whether any slot gets addresses on the networks of each version.
+    addresses: BTreeMap<LogIndex, bool>,
     are_checking: Option<bool>,
     /// See [`paused_host`].
     paused: Option<BTreeMap<Slot, &'a Node>>,
@@ -58,7 +57,7 @@ impl<'h, 'a> Hosts<'h, 'a> {
 
     /// Chooses a host for one more task and counts the task there, or says why none fits.
     pub(super) fn choose(&mut self, version: LogIndex, wish: Wish<'_>) -> Result<NodeId, String> {
-        self.check_addresses(version, wish.old)?;
+        self.check_addresses(version, wish.slot, wish.old)?;
         let (service, board, histories) = (self.at(version), &mut *self.board, self.histories);
         let spread = self.spreads.entry(version).or_insert_with(|| {
             let data = Data::of(service, histories.iter(), board.state);
@@ -85,20 +84,26 @@ impl<'h, 'a> Hosts<'h, 'a> {
         };
         state.nodes.get(&node).is_some_and(fits)
             && (is_moved || data.all(|data| data.node == node && data.lease.is_none() && state.is_present(data)))
-            && self.check_addresses(version, Some(old)).is_ok()
+            && self.check_addresses(version, old.task.slot, Some(old)).is_ok()
     }
 
-    /// A task that ends first leaves an address on each of its networks.
-    pub(super) fn check_addresses(&mut self, version: LogIndex, old: Option<Replaced<'_>>) -> Result<(), String> {
-        let (state, networks) = (self.board.state, &self.at(version).spec.networks);
-        let check =
-            |networks: &[NetworkAttachment]| state.check_free_addresses(networks).map_err(|why| why.to_string());
-        let Some(old) = old.filter(|old| old.ends_first) else {
-            return self.addresses.entry(version).or_insert_with(|| check(networks)).clone();
+    /// Checks that the slot's next task gets its addresses. A task that ends first leaves one on each of its networks.
+    pub(super) fn check_addresses(
+        &mut self,
+        version: LogIndex,
+        slot: Slot,
+        old: Option<Replaced<'_>>,
+    ) -> Result<(), String> {
+        let (state, service, networks) = (self.board.state, self.service, &self.at(version).spec.networks);
+        let has_room = || {
+            let requires_one = service.spec.networks.iter().any(|it| it.fixed.is_required);
+            !requires_one && state.check_free_addresses(networks).is_ok()
         };
-        let freed = &old.task.endpoints;
-        let is_needed = |it: &&NetworkAttachment| freed.iter().all(|endpoint| endpoint.network != it.network);
-        check(&Vec::from_iter(networks.iter().filter(is_needed).cloned()))
+        if *self.addresses.entry(version).or_insert_with(has_room) {
+            return Ok(());
+        }
+        let ending = old.filter(|old| old.ends_first).map(|old| old.task);
+        state.check_slot_addresses(service, slot, networks, ending).map_err(|why| why.to_string())
     }
 
     /// Whether the hosts are still checking the paths of the newest spec.

@@ -170,7 +170,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
 
     fn may_run_twice(&mut self, silent: TaskView<'a>, goal: &Goal<'r>) -> bool {
         slot_data::may_run_twice(silent.task, self.hosts.at(goal.version), self.state)
-            && self.hosts.check_addresses(goal.version, None).is_ok()
+            && self.hosts.check_addresses(goal.version, silent.task.slot, None).is_ok()
     }
 
     fn is_held(&mut self, silent: TaskView<'a>, goal: &Goal<'r>) -> Option<String> {

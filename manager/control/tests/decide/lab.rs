@@ -5,13 +5,14 @@
 #[path = "../../../state/tests/it/recorder.rs"]
 mod recorder;
 
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
 use shoal_common::{
     Level, NodeId, ServiceId, TaskId, Timestamp,
     data::VolumeInstanceId,
     directory::{DataKind, HostPath},
     inventory::Inventory,
+    lan::LanReport,
     name::Labels,
     network::{Driver, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
@@ -36,6 +37,8 @@ pub struct Lab {
     pub survey: RefCell<Survey>,
     /// Hosts have each image as soon as the leader asks for it.
     pub pulls_at_once: bool,
+    /// Ready hosts confirm the end of a task as soon as the log has it.
+    pub confirms_at_once: bool,
 }
 
 impl Lab {
@@ -51,6 +54,7 @@ impl Lab {
             now: Timestamp(1_800_000_000_000),
             survey: RefCell::default(),
             pulls_at_once: true,
+            confirms_at_once: true,
         };
         let cluster = Box::new(settings());
         lab.propose(Command::InitCluster { cluster, node: NodeDescription { level, ..description(1) } }).unwrap();
@@ -147,7 +151,7 @@ impl Lab {
             labels: Labels::new(),
         };
         match self.propose(Command::CreateNetwork { spec }) {
-            Ok(Reply::Network(network)) => NetworkAttachment { network, aliases: vec![] },
+            Ok(Reply::Network(network)) => NetworkAttachment::to(network),
             other => panic!("a network: {other:?}"),
         }
     }
@@ -204,6 +208,12 @@ impl Lab {
 
     /// One round of the leader. Returns whether it proposed anything.
     pub fn lead(&mut self) -> bool {
+        if self.confirms_at_once {
+            let asked = BTreeSet::from_iter(self.state.reservations.unconfirmed.values().map(|end| end.node));
+            for node in asked {
+                _ = self.state.nodes[&node].liveness == Liveness::Ready && self.confirm_ends(node);
+            }
+        }
         let commands = self.decide().commands;
         let any = !commands.is_empty();
         for command in commands {
@@ -213,6 +223,13 @@ impl Lab {
             self.pulls(|_| PreparationStatus::Done);
         }
         any
+    }
+
+    /// The host confirms that it no longer has the addresses that its assignment names. Returns whether there were any.
+    pub fn confirm_ends(&mut self, node: NodeId) -> bool {
+        let released = shoal_state::assignment(&self.state, node).and_then(|it| it.node).unwrap().given_up;
+        let report = LanReport { released, ..LanReport::default() };
+        !report.is_empty() && self.propose(Command::ReportLan { node, report }).is_ok()
     }
 
     /// Hosts report on all pulls that are under way. Returns whether there was any.

@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod addresses;
 mod availability;
 mod claims;
 mod data;
+mod fixed_addresses;
 mod global;
 mod health;
 mod histories;

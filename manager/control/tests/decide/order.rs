@@ -14,7 +14,7 @@ fn deploy<const N: usize>(lab: &mut Lab, services: [(ServiceSpec, &[(&str, Miles
     let names = services.each_ref().map(|(spec, _)| spec.name.to_string());
     let services = services.map(|(spec, after)| {
         let after = after.iter().map(|(name, until)| (name.parse().unwrap(), *until)).collect();
-        StackService { spec, networks: vec![], after }
+        StackService { spec, networks: vec![], after, fixed: Default::default() }
     });
     let spec = Box::new(StackSpec { services: services.into(), ..StackSpec::default() });
     lab.propose(Command::DeployStack {

@@ -106,7 +106,12 @@ impl Project {
                 None => Milestone::Started,
             };
             let after = Vec::from_iter(awaited.map(|other| (other.name.clone(), until(other))));
-            services.push(StackService { spec: self.spec(name), networks: Vec::new(), after });
+            services.push(StackService {
+                spec: self.spec(name),
+                networks: Vec::new(),
+                after,
+                fixed: Default::default(),
+            });
         }
         let is_for_one_off = is_partial && self.one_in(3);
         let spec = Box::new(StackSpec { services, is_partial, is_for_one_off, ..StackSpec::default() });

@@ -136,7 +136,7 @@ fn ssd(yes: bool) -> Vec<shoal_common::service::Constraint> {
 fn happen(lab: &mut Lab, event: Event, n: usize) {
     match event {
         Event::Create { replicas, parallelism, reserve_mib, condition, on_ssd, order, action, data } => {
-            let blue = vec![NetworkAttachment { network: *lab.state.networks.keys().next().unwrap(), aliases: vec![] }];
+            let blue = vec![NetworkAttachment::to(*lab.state.networks.keys().next().unwrap())];
             lab.create(&format!("s{n}"), 0, |spec| {
                 spec.mode = replicas.map_or(Mode::Global, |replicas| Mode::Replicated { replicas });
                 spec.update = UpdatePolicy {
@@ -186,7 +186,7 @@ fn happen(lab: &mut Lab, event: Event, n: usize) {
                 spec.container.image = format!("busybox:{n}");
                 let networks = std::mem::take(&mut spec.networks).into_iter();
                 let networks = networks.map(|n| (StackNetwork::Existing(n.network), n.aliases)).collect();
-                let services = vec![StackService { spec, networks, after }];
+                let services = vec![StackService { spec, networks, after, fixed: Default::default() }];
                 let spec = Box::new(StackSpec { services, ..StackSpec::default() });
                 let name = "shop".parse().unwrap();
                 // Only a stack orders services, and only its own.

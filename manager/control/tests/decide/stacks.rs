@@ -30,7 +30,12 @@ fn service(name: &str, replicas: u32, mounts: Vec<Mount>) -> ServiceSpec {
 }
 
 fn deploy(services: &[&ServiceSpec], prune: bool) -> Command {
-    let services = services.iter().map(|&spec| StackService { spec: spec.clone(), networks: vec![], after: vec![] });
+    let services = services.iter().map(|&spec| StackService {
+        spec: spec.clone(),
+        networks: vec![],
+        after: vec![],
+        fixed: Default::default(),
+    });
     let spec = Box::new(StackSpec { services: services.collect(), ..StackSpec::default() });
     Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None, commit: None }
 }
@@ -40,7 +45,7 @@ fn rollback() -> Command {
 }
 
 /// Proposes the command as the API does. Returns the warnings, or the refusal.
-fn change(lab: &mut Lab, command: Command) -> Result<String, String> {
+pub fn change(lab: &mut Lab, command: Command) -> Result<String, String> {
     let before = lab.state.clone();
     lab.propose(command).map_err(|why| why.to_string())?;
     assert_eq!(violations(&lab.state), [""; 0]);

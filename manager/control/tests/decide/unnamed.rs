@@ -24,7 +24,7 @@ fn deploy(lab: &mut Lab, unnamed: Option<UnnamedVolumes>, change: impl FnOnce(&m
     let mut spec = spec("shop_db", 1);
     spec.container.labels.insert(label::STACK.to_owned(), "shop".to_owned());
     change(&mut spec);
-    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new(), fixed: Default::default() }];
     let spec = Box::new(StackSpec { services, ..StackSpec::default() });
     lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed, commit: None })
         .unwrap();
@@ -112,7 +112,7 @@ fn a_renamed_service_gets_the_volume_also_if_the_old_task_first_writes_as_it_end
         reports(&mut lab, old.id, made(MountKind::Unnamed), None);
         let early = (!is_late).then(|| writes(&mut lab, old.id));
         let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
-        let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+        let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new(), fixed: Default::default() }];
         let spec = Box::new(StackSpec { services, ..StackSpec::default() });
         lab.propose(Command::DeployStack {
             name: "shop".parse().unwrap(),
@@ -139,7 +139,7 @@ fn a_rename_that_would_leave_the_volume_behind_needs_a_prune() {
         let old = only(&lab, db);
         is_written.then(|| writes(&mut lab, old.id));
         let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
-        let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+        let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new(), fixed: Default::default() }];
         let (before, spec) = (lab.state.clone(), Box::new(StackSpec { services, ..StackSpec::default() }));
         lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None, commit: None })
             .unwrap();
@@ -158,7 +158,7 @@ fn a_rename_below_level_7_names_the_volume_that_it_leaves_behind() {
     let old = only(&lab, db).id;
     let volume = writes(&mut lab, old);
     let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
-    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new(), fixed: Default::default() }];
     let (before, spec) = (lab.state.clone(), Box::new(StackSpec { services, ..StackSpec::default() }));
     lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None, commit: None })
         .unwrap();
@@ -175,7 +175,7 @@ fn a_new_service_with_another_command_gets_no_data_of_a_pruned_one() {
     writes(&mut lab, old.id);
     let mut spec = ServiceSpec { name: "shop_scratch".parse().unwrap(), ..lab.service(db).spec.clone() };
     spec.container.args = vec!["scratch".to_owned()];
-    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new() }];
+    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new(), fixed: Default::default() }];
     let spec = Box::new(StackSpec { services, ..StackSpec::default() });
     lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None, commit: None })
         .unwrap();

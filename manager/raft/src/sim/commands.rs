@@ -173,7 +173,7 @@ pub(super) fn service(name: &str, network: NetworkId, mounts: Vec<Mount>) -> Com
         labels: BTreeMap::new(),
         mode: Mode::Replicated { replicas: 4 },
         endpoint_mode: EndpointMode::Vip,
-        networks: vec![NetworkAttachment { network, aliases: Vec::new() }],
+        networks: vec![NetworkAttachment::to(network)],
         container: ContainerSpec { image: "busybox".to_owned(), mounts, ..ContainerSpec::default() },
         resources: Resources::default(),
         restart: RestartPolicy::default(),

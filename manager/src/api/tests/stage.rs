@@ -180,7 +180,7 @@ pub(super) fn spec(name: &str) -> pb::ServiceSpec {
     pb::ServiceSpec {
         name: name.into(),
         mode: Some(pb::service_spec::Mode::Replicas(500)),
-        networks: vec![pb::NetworkAttachment { network: "blue".into(), aliases: vec![] }],
+        networks: vec![pb::NetworkAttachment { network: "blue".into(), aliases: vec![], ..Default::default() }],
         container: Some(pb::ContainerSpec { image: "busybox".into(), ..Default::default() }),
         ..Default::default()
     }

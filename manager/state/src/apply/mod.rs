@@ -45,6 +45,7 @@ impl State {
         if outcome.is_err() {
             *self = before;
         } else {
+            self.settle_reservations(&before);
             self.remove_leaving(entry);
             self.settle_route_ports(&before, entry);
             self.settle_owners(&before, proposal.by.map(|by| before.rights(by.principal)));

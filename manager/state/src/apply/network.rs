@@ -105,6 +105,7 @@ impl State {
         hosts.into_iter().for_each(|node| self.release_host(id, node));
         self.networks.remove(&id);
         self.policies.remove(&id);
+        self.reservations.forget_network(id);
         Ok(Reply::Done)
     }
 

@@ -180,6 +180,7 @@ impl State {
         }
         for network in service.networks() {
             self.services_by_network.remove(&(network, id));
+            self.end_reservations(network, &service);
         }
         self.publishing.remove(&id);
         self.return_claims(&service.spec);
@@ -235,13 +236,16 @@ impl State {
     fn settle_service(&mut self, service: &mut Service, before: &BTreeSet<NetworkId>) -> Result<(), Rejection> {
         service.ingress = self.ingress_ports(service)?;
         self.take_former_ports(service);
+        let had_vips = BTreeSet::from_iter(service.vips.keys().copied());
         self.release_unused(service, before);
         let networks: Vec<NetworkId> = service.specs().flat_map(|spec| &spec.networks).map(|it| it.network).collect();
         for network in networks {
             self.services_by_network.insert((network, service.id));
             if self.wants_vip(service, network) && !service.vips.contains_key(&network) {
-                let vip = self.take_vip(network, &service.spec.name)?;
+                let vip = self.take_vip(network, service)?;
                 service.vips.insert(network, vip);
+            } else if !before.contains(&network) || had_vips.contains(&network) {
+                self.reserve_fixed(network, service, service.updated);
             }
         }
         Ok(())
@@ -252,6 +256,7 @@ impl State {
         self.note_publishing(service);
         for network in before.difference(&service.networks()) {
             self.services_by_network.remove(&(*network, service.id));
+            self.end_reservations(*network, service);
         }
         for (network, vip) in std::mem::take(&mut service.vips) {
             if self.wants_vip(service, network) {

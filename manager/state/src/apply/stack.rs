@@ -7,7 +7,7 @@ pub(crate) mod member;
 mod takeover;
 
 use shoal_common::{
-    Level, Name, NetworkId, ServiceId,
+    Alias, Level, Name, NetworkId, ServiceId,
     file::{FileKind, FileName},
     network::NetworkSpec,
     policy::PolicyMode,
@@ -73,6 +73,9 @@ impl State {
         let replaced = before.iter().flat_map(|it| &it.services).filter(|id| !self.services.contains_key(id));
         for old in replaced.filter_map(|id| had.get(id)) {
             note("service", old.spec.name.to_string(), Did::Removed);
+        }
+        for service in spec.services.iter().filter(|it| !it.fixed.is_empty()) {
+            self.attachments(service)?.into_iter().for_each(|it| self.spare(it.network, it.fixed));
         }
         for service in &spec.services {
             let inheritance = inheritances.iter().find(|it| it.heir == service.spec.name);
@@ -267,17 +270,23 @@ impl State {
         }
     }
 
-    fn deploy_service(&mut self, entry: Entry, wanted: &StackService) -> Result<(ServiceId, Did), Rejection> {
-        let mut spec = wanted.spec.clone();
-        for (network, aliases) in &wanted.networks {
+    fn attachments(&self, service: &StackService) -> Result<Vec<NetworkAttachment>, Rejection> {
+        let attachment = |(nth, (network, aliases)): (usize, &(StackNetwork, Vec<Alias>))| {
             let network = match network {
                 StackNetwork::Existing(id) => *id,
                 StackNetwork::Own(name) => {
                     self.find_network(name.as_str(), None).ok_or_else(|| not_found("network", name))?.id
                 }
             };
-            spec.networks.push(NetworkAttachment { network, aliases: aliases.clone() });
-        }
+            let fixed = service.fixed.get(&nth).copied().unwrap_or_default();
+            Ok(NetworkAttachment { network, aliases: aliases.clone(), fixed })
+        };
+        service.networks.iter().enumerate().map(attachment).collect()
+    }
+
+    fn deploy_service(&mut self, entry: Entry, wanted: &StackService) -> Result<(ServiceId, Did), Rejection> {
+        let mut spec = wanted.spec.clone();
+        spec.networks.extend(self.attachments(wanted)?);
         let there = self.services.named(spec.name.as_str());
         let (done, did) = match there.map(|service| (service.id, service.version, service.spec.clone())) {
             None => (self.create_service(entry, &spec)?, Did::Created),

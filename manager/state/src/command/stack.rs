@@ -9,7 +9,7 @@ use shoal_common::{
     name::Labels,
     network::NetworkSpec,
     policy::PolicyMode,
-    service::{Milestone, ServiceSpec},
+    service::{FixedAddresses, Milestone, ServiceSpec},
 };
 
 /// The desired contents of a stack. Names include the stack's prefix: `shop_db`.
@@ -51,6 +51,9 @@ pub struct StackService {
     pub spec: ServiceSpec,
     /// The networks, each with the service's aliases in it.
     pub networks: Vec<(StackNetwork, Vec<Alias>)>,
+    /// The fixed addresses, by the positions of their networks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fixed: BTreeMap<usize, FixedAddresses>,
     /// The services of the same stack that this one waits for, and the state that each must reach.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<(Name, Milestone)>,

@@ -29,13 +29,15 @@ impl State {
         networks.iter().try_for_each(|attachment| self.check_free_address(attachment.network, &[]))
     }
 
-    /// Checks that each subnet of the network has a free address. Subnets that contain a `spared` address are skipped.
-    fn check_free_address(&self, id: NetworkId, spared: &[IpAddr]) -> Result<(), Rejection> {
+    /// Checks that each subnet of the network has an address that is free, or that an idle slot would give up. Subnets that
+    /// contain a `spared` address are skipped.
+    pub(super) fn check_free_address(&self, id: NetworkId, spared: &[IpAddr]) -> Result<(), Rejection> {
         let network = self.network(id)?;
         let is_spared = |pool: &Pool| spared.iter().any(|ip| pool.subnet().net.contains(ip));
         let lan = self.lan_of(network);
         let is_full = |pool: &Pool| lan.as_ref().map_or(pool.free() == 0, |lan| lan.next_address(pool).is_none());
-        match network.pools.iter().find(|pool| !is_spared(pool) && is_full(pool)) {
+        let has_idle = |pool: &Pool| self.idle_reservations(id, &|ip| pool.is_in_range(ip)).next().is_some();
+        match network.pools.iter().find(|pool| !is_spared(pool) && is_full(pool) && !has_idle(pool)) {
             None => Ok(()),
             Some(full) => Err(Rejection::AddressesExhausted {
                 network: network.name().clone(),
@@ -75,21 +77,6 @@ impl State {
         named.join(", ")
     }
 
-    /// Takes all of a task's endpoints, or none.
-    pub(crate) fn take_endpoints(&mut self, task: &mut Task) -> Result<(), Rejection> {
-        self.check_free_addresses(&task.networks)?;
-        for attachment in &task.networks {
-            let (v4, v6) = self.take_addresses(attachment.network, &holder(&task.service_name), None, None)?;
-            // Only a service of the first level can have more networks.
-            let (network, link) = (attachment.network, u8::try_from(task.endpoints.len()).unwrap_or(u8::MAX));
-            let mut endpoint = Endpoint { network, link, mac: self.free_mac(network, v4), v4, v6 };
-            self.release_unusable(&mut endpoint, task.spec.containers());
-            self.index_endpoint(task.id, &endpoint);
-            task.endpoints.push(endpoint);
-        }
-        Ok(())
-    }
-
     /// Takes the IPv6 address from an endpoint whose containers have switched IPv6 off, so that no name leads to it.
     pub(crate) fn release_unusable<'a>(
         &mut self,
@@ -123,14 +110,6 @@ impl State {
         }
     }
 
-    /// Releases the task's addresses and ports.
-    pub(crate) fn release_endpoints(&mut self, task: &mut Task) {
-        task.ports.clear();
-        for endpoint in std::mem::take(&mut task.endpoints) {
-            self.release_endpoint(task.id, &holder(&task.service_name), &endpoint);
-        }
-    }
-
     /// Takes the endpoint of a container: the addresses that it requests, or else the next ones. A refusal may leave
     /// addresses taken, so the caller has to refuse its whole command.
     pub(crate) fn take_endpoint(
@@ -158,14 +137,8 @@ impl State {
             .filter_map(|(_, task)| self.tasks.get(task).map(std::sync::Arc::as_ref))
     }
 
-    pub(crate) fn take_vip(&mut self, id: NetworkId, service: &Name) -> Result<Vip, Rejection> {
-        let (v4, v6) = self.take_addresses(id, &holder(service), None, None)?;
-        Ok(Vip { v4, v6 })
-    }
-
     pub(crate) fn release_vip(&mut self, id: NetworkId, service: &Name, vip: Vip) {
-        let addresses = vip.v4.map(IpAddr::V4).into_iter().chain(vip.v6.map(IpAddr::V6));
-        self.release_addresses(id, &holder(service), addresses);
+        self.release_addresses(id, &holder(service), vip.addresses());
     }
 
     /// Takes an address of each family that the network has: the wanted one, or else the next. A refusal may leave
@@ -179,6 +152,7 @@ impl State {
     ) -> Result<(Option<Ipv4Addr>, Option<Ipv6Addr>), Rejection> {
         let wanted: Vec<IpAddr> = wanted4.map(IpAddr::V4).into_iter().chain(wanted6.map(IpAddr::V6)).collect();
         self.check_free_address(id, &wanted)?;
+        self.make_room(id, &wanted);
         let on_lan = self.choose_on_lan(id, &wanted)?;
         let network = self.networks.get_mut(&id).expect("a network with a free address exists");
         let has = |v6: bool| network.pools.iter().any(|p| p.subnet().net.addr().is_ipv6() == v6);
@@ -220,6 +194,19 @@ impl State {
         Ok((v4, v6))
     }
 
+    /// Takes the `wanted` addresses from idle slots, and one address of each other subnet that is full.
+    fn make_room(&mut self, id: NetworkId, wanted: &[IpAddr]) {
+        let pools = self.networks.get(&id).filter(|_| self.reservations.of_network(id).next().is_some());
+        for nth in 0..pools.map_or(0, |network| network.pools.len()) {
+            let Some(pool) = self.networks.get(&id).and_then(|network| network.pools.get(nth)).cloned() else { return };
+            match wanted.iter().find(|ip| pool.subnet().net.contains(*ip)) {
+                Some(wanted) if pool.is_used(*wanted) => self.end_idle_reservation(id, &|ip| ip == *wanted),
+                None if pool.free() == 0 => self.end_idle_reservation(id, &|ip| pool.is_in_range(ip)),
+                Some(_) | None => {}
+            }
+        }
+    }
+
     /// The next address of each subnet of a macvlan network, or why a `wanted` one is taken. Other networks have their pools
     /// to themselves, and get none here.
     fn choose_on_lan(&self, id: NetworkId, wanted: &[IpAddr]) -> Result<Vec<IpAddr>, Rejection> {
@@ -244,7 +231,15 @@ impl State {
         let lease = || lease().map(lease_holder);
         let host = || self.hosts_of_network(id).find(|(_, it)| it.addresses().any(|own| own == ip));
         let host = || host().map(|(node, _)| format!("host {}", self.hostname(node)));
+        let name = |service| self.services.get(&service).map(|it| &it.spec.name);
+        let slot = || self.reservations(id).find(|(.., it)| it.addresses().any(|own| own == ip));
+        let slot = || slot().and_then(|(service, slot, _)| Some(format!("the next task {}.{slot}", name(service)?)));
+        let has_vip = |it: &&Service| it.vips.get(&id).is_some_and(|vip| vip.addresses().any(|own| own == ip));
+        let vip =
+            || self.services_of_network(id).find(has_vip).map(|it| format!("the VIP of service {}", it.spec.name));
         task.or_else(container)
+            .or_else(slot)
+            .or_else(vip)
             .or_else(guest)
             .or_else(lease)
             .or_else(host)
@@ -325,7 +320,7 @@ impl State {
 }
 
 /// The name under which `State::holders` counts a service's addresses.
-fn holder(service: &Name) -> String {
+pub(super) fn holder(service: &Name) -> String {
     format!("service {service}")
 }
 

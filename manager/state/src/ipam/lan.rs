@@ -2,7 +2,7 @@
 //! addresses and other macvlan networks get packets there too.
 
 use shoal_common::{
-    Level, Timestamp, WorkloadId,
+    Level, NodeId, Timestamp, WorkloadId,
     network::{Driver, MacvlanOptions},
 };
 use std::net::IpAddr;
@@ -117,10 +117,13 @@ impl State {
                 format!("the gateway of network {}", other.name())
             }
             Holder::Network(other) => format!("{} on network {}", self.holder_of(other.id, ip), other.name()),
-            Holder::GivenUp(_, GivenUp { node, name, .. }) => {
-                let host = self.hostname(*node);
-                format!("{name}, which may still run on {host} until that returns or 'shoal node rm {host}' removes it")
-            }
+            Holder::GivenUp(_, GivenUp { node, name, .. }) => self.may_still_run(name, *node),
         }
+    }
+
+    /// Names a holder whose end its host has not confirmed.
+    pub(super) fn may_still_run(&self, name: &str, node: NodeId) -> String {
+        let host = self.hostname(node);
+        format!("{name}, which may still run on {host} until that returns or 'shoal node rm {host}' removes it")
     }
 }

@@ -160,7 +160,7 @@ impl Rights<'_> {
             let present = self.state.find_network(network.name.as_str(), None);
             self.may_lay(present.map_or(Object::Named(network.name.as_str()), Object::Network), network)?;
         }
-        for StackService { spec, networks, after } in services {
+        for StackService { spec, networks, after, fixed: _ } in services {
             self.may_deploy_service(self.state.object_of_service(spec.name.as_str()), spec)?;
             // A service that waits for another one says what that is doing.
             for (other, _) in after.iter().filter(|_| self.confines()) {

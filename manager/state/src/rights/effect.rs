@@ -91,6 +91,7 @@ impl<'a> Rights<'a> {
             tasks_by_network: _,
             other_macs: _,
             lans: _,
+            reservations: _,
             host_endpoints: _,
             services_by_network: _,
             publishing: _,

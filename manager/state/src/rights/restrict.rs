@@ -59,6 +59,7 @@ impl Rights<'_> {
             successors,
             failures,
             tried,
+            reservations,
             log_hosts,
             stopping,
             publishing,
@@ -145,6 +146,7 @@ impl Rights<'_> {
         own.successors = filtered(successors, |(service, _), _| has(service));
         own.failures = filtered(failures, |(service, _), _| has(service));
         own.tried = filtered(tried, |(service, _), _| has(service));
+        own.reservations.slots = filtered(&reservations.slots, |(_, service, _), _| has(service));
         own.log_hosts = log_hosts.only(own.services.keys().copied());
         own.publishing = among(publishing, has);
         own.services_by_network = among(services_by_network, |(_, service)| has(service));

@@ -98,7 +98,7 @@ impl Rights<'_> {
             self.need(Right::Use, Object::File(&(kind, name.clone())), &format_args!("{kind} {name}"))?;
         }
         // The effect of a command shows which aliases are new.
-        networks.iter().try_for_each(|NetworkAttachment { network, aliases: _ }| self.may_join(*network))?;
+        networks.iter().try_for_each(|NetworkAttachment { network, aliases: _, fixed: _ }| self.may_join(*network))?;
         publish
             .iter()
             .try_for_each(|Publish { host_ip, published: _, target: _, protocol: _, mode: _ }| self.may_bind(*host_ip))

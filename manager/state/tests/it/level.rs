@@ -227,14 +227,21 @@ fn new_settings_need_their_level_in_every_command_with_a_spec() {
         |spec| spec.container.tuning.host.network = true,
         |spec| spec.container.tuning.cpu_shares = Some(2),
         |spec| spec.container.extra_hosts = vec![("up".to_owned(), HostAddress::Gateway)],
-        |spec| spec.networks = vec![NetworkAttachment { network: NetworkId(1), aliases: vec!["a.b".parse().unwrap()] }],
+        |spec| {
+            spec.networks = vec![NetworkAttachment {
+                network: NetworkId(1),
+                aliases: vec!["a.b".parse().unwrap()],
+                fixed: Default::default(),
+            }]
+        },
         |spec| spec.placement.platforms = vec!["linux/amd64".parse().unwrap()],
         |spec| spec.container.tuning.apparmor = Some("unconfined".to_owned()),
     ];
     for change in changes {
         let mut spec = Box::new(service("web", 1, &[]));
         change(&mut spec);
-        let services = vec![StackService { spec: (*spec).clone(), networks: vec![], after: vec![] }];
+        let services =
+            vec![StackService { spec: (*spec).clone(), networks: vec![], after: vec![], fixed: Default::default() }];
         let stack = Box::new(StackSpec { services, ..StackSpec::default() });
         for command in [
             Command::DeployStack {

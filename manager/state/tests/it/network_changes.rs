@@ -28,7 +28,8 @@ fn spec(subnets: &[&str]) -> NetworkSpec {
 
 fn deploy(network: NetworkSpec) -> Command {
     let networks = vec![(StackNetwork::Own(network.name.clone()), vec![])];
-    let services = vec![StackService { spec: service("shop_web", 1, &[]), networks, after: vec![] }];
+    let services =
+        vec![StackService { spec: service("shop_web", 1, &[]), networks, after: vec![], fixed: Default::default() }];
     let spec = Box::new(StackSpec { networks: vec![network], services, ..StackSpec::default() });
     Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed: None, commit: None }
 }

@@ -35,7 +35,7 @@ impl World {
 
 pub(crate) fn deploy(stack: &str, mut spec: ServiceSpec) -> Command {
     let networks = std::mem::take(&mut spec.networks).into_iter().map(|n| (StackNetwork::Existing(n.network), vec![]));
-    let services = vec![StackService { networks: networks.collect(), spec, after: vec![] }];
+    let services = vec![StackService { networks: networks.collect(), spec, after: vec![], fixed: Default::default() }];
     let spec = Box::new(StackSpec { services, ..StackSpec::default() });
     Command::DeployStack { name: stack.parse().unwrap(), spec, prune: false, unnamed: None, commit: None }
 }
@@ -119,7 +119,7 @@ fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
             s.container.tuning.log = shoal_common::service::LogPolicy::of_options("syslog", &server).unwrap();
         }),
         ("use:bank", &|s| s.container.files.push(key.clone())),
-        ("use:bank", &|s| s.networks.push(NetworkAttachment { network: bank, aliases: vec![] })),
+        ("use:bank", &|s| s.networks.push(NetworkAttachment::to(bank))),
         ("use:bank", &|s| _ = mount(s, volume("bank_data"))),
         ("use:bank", &|s| _ = mount(s, volume("bank_{{.Task.Slot}}"))),
         ("use:shop_eu", &|s| _ = mount(s, volume("shop_eu_data"))),

@@ -41,7 +41,12 @@ fn shop(content: &str) -> StackSpec {
 }
 
 fn on_own(spec: ServiceSpec) -> StackService {
-    StackService { spec, networks: vec![(StackNetwork::Own(name("shop_default")), vec![])], after: vec![] }
+    StackService {
+        spec,
+        networks: vec![(StackNetwork::Own(name("shop_default")), vec![])],
+        after: vec![],
+        fixed: Default::default(),
+    }
 }
 
 fn deploy(w: &mut World, spec: StackSpec, prune: bool) -> Outcome {

@@ -179,7 +179,7 @@ pub(crate) fn service(name: &str, replicas: u32, networks: &[NetworkId]) -> Serv
         labels: BTreeMap::new(),
         mode: Mode::Replicated { replicas },
         endpoint_mode: EndpointMode::Vip,
-        networks: networks.iter().map(|n| NetworkAttachment { network: *n, aliases: vec![] }).collect(),
+        networks: networks.iter().map(|n| NetworkAttachment::to(*n)).collect(),
         container: ContainerSpec { image: "busybox".into(), ..ContainerSpec::default() },
         resources: Resources::default(),
         restart: RestartPolicy::default(),

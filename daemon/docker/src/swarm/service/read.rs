@@ -59,7 +59,7 @@ pub(super) fn spec(sent: &Object, present: &Spec, minor: u16) -> Result<Spec, In
         ..present.clone()
     };
     spec.leave(HOST_NETWORK);
-    networks(task, sent)?.into_iter().for_each(|attachment| spec.join(attachment));
+    networks(task, sent, present)?.into_iter().for_each(|attachment| spec.join(attachment));
     Ok(spec)
 }
 
@@ -97,13 +97,15 @@ fn image(sent: String, present: &str, labels: &Labels) -> String {
 }
 
 /// Before API version 1.44, a client may also put the networks beside the task template.
-fn networks(task: &Object, service: &Object) -> Result<Vec<NetworkAttachment<String>>, Invalid> {
+fn networks(task: &Object, service: &Object, present: &Spec) -> Result<Vec<NetworkAttachment<String>>, Invalid> {
     let attachment = |sent: &Object| {
         let (network, aliases) = (id::own(&sent.get_unrecorded::<String>("Target")?), sent.parsed_list("Aliases")?);
         if network == HOST_NETWORK && !aliases.is_empty() {
             return Err(sent.invalid("Aliases", "no aliases on the host's network"));
         }
-        Ok(NetworkAttachment { network, aliases })
+        // Docker has no fixed addresses for services, so its clients can only keep them.
+        let fixed = present.networks.iter().find(|it| it.network == network).map(|it| it.fixed).unwrap_or_default();
+        Ok(NetworkAttachment { network, aliases, fixed })
     };
     let (own, beside) = (task.each("Networks", attachment)?, service.each("Networks", attachment)?);
     let mut all = if own.is_empty() { beside } else { own };

@@ -26,6 +26,9 @@ use crate::{
 /// A host that returns reports its ended tasks before its first heartbeat. Their slots wait this long for the heartbeat,
 /// or the hosts that returned earlier would get all tasks.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a slot waits for the host of its last task to confirm that the task is gone. On another host, the next task then gets
+/// new addresses.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<'r, 'a: 'r> Replacer<'r, 'a> {
     /// Creates the slot's next task, when the restart policy allows it and the last task is known to have ended.
@@ -52,6 +55,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let task = pending.task;
         if task.spec_version != goal.version {
             return self.end(pending, Some(Cause::Outdated), goal);
+        }
+        if self.awaits_confirmation(task.slot) {
+            return Standing::Moving;
         }
         match self.check_predecessor(task.slot).and_then(|()| self.choose(goal, Wish::of(task.slot))) {
             Ok((version, node)) if version == task.spec_version => {
@@ -128,11 +134,23 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             self.draft.explain(stopping.task.id, false, || "the next task starts when this one has ended".to_owned());
             return Some(Standing::Moving);
         }
+        if self.awaits_confirmation(history.slot()) {
+            self.draft
+                .explain(last.task.id, false, || "its host has yet to confirm that its address is free".to_owned());
+            return Some(Standing::Moving);
+        }
         // A pending task would end the preparation, which keeps the place on the host that the data moves to.
         let moved = goal.moved.filter(|_| self.state.preparations.contains_key(&(self.service.id, history.slot())))?;
         self.draft
             .explain(last.task.id, false, || format!("waits for {}, which is being moved", moved.storage.described()));
         Some(Standing::Moving)
+    }
+
+    /// Whether the slot waits until its addresses may pass to any host. It need not if it has prepared on the host that had them.
+    fn awaits_confirmation(&mut self, slot: Slot) -> bool {
+        let prepared = self.state.preparations.get(&(self.service.id, slot)).map(|it| it.node);
+        let end = self.state.unconfirmed_end(self.service, slot).filter(|end| Some(end.node) != prepared);
+        end.is_some_and(|end| self.draft.waits(end.since, CONFIRMATION_TIMEOUT, self.now))
     }
 
     fn awaits_end(&mut self, task: &Task) -> Option<String> {

@@ -396,7 +396,7 @@ fn a_snapshot_belongs_to_the_stack_that_had_its_service() {
     let deploy = |world: &mut World, stack: &str, volume: &str| {
         let mut spec = spec("shop_eu_db", 1);
         spec.container.mounts.push(mount(&format!("{volume}:/data")));
-        let services = vec![StackService { spec, networks: vec![], after: vec![] }];
+        let services = vec![StackService { spec, networks: vec![], after: vec![], fixed: Default::default() }];
         let spec = Box::new(StackSpec { services, ..StackSpec::default() });
         world
             .lab
@@ -435,7 +435,7 @@ fn a_renamed_service_finds_the_snapshots_of_its_earlier_name() {
     let deploy = |world: &mut World, name: &str| {
         let mut spec = spec(name, 1);
         spec.container.mounts.push(mount("shop_rows:/data"));
-        let services = vec![StackService { spec, networks: vec![], after: vec![] }];
+        let services = vec![StackService { spec, networks: vec![], after: vec![], fixed: Default::default() }];
         let spec = Box::new(StackSpec { services, ..StackSpec::default() });
         world
             .lab

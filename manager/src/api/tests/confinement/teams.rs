@@ -96,7 +96,7 @@ pub(super) fn service(name: &str, networks: &[&str], change: impl FnOnce(&mut pb
         mode: Some(pb::service_spec::Mode::Replicas(1)),
         networks: networks
             .iter()
-            .map(|it| pb::NetworkAttachment { network: (*it).into(), aliases: aliases() })
+            .map(|it| pb::NetworkAttachment { network: (*it).into(), aliases: aliases(), ..Default::default() })
             .collect(),
         container: Some(container),
         ..Default::default()

@@ -176,6 +176,11 @@ impl State {
         if node.liveness == Liveness::Ready && !force {
             return Err(Rejection::NodeIsReady { node: self.node_name(id) });
         }
+        // The user asserts that a silent host is off. Like those of a host that has left, its tasks then pass their addresses on.
+        if node.liveness == Liveness::Down && self.level >= Level::KEEPS_ADDRESSES {
+            let node = Node { left: true, ..node.clone() };
+            self.nodes.insert(id, node);
+        }
         let tasks: Vec<WorkloadId> =
             self.tasks_of_node(id).filter(|t| !t.status.state.is_terminal()).map(|t| t.id).collect();
         let hostname = self.hostname(id);

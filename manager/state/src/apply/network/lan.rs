@@ -42,20 +42,30 @@ impl State {
         self.networks.get(&network).is_some_and(|it| self.lan_of(it).is_some())
     }
 
+    /// The addresses of which the host has to confirm that it no longer has them.
     pub(crate) fn given_up_on(&self, node: NodeId) -> LanAddresses {
-        self.lans.given_up.iter().filter(|(_, it)| it.node == node).map(|((ip, id), _)| (*id, *ip)).collect()
+        let on_lans = self.lans.given_up.iter().filter(|(_, it)| it.node == node).map(|((ip, id), _)| (*id, *ip));
+        on_lans.chain(self.reservations.unconfirmed_by(node).map(|(id, ip, _)| (id, ip))).collect()
     }
 
     /// Frees the addresses that a host has held, once it has left or was removed.
     pub(in crate::apply) fn release_given_up_on(&mut self, node: NodeId) {
         for (id, ip) in self.given_up_on(node) {
-            self.lans.given_up.remove(&(ip, id));
+            self.release_given_up(node, id, ip);
         }
+    }
+
+    fn release_given_up(&mut self, node: NodeId, id: WorkloadId, ip: IpAddr) {
+        self.lans.given_up.remove(&(ip, id));
+        self.reservations.confirm(node, id, ip);
     }
 
     /// The part of a host's report that would change the state.
     pub fn lan_news(&self, node: NodeId, mut report: LanReport, now: Timestamp) -> LanReport {
-        report.released.retain(|(id, ip)| self.lans.given_up.get(&(*ip, *id)).is_some_and(|it| it.node == node));
+        report.released.retain(|(id, ip)| {
+            self.lans.given_up.get(&(*ip, *id)).is_some_and(|it| it.node == node)
+                || self.reservations.unconfirmed_by_node.contains_key(&(node, *id, *ip))
+        });
         report.answered.retain(|(id, ip)| {
             self.lan_endpoint(node, *id, *ip).is_some_and(|endpoint| {
                 !self.lans.answered.contains_key(ip)
@@ -69,7 +79,7 @@ impl State {
     pub(in crate::apply) fn report_lan(&mut self, entry: Entry, node: NodeId, report: &LanReport) -> Outcome {
         let LanReport { released, answered } = self.lan_news(node, report.clone(), entry.at);
         for (id, ip) in &released {
-            self.lans.given_up.remove(&(*ip, *id));
+            self.release_given_up(node, *id, *ip);
         }
         for (id, ip) in &answered {
             self.lans.answered.insert(*ip, entry.at);
@@ -119,7 +129,7 @@ impl State {
     /// The address that the workload gets instead of `ip`. It keeps one that its user has named, that a task has used
     /// already, or that the runtime of a guest knows.
     fn other_address(&self, id: WorkloadId, network: NetworkId, ip: IpAddr, now: Timestamp) -> Option<IpAddr> {
-        let task = self.tasks.get(&id).filter(|task| !task.has_run());
+        let task = self.tasks.get(&id).filter(|task| !task.has_run() && !self.is_required_by(task, network, ip));
         let container = self.containers.get(&id).filter(|it| !it.spec.attachments().iter().any(|wish| wish.names(ip)));
         let created = task.map(|it| it.created).or(container.map(|it| it.created))?;
         let network = self.networks.get(&network)?;

@@ -261,7 +261,7 @@ impl State {
         // Like a standalone container, a task without a network is on its host's default bridge.
         let default =
             self.default_bridge(node).filter(|_| task.networks.is_empty() && !task.spec.container.tuning.host.network);
-        let default = default.map(|network| NetworkAttachment { network, aliases: Vec::new() });
+        let default = default.map(NetworkAttachment::to);
         let taken = self.task_ports(task, node).and_then(|ports| {
             task.networks.extend(default.clone());
             task.networks.iter().try_for_each(|a| self.refuse_without_parent(a.network, node))?;
@@ -271,7 +271,7 @@ impl State {
                 kind: kind.to_owned(),
             };
             let given = self.choose(host, &task.spec.generic, &[]).map_err(few)?;
-            self.take_endpoints(task).map(|()| (ports, given))
+            self.take_endpoints(task, node).map(|()| (ports, given))
         });
         match taken {
             Ok((ports, given)) => {
