@@ -1,5 +1,6 @@
 //! Combines the status reports of many agents into few log entries.
 
+use futures::future::try_join_all;
 use shoal_common::preparation::PreparationStatus;
 use shoal_proto::convert::path_bytes;
 use shoal_rt::Tasks;
@@ -81,7 +82,8 @@ fn bytes(rows: &Rows) -> usize {
         PreparationStatus::UnderWay(message) | PreparationStatus::Failed(message) => message.len() + ROW_BYTES,
         PreparationStatus::Done => ROW_BYTES,
     });
-    tasks.chain(containers).chain(volumes).chain(mounts).chain(paths).chain(preparations).sum()
+    let lans = rows.lans.iter().map(|_| ROW_BYTES);
+    tasks.chain(lans).chain(containers).chain(volumes).chain(mounts).chain(paths).chain(preparations).sum()
 }
 
 async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
@@ -96,9 +98,9 @@ async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
     if !rows.tasks.is_empty() {
         propose(&manager, Command::ReportStatus { reports: rows.tasks }).await?;
     }
-    for (node, report) in rows.lans {
-        propose(&manager, Command::ReportLan { node, report }).await?;
-    }
+    // After a reboot of all hosts, each of them confirms the ends of its tasks.
+    try_join_all(rows.lans.into_iter().map(|(node, report)| propose(&manager, Command::ReportLan { node, report })))
+        .await?;
     if !rows.preparations.is_empty() {
         propose(&manager, Command::ReportPreparations { reports: rows.preparations }).await?;
     }

@@ -7,6 +7,7 @@ use anyhow::{Context as _, ensure};
 use shoal_common::{
     Generation, TaskId, WorkloadId,
     assignment::{Assignment, TaskAssignment},
+    lan::{LanAddresses, LanReport},
     preparation::PreparationStatus,
     task::{DesiredState, TaskState},
 };
@@ -29,6 +30,8 @@ pub(super) struct Held {
     acknowledged: BTreeMap<TaskId, TaskState>,
     /// The preparations whose reports a manager has acknowledged.
     prepared: BTreeSet<WorkloadId>,
+    /// The addresses of ended tasks whose release a manager has acknowledged.
+    released: LanAddresses,
     /// Compare the next full assignment with the one that is held.
     pub(super) is_audited: bool,
 }
@@ -104,6 +107,16 @@ impl Held {
         tasks.map(Report::Task).chain(preparations.map(Report::Preparation)).take(BATCH).collect()
     }
 
+    /// The addresses whose release no manager has acknowledged yet.
+    pub(super) fn unreleased(&self) -> LanReport {
+        let asked = self.assignment.node.iter().flat_map(|node| node.given_up.difference(&self.released));
+        LanReport { released: asked.take(LanReport::MAX).copied().collect(), ..LanReport::default() }
+    }
+
+    pub(super) fn acknowledge_release(&mut self, sent: LanReport) {
+        self.released.extend(sent.released);
+    }
+
     pub(super) fn acknowledge(&mut self, sent: &[Report]) {
         for report in sent {
             match report {
@@ -120,6 +133,7 @@ impl Held {
         let tasks = &self.assignment.tasks;
         self.acknowledged.retain(|task, state| tasks.get(task).is_some_and(|t| t.known >= *state));
         self.prepared.clear();
+        self.released.clear();
     }
 }
 

@@ -216,7 +216,8 @@ impl Host {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LIMIT);
         let mut failures = 0;
         loop {
-            if self.held().unsent().is_empty() {
+            let is_sent = |held: &Held| held.unsent().is_empty() && held.unreleased().is_empty();
+            if is_sent(&self.held()) {
                 tokio::select! {
                     () = self.news.notified() => {}
                     _ = compare.tick() => self.held().compare(),
@@ -225,10 +226,13 @@ impl Host {
             }
             sleep(REPORT_WINDOW).await;
             let batch = self.held().unsent();
-            let request: pb::ReportStatusRequest = batch.iter().cloned().collect();
+            let ends = self.held().unreleased();
+            let lan = (!ends.is_empty()).then(|| (&ends).into());
+            let request = pb::ReportStatusRequest { lan, ..batch.iter().cloned().collect() };
             match client.report_status(request).await {
                 Ok(_) => {
                     self.held().acknowledge(&batch);
+                    self.held().acknowledge_release(ends);
                     self.common.tally.changed();
                     backoff.reset();
                     failures = 0;
