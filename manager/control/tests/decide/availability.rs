@@ -1,6 +1,6 @@
 //! The laws of availability, in a deterministic simulation of the real state and leader with modelled hosts.
 //!
-//! A history mixes the commands of an operator with faults, one second at a time. `laws`, `clients` and `alone` have what must hold.
+//! A history mixes the commands of an operator with faults, one second at a time. `laws`, `clients`, `alone` and `overlay` have what must hold.
 //! `SHOAL_TEST_HISTORIES` sets the number of histories, and `SHOAL_TEST_FIRST_SEED` the first one.
 
 mod address;
@@ -9,13 +9,15 @@ mod clients;
 mod host;
 mod laws;
 mod operator;
+mod overlay;
 
 use std::{
+    collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     time::Duration,
 };
 
-use shoal_common::{NodeId, Timestamp, node::Availability, service::NetworkAttachment};
+use shoal_common::{NodeId, TaskId, Timestamp, node::Availability, service::NetworkAttachment};
 use shoal_control::{
     Leases, Liveness,
     deadlines::{self, Deadlines},
@@ -59,6 +61,7 @@ enum Planted {
     LeaderKeepsTrafficOnSilentHosts,
     AssignmentsAllowNoRestart,
     HostsKeepDeadBackends,
+    AddressesPassWithoutConfirmation,
 }
 
 struct World {
@@ -77,6 +80,8 @@ struct World {
     deadlines: Deadlines,
     moving: Option<Move>,
     ledger: Ledger,
+    /// The tasks that the managers have counted as ended without knowing it.
+    given_up: BTreeSet<TaskId>,
     planted: Option<Planted>,
     /// What has happened, for the report of a failure. It is only written when a failed history is run again.
     steps: Option<Vec<String>>,
@@ -100,6 +105,7 @@ impl World {
             deadlines: Deadlines::default(),
             moving: None,
             ledger: Ledger::default(),
+            given_up: BTreeSet::new(),
             planted,
             steps: is_logged.then(Vec::new),
         }
@@ -142,6 +148,9 @@ impl World {
             }
         }
         self.ledger.has_recovered(&self.lab.state, self.lab.now)?;
+        if self.random.below(4) == 0 {
+            self.lose_an_answer()?;
+        }
         assert_eq!(violations(&self.lab.state), Vec::<String>::new());
         Ok(self.ledger.ended)
     }
@@ -182,6 +191,7 @@ impl World {
             }
             self.elect_holder();
             laws::data_has_one_writer(&self.hosts, self.clock)?;
+            self.addresses_have_one_holder()?;
             if self.has_leader() {
                 self.watch_hosts();
                 self.lead_on()?;
@@ -224,6 +234,7 @@ impl World {
     /// Lets the leader decide until it has nothing to propose. Some of its entries are logged twice.
     fn lead_on(&mut self) -> Result<(), String> {
         for _ in 0..30 {
+            self.note_given_up();
             let commands = self.decide();
             if commands.is_empty() {
                 return Ok(());
@@ -338,6 +349,7 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law F", Planted::LeaderKeepsTrafficOnSilentHosts, 91),
         ("law G", Planted::AssignmentsAllowNoRestart, 6),
         ("law G", Planted::HostsKeepDeadBackends, 16),
+        ("law H", Planted::AddressesPassWithoutConfirmation, 0),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
         let seed = (first_seed..first_seed + 2_000).find(|seed| is_caught(*seed));

@@ -2,14 +2,15 @@
 //!
 //! - O1, O3: an acknowledged change stays in the log for ever, and every read shows all changes that were acknowledged
 //!   before it began. The log is the order, so the whole state is linearizable, and each key too.
-//! - O2: no address has two holders at any index, and a freed one is reused only if no other has rested longer.
+//! - O2: no address has two holders at any index, and passes to another holder only if no other has rested longer. The tasks of a slot
+//!   are one holder.
 //! - Every manager knows the level of each logged entry, and the cluster's level.
 //! - O5: each index has one entry and one state, on every member, for ever.
 //! - Raft: one leader for each term. What a member promises to others (a vote, entries) is durable before they hear it.
 
 use openraft::EntryPayload;
 use sha2::{Digest as _, Sha256};
-use shoal_common::{Level, LogIndex, NetworkId, NodeId};
+use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, WorkloadId, task::Slot};
 use shoal_state::{Node, Outcome, State, digest, violations};
 use std::{
     cell::RefCell,
@@ -221,13 +222,14 @@ impl Oracle {
 
     /// Checks that a freed address is reused only if no other has rested longer, or was never used.
     fn addresses(&mut self, index: u64, state: &State) -> Vec<String> {
-        let (before, now) = (held(&self.state), held(state));
+        let (had, has) = (holders(&self.state), holders(state));
+        let now = BTreeSet::from_iter(has.iter().map(|(address, _)| *address));
         self.freed.retain(|(network, _), _| state.networks.contains_key(network));
-        for gone in before.difference(&now) {
+        for (gone, _) in had.difference(&has) {
             self.freed.insert(*gone, index);
         }
         let again: Vec<_> =
-            now.difference(&before).filter_map(|taken| Some((*taken, self.freed.remove(taken)?))).collect();
+            has.difference(&had).filter_map(|(taken, _)| Some((*taken, self.freed.remove(taken)?))).collect();
         let did_not_rest = |((network, ip), since): &((NetworkId, IpAddr), u64)| {
             let pool = state.networks.get(network)?.pools.iter().find(|p| p.subnet().net.contains(ip))?;
             let here = |(n, other): &&(NetworkId, IpAddr)| n == network && pool.subnet().net.contains(other);
@@ -254,16 +256,28 @@ fn ids(state: &State) -> BTreeSet<u64> {
     nodes.chain(networks).chain(services).chain(tasks).chain(containers).collect()
 }
 
-/// All addresses that are in use.
-fn held(state: &State) -> BTreeSet<(NetworkId, IpAddr)> {
-    let tasks = state.tasks.values().flat_map(|t| t.endpoints.iter());
-    let containers = state.containers.values().flat_map(|c| c.endpoints.iter());
-    let mut held: BTreeSet<(NetworkId, IpAddr)> =
-        tasks.chain(containers).flat_map(|e| e.addresses().map(move |ip| (e.network, ip))).collect();
+/// What has an address for as long as it may use it without a rest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Holder {
+    Slot(ServiceId, Slot),
+    Container(WorkloadId),
+    Vip(ServiceId),
+}
+
+/// All addresses that are in use, with their holders.
+fn holders(state: &State) -> BTreeSet<((NetworkId, IpAddr), Holder)> {
+    let tasks = state.tasks.values().map(|it| (&it.endpoints, Holder::Slot(it.service, it.slot)));
+    let containers = state.containers.values().map(|it| (&it.endpoints, Holder::Container(it.id)));
+    let mut held = BTreeSet::new();
+    for (endpoints, holder) in tasks.chain(containers) {
+        held.extend(endpoints.iter().flat_map(|it| it.addresses().map(move |ip| ((it.network, ip), holder))));
+    }
+    for ((network, service, slot), reserved) in &state.reservations.slots {
+        held.extend(reserved.addresses().map(|ip| ((*network, ip), Holder::Slot(*service, *slot))));
+    }
     for service in state.services.values() {
         for (network, vip) in &service.vips {
-            held.extend(vip.v4.map(|ip| (*network, IpAddr::V4(ip))));
-            held.extend(vip.v6.map(|ip| (*network, IpAddr::V6(ip))));
+            held.extend(vip.addresses().map(|ip| ((*network, ip), Holder::Vip(service.id))));
         }
     }
     held

@@ -64,7 +64,7 @@ pub(super) struct Host {
     /// The state from which its last assignment is.
     pub(super) seen: State,
     /// The tasks of that assignment.
-    assigned: BTreeMap<TaskId, Arc<Task>>,
+    pub(super) assigned: BTreeMap<TaskId, Arc<Task>>,
     pub(super) processes: BTreeMap<TaskId, Process>,
     /// Whether the managers may lack something that the host would report.
     pub(super) has_news: bool,
@@ -250,7 +250,15 @@ impl World {
         if !is_hung {
             self.follow_assignment(index, node)?;
         }
+        // The host confirms only the ends that its assignment has, and not those that it is about to report.
+        let has_ends = |state: &State| state.reservations.unconfirmed.values().any(|end| end.node == node);
+        if !is_hung && has_ends(&self.lab.state) {
+            self.lab.confirm_ends(node);
+        }
         self.report(index, node);
+        if self.planted == Some(Planted::AddressesPassWithoutConfirmation) {
+            self.lab.confirm_ends(node);
+        }
         self.report_surroundings(index, node);
         if self.clock.is_multiple_of(4) {
             self.probe(index, node);

@@ -10,7 +10,10 @@ use shoal_common::{
     node::{Availability, Liveness, NodeDescription, Role},
     policy::{ObservedFlow, PolicyMode, Rule},
     preparation::PreparationStatus,
-    service::{EndpointMode, Mode, Mount, MountSource, Publish, PublishMode, ReplaceAfter, UpdateOrder, UpdateState},
+    service::{
+        EndpointMode, FixedAddresses, Mode, Mount, MountSource, Publish, PublishMode, ReplaceAfter, UpdateOrder,
+        UpdateState,
+    },
     task::{Slot, TaskState},
     tunnel::{PublicKey, Turn},
 };
@@ -105,6 +108,11 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
         }
         if n == 6 {
             spec.mode = Mode::Global;
+        }
+        if state.level >= Level::KEEPS_ADDRESSES && b % 3 == 0 {
+            let v4 = Some([10, 20, 0, 1 + (a % 5) as u8].into());
+            spec.networks[0].fixed = FixedAddresses { v4, v6: None, is_required: flag };
+            spec.endpoint_mode = if a % 2 == 0 { spec.endpoint_mode } else { EndpointMode::DnsRr };
         }
         spec.publish = publish(n);
         if state.level >= Level::HAS_POLICIES {
@@ -232,6 +240,7 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
         60 => report_all(Task::is_stopping, TaskState::Shutdown),
         61 if b % 3 == 0 => {
             let given_up = state.lans.given_up.keys().map(|(ip, id)| (*id, *ip));
+            let given_up = given_up.chain(state.reservations.unconfirmed.iter().map(|((_, ip), end)| (end.task, *ip)));
             let used = state.endpoints().flat_map(|(id, it)| it.addresses().map(move |ip| (id, ip)));
             let report = shoal_common::lan::LanReport { released: given_up.collect(), answered: used.collect() };
             Command::ReportLan { node: node(a), report }
