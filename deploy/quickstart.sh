@@ -163,6 +163,19 @@ isolated() {
 }
 check "red, with the same subnet, neither knows nor reaches web" isolated
 
+echo "== an address follows its task"
+read -r _ from address _ < <(running stranger)
+moves() {
+    local task to own
+    ask service update --constraint-add "node.hostname!=$from" stranger >/dev/null || return 1
+    read -r task to _ < <(running stranger)
+    own=$(inside "$to" "$task" ip -4 -oneline address show eth0)
+    [ "$to" != "$from" ] && grep -qF " $address/" <<<"$own" || { echo "on $to: $own"; return 1; }
+    echo "to $to"
+}
+check "stranger leaves $from, and its new link has $address again" moves
+ask ipam ls --all red | sed 's/^/      /'
+
 echo "== a host dies"
 # Choose a host that runs a replica and is not the leader.
 leader=$(ask node ls --format json | jq -r 'select(.Raft == "leader") | .Hostname')
