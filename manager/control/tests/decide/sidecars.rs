@@ -6,6 +6,7 @@ use shoal_common::{
     Level, ServiceId,
     container::Phase,
     service::{ContainerSpec, ServiceSpec, Sidecar, UpdateState},
+    task::TaskState,
 };
 use shoal_state::{Command, ContainerReport};
 
@@ -52,7 +53,7 @@ fn survives(lab: &mut Lab, web: ServiceId, change: fn(&mut ServiceSpec), failing
     lab.settle();
     // The host stops a rejected task.
     if lab.state.tasks[&task].awaits_stop() {
-        lab.report(task, shoal_common::task::TaskState::Failed);
+        lab.report(task, TaskState::Failed);
     }
     lab.settle_in_time();
     let is_complete = lab.update_status(web).0 == UpdateState::Completed;
@@ -67,9 +68,9 @@ fn new_image(spec: &mut ServiceSpec) {
 
 #[test]
 fn a_sidecar_that_is_new_or_changed_or_has_worked_fails_an_update() {
-    let add: fn(&mut ServiceSpec) = |spec| spec.sidecars.push(sidecar("new"));
-    let change_log: fn(&mut ServiceSpec) = |spec| spec.sidecars[0].container.image.push('x');
-    for (change, failing) in [(add, "new"), (change_log, "log"), (new_image, "proxy")] {
+    let changes: [fn(&mut ServiceSpec); 3] =
+        [|spec| spec.sidecars.push(sidecar("new")), |spec| spec.sidecars[0].container.image.push('x'), new_image];
+    for (change, failing) in changes.into_iter().zip(["new", "log", "proxy"]) {
         let (mut lab, web) = lab(Level::KNOWN);
         report(&mut lab, web, "log", Phase::Restarting);
         lab.pass(MINUTE);
