@@ -73,9 +73,14 @@ pub(super) async fn list(
     })?;
     let seen = networks.iter().filter(|network| rights.sees(Object::Network(network)));
     let ids: BTreeSet<_> = seen.map(|n| n.id).filter(|id| sees_users(&state, caller, *id)).collect();
-    let users = |id| if ids.contains(&id) { view::users(&state, id) } else { Vec::new() };
-    let networks = networks.into_iter().map(|n| view::network(&state, n, users(n.id))).collect();
-    Ok(pb::ListNetworksReply { networks })
+    let shown = |network: &Network| match ids.contains(&network.id) {
+        true => pb::Network {
+            reservations: view::reservations(&state, network.id),
+            ..view::network(&state, network, view::users(&state, network.id))
+        },
+        false => view::network(&state, network, Vec::new()),
+    };
+    Ok(pb::ListNetworksReply { networks: networks.into_iter().map(shown).collect() })
 }
 
 /// Names and addresses on a network are visible to managers and to hosts that are on it, whose assignments contain them

@@ -156,6 +156,22 @@ pub(super) fn users(state: &State, network: NetworkId) -> Vec<pb::NetworkUser> {
     vips.chain(tasks).chain(containers).chain(leases).chain(guests).chain(hosts).collect()
 }
 
+/// The addresses that empty slots keep on a network.
+pub(super) fn reservations(state: &State, network: NetworkId) -> Vec<pb::NetworkUser> {
+    let shown = state.reservations(network).map(|(service, slot, reservation)| {
+        let name = state.services.get(&service).map_or_else(|| service.to_string(), |it| it.spec.name.to_string());
+        pb::NetworkUser {
+            kind: "reservation".to_owned(),
+            name: format!("{name}.{slot}"),
+            id: service.0,
+            v4: text(reservation.v4),
+            v6: text(reservation.v6),
+            ..Default::default()
+        }
+    });
+    shown.collect()
+}
+
 pub(super) fn container(state: &State, container: &Container) -> pb::Container {
     pb::Container {
         id: container.id.0,
