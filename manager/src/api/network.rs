@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::{
     caller::{Caller, CallerState},
-    find, policy, view,
+    consequences, find, policy, view,
     write::{new_request, request, reused, write, write_on},
 };
 use crate::{Manager, refusal::Refusal};
@@ -118,8 +118,10 @@ pub(super) async fn update(
         ("", None, Some(change)) => (Command::UpdateNetwork { network, change: change_of(found, change)? }, Vec::new()),
         _ => return Err(Invalid::new("request", &asked.network, "only one of policy, host_access and change").into()),
     };
-    // Hosts know neither the labels of a network, nor whether it is attachable.
-    if !matches!(&command, Command::UpdateNetwork { change, .. } if change.mtu.is_none()) {
+    if matches!(command, Command::UpdateNetwork { .. }) {
+        warnings.extend(consequences::check(&state, caller, &command)?);
+    } else {
+        // A user may repeat the command to learn whether all hosts have the setting.
         warnings.extend(shoal_control::silent_hosts_warning(state.whole(), found));
     }
     write(manager, caller, request, command).await?;

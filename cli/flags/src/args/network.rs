@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
-use shoal_common::Name;
+use shoal_common::{Mtu, Name};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{Format, Rows, container::On};
@@ -152,7 +152,7 @@ pub struct Update {
     #[arg(long, value_name = "BOOL", group = "change", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub attachable: Option<bool>,
     /// MTU of an overlay, from 1280 to 65535; 0 derives it from the links of the hosts
-    #[arg(long, value_name = "BYTES", group = "change")]
+    #[arg(long, value_name = "BYTES", value_parser = mtu, group = "change")]
     pub mtu: Option<u32>,
     /// Label to add: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value, group = "change")]
@@ -162,6 +162,11 @@ pub struct Update {
     pub label_rm: Vec<String>,
     /// Name or id
     pub network: String,
+}
+
+fn mtu(text: &str) -> Result<u32, &'static str> {
+    let bytes = text.parse().ok().filter(|bytes: &u32| *bytes == 0 || Mtu::try_from(*bytes).is_ok());
+    bytes.ok_or("expected a number from 1280 to 65535, or 0")
 }
 
 /// `network connect`.

@@ -39,8 +39,11 @@ impl Consequences {
             found.warnings.extend(schedules::weakened(earlier, new, before));
         }
         for row in before.networks.diff(&after.networks) {
-            let [None, Some(new)] = sides(&row) else { continue };
-            found.warnings.extend(networks::of_network(&new.spec));
+            match sides(&row) {
+                [None, Some(new)] => found.warnings.extend(networks::of_network(&new.spec)),
+                [Some(old), Some(new)] => found.refusals.extend(networks::of_larger_mtu(old, new, before)),
+                [_, None] => {}
+            }
         }
         found.warnings.extend(networks::of_changes(before, after));
         for row in before.deploys.diff(&after.deploys) {

@@ -1,12 +1,13 @@
 //! Warns of networks and ports that do something else than their users may expect.
 
 use shoal_common::{
+    Invalid,
     network::{Driver, NetworkSpec},
     node::Liveness,
     service::{Publish, ServiceSpec},
     task::TaskState,
 };
-use shoal_state::{Network, Node, State, Task, table::key_of};
+use shoal_state::{Network, Node, State, Task, network_mtu, table::key_of};
 use std::collections::BTreeSet;
 
 /// How many silent hosts a warning names; the others are counted.
@@ -25,6 +26,22 @@ pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
     });
     let lacks_v4 = !spec.subnets.is_empty() && spec.subnets.iter().all(|it| it.net.addr().is_ipv6());
     whole.chain(lacks_v4.then(|| format!("network {name} gets an IPv4 subnet too"))).collect()
+}
+
+/// Refuses to raise the MTU of an overlay in use above what its hosts carry. Larger packets would be lost.
+pub(super) fn of_larger_mtu(old: &Network, new: &Network, state: &State) -> Option<Invalid> {
+    let mtu = new.spec.mtu.filter(|mtu| old.spec.mtu.is_none_or(|old| *mtu > old))?;
+    let automatic = Network { spec: NetworkSpec { mtu: None, ..new.spec.clone() }, ..new.clone() };
+    let carried = network_mtu(state, &automatic).filter(|carried| mtu > *carried)?;
+    let is_used =
+        state.tasks_of_network(new.id).next().is_some() || state.containers_of_network(new.id).next().is_some();
+    let why = format!(
+        "its hosts carry at most {} bytes, so with an MTU of {} larger packets would be lost; raise the MTU of the hosts' \
+         links first",
+        carried.get(),
+        mtu.get()
+    );
+    is_used.then(|| Invalid::because("network", new.name(), why))
 }
 
 /// Names the silent hosts that miss a change of the policy, the MTU or the host access of a network.
