@@ -32,6 +32,7 @@ mod logs;
 mod machines;
 mod marks;
 mod members;
+mod networks;
 mod notify;
 mod options;
 mod outages;
