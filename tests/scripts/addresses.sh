@@ -33,7 +33,7 @@ services:
 volumes: {a: , b: , c: }
 YAML
 cat >"$work/sentinel.yml" <<'YAML'
-x-member: &member {image: "redis:1", pull_policy: never, deploy: {endpoint_mode: dnsrr}}
+x-member: &member {image: "redis:1", pull_policy: never, restart: always, deploy: {endpoint_mode: dnsrr}}
 services:
   one: {<<: *member, command: redis-server --protected-mode no}
   two: {<<: *member, command: redis-server --protected-mode no --replicaof one 6379, depends_on: [one]}

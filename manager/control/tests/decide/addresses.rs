@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 use crate::{data::mount, lab::Lab};
 
 /// Three nodes, and a service on an overlay with this subnet.
-pub fn lab(subnet: &str, replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -> (Lab, NetworkAttachment, ServiceId) {
+pub(crate) fn lab(subnet: &str, replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -> (Lab, NetworkAttachment, ServiceId) {
     let mut lab = Lab::new(3);
     let blue = lab.network("blue", subnet);
     let db = lab.create("db", replicas, |spec| {
@@ -24,12 +24,12 @@ pub fn lab(subnet: &str, replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -
 }
 
 /// The addresses of the running tasks.
-pub fn addresses(lab: &Lab, service: ServiceId) -> BTreeMap<Slot, Ipv4Addr> {
+pub(crate) fn addresses(lab: &Lab, service: ServiceId) -> BTreeMap<Slot, Ipv4Addr> {
     assert_eq!(violations(&lab.state), [""; 0]);
     lab.running(service).into_iter().map(|task| (task.slot, task.endpoints[0].v4.unwrap())).collect()
 }
 
-pub fn first(lab: &Lab, service: ServiceId) -> Task {
+pub(crate) fn first(lab: &Lab, service: ServiceId) -> Task {
     lab.in_slot(service, 1).clone()
 }
 
@@ -145,7 +145,7 @@ fn a_reservation_ends_with_its_slot_its_network_or_its_service() {
     let used = |lab: &Lab| lab.state.networks[&blue.network].pools[0].used();
     lab.scale(db, 1);
     lab.settle_in_time();
-    assert_eq!((used(&lab), reserved(&lab)), (2, 0), "a VIP and one task");
+    assert_eq!((used(&lab), reserved(&lab)), (1, 0));
     lab.update(db, |spec| spec.networks.clear());
     lab.settle_in_time();
     assert_eq!(used(&lab), 0);
@@ -182,7 +182,7 @@ fn tasks_that_wait_for_a_full_subnet_take_no_address_from_a_slot_that_restarts()
         let worker = lab.create("worker", 6, |spec| spec.networks = vec![blue]);
         lab.settle_in_time();
         let before = addresses(&lab, db);
-        assert_eq!(lab.running(worker).len(), 2);
+        assert_eq!(lab.running(worker).len(), 4);
         lab.report(first(&lab, db).id, TaskState::Failed);
         lab.settle_in_time();
         assert_eq!(addresses(&lab, db), before);
@@ -209,12 +209,12 @@ fn a_slot_that_gets_no_further_task_fills_no_subnet() {
     ];
     for (restart, end) in ends {
         let (mut lab, blue, db) = lab("10.1.0.0/29", 1, |spec| spec.restart = restart);
-        let worker = lab.create("worker", 3, |spec| spec.networks = vec![blue]);
+        let worker = lab.create("worker", 5, |spec| spec.networks = vec![blue]);
         lab.settle_in_time();
-        assert_eq!(addresses(&lab, worker).len(), 2);
+        assert_eq!(addresses(&lab, worker).len(), 4);
         end(&mut lab, db);
         lab.settle_in_time();
-        assert_eq!((addresses(&lab, worker).len(), reserved(&lab)), (3, 0), "{restart:?}");
+        assert_eq!((addresses(&lab, worker).len(), reserved(&lab)), (5, 0), "{restart:?}");
     }
 }
 

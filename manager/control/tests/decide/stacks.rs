@@ -45,7 +45,7 @@ fn rollback() -> Command {
 }
 
 /// Proposes the command as the API does. Returns the warnings, or the refusal.
-pub fn change(lab: &mut Lab, command: Command) -> Result<String, String> {
+pub(crate) fn change(lab: &mut Lab, command: Command) -> Result<String, String> {
     let before = lab.state.clone();
     lab.propose(command).map_err(|why| why.to_string())?;
     assert_eq!(violations(&lab.state), [""; 0]);
