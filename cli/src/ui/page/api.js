@@ -61,6 +61,29 @@ export function getService(query) {
   return request('GET', `api/service?${new URLSearchParams(query)}`);
 }
 
+/** @returns {Promise<Answer<PoolRow[]>>} */
+export function listPools() {
+  return request('GET', 'api/pools');
+}
+
+/**
+ * @param {string} network
+ * @returns {Promise<Answer<Addresses>>}
+ */
+export function listAddresses(network) {
+  return request('GET', `api/addresses?${new URLSearchParams({ network })}`);
+}
+
+/**
+ * Makes hosts compare their kernels with what a network needs.
+ * @param {string} network
+ * @param {string} node One host. If it is empty, the network's first 64 hosts are checked.
+ * @returns {Promise<Answer<HostChecks>>}
+ */
+export function checkHosts(network, node) {
+  return request('GET', `api/network-hosts?${new URLSearchParams(node ? { network, node } : { network })}`);
+}
+
 /**
  * Asks what a change would do.
  * @param {Record<string, string>} query

@@ -78,7 +78,7 @@ function networks(route, { Networks }) {
     Driver: (network) => facts(network.Driver, network.Encrypted && 'encrypted', network.Internal && 'internal'),
     Policy: ({ Name, Policy }) => Policy && link({ page: 'policy', filter: Name }, Policy),
     Subnets: (network) => h('code', {}, network.Subnets.join(' ')),
-    Addresses: addresses,
+    Addresses: (network) => link({ page: 'network', name: network.Name }, addresses(network)),
     Paths: (network) => badge(probeStatus(network)),
   });
   return card('Networks', rows, omitted(found.length, MAX_LISTED));

@@ -8,6 +8,7 @@ import { hostPage, hostsPage } from './hosts.js';
 import { containerPage } from './logs.js';
 import { mapPage } from './map.js';
 import { clusterStatus } from './model.js';
+import { networkPage, networksPage } from './networks.js';
 import { badge, link, mark, note } from './parts.js';
 import { policyPage } from './policy.js';
 import { href } from './route.js';
@@ -18,12 +19,14 @@ const PAGES = [
   { page: 'map', tab: 'Map', view: mapPage },
   { page: 'stacks', tab: 'Stacks', view: stacksPage },
   { page: 'hosts', tab: 'Hosts', view: hostsPage },
+  { page: 'networks', tab: 'Networks', view: networksPage },
   { page: 'policy', tab: 'Policy', view: policyPage },
   { page: 'findings', tab: 'Findings', view: findingsPage },
   { page: 'events', tab: 'Events', view: eventsPage },
   { page: 'service', tab: 'Stacks', view: servicePage },
   { page: 'host', tab: 'Hosts', view: hostPage },
   { page: 'container', tab: 'Hosts', view: containerPage },
+  { page: 'network', tab: 'Networks', view: networkPage },
 ];
 
 /** The first page of each tab. */

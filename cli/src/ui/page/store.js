@@ -9,6 +9,8 @@ const MAX_EVENTS = 500;
 const MAX_LOG_LINES = 2000;
 /** The shortest time between two requests for the usage. Each makes a manager call up to 64 hosts. */
 const USAGE_EVERY_MS = 7000;
+/** The same for the pools and for a network's addresses, which may be a megabyte. */
+const ADDRESSES_EVERY_MS = 3000;
 
 /** @type {State} */
 const state = {
@@ -20,6 +22,9 @@ const state = {
   tasks: {},
   usage: {},
   details: {},
+  pools: {},
+  addresses: {},
+  check: undefined,
   log: { lines: [], trouble: '', hasEnded: false },
   mayWrite: false,
   change: undefined,
@@ -28,7 +33,7 @@ const state = {
 let changed = () => {};
 let closeLog = () => {};
 /** When each part of the page's object was last asked for. It is infinite while a request is under way. */
-const asked = { tasks: 0, usage: 0, details: 0 };
+const asked = { tasks: 0, usage: 0, details: 0, pools: 0, addresses: 0 };
 let lastKey = 0;
 
 /**
@@ -61,6 +66,14 @@ export async function runTrace() {
   if (state.trace === pending) update({ trace });
 }
 
+/** Checks the hosts of the route's network. Each of them dumps kernel state, so only the user starts this. */
+export async function checkHosts() {
+  const pending = { host: state.route.search.trim() };
+  update({ check: pending });
+  const check = await api.checkHosts(state.route.name, pending.host);
+  if (state.check === pending) update({ check: { ...pending, ...check, timeMs: Date.now() } });
+}
+
 /** @param {Partial<State>} changes */
 function update(changes) {
   Object.assign(state, changes);
@@ -87,15 +100,17 @@ function enter(route, previous) {
   if (differs('from', 'to')) runTrace();
   if (differs('page', 'name', 'task')) openLog();
   if (differs('page', 'name')) {
-    update({ tasks: {}, usage: {}, details: {}, change: undefined });
-    Object.assign(asked, { tasks: 0, usage: 0, details: 0 });
+    update({ tasks: {}, usage: {}, details: {}, pools: {}, addresses: {}, check: undefined, change: undefined });
+    Object.assign(asked, { tasks: 0, usage: 0, details: 0, pools: 0, addresses: 0 });
     refresh();
   }
 }
 
-/** Asks for what the page of a service or a host shows besides the overview. */
+/** Asks for what the page shows besides the overview. */
 function refresh() {
   const { page, name } = state.route;
+  if (page === 'networks' || page === 'network') load('pools', ADDRESSES_EVERY_MS, api.listPools);
+  if (page === 'network') load('addresses', ADDRESSES_EVERY_MS, () => api.listAddresses(name));
   if (page !== 'service' && page !== 'host') return;
   const query = { [page === 'service' ? 'service' : 'node']: name };
   load('tasks', 0, () => api.listTasks(query));

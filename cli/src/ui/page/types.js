@@ -121,6 +121,35 @@
  * @property {string} Error
  */
 
+/**
+ * A subnet, or a pool that has none.
+ * @typedef {object} PoolRow
+ * @property {string} Pool Empty for a subnet outside of the cluster's pools.
+ * @property {string} Subnet
+ * @property {string} Network
+ * @property {string} Driver
+ * @property {string} Node The host of a bridge.
+ * @property {number} VNI 0 unless it is an overlay.
+ * @property {number} Used
+ * @property {string} Addresses How many the subnet has. It is text, because a number could not hold it for IPv6.
+ */
+
+/**
+ * What one host's kernel has of a network.
+ * @typedef {object} HostCheck
+ * @property {boolean | null} KernelAgrees It is null if the host does not answer.
+ * @property {string[]} [Differences] The commands that would make the kernel agree.
+ * @property {string} [Error]
+ * @property {string} [VTEP]
+ * @property {Entries} [FDB]
+ * @property {Entries} [Neighbours]
+ */
+
+/** @typedef {{Desired: number, Actual: number}} Entries */
+/** @typedef {{Hosts: Record<string, HostCheck>, Unchecked: number}} HostChecks */
+/** @typedef {Answer<HostChecks> & {host: string, timeMs?: number}} Check It has no time while it is under way. */
+/** @typedef {{Address: string, Kind: string, Holder: string, MAC: string, Node: string}} HeldAddress */
+/** @typedef {{Addresses: HeldAddress[], Hidden: number}} Addresses */
 /** @typedef {{Address: string, Service: string, Holder: string, Standby: string}} FloatingAddress */
 /** @typedef {{Network: string, From: string, To: string, Code: string, LossPermille: number, DelayMicros: number}} Path */
 /** @typedef {{Name: string, Service: string, Metric: string, Values: number[], Limit: number}} Series */
@@ -175,11 +204,11 @@
  * The parameters of an address after `#`. Those that it lacks are empty.
  * @typedef {object} Route
  * @property {string} page
- * @property {string} name The service or host that the page is about.
+ * @property {string} name The service, host or network that the page is about.
  * @property {string} filter
  * @property {string} from
  * @property {string} to
- * @property {string} search The text that log lines must have.
+ * @property {string} search The text that log lines must have, or the host that a network's page checks.
  * @property {string} task The task of a service whose logs are shown.
  */
 
@@ -208,6 +237,9 @@
  * @property {Answer<Task[]>} tasks Of the service or host that the page is about.
  * @property {Answer<Usage>} usage Of the same.
  * @property {Answer<ServiceDetails>} details Of the service that the page is about.
+ * @property {Answer<PoolRow[]>} pools
+ * @property {Answer<Addresses>} addresses Of the network that the page is about.
+ * @property {Check | undefined} check Of the same. Absent until the user asks for it.
  * @property {Log} log
  * @property {boolean} mayWrite
  * @property {Change | undefined} change

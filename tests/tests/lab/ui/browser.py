@@ -13,10 +13,12 @@ import sys
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from urllib.parse import urlsplit
 
+import grpc
 from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.keys import Keys
@@ -24,6 +26,10 @@ from selenium.webdriver.common.keys import Keys
 # For each condition and each command. Only a failure takes this long.
 DEADLINE_S = 90
 MARKUP = "<img id=injected src=x><b>bold</b>"
+# A key of a lease has no blanks.
+MARKUP_KEY = '<img/id="injected"/src=x>'
+# More than a table shows.
+MANY_ADDRESSES = int(os.environ.get("SHOAL_UI_ADDRESSES", "304"))
 CHROMIUM_FLAGS = [
     "--headless",
     "--no-sandbox",
@@ -62,6 +68,9 @@ class Lab:
     def shoal(self, *args):
         return self.run("exec", self.host, "--", "shoal", *args)
 
+    def sh(self, host, script):
+        return self.run("exec", host, "--", "sh", "-ec", script)
+
     def leader(self):
         def find():
             nodes = map(json.loads, self.shoal("node", "ls", "--format", "json").splitlines())
@@ -82,6 +91,21 @@ class Page:
         """Reads in one step, so that no update comes between finding an element and reading it."""
         script = "return [...document.querySelectorAll(arguments[0])].map((element) => element.textContent)"
         return self.driver.execute_script(script, selector)
+
+    def rows(self, selector):
+        cells = "[...row.cells].map((cell) => cell.textContent)"
+        script = f"return [...document.querySelectorAll(arguments[0])].map((row) => {cells})"
+        return self.driver.execute_script(script, f"{selector} tbody tr")
+
+    def type(self, selector, text):
+        self.driver.find_element("css selector", selector).send_keys(Keys.CONTROL, "a", Keys.NULL, text)
+
+    def check_hosts(self):
+        self.press(".kernels button")
+        wait_for(
+            "the check", lambda: "Checking…" not in self.texts(".kernels .note") and self.texts(".kernels h2 .muted")
+        )
+        return {row[0]: row[1:] for row in self.rows(".kernels")}
 
     def wait_for_text(self, what, selector, text):
         wait_for(what, lambda: any(text in found for found in self.texts(selector)))
@@ -266,6 +290,84 @@ def a_job_shows_its_schedule(lab: Lab, page: Page) -> None:
     page.wait_for_text("the next run", ".details dt", "Next run")
 
 
+def a_network_shows_what_the_kernels_have(lab, page):
+    """The network `front` is the only one so far, so each host has one sandbox."""
+
+    def in_sandbox(host, command):
+        return lab.sh(host, f"nsenter --net=$(echo /run/shoal/netns/net-*) {command}")
+
+    [link] = json.loads(in_sandbox("m3", "ip -j -d link show type vxlan"))
+    fdb = [it for it in json.loads(in_sandbox("m3", f"bridge -j fdb show dev {link['ifname']}")) if "dst" in it]
+    neighbours = json.loads(in_sandbox("m3", f"ip -j neigh show dev {link['ifname']} nud permanent"))
+    page.press("nav a[href='#/networks']")
+    row = ["front", "overlay", str(link["linkinfo"]["info_data"]["id"]), "10.0.0.0/24", "8 of 253"]
+    wait_for("the network", lambda: row in page.rows(".bounded"))
+    assert ["10.0.0.0/8", "1", "10.0.0.0/24"] in page.rows(".list")
+    page.press("a[href='#/network?name=front']")
+    rows = wait_for("its addresses", lambda: page.rows(".holders"))
+    assert sorted(row[2] for row in rows if row[1] == "VIP") == ["api", "web"]
+    elsewhere = {(row[0], row[3]) for row in rows if row[1] == "task" and row[4] != "m3"}
+    assert elsewhere == {(it["dst"], it["lladdr"]) for it in neighbours}, (elsewhere, neighbours)
+    assert not page.rows(".kernels")
+    entries = [f"{len(it)} desired, {len(it)} actual" for it in (fdb, neighbours)]
+    hosts = page.check_hosts()
+    assert (list(hosts), hosts["m3"]) == (["m1", "m2", "m3"], ["agrees", "172.31.0.13", *entries]), hosts
+    page.type(".kernels input", "m2")
+    assert list(page.check_hosts()) == ["m2"]
+
+
+def a_host_that_cannot_build_a_network_shows_its_differences(lab, page):
+    lab.shoal("network", "create", "--driver", "overlay", "stuck")
+    page.press("nav a[href='#/networks']")
+    [vni] = wait_for("its VNI", lambda: [row[2] for row in page.rows(".bounded") if row[0] == "stuck"])
+    # The kernel refuses a second link with this VNI.
+    lab.sh("m3", f"ip link add theirs type vxlan id {vni} dstport 4789")
+    create = ["service", "create", "-d", "--name", "stuck", "--network", "stuck", "--mode", "global"]
+    lab.shoal(*create, "--no-resolve-image", "page", "idle")
+    page.press("a[href='#/network?name=stuck']")
+    wait_for("the differences", lambda: "2 desired, 0 actual" in page.check_hosts().get("m3", []))
+    page.wait_for_text("their commands", ".differences samp", f"vxlan id {vni}")
+    lab.shoal("service", "rm", "stuck")
+    lab.sh("m3", "ip link delete theirs")
+
+
+def many_addresses_are_cut_and_found_and_a_holder_stays_text(lab, page):
+    lab.shoal("network", "create", "--driver", "overlay", "--ipv6", "--subnet", "10.64.0.0/16", "wide")
+    # A command for each lease would take minutes. The request has the network in field 1, and the key in field 2.
+    with grpc.insecure_channel(f"unix:{lab.socket()}", [("grpc.default_authority", "localhost")]) as channel:
+        reserve = partial(channel.unary_unary("/shoal.v1.HostControl/ReserveAddress"), timeout=DEADLINE_S)
+        with ThreadPoolExecutor(32) as pool:
+            list(pool.map(reserve, (b"\x0a\x04wide\x12\x08%08d" % n for n in range(1, MANY_ADDRESSES // 2))))
+    address = lab.shoal("ipam", "reserve", "wide", MARKUP_KEY).split("/")[0]
+    page.press("nav a[href='#/networks']")
+    page.press("a[href='#/network?name=wide']")
+    page.wait_for_text("the cut", ".holders .note", f"{MANY_ADDRESSES - 300:,} more are not listed")
+    assert len(page.rows(".holders")) == 300
+    page.type("#filter", "injected")
+    wait_for("the filter", lambda: [row[2] for row in page.rows(".holders")] == [MARKUP_KEY] * 2)
+    assert page.rows(".holders")[0][:2] == [address, "lease"] and not page.texts("#injected")
+
+
+def a_user_of_one_stack_sees_only_its_networks_and_holders(lab, page):
+    file = "services: {app: {image: page, command: idle}}"
+    lab.sh(lab.host, f"echo '{file}' | shoal stack deploy --detach --resolve-image never -c - shop")
+    create = ["service", "create", "-d", "--name", "audit", "--network", "shop_default", "--replicas", "0"]
+    lab.shoal(*create, "--no-resolve-image", "page", "idle")
+    lab.shoal("user", "create", "sam", "--grant", "view:shop", "--no-invitation")
+    with serving(lab, token=lab.shoal("token", "create", "--user", "sam", "--ttl", "1h").strip()) as url:
+        page.open(f"{url}#/networks")
+        names = wait_for("the networks", lambda: [row[0] for row in page.rows(".bounded") if "overlay" in row[1]])
+        assert names == ["shop_default"] and "10.64." not in page.texts("main")[0], names
+        page.press("a[href='#/network?name=shop_default']")
+        wait_for("the holders", lambda: [row[2] for row in page.rows(".holders")] == ["shop_app", "shop_app.1"])
+        page.wait_for_text("the others", ".holders .note", "may not see have 1 of the addresses")
+        wait_for("a host that agrees", lambda: [row[0] for row in page.check_hosts().values()] == ["agrees"])
+        assert "audit" not in page.texts("main")[0]
+        page.open(f"{url}#/network?name=wide")
+        page.wait_for_text("another's network", ".heading p", "no such network")
+        page.open("about:blank")
+
+
 def post(url, origin):
     link = urlsplit(url)
     connection = http.client.HTTPConnection(link.hostname, link.port, timeout=DEADLINE_S)
@@ -336,6 +438,9 @@ def the_page_goes_on_without_the_leader(lab, page):
     wait_for("a task of the new leader", lambda: page.texts(".task[data-end='web.4']"))
     page.press("nav a[href='#/events']")
     page.wait_for_text("its event", "summary", "Service web: its replicas went from 3 to 4.")
+    page.press("nav a[href='#/networks']")
+    page.press("a[href='#/network?name=front']")
+    assert page.check_hosts()[leader] == ["unknown", "", "", ""]
 
 
 def main(program, name):
@@ -351,12 +456,16 @@ def main(program, name):
         markup_stays_text(page)
         the_policy_shows_who_may_reach_whom(lab, page)
         logs_are_merged_and_searched_and_a_service_shows_its_figures(page)
+        a_network_shows_what_the_kernels_have(lab, page)
         a_job_shows_its_schedule(lab, page)
         a_crash_loop_stands_on_the_map_and_its_output_stays_text(lab, page)
         # While its page is open, the removal of a service makes the browser log a 404.
         lab.shoal("service", "rm", "leap")
+        a_host_that_cannot_build_a_network_shows_its_differences(lab, page)
+        many_addresses_are_cut_and_found_and_a_holder_stays_text(lab, page)
         errors = page.driver.get_log("browser")
         each_change_shows_its_command_and_needs_the_right(lab, page, url)
+        a_user_of_one_stack_sees_only_its_networks_and_holders(lab, page)
         # The browser logs each refusal.
         page.driver.get_log("browser")
         page.open(url)
