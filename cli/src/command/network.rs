@@ -133,7 +133,7 @@ pub(super) async fn need_host_access(client: &Client, is_asked_for: bool) -> Res
 }
 
 /// A manager of an earlier release would ignore a new option without a word.
-async fn need_level(client: &Client, Level(needed): Level, what: &str) -> Result<(), Failure> {
+pub(super) async fn need_level(client: &Client, Level(needed): Level, what: &str) -> Result<(), Failure> {
     // A worker has no cluster to show, and refuses the change itself.
     match client.control().get_cluster(pb::GetClusterRequest {}).await.map(|reply| reply.into_inner().level()) {
         Ok(level) if level < needed => {
