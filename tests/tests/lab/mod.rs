@@ -1,5 +1,6 @@
 //! End-to-end tests: real daemons, Raft, TLS, links, containers and DNS packets.
 
+mod addresses;
 mod api_cluster;
 mod api_host;
 mod bare;

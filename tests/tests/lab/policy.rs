@@ -172,10 +172,12 @@ fn connections_equal_the_rules_also_after_updates_and_for_a_reused_address() -> 
         ensure!(log.lines().all(|line| line == "here"), "{log}");
         matrix_is(lab, &all, &allowed)?;
 
+        // A slot gives up its address only if its next task starts first.
+        shoal(lab, "service update --force --update-order start-first web")?;
         let heir = eventually("a task of job has an old address of web", SETTLE_TIMEOUT * 2, || {
             let task = Task::of(lab, "job")?;
             if task.addresses(lab)?[0] != old {
-                shoal(lab, "service update --force --quiet job")?;
+                shoal(lab, "service update --force --update-order start-first --quiet job")?;
                 anyhow::bail!("it has another one");
             }
             Ok(task)
