@@ -78,6 +78,7 @@ missing_for_test() {
     have buildah || echo buildah
     have gunicorn || echo gunicorn
     [ -x /usr/bin/node ] || echo nodejs
+    have tcpdump || echo tcpdump
     have htpasswd || echo apache2-utils
     have openssl || echo openssl
     have getfattr || echo attr

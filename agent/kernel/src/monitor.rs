@@ -28,7 +28,10 @@ use tokio::{io::unix::AsyncFd, runtime, sync::Notify, task::AbortHandle};
 
 use crate::{
     floating::is_brief,
-    netlink::attr::{NFGEN, attribute, messages, text},
+    netlink::{
+        attr::{NFGEN, attribute, messages, text},
+        routing,
+    },
     ours::{FIREWALLD, is_kernels, is_our_table},
 };
 
@@ -204,8 +207,9 @@ fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
                 state & NUD_PERMANENT != 0 || told
             }
         }
-        // We add no route to the main table of the host's namespace.
-        RTM_NEWROUTE | RTM_DELROUTE if ns == Ns::Host => false,
+        // The routes of a host may change all the time, so only the loss of a barrier counts.
+        RTM_DELROUTE if ns == Ns::Host => routing::is_barrier(payload),
+        RTM_NEWROUTE if ns == Ns::Host => false,
         RTM_NEWROUTE | RTM_DELROUTE => {
             let (Some(&[table, protocol]), Some(flags)) = (payload.get(4..6), payload.get(8..12)) else { return true };
             let cloned = flags.try_into().is_ok_and(|f| u32::from_ne_bytes(f) & CLONED != 0);

@@ -5,16 +5,17 @@
 //! the one taken after our last write.
 
 use nix::errno::Errno;
+use rtnetlink::sys::protocols::NETLINK_NETFILTER;
 use shoal_plan::{
     Backend, Set, Shared, differences,
-    nft::{Chain, Family},
+    nft::{Anchor, Chain, Family},
 };
-use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
+use std::{collections::BTreeMap, os::fd::OwnedFd, sync::PoisonError, time::Duration};
 
 use crate::{
     flows,
     namespace::Namespace,
-    netlink::{Refusal, nftables, table},
+    netlink::{Refusal, Socket, nftables, table},
     ours::{FAMILIES, is_our_table},
     tables::{Key, Made},
 };
@@ -124,6 +125,16 @@ pub(crate) fn delete(ns: &Namespace, family: Family) -> Result<(), Refusal> {
     apply(ns, table::replace(number(family), family.table(), None), None, false)
 }
 
+/// Creates an anchor, and returns the socket that owns it. `None` if it exists.
+pub(crate) fn anchor(ns: &Namespace, anchor: Anchor) -> Result<Option<OwnedFd>, Refusal> {
+    if nftables::tables(&mut ns.filter())?.contains(&(nftables::INET, anchor.table().to_owned())) {
+        return Ok(None);
+    }
+    let mut owner = ns.enter(|| Socket::open(NETLINK_NETFILTER))??;
+    beside(ns, || owner.transaction(table::owned(nftables::INET, anchor.table(), &anchor.chains())))?;
+    Ok(Some(owner.duplicate()?))
+}
+
 /// NFPROTO_*.
 fn number(family: Family) -> u8 {
     match family {
@@ -174,7 +185,7 @@ fn apply(
     Ok(())
 }
 
-/// Runs a program that changes another program's table in one transaction. Records the new generation number, so that
+/// Runs one transaction on a table of which we keep no record. Records the new generation number, so that
 /// our own tables need not be read again.
 pub(crate) fn beside<T>(ns: &Namespace, run: impl FnOnce() -> T) -> T {
     let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);

@@ -83,6 +83,7 @@ pub fn plan(desired: &World, actual: &World, observed: &BTreeSet<Ns>) -> Vec<Op>
 /// Operations by phase.
 #[derive(Default)]
 struct Steps {
+    add_barriers: Vec<Op>,
     lead_away: Vec<Op>,
     del_routes: Vec<Op>,
     del_tables: Vec<Op>,
@@ -106,6 +107,7 @@ struct Steps {
     add_tables: Vec<Op>,
     lead_there: Vec<Op>,
     forget_flows: Vec<Op>,
+    del_barriers: Vec<Op>,
     firewalls: Vec<Op>,
 }
 
@@ -118,6 +120,8 @@ impl Steps {
 
     fn in_order(self) -> Vec<Op> {
         [
+            // A barrier exists before anything sends to its addresses, and until nothing does.
+            self.add_barriers,
             // Remove the rules for old backends first: in the host's table, which leads to the sandboxes, and then in
             // the sandboxes' tables.
             self.lead_away,
@@ -153,6 +157,7 @@ impl Steps {
             self.lead_there,
             // Delete conntrack entries after the new tables are in place. Otherwise the old rules would re-create them.
             self.forget_flows,
+            self.del_barriers,
             // Firewalls come last, because another program may hold their lock for a while.
             self.firewalls,
         ]
@@ -428,13 +433,20 @@ fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
         && let Some(link) = routing::link(ns)
     {
         for old in have.routing.difference(&want.routing) {
-            let step = if old.via().is_some() { &mut steps.del_routes } else { &mut steps.del_rules };
+            let step = match old.via() {
+                Some(_) => &mut steps.del_routes,
+                None if old.is_barrier() => &mut steps.del_barriers,
+                None => &mut steps.del_rules,
+            };
             step.push(Op::DelRouting { ns, link: link.clone(), routing: *old });
         }
-        let come = want.routing.difference(&have.routing);
-        steps.add_routes.extend(come.map(|new| Op::AddRouting { ns, link: link.clone(), routing: *new }));
+        for new in want.routing.difference(&have.routing) {
+            let step = if new.is_barrier() { &mut steps.add_barriers } else { &mut steps.add_routes };
+            step.push(Op::AddRouting { ns, link: link.clone(), routing: *new });
+        }
     }
-    // The main routing table belongs to the host's operator. We delete no route there, and add only those of host access.
+    // The main routing table belongs to the host's operator. Barriers aside, we delete no route there, and add
+    // only those of host access.
     let is_replaced = |old: &&Route| want.routes.iter().any(|new| new.to == old.to);
     let gone = have.routes.difference(&want.routes).filter(|old| ns != Ns::Host && is_ours(ns, &old.link));
     for route in gone.filter(|old| !is_replaced(old)) {

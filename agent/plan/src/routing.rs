@@ -1,8 +1,12 @@
 //! Policy routing by packet marks. It carries the answers of a serving host ([`crate::mesh`]), fragments that leave a
 //! sandbox, and the answers of published ports on a host that routes by source address ([`others`]).
+//!
+//! Barriers keep packets for private addresses off the default route. They are routes, so they hold without nftables and
+//! without a daemon.
 
 pub mod others;
 
+use ipnet::IpNet;
 use shoal_common::LinkName;
 use std::net::IpAddr;
 
@@ -20,10 +24,19 @@ pub const SOURCE_TABLE: u32 = 0x0700_0000;
 pub const TABLE: u32 = 7368;
 /// The MTU that every IPv6 path supports (RFC 8200 §5).
 pub const NARROW_MTU: u32 = 1280;
+/// The metric of a barrier. It marks the route as ours, and lets another route to the same block win.
+pub const BARRIER_METRIC: u32 = 4_000_007_368;
 
-/// A rule, or the route of [`TABLE`].
+/// A rule, the route of [`TABLE`], or a barrier in the main table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Routing {
+    /// A barrier that drops packets silently. An ICMP error would end their connection, and would quote them in clear.
+    Blackhole(IpNet),
+    /// A barrier that answers with an ICMP error.
+    Unreachable(IpNet),
+    /// The rule that looks up the mesh's addresses in the main table, with its priority. The table of a VPN or of a source
+    /// address has a default route of its own. Packets with [`RETURNS`] are exempt.
+    Confining(Ip, u32),
     /// The default route of [`TABLE`].
     Gateway(IpAddr),
     /// The default route of [`TABLE`], limited to [`NARROW_MTU`].
@@ -44,15 +57,25 @@ impl Routing {
     pub fn ip(self) -> Ip {
         match self {
             Self::Gateway(via) | Self::Narrow(via) => Ip::of(via),
-            Self::Arriving(ip, _) | Self::Returning(ip, _) | Self::Answering { ip, .. } => ip,
+            Self::Blackhole(to) | Self::Unreachable(to) => Ip::of(to.addr()),
+            Self::Confining(ip, _) | Self::Arriving(ip, _) | Self::Returning(ip, _) | Self::Answering { ip, .. } => ip,
         }
     }
 
-    /// The next hop, if this is a route.
+    pub fn is_barrier(self) -> bool {
+        matches!(self, Self::Blackhole(_) | Self::Unreachable(_))
+    }
+
+    /// The next hop, if this is the route of [`TABLE`].
     pub fn via(self) -> Option<IpAddr> {
         match self {
             Self::Gateway(via) | Self::Narrow(via) => Some(via),
-            Self::Arriving(..) | Self::Returning(..) | Self::Answering { .. } => None,
+            Self::Blackhole(_)
+            | Self::Unreachable(_)
+            | Self::Confining(..)
+            | Self::Arriving(..)
+            | Self::Returning(..)
+            | Self::Answering { .. } => None,
         }
     }
 }

@@ -5,13 +5,16 @@ use nix::{
     net::if_::if_nametoindex,
 };
 use shoal_dns::upstream_servers;
+use shoal_plan::nft::Anchor;
+use shoal_rt::mutex::lock;
 use std::{
+    collections::BTreeMap,
     fs::{File, Permissions},
     io,
-    os::unix::fs::PermissionsExt as _,
+    os::{fd::OwnedFd, unix::fs::PermissionsExt as _},
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -102,6 +105,7 @@ async fn accept(listener: UnixListener, process: &Arc<Process>) {
 struct Process {
     served: Arc<Served>,
     ports: Ports,
+    anchors: Mutex<BTreeMap<Anchor, Vec<OwnedFd>>>,
     /// Open connections of daemons.
     daemons: AtomicUsize,
     quit: CancellationToken,
@@ -136,6 +140,12 @@ impl Process {
                 Request::Listen(ports) => {
                     let closed = self.ports.listen_at(ports.into_iter().collect()).await;
                     Reply::Unavailable(closed.into_iter().collect())
+                }
+                Request::Anchor(anchor) => {
+                    let before = lock(&self.anchors).insert(anchor, fds);
+                    // Closing the socket blocks until the kernel has deleted its table.
+                    on_a_thread(move || drop(before)).await?;
+                    Reply::Done
                 }
                 Request::Quit => {
                     let _ = connection.send(&wire::encode(&Reply::Done)?, &[]).await;

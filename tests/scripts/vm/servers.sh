@@ -61,7 +61,7 @@ on m1 sysctl -q net.ipv4.ip_forward=1
 
 # The routes of a host that lead over no link of Shoal's, and whether it forwards from and to the network behind it.
 manners() {
-    on "$1" sh -c 'ip route; ip -6 route' | grep -vE ' dev (shoal0|sh[bx])' | sed 's/ expires [0-9]*sec//; s/ *$//' | sort
+    on "$1" sh -c 'ip route; ip -6 route' | grep -vE ' dev (shoal0|sh[bx])| metric 4000007368' | sed 's/ expires [0-9]*sec//; s/ *$//' | sort
     on "$1" ip netns exec behind busybox ping -c 1 -W 5 192.0.2.1 >/dev/null && echo "forwards outwards"
     ping -c 1 -W 5 "198.51.${number[$1]}.2" >/dev/null && echo "forwards inwards"
     return 0

@@ -1,4 +1,4 @@
-//! Routing by marks ([`shoal_plan::routing`]; `linux/fib_rules.h`).
+//! Routing by marks, and barriers ([`shoal_plan::routing`]; `linux/fib_rules.h`).
 
 use ipnet::IpNet;
 use nix::errno::Errno;
@@ -7,7 +7,7 @@ use shoal_plan::{
     mesh,
     nft::Ip,
     routing::{
-        ARRIVES, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE,
+        ARRIVES, BARRIER_METRIC, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE,
         others::{OtherRule, Selects},
     },
 };
@@ -26,9 +26,16 @@ const RTM_DELRULE: u16 = 33;
 const RTM_GETRULE: u16 = 34;
 /// `struct rtmsg`, and `struct fib_rule_hdr`.
 const HEADER: usize = 12;
+/// Where both headers have the length of the destination's prefix.
+const DESTINATION_BITS: usize = 1;
+const RTN_BLACKHOLE: u8 = 6;
+const RTN_UNREACHABLE: u8 = 7;
 
+/// `FRA_DST` has the same number.
+const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
+const RTA_PRIORITY: u16 = 6;
 const RTA_METRICS: u16 = 8;
 const RTAX_MTU: u16 = 2;
 /// `FRA_TABLE` has the same number.
@@ -52,15 +59,23 @@ fn header(ip: Ip, protocol: u8, kind: u8) -> Vec<u8> {
 
 /// The attributes by which we recognise a rule as ours.
 fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
-    let (priority, mark, mask, table, link) = match routing {
-        Routing::Arriving(_, priority) => (priority, ARRIVES, ARRIVES, RT_TABLE_MAIN, Some(mesh::link())),
+    let (priority, mark, mask, table, selector) = match routing {
+        Routing::Confining(ip, priority) => {
+            (priority, 0, RETURNS, RT_TABLE_MAIN, Some((RTA_DST, octets(mesh::block(ip, false).addr()))))
+        }
+        Routing::Arriving(_, priority) => {
+            (priority, ARRIVES, ARRIVES, RT_TABLE_MAIN, Some((FRA_IIFNAME, format!("{}\0", mesh::link()).into_bytes())))
+        }
         Routing::Returning(_, priority) => (priority, RETURNS, RETURNS, TABLE, None),
         Routing::Answering { priority, mark, table, .. } => (priority, mark, SOURCE_TABLE, table, None),
-        Routing::Gateway(_) | Routing::Narrow(_) => return Vec::new(),
+        Routing::Gateway(_) | Routing::Narrow(_) | Routing::Blackhole(_) | Routing::Unreachable(_) => {
+            return Vec::new();
+        }
     };
     let numbers = [(FRA_PRIORITY, priority), (FRA_FWMARK, mark), (FRA_FWMASK, mask), (RTA_TABLE, table)];
-    let link = link.map(|link| (FRA_IIFNAME, format!("{link}\0").into_bytes()));
-    numbers.into_iter().map(|(kind, value)| (kind, value.to_ne_bytes().into())).chain(link).collect()
+    // The kernel does not report a mark of 0.
+    let numbers = numbers.into_iter().filter(|number| *number != (FRA_FWMARK, 0));
+    numbers.map(|(kind, value)| (kind, value.to_ne_bytes().into())).chain(selector).collect()
 }
 
 fn number(attributes: &[u8], kind: u16) -> Option<u32> {
@@ -74,7 +89,11 @@ fn our_rule(ip: Ip, attributes: &[u8]) -> Option<Routing> {
     let is_it = |it: &Routing| rule(*it).iter().all(|(kind, value)| attribute(attributes, *kind) == Some(value));
     let is_marked_ours = attribute(attributes, FRA_PROTOCOL) == Some(&[RTPROT_KERNEL]);
     let answering = is_marked_ours.then_some(Routing::Answering { ip, priority, mark, table });
-    [Routing::Arriving(ip, priority), Routing::Returning(ip, priority)].into_iter().chain(answering).find(is_it)
+    [Routing::Confining, Routing::Arriving, Routing::Returning]
+        .map(|it| it(ip, priority))
+        .into_iter()
+        .chain(answering)
+        .find(is_it)
 }
 
 /// Reads the rules of other programs.
@@ -114,36 +133,80 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// The request that adds a rule or route over the link with this index, or deletes it if there is no index.
-pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
+fn octets(ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => ip.octets().into(),
+        IpAddr::V6(ip) => ip.octets().into(),
+    }
+}
+
+/// The request that adds a rule or a route. `over` is the index of the link of a route with a next hop.
+pub(crate) fn add(routing: Routing, over: Option<u32>) -> Vec<u8> {
+    let (mut body, is_route) = describe(routing);
+    if let Some(index) = over {
+        push(&mut body, RTA_OIF, &index.to_ne_bytes());
+    }
+    if matches!(routing, Routing::Narrow(_)) {
+        let mut metrics = Vec::new();
+        push(&mut metrics, RTAX_MTU, &NARROW_MTU.to_ne_bytes());
+        push(&mut body, RTA_METRICS, &metrics);
+    }
+    let (kind, flag) = if is_route { (RTM_NEWROUTE, NLM_F_REPLACE) } else { (RTM_NEWRULE, NLM_F_EXCL) };
+    request(kind, NLM_F_CREATE | flag, &body)
+}
+
+pub(crate) fn delete(routing: Routing) -> Vec<u8> {
+    let (body, is_route) = describe(routing);
+    request(if is_route { RTM_DELROUTE } else { RTM_DELRULE }, 0, &body)
+}
+
+/// The part of a request that identifies a rule or a route, and whether it is a route.
+fn describe(routing: Routing) -> (Vec<u8>, bool) {
+    let ip = routing.ip();
     match routing {
         Routing::Gateway(via) | Routing::Narrow(via) => {
-            let mut body = header(Ip::of(via), RTPROT_KERNEL, 1);
+            let mut body = header(ip, RTPROT_KERNEL, 1);
             push(&mut body, RTA_TABLE, &TABLE.to_ne_bytes());
-            match via {
-                IpAddr::V4(via) => push(&mut body, RTA_GATEWAY, &via.octets()),
-                IpAddr::V6(via) => push(&mut body, RTA_GATEWAY, &via.octets()),
-            }
-            let Some(index) = over else { return request(RTM_DELROUTE, 0, &body) };
-            push(&mut body, RTA_OIF, &index.to_ne_bytes());
-            if matches!(routing, Routing::Narrow(_)) {
-                let mut metrics = Vec::new();
-                push(&mut metrics, RTAX_MTU, &NARROW_MTU.to_ne_bytes());
-                push(&mut body, RTA_METRICS, &metrics);
-            }
-            request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &body)
+            push(&mut body, RTA_GATEWAY, &octets(via));
+            (body, true)
         }
-        Routing::Arriving(ip, _) | Routing::Returning(ip, _) | Routing::Answering { ip, .. } => {
+        Routing::Blackhole(to) | Routing::Unreachable(to) => {
+            let kind = if matches!(routing, Routing::Blackhole(_)) { RTN_BLACKHOLE } else { RTN_UNREACHABLE };
+            let mut body = header(ip, RTPROT_KERNEL, kind);
+            body[DESTINATION_BITS] = to.prefix_len();
+            push(&mut body, RTA_TABLE, &RT_TABLE_MAIN.to_ne_bytes());
+            push(&mut body, RTA_DST, &octets(to.addr()));
+            push(&mut body, RTA_PRIORITY, &BARRIER_METRIC.to_ne_bytes());
+            (body, true)
+        }
+        Routing::Confining(..) | Routing::Arriving(..) | Routing::Returning(..) | Routing::Answering { .. } => {
             let mut body = header(ip, 0, 1);
+            if matches!(routing, Routing::Confining(..)) {
+                body[DESTINATION_BITS] = mesh::block(ip, false).prefix_len();
+            }
             rule(routing).into_iter().for_each(|(kind, value)| push(&mut body, kind, &value));
             push(&mut body, FRA_PROTOCOL, &[RTPROT_KERNEL]);
-            if over.is_some() {
-                request(RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, &body)
-            } else {
-                request(RTM_DELRULE, 0, &body)
-            }
+            (body, false)
         }
     }
+}
+
+/// The route with this header and these attributes, if it is a barrier of ours.
+fn barrier(head: &[u8], attributes: &[u8]) -> Option<Routing> {
+    let &[_, bits, _, _, _, RTPROT_KERNEL, _, kind, ..] = head else { return None };
+    let to = IpNet::new(address(attribute(attributes, RTA_DST)?)?, bits).ok()?;
+    let is_ours =
+        [RTA_TABLE, RTA_PRIORITY].map(|it| number(attributes, it)) == [RT_TABLE_MAIN, BARRIER_METRIC].map(Some);
+    match kind {
+        RTN_BLACKHOLE if is_ours => Some(Routing::Blackhole(to)),
+        RTN_UNREACHABLE if is_ours => Some(Routing::Unreachable(to)),
+        _ => None,
+    }
+}
+
+/// Whether a notification about a route concerns a barrier of ours.
+pub(crate) fn is_barrier(payload: &[u8]) -> bool {
+    payload.split_at_checked(HEADER).is_some_and(|(head, attributes)| barrier(head, attributes).is_some())
 }
 
 /// Reads our rules and routes. In the host's namespace (`is_host`), the table may also have routes of other programs.
@@ -160,6 +223,12 @@ pub(crate) fn observe(socket: &mut Socket, is_host: bool) -> Result<BTreeSet<Rou
             let route = if mtu == Some(&NARROW_MTU.to_ne_bytes()) { Routing::Narrow } else { Routing::Gateway };
             found.extend(via.filter(|via| !is_host || mesh::contains(*via)).map(route));
         })?;
+        if is_host {
+            // The main table may be huge, so the kernel is asked to filter it.
+            let mut of_main = header(ip, RTPROT_KERNEL, 0);
+            push(&mut of_main, RTA_TABLE, &RT_TABLE_MAIN.to_ne_bytes());
+            dump(socket, RTM_GETROUTE, &of_main, |head, attributes| found.extend(barrier(head, attributes)))?;
+        }
     }
     Ok(found)
 }

@@ -10,7 +10,7 @@ use super::{
     overlay,
     ports::Ports,
 };
-use crate::{names, nft, ns::Ns, transit::Transit, world::Namespace};
+use crate::{mesh, names, nft, ns::Ns, routing::Routing, transit::Transit, world::Namespace};
 
 pub(super) fn namespace(
     cx: &Context<'_>,
@@ -47,6 +47,7 @@ pub(super) fn namespace(
     if let Some(mesh) = &cx.mesh {
         mesh.on_host(cx, &mut host);
     }
+    host.namespace.routing.extend(barriers(cx));
     host.namespace.forwards.v4 |= ports.forwards.v4;
     host.namespace.forwards.v6 |= ports.forwards.v6;
     host.namespace.mesh_ports = ports.forwarded.clone();
@@ -67,6 +68,7 @@ pub(super) fn namespace(
         }
         let untracked = (has_overlays && cx.host.is_unfiltered).then(|| cx.local_address());
         table.vxlan = Some(nft::Vxlan { port: cx.node.data_path_port, peers, overlays: has_overlays, untracked });
+        namespace.anchors = nft::Anchor::needed_by(&table);
         parts.host.evict_unused();
         let mut table = parts.host.get((), table, |table| nft::host(table).into());
         table.flows.alive = alive;
@@ -74,6 +76,14 @@ pub(super) fn namespace(
     }
     namespace.tables.extend(parts.guards.table(Ns::Host, &guarded).map(|table| (nft::Family::Bridge, table.into())));
     namespace
+}
+
+/// The mesh's barriers do not wait for its link, because a proxy may send before the link exists.
+fn barriers(cx: &Context<'_>) -> impl Iterator<Item = Routing> {
+    let blocks = nft::Ip::BOTH.map(|ip| mesh::block(ip, false));
+    // A barrier would hide the other hosts from a host whose own network uses the block.
+    let needed = blocks.into_iter().filter(|block| cx.node.mesh.is_some() && !block.contains(&cx.local_address()));
+    needed.map(Routing::Blackhole)
 }
 
 /// A host that has an address on an overlay gets its link there only with the first container that is wired.

@@ -120,6 +120,7 @@ impl Inputs {
                 ip: self.side(encrypted).to(ip, index),
                 mac: Side { index, encrypted }.mac(),
             }));
+            host.namespace.routing.insert(Routing::Confining(ip, cx.host.routing.priority));
             if self.serves() {
                 let gateway = self.side(false).gateway(ip);
                 link.neighbours.insert(Neighbour { ip: gateway, mac: mesh::gateway_mac() });

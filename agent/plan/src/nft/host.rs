@@ -101,7 +101,7 @@ pub fn host(of: &HostRules) -> Table {
         at(Hook::NatPostrouting, "post", post(of)),
         at(Hook::FilterInput, "in", input(of)),
     ]);
-    chains.extend(of.mesh.iter().flat_map(Mesh::marks));
+    chains.extend(of.mesh.iter().filter(|mesh| mesh.serves).flat_map(|_| mesh::returns()));
     let pools: BTreeSet<IpNet> =
         of.bridges.values().flat_map(|bridge| &bridge.subnets).chain(&of.transits).copied().collect();
     if of.publishes() && !of.source_tables.is_empty() {
@@ -147,7 +147,7 @@ fn answers(tables: &[SourceTable], pools: &BTreeSet<IpNet>) -> Vec<Rule> {
     rules
 }
 
-fn uplinks() -> Interface {
+pub(super) fn uplinks() -> Interface {
     Interface::Prefixed(names::HOST_LINK_PREFIX.to_owned())
 }
 

@@ -30,30 +30,30 @@ pub(super) fn link() -> Interface {
     Interface::Named(mesh::link().to_string())
 }
 
-impl Mesh {
-    /// The chains that mark the packets of connections from other hosts, for their routing. ICMP errors of this host count
-    /// as answers.
-    ///
-    /// A firewall's own reverse path check, such as firewalld's, uses the mark but not the link towards the client. So the
-    /// client's packets are marked before it, and the answers after it.
-    pub(super) fn marks(&self) -> Vec<Chain> {
-        let both = |end, only: &[Match], bits| {
-            let of = |ip| [Match::AskedAt(mesh::block(ip, false)), Match::SentBy(end), Match::Translated];
-            Ip::BOTH.map(|ip| rule([&of(ip), only].concat(), Action::Mark(bits))).to_vec()
-        };
-        let answers = || both(End::Server, &[], RETURNS);
-        let chains = [
-            at(Hook::AfterNatPrerouting, "hop", both(End::Client, &[], RETURNS | ARRIVES)),
-            at(
-                Hook::LatePrerouting,
-                "hop_answers",
-                [answers(), both(End::Server, &[Match::NotIn(link())], ARRIVES)].concat(),
-            ),
-            at(Hook::RouteOutput, "hop_errors", answers()),
-        ];
-        chains.into_iter().filter(|_| self.serves).collect()
-    }
+/// The chains that mark the packets of connections from other hosts, for their routing. ICMP errors of this host count
+/// as answers. An answer that is routed elsewhere all the same is dropped, because it would leave in clear.
+///
+/// A firewall's own reverse path check, such as firewalld's, uses the mark but not the link towards the client. So the
+/// client's packets are marked before it, and the answers after it.
+pub(super) fn returns() -> [Chain; 4] {
+    let both = |end, only: &[Match], action: Action| {
+        let of = |ip| [Match::AskedAt(mesh::block(ip, false)), Match::SentBy(end), Match::Translated];
+        Ip::BOTH.map(|ip| rule([&of(ip), only].concat(), action.clone())).to_vec()
+    };
+    let answers = || both(End::Server, &[], Action::Mark(RETURNS));
+    [
+        at(Hook::AfterNatPrerouting, "hop", both(End::Client, &[], Action::Mark(RETURNS | ARRIVES))),
+        at(
+            Hook::LatePrerouting,
+            "hop_answers",
+            [answers(), both(End::Server, &[Match::NotIn(link())], Action::Mark(ARRIVES))].concat(),
+        ),
+        at(Hook::RouteOutput, "hop_errors", answers()),
+        at(Hook::AfterNatPostrouting, "hop_strays", both(End::Server, &[Match::NotOut(link())], Action::Drop)),
+    ]
+}
 
+impl Mesh {
     /// The rules that clamp the TCP MSS to the mesh's MTU. Path MTU discovery is not enough: many clients never get
     /// ICMP errors.
     pub(super) fn clamps(&self) -> [Rule; 2] {

@@ -1,5 +1,6 @@
 //! Our nftables tables: what is in each, as text and as values, and the digest by which an observer recognises them.
 
+mod anchor;
 mod bridge;
 mod edit;
 mod forward;
@@ -23,6 +24,7 @@ use std::{
 };
 
 pub use crate::ip::Ip;
+pub use anchor::Anchor;
 pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};

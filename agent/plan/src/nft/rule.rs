@@ -161,6 +161,8 @@ pub enum Hook {
     NatOutput,
     /// `type nat hook postrouting priority srcnat`
     NatPostrouting,
+    /// `type nat hook postrouting priority srcnat + 10`: only for new connections that no earlier chain has translated.
+    LateNatPostrouting,
     /// `type filter hook input priority filter`
     FilterInput,
     /// `type filter hook forward priority filter`

@@ -61,6 +61,7 @@ impl fmt::Display for Hook {
             Hook::FilterInput => "type filter hook input priority filter",
             Hook::FilterForward => "type filter hook forward priority filter",
             Hook::FilterOutput => "type filter hook output priority filter",
+            Hook::LateNatPostrouting => "type nat hook postrouting priority 110",
             Hook::AfterNatPrerouting => "type filter hook prerouting priority -99",
             Hook::LatePrerouting => "type filter hook prerouting priority 150",
             Hook::AfterNatOutput => "type filter hook output priority -99",

@@ -7,7 +7,7 @@ use crate::{
     names,
     nft::{self, Edit, Flow, Ip},
     ns::Ns,
-    routing::{ARRIVES, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE},
+    routing::{ARRIVES, BARRIER_METRIC, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE},
     world::{Firewall, Peer},
 };
 
@@ -130,6 +130,16 @@ impl fmt::Display for Op {
                 let rule = |ip| format!("ip -n {ns} -{} rule {verb} priority", if ip == Ip::V4 { 4 } else { 6 });
                 let marked = |bit: u32| format!("fwmark {bit:#x}/{bit:#x}");
                 match *routing {
+                    Routing::Blackhole(to) => {
+                        write!(f, "ip -n {ns} route {verb} blackhole {to} metric {BARRIER_METRIC}")
+                    }
+                    Routing::Unreachable(to) => {
+                        write!(f, "ip -n {ns} route {verb} unreachable {to} metric {BARRIER_METRIC}")
+                    }
+                    Routing::Confining(ip, priority) => {
+                        let to = crate::mesh::block(ip, false);
+                        write!(f, "{} {priority} to {to} fwmark 0/{RETURNS:#x} table main", rule(ip))
+                    }
                     Routing::Gateway(via) => {
                         write!(f, "ip -n {ns} route {verb} default via {via} dev {link} table {TABLE}")
                     }

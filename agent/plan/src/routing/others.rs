@@ -1,7 +1,7 @@
 //! What the routing rules of other programs mean for published ports.
 //!
 //! VPN clients capture all traffic with a rule, and wg-quick puts its rules before whichever is first. So Shoal's own
-//! rules move ahead of all others. They match only Shoal's marks, and so change nothing for other packets.
+//! rules move ahead of all others. They match only Shoal's marks and addresses, and so change nothing for other packets.
 //!
 //! A host with several links often has a table for each, chosen by the source address. The answer of a published port is
 //! routed while it still has the container's address, so it gets a mark that leads to the same table.
