@@ -25,6 +25,7 @@ impl HealthReports {
     pub(crate) fn record(&self, node: NodeId, mut report: pb::Checkup) {
         report.paths.truncate(MAX);
         report.symptoms.truncate(MAX);
+        report.notes.truncate(MAX);
         report.drops.truncate(MAX);
         let failures = std::mem::take(&mut report.rename_failures).into_iter().take(MAX);
         report.rename_failures =
@@ -36,7 +37,11 @@ impl HealthReports {
             .iter_mut()
             .flat_map(|it| &mut it.connections)
             .flat_map(|it| [&mut it.from, &mut it.to, &mut it.port]);
-        let texts = report.symptoms.iter_mut().flat_map(|symptom| [&mut symptom.code, &mut symptom.message]);
+        let texts = report
+            .symptoms
+            .iter_mut()
+            .chain(&mut report.notes)
+            .flat_map(|symptom| [&mut symptom.code, &mut symptom.message]);
         for text in
             texts.chain([&mut report.no_session]).chain(drops).chain(report.paths.iter_mut().map(|path| &mut path.code))
         {

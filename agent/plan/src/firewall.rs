@@ -6,7 +6,7 @@
 //!   Shoal finds and removes the rules of every other version.
 //! - firewalld gets Shoal's links in its zone `trusted`, unless they are in a zone already.
 //! - Other rules are left alone, and named if they cut containers off ([`cutting_off`]) or close a published port
-//!   ([`dark_ports`]).
+//!   ([`dark_ports`]), or are meant to close one and do not ([`unfiltered_ports`]).
 
 mod ports;
 mod probe;
@@ -22,7 +22,7 @@ use crate::{
     op::Op,
     world::{Firewall, FirewallAccess, LinkKind, Namespace},
 };
-pub use ports::dark_ports;
+pub use ports::{dark_ports, unfiltered_ports};
 pub use probe::{Outside, cutting_off};
 pub use rules::{Chain, Field, Hook, Rule, Ruleset, Span, Test, Verdict};
 
@@ -88,18 +88,23 @@ pub(crate) fn wanted(of: &Namespace) -> BTreeSet<String> {
     let there = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT";
     let of_links = links.iter().flat_map(|link| [format!("-i {link}"), format!("-o {link} {there}")]);
     // A range of ports takes one rule.
+    let mesh_ports = ranges(&of.mesh_ports).into_iter().map(|(transport, first, last)| {
+        let ports = if first == last { first.to_string() } else { format!("{first}:{last}") };
+        format!("-p {transport} -m conntrack --ctstate DNAT --ctorigdstport {ports}")
+    });
+    of_links.chain(mesh_ports).collect()
+}
+
+/// The first and the last of each run of consecutive ports.
+fn ranges(ports: &BTreeSet<(Protocol, u16)>) -> Vec<(Protocol, u16, u16)> {
     let mut ranges: Vec<(Protocol, u16, u16)> = Vec::new();
-    for &(transport, port) in of.mesh_ports.iter() {
+    for &(transport, port) in ports {
         match ranges.last_mut() {
             Some((same, _, last)) if *same == transport && *last + 1 == port => *last = port,
             _ => ranges.push((transport, port, port)),
         }
     }
-    let mesh_ports = ranges.into_iter().map(|(transport, first, last)| {
-        let ports = if first == last { first.to_string() } else { format!("{first}:{last}") };
-        format!("-p {transport} -m conntrack --ctstate DNAT --ctorigdstport {ports}")
-    });
-    of_links.chain(mesh_ports).collect()
+    ranges
 }
 
 fn patterns(of: &Namespace) -> BTreeSet<String> {

@@ -27,6 +27,7 @@ pub(crate) struct HealthReport {
     /// The servers of resolv.conf, if none of them answers.
     pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
     pub(crate) conditions: Vec<WorkloadCondition>,
+    pub(crate) notes: Vec<WorkloadCondition>,
     pub(crate) drops: Vec<pb::ReportedDrops>,
 }
 

@@ -90,6 +90,7 @@ pub(crate) struct Reconciler {
     /// The addresses for which another machine has answered, in the last pass over their namespace.
     answered: LanAddresses,
     conditions: Vec<Condition>,
+    notes: Vec<Condition>,
     /// The namespaces for which the kernel has reported a change, and that were not observed since.
     dirty: BTreeSet<Ns>,
     settle: Debounce,
@@ -146,6 +147,7 @@ impl Reconciler {
             failed_operations: 0,
             answered: LanAddresses::new(),
             conditions: Vec::new(),
+            notes: Vec::new(),
             dirty: BTreeSet::new(),
             settle: Debounce::default(),
             first: true,

@@ -101,6 +101,7 @@ pub(crate) async fn run(
         conditions.extend(host.history().borrow().conditions.iter().cloned());
         conditions.truncate(MAX_CONDITIONS);
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
+        let notes = converged.borrow().notes.iter().cloned().map(WorkloadCondition::of_host).collect();
         host.health_report().send_replace(HealthReport {
             paths: paths.clone(),
             unreached: paths
@@ -112,6 +113,7 @@ pub(crate) async fn run(
             dark: ports.dark().collect(),
             silent_upstream,
             conditions,
+            notes,
             drops: drops.reported(),
         });
         sleep_until(next).await;

@@ -23,8 +23,14 @@ impl LastHealthReport {
     pub(super) fn next(&mut self, host: &Host, certificate_expires: Timestamp) -> Option<pb::Checkup> {
         let found = {
             let found = host.health_report().borrow();
-            let symptoms = found.conditions.iter().map(Into::into).collect();
-            pb::Checkup { paths: found.paths.probed(), symptoms, drops: found.drops.clone(), ..Default::default() }
+            let [symptoms, notes] = [&found.conditions, &found.notes].map(|all| all.iter().map(Into::into).collect());
+            pb::Checkup {
+                paths: found.paths.probed(),
+                symptoms,
+                notes,
+                drops: found.drops.clone(),
+                ..Default::default()
+            }
         };
         let mut faults = found.clone();
         faults.paths.iter_mut().for_each(|path| (path.loss_permille, path.delay_micros) = (0, 0));

@@ -39,6 +39,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::FirewallBlocks, FIREWALL),
     (Code::RoutingBlocks, "ssh HOST ip rule"),
     (Code::PortDark, FIREWALL),
+    (Code::PortUnfiltered, FIREWALL),
     (Code::PathBroken, FIREWALL),
     (Code::PathNarrow, "ssh HOST ip link"),
     (Code::PathDropsTcp, "ssh HOST ip link"),

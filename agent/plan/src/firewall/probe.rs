@@ -6,7 +6,7 @@ use shoal_common::{
     condition::{Condition, Effect},
     finding::Code,
 };
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{Hook, Ruleset, rules::Packet};
 use crate::{
@@ -20,6 +20,13 @@ use crate::{
 const OUTSIDE_V4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 77);
 const OUTSIDE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0x7368, 0, 0, 0, 0, 0x77);
 const OUTSIDE_PORT: u16 = 443;
+
+pub(super) fn outside_address(family: Ip) -> IpAddr {
+    match family {
+        Ip::V4 => OUTSIDE_V4.into(),
+        Ip::V6 => OUTSIDE_V6.into(),
+    }
+}
 
 /// The links of a host that lead to other machines.
 #[derive(Debug, Clone, Copy)]
@@ -77,10 +84,7 @@ fn forwarded<'a>(host: &'a Namespace, way_out: &'a LinkName) -> impl Iterator<It
         IpNet::V6(_) => host.forwards.v6 && *gateway != names::link_local_gateway(),
     };
     subnets.filter(move |(_, gateway)| is_forwarded(gateway)).flat_map(move |(link, gateway)| {
-        let (family, outside) = match gateway {
-            IpNet::V4(_) => (Ip::V4, OUTSIDE_V4.into()),
-            IpNet::V6(_) => (Ip::V6, OUTSIDE_V6.into()),
-        };
+        let family = Ip::of(gateway.addr());
         let container = gateway.hosts().take(3).filter(|ip| *ip != gateway.addr()).last();
         let out = Packet {
             hook: Hook::Forward,
@@ -89,7 +93,7 @@ fn forwarded<'a>(host: &'a Namespace, way_out: &'a LinkName) -> impl Iterator<It
             family,
             transport: Protocol::Tcp,
             from: container,
-            to: Some(outside),
+            to: Some(outside_address(family)),
             port: Some(OUTSIDE_PORT),
             asked_port: None,
             is_answer: false,

@@ -83,6 +83,15 @@ fn a_ban_by_port_holds_on_each_host(lab: &Lab) -> anyhow::Result<()> {
     on_both(lab, &format!("iptables -D {ban}"))
 }
 
+/// As after `ufw deny 8080`.
+fn doctor_notes_a_denied_port_that_is_open(lab: &Lab) -> anyhow::Result<()> {
+    let deny = "INPUT -p tcp --dport 8080 -j DROP";
+    sh(lab, "w1", &format!("iptables -I {deny}"))?;
+    soon(lab, "m1", "shoal doctor >/run/doctor 2>&1; grep PortUnfiltered /run/doctor; grep 8080/tcp /run/doctor")?;
+    ask(lab, "w2", URLS[2])?;
+    sh(lab, "w1", &format!("iptables -D {deny}")).map(drop)
+}
+
 /// The server never closes. So the container's FIN comes when the host has forgotten the connection.
 fn no_packet_leaves_with_the_address_of_a_container(lab: &Lab) -> anyhow::Result<()> {
     let count =
@@ -112,6 +121,7 @@ fn answers_leave_over_the_link_that_was_asked(lab: &Lab) -> anyhow::Result<()> {
 fn ports_answer_beside_filters_vpns_and_tables_of_others() -> anyhow::Result<()> {
     with_a_service(|lab| {
         a_ban_by_port_holds_on_each_host(lab)?;
+        doctor_notes_a_denied_port_that_is_open(lab)?;
         no_packet_leaves_with_the_address_of_a_container(lab)?;
         on_both(lab, STRICT)?;
         all_answer(lab)?;
