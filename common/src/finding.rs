@@ -199,7 +199,7 @@ codes! {
     PathNarrow: Error,
         "Small packets pass between two hosts, and large ones vanish without an error. Connections open, and hang at \
          the first large message.",
-        "lower the MTU of the hosts' links to what the path carries, or create the network with a smaller MTU";
+        "lower the MTU of the hosts' links to what the path carries; overlays and the routing mesh follow at once";
     PathDropsTcp: Error,
         "Pings cross an overlay, and TCP does not. The usual cause is a network card that writes wrong checksums into \
          VXLAN packets.",

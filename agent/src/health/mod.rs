@@ -5,6 +5,7 @@ mod paths;
 mod ports;
 mod quality;
 mod requests;
+mod sizes;
 
 use shoal_common::{NodeId, WorkloadId, condition::Condition, finding::Code};
 use shoal_plan::Publisher;
@@ -16,6 +17,7 @@ pub(crate) use paths::{Opening, Paths, sources, way};
 pub(crate) use ports::Ports;
 pub(crate) use quality::BURST;
 pub(crate) use requests::Requests;
+pub(crate) use sizes::{Sizes, Target};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct HealthReport {

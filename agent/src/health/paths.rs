@@ -68,7 +68,7 @@ pub(crate) struct Paths {
     doubtful_rounds: u32,
 }
 
-fn answers(row: &EndpointAssignment) -> bool {
+pub(super) fn answers(row: &EndpointAssignment) -> bool {
     row.serving && !row.may_filter
 }
 
@@ -209,6 +209,15 @@ impl Paths {
         self.watched.iter().filter(|(_, it)| it.is_broken()).map(|((_, peer), _)| *peer).collect()
     }
 
+    /// Whether the last round has tried sizes on this path.
+    pub(super) fn tries_sizes(&self, network: NetworkId, node: NodeId) -> bool {
+        self.watched.get(&(network, node)).is_some_and(|it| it.path.opening == Opening::All)
+    }
+
+    pub(super) fn has_narrow(&self) -> bool {
+        self.watched.values().any(|it| matches!(it.fault, Some((Code::PathNarrow, ..))))
+    }
+
     /// Whether the last probe of a path to this host has failed.
     pub(crate) fn fails_to(&self, node: NodeId) -> bool {
         self.watched.iter().any(|((_, peer), it)| *peer == node && it.failures > 0)
@@ -255,14 +264,14 @@ impl Paths {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::fixture;
     use shoal_common::{assignment::ServiceAssignment, policy::Allowed, service::EndpointMode};
     use std::sync::Arc;
 
     /// Task 1 runs on this host, and each further endpoint is on a host of its own.
-    fn with_peers(peers: u64) -> Assignment {
+    pub(in crate::health) fn with_peers(peers: u64) -> Assignment {
         let mut assignment = fixture::assignment(1, &[1]);
         let rows = assignment.endpoints.get_mut(&fixture::NETWORK).unwrap();
         let own = EndpointAssignment { serving: true, ..(*rows[&WorkloadId(1)]).clone() };

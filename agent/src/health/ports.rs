@@ -11,11 +11,13 @@ use super::WorkloadCondition;
 
 /// Every host probes, so a host with tasks gets as many probes as the cluster has hosts. New ones are therefore sent only
 /// in every eighth round.
-const EVERY: usize = 8;
-/// How many ways are probed in one round.
-const WAYS: usize = 8;
+pub(super) const EVERY: usize = 8;
+/// How many probes one round has for ports and for [sizes](super::sizes) together.
+pub(super) const PROBES: usize = 8;
+/// How many of them may go to ports.
+const WAYS: usize = PROBES - 2;
 /// A port counts as dark after this many failed rounds in a row. A single probe may meet a task that is just ending.
-const FAILURES: u32 = 3;
+pub(super) const FAILURES: u32 = 3;
 
 /// The way of a service's connections from this host to another one, in one address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -27,11 +27,11 @@ use tokio::{
 
 use super::{
     listening, namespace, packet,
-    send::{Probe, burst, knock, knock_from},
+    send::{Probe, burst, knock, knock_from, sizes, sizes_at_port},
 };
 use crate::{
     Host, containers,
-    health::{BURST, Drops, HealthReport, Opening, Paths, Ports, Requests, WorkloadCondition},
+    health::{BURST, Drops, HealthReport, Opening, Paths, Ports, Requests, Sizes, Target, WorkloadCondition},
     network::progress::Converged,
 };
 
@@ -57,13 +57,16 @@ pub(crate) async fn run(
 ) {
     let (mut paths, mut upstream_failures, mut of_containers) = (Paths::default(), 0, Vec::new());
     let (mut ports, mut drops, mut requests) = (Ports::default(), Drops::default(), Requests::default());
+    let mut sizes = Sizes::default();
     // The random delay keeps hosts that start together from probing at the same moment.
     sleep(ROUND.mul_f64(rand::random())).await;
     for round in (0..CONTAINERS_EVERY).cycle() {
         let (next, assignment) = (Instant::now() + ROUND, host.assignment());
-        let chosen = {
+        let ways = ports.choose(&assignment);
+        let (chosen, in_turn) = {
             let converged = converged.borrow();
-            paths.choose(&assignment, |id| converged.wired.contains_key(&id))
+            let is_wired = |id| converged.wired.contains_key(&id);
+            (paths.choose(&assignment, is_wired), sizes.choose(&assignment, is_wired, &paths, ways.len()))
         };
         let host = &host;
         let probes = chosen.into_iter().map(|path| async move {
@@ -78,9 +81,11 @@ pub(crate) async fn run(
             let result = probe.send(&from).await;
             Some((path, result, burst(&from, path.to).await.unwrap_or(0)))
         });
-        let ways = ports.choose(&assignment).into_iter().map(|way| async move { (way, is_dark(way.to).await) });
-        let (results, dark, silent) =
-            tokio::join!(join_all(probes), join_all(ways), silent_upstream(host, &assignment));
+        let ways = ways.into_iter().map(|way| async move { (way, is_dark(way.to).await) });
+        let in_turn = in_turn.into_iter().map(|(path, to)| async move { Some((path, try_sizes(host, to).await?)) });
+        let (results, dark, passed, silent) =
+            tokio::join!(join_all(probes), join_all(ways), join_all(in_turn), silent_upstream(host, &assignment));
+        sizes.note(passed.into_iter().flatten());
         ports.note(&dark);
         paths.note(results.into_iter().flatten());
         if host.standing().unconnected_for(Duration::ZERO).is_some() {
@@ -97,6 +102,7 @@ pub(crate) async fn run(
         let unserved = proxy.borrow().problem.as_ref().map(|why| Condition::warning(Code::ProxyDown, why));
         conditions.extend(unserved.map(WorkloadCondition::of_host));
         conditions.extend(ports.conditions(|node| paths.fails_to(node)));
+        conditions.extend(sizes.condition(&paths));
         conditions.extend(of_containers.iter().cloned());
         conditions.extend(host.history().borrow().conditions.iter().cloned());
         conditions.truncate(MAX_CONDITIONS);
@@ -163,6 +169,14 @@ async fn count_drops(host: &Host, assignment: &Assignment, drops: &mut Drops) {
 async fn is_dark(to: SocketAddr) -> bool {
     let Ok(socket) = (if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }) else { return false };
     knock(socket, to).await.is_ok_and(|is_answered| !is_answered)
+}
+
+/// Returns the MTU of the path to a target, and the largest size that passes. `None` if this host cannot send there.
+async fn try_sizes(host: &Host, target: Target) -> Option<(u16, u16)> {
+    match target {
+        Target::Endpoint { from, to } => sizes(&namespace(host, Some(from)).ok()?, to).await.ok(),
+        Target::Port { to, room_bytes } => sizes_at_port(&namespace(host, None).ok()?, to, room_bytes).await.ok(),
+    }
 }
 
 /// Probes a path at the one port that a policy leaves open. That shows neither losses nor the size of packets.

@@ -2,7 +2,7 @@
 
 use shoal_common::port::Protocol;
 use socket2::SockFilter;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 
 /// How many source ports one trace has. The first of them is a multiple of this number.
 const PORTS: u16 = 32;
@@ -12,6 +12,8 @@ pub(super) const CAPTURED_BYTES: usize = 128;
 const ENCAPSULATION_BYTES: usize = 8 + 8 + 14;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
+const SYN: u8 = 0x02;
+const ACK: u8 = 0x10;
 
 /// A packet of a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,8 +58,6 @@ pub(super) fn traced(packet: &[u8], first_port: u16, vxlan_port: u16) -> Option<
 
 /// The ends of the connection that a packet opens. `None` for TCP without SYN, and for packets that have no ports.
 pub(crate) fn opening(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Protocol)> {
-    const SYN: u8 = 0x02;
-    const ACK: u8 = 0x10;
     let (protocol, to, rest) = ip(packet)?;
     let (from, is_later_fragment): (IpAddr, _) = match to {
         IpAddr::V4(_) => ((*packet[12..].first_chunk::<4>()?).into(), packet[6] & 0x1f != 0 || packet[7] != 0),
@@ -92,11 +92,8 @@ fn ip(packet: &[u8]) -> Option<(u8, IpAddr, &[u8])> {
 pub(super) fn echo(is_v4: bool, id: u16, bytes: u16) -> Vec<u8> {
     let (kind, header): (u16, u16) = if is_v4 { (8 << 8, 20) } else { (128 << 8, 40) };
     // The payload is zeros, which do not change the checksum (RFC 1071). For IPv6, the kernel writes the checksum.
-    let sum = [id, bytes].into_iter().fold(kind, |sum, word| {
-        let (sum, carry) = sum.overflowing_add(word);
-        sum + u16::from(carry)
-    });
-    let mut echo = [kind, if is_v4 { !sum } else { 0 }, id, bytes].map(u16::to_be_bytes).concat();
+    let mut echo =
+        [kind, if is_v4 { checksum([kind, id, bytes]) } else { 0 }, id, bytes].map(u16::to_be_bytes).concat();
     echo.resize(usize::from(bytes.saturating_sub(header)).max(echo.len()), 0);
     echo
 }
@@ -106,6 +103,51 @@ pub(super) fn echoed(is_v4: bool, id: u16, received: &[u8]) -> Option<u16> {
     let (kind, icmp) = if is_v4 { (0, ip(received)?.2) } else { (129, received) };
     let [found, _, _, _, a, b, c, d] = *icmp.first_chunk()?;
     (found == kind && [a, b] == id.to_be_bytes()).then(|| u16::from_be_bytes([c, d]))
+}
+
+/// Builds a TCP SYN with data, whose size with the IP header is `bytes`. That size is also its sequence number, which keeps
+/// all sizes within the window that connection tracking accepts.
+pub(super) fn syn(from: SocketAddrV4, to: SocketAddrV4, bytes: u16) -> Vec<u8> {
+    const HEADER_WORDS: u16 = 5;
+    let length = bytes.saturating_sub(20).max(HEADER_WORDS * 4);
+    let mut header = [from.port(), to.port(), 0, bytes, 0, 0, HEADER_WORDS << 12 | u16::from(SYN), u16::MAX, 0, 0];
+    let addresses = [from, to].map(|it| it.ip().octets());
+    let addresses = addresses.into_iter().flat_map(|[a, b, c, d]| [[a, b], [c, d]].map(u16::from_be_bytes));
+    header[8] = checksum(addresses.chain([TCP.into(), length]).chain(header));
+    let mut syn = header.map(u16::to_be_bytes).concat();
+    syn.resize(length.into(), 0);
+    syn
+}
+
+/// Returns the size of the [`syn`] from this port that an IP packet acknowledges.
+pub(super) fn acknowledged(port: u16, received: &[u8]) -> Option<u16> {
+    const RST: u8 = 0x04;
+    let [_, _, a, b, _, _, _, _, c, d, e, f, _, flags] = *ip(received)?.2.first_chunk()?;
+    let next = u32::from_be_bytes([c, d, e, f]).checked_sub(1)?;
+    // A reset acknowledges the data too, which is the size less 40 bytes of headers.
+    let bytes = if flags & RST == 0 { next } else { next / 2 + 20 };
+    u16::try_from(bytes).ok().filter(|_| [a, b] == port.to_be_bytes() && flags & ACK != 0)
+}
+
+/// Builds a classic BPF program that passes only IPv4 packets to this port. The answers to a busy proxy would fill the socket.
+pub(super) fn to_port(port: u16) -> [SockFilter; 5] {
+    // BPF_LDX|BPF_B|BPF_MSH, BPF_LD|BPF_H|BPF_IND, BPF_JMP|BPF_JEQ|BPF_K and BPF_RET|BPF_K of linux/bpf_common.h.
+    let [skip_header, load, equals, done] = [0xb1, 0x48, 0x15, 0x06];
+    [
+        SockFilter::new(skip_header, 0, 0, 0),
+        SockFilter::new(load, 0, 0, 2),
+        SockFilter::new(equals, 0, 1, port.into()),
+        SockFilter::new(done, 0, 0, CAPTURED_BYTES as u32),
+        SockFilter::new(done, 0, 0, 0),
+    ]
+}
+
+/// The internet checksum (RFC 1071).
+fn checksum(words: impl IntoIterator<Item = u16>) -> u16 {
+    !words.into_iter().fold(0, |sum: u16, word| {
+        let (sum, carry) = sum.overflowing_add(word);
+        sum + u16::from(carry)
+    })
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::{
     collections::BTreeSet,
     io::{self, Read as _},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4},
     time::Duration,
 };
 use tokio::{
@@ -30,7 +30,7 @@ const KNOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const SMALL_BYTES: u16 = 84;
 /// The largest ping that is sent. The MTU of loopback is larger than an IP packet can be.
 const MAX_BYTES: u16 = 65_000;
-/// How many ICMP messages are read at a time. The socket also gets the container's own ICMP traffic from the probed address.
+/// How many packets are read at a time. A socket for pings also gets the container's own ICMP traffic from the probed address.
 const READS: usize = 256;
 
 #[derive(Debug, Clone, Copy)]
@@ -110,8 +110,11 @@ pub(crate) async fn burst(from: &NetNs, to: IpAddr) -> io::Result<u16> {
     for bytes in SMALL_BYTES..SMALL_BYTES + BURST {
         socket.send(&packet::echo(to.is_ipv4(), id, bytes))?;
     }
-    let is_last = |bytes| answered.insert(bytes) && answered.len() >= BURST.into();
-    read_answers(&socket, (to.is_ipv4(), id), BURST_TIMEOUT, is_last).await;
+    let is_last = |got: &[u8]| {
+        packet::echoed(to.is_ipv4(), id, got)
+            .is_some_and(|bytes| answered.insert(bytes) && answered.len() >= BURST.into())
+    };
+    read_answers(&socket, BURST_TIMEOUT, is_last).await;
     Ok(u16::try_from(answered.len()).unwrap_or(BURST))
 }
 
@@ -121,20 +124,15 @@ async fn ping_socket(from: &NetNs, to: IpAddr) -> io::Result<Socket> {
     socket.connect(&at.into()).map(|()| socket)
 }
 
-/// Passes the size of each answered ping to `is_last`, until that returns true or the time is up.
-async fn read_answers(
-    mut socket: &Socket,
-    (is_v4, id): (bool, u16),
-    wait: Duration,
-    mut is_last: impl FnMut(u16) -> bool,
-) {
+/// Passes each received packet to `is_last`, until that returns true or the time is up.
+async fn read_answers(mut socket: &Socket, wait: Duration, mut is_last: impl FnMut(&[u8]) -> bool) {
     let (end, mut pause, mut buffer) = (Instant::now() + wait, Duration::from_millis(1), [0; packet::CAPTURED_BYTES]);
     loop {
         // Read once more after the deadline, so that a busy daemon misses no answer.
         let is_over = Instant::now() >= end;
         for _ in 0..READS {
             match socket.read(&mut buffer) {
-                Ok(length) if packet::echoed(is_v4, id, &buffer[..length]).is_some_and(&mut is_last) => return,
+                Ok(length) if is_last(&buffer[..length]) => return,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Ok(_) | Err(_) => {}
             }
@@ -149,26 +147,57 @@ async fn read_answers(
 
 /// Returns the MTU of the route, and the size of the largest ping that came back. If a router reports that the first
 /// attempt is too large, the kernel fragments the second one, so such a path counts as working.
-async fn sizes(from: &NetNs, to: IpAddr) -> io::Result<(u16, u16)> {
+pub(crate) async fn sizes(from: &NetNs, to: IpAddr) -> io::Result<(u16, u16)> {
     let (is_v4, id, socket) = (to.is_ipv4(), rand::random(), ping_socket(from, to).await?);
     let mtu = if is_v4 { rustix::net::sockopt::ip_mtu(&socket) } else { rustix::net::sockopt::ipv6_mtu(&socket) }?;
+    Ok(largest(&socket, mtu, |bytes| packet::echo(is_v4, id, bytes), |got| packet::echoed(is_v4, id, got)).await)
+}
+
+/// Like [`sizes`], for the routing mesh, which carries no pings. The packets are SYNs with data. The server's kernel ignores
+/// the data and answers, and this host's kernel resets the handshake, so the server's program sees nothing.
+pub(crate) async fn sizes_at_port(from: &NetNs, to: SocketAddr, room_bytes: u32) -> io::Result<(u16, u16)> {
+    let socket = from.socket(Domain::IPV4, Type::RAW, Some(Protocol::TCP)).await?;
+    // No connection can take the source port while this socket has it.
+    let reserved = from.socket(Domain::IPV4, Type::STREAM, None).await?;
+    reserved.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into())?;
+    let port = reserved.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidData)?.port();
+    socket.attach_filter(&packet::to_port(port))?;
+    // The task's network may have a smaller MTU than the mesh. That is no fault, so its host may fragment the packets.
+    rustix::net::sockopt::set_ip_mtu_discover(&socket, rustix::net::sockopt::Ipv4PathMtuDiscovery::DONT)?;
+    socket.connect(&SocketAddr::new(to.ip(), 0).into())?;
+    let (Some(own), SocketAddr::V4(to)) = (socket.local_addr()?.as_socket_ipv4(), to) else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
+    let (own, mtu) = (SocketAddrV4::new(*own.ip(), port), rustix::net::sockopt::ip_mtu(&socket)?.min(room_bytes));
+    Ok(largest(&socket, mtu, |bytes| packet::syn(own, to, bytes), |got| packet::acknowledged(port, got)).await)
+}
+
+/// Sends a packet of the MTU's size, and smaller ones if that gets no answer. Returns the MTU and the largest size that got one.
+async fn largest(
+    socket: &Socket,
+    mtu: u32,
+    of_size: impl Fn(u16) -> Vec<u8>,
+    answered: impl Fn(&[u8]) -> Option<u16>,
+) -> (u16, u16) {
     let mtu = u16::try_from(mtu).unwrap_or(u16::MAX).min(MAX_BYTES);
     let below = (0..=20).map(|step| mtu.saturating_sub(step * 10)).chain([1450, 1400, 1350, 1300, 1200, 1000, 576]);
-    let ladder = below.filter(|bytes| (SMALL_BYTES..=mtu).contains(bytes)).chain([SMALL_BYTES]).collect();
+    let ladder: BTreeSet<u16> =
+        below.filter(|bytes| (SMALL_BYTES..=mtu).contains(bytes)).chain([SMALL_BYTES]).collect();
     let mut largest = 0;
-    for (sizes, wait) in [vec![mtu], ladder].into_iter().zip(PING_TIMEOUT) {
-        for bytes in sizes {
+    for (sizes, wait) in [[mtu].into(), ladder].into_iter().zip(PING_TIMEOUT) {
+        // The largest comes first, because a server answers only the first SYN that arrives from a port.
+        for bytes in sizes.into_iter().rev() {
             // A packet that cannot be sent counts as lost.
-            let _ = socket.send(&packet::echo(is_v4, id, bytes));
+            let _ = socket.send(&of_size(bytes));
         }
-        let is_last = |bytes| {
-            largest = largest.max(bytes);
+        let is_last = |got: &[u8]| {
+            largest = largest.max(answered(got).unwrap_or(0));
             largest >= mtu
         };
-        read_answers(&socket, (is_v4, id), wait, is_last).await;
+        read_answers(socket, wait, is_last).await;
         if largest >= mtu {
-            return Ok((mtu, mtu));
+            return (mtu, mtu);
         }
     }
-    Ok((mtu, largest))
+    (mtu, largest)
 }
