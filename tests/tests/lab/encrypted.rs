@@ -53,6 +53,9 @@ fn what_hosts_send_one_another_is_encrypted_and_outlives_their_keys() -> anyhow:
         let ported = "service create -d --replicas 0 --name ported --network green -p 8081:80 page";
         let said = lab.shoal("m1", ported.split(' '))?;
         ensure!(said.status.success() && !said.stderr.contains("in clear"), "{said}");
+        ensure!(!said.stderr.contains("unencrypted"), "{said}");
+        let said = lab.shoal("m1", "service create -d --replicas 0 --name bare -p 8082:80 page".split(' '))?;
+        ensure!(said.status.success() && said.stderr.contains("--network-add NETWORK bare"), "{said}");
         keeps_packets_while_keys_turn(lab)?;
         outlives_the_daemon_and_its_rules(lab)?;
         for host in HOSTS {

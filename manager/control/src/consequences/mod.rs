@@ -2,6 +2,7 @@
 //! on which command has made the change.
 
 mod addresses;
+mod mesh;
 pub(crate) mod networks;
 mod schedules;
 mod split;
@@ -33,6 +34,7 @@ impl Consequences {
             split::check(old, new, after, &mut found);
             addresses::check(old, new, [before, after], &mut found);
             found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
+            found.warnings.extend(mesh::in_clear(old.map(|it| &it.spec), &new.spec, after));
             found.warnings.extend(fits_nowhere(old, new, after));
             found.warnings.extend(freezes_with_a_manager(old, new, after));
             let earlier = old.or_else(|| renamed(new, before));
