@@ -126,6 +126,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             trust: Default::default(),
             reports_mounts: false,
             out_of_reach: Default::default(),
+            barriers: Default::default(),
             cut_off: Default::default(),
             keeps_logs: Default::default(),
             timeline: None,

@@ -153,6 +153,9 @@ pub struct NodeAssignment {
     /// The subnets of the overlays with host access on which this host has no address, and to which it has no other way.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub out_of_reach: BTreeSet<IpNet>,
+    /// The subnets of the overlays with host access that must not take this host's default route.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub barriers: BTreeSet<IpNet>,
     /// The timeline of the assignment's generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeline: Option<Timeline>,

@@ -140,6 +140,7 @@ impl Level {
     pub const AVOIDS_SURROUNDINGS: Self = Self(8);
     pub const CHANGES_NETWORKS: Self = Self(8);
     pub const KEEPS_ADDRESSES: Self = Self(8);
+    pub const HAS_BARRIERS: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -30,6 +30,7 @@ fn node() -> NodeAssignment {
         trust: Default::default(),
         reports_mounts: false,
         out_of_reach: Default::default(),
+        barriers: Default::default(),
         cut_off: Default::default(),
         keeps_logs: Default::default(),
         timeline: None,

@@ -318,7 +318,7 @@ impl State {
         if old.map(|n| (n.role, for_templates(before, n))) != new.map(|n| (n.role, for_templates(self, n))) {
             touched.nodes.insert(id);
         }
-        if before.out_of_reach(id) != self.out_of_reach(id) {
+        if before.out_of_reach(id) != self.out_of_reach(id) || before.barriers(id) != self.barriers(id) {
             touched.nodes.insert(id);
         }
         if old.map(|n| self.is_proxy_host(n)) != new.map(|n| self.is_proxy_host(n)) && self.has_routes() {
@@ -390,7 +390,7 @@ impl State {
 /// The part of a network that assignments contain, which excludes the addresses in use.
 fn shown(network: &Network) -> impl PartialEq {
     let subnets: Vec<&Subnet> = network.subnets().collect();
-    (&network.spec, network.vni, subnets)
+    (&network.spec, network.vni, network.has_barrier, subnets)
 }
 
 /// The old and the new value of a row, as far as they exist.

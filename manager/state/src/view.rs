@@ -174,6 +174,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             reports_mounts: state.level >= shoal_common::Level::KNOWS_MOUNTS,
             given_up: state.given_up_on(node),
             out_of_reach: state.out_of_reach(node),
+            barriers: state.barriers(node),
             timeline: cluster.timelines.last(),
             cut_off: visible.cut_off.iter().copied().collect(),
             keeps_logs: state.log_hosts.services_on(node),

@@ -44,6 +44,7 @@ pub(super) fn host() -> Assignment {
         trust: Default::default(),
         reports_mounts: false,
         out_of_reach: Default::default(),
+        barriers: Default::default(),
         cut_off: Default::default(),
         keeps_logs: Default::default(),
         timeline: None,

@@ -83,7 +83,7 @@ fn barriers(cx: &Context<'_>) -> impl Iterator<Item = Routing> {
     let blocks = nft::Ip::BOTH.map(|ip| mesh::block(ip, false));
     // A barrier would hide the other hosts from a host whose own network uses the block.
     let needed = blocks.into_iter().filter(|block| cx.node.mesh.is_some() && !block.contains(&cx.local_address()));
-    needed.map(Routing::Blackhole)
+    needed.map(Routing::Blackhole).chain(cx.node.barriers.iter().copied().map(Routing::Unreachable))
 }
 
 /// A host that has an address on an overlay gets its link there only with the first container that is wired.

@@ -73,7 +73,8 @@ impl State {
             cluster.keys = KeyTurn { turn: Turn(1), since: entry.at };
         }
         let id = NetworkId(self.next_id());
-        let network = Network { id, spec, vni, pools, created: entry.at };
+        let has_barrier = spec.host_access && self.level >= shoal_common::Level::HAS_BARRIERS;
+        let network = Network { id, spec, vni, pools, created: entry.at, has_barrier };
         self.check_host_access(&network)?;
         self.networks.insert(id, network);
         Ok(Reply::Network(id))

@@ -20,6 +20,10 @@ pub struct Network {
     /// The subnets, IPv4 first, with the addresses that are in use.
     pub pools: Vec<Pool>,
     pub created: Timestamp,
+    /// Whether hosts keep its subnets off their default routes. That could hide a real machine, so no upgrade sets it: it
+    /// begins when host access is switched on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_barrier: bool,
 }
 
 impl Network {

@@ -72,6 +72,23 @@ fn a_host_without_any_way_knows_the_subnet() {
 }
 
 #[test]
+fn only_host_access_that_is_new_keeps_its_subnet_off_the_default_route() {
+    let (mut w, blue) = world("10.20.0.0/24");
+    let counts = |w: &World| [1, 2, 3].map(|n| assignment(&w.state, NodeId(n)).unwrap().node.unwrap().barriers.len());
+    w.state.level = Level::HAS_BARRIERS;
+    w.apply(Command::SetHostAccess { network: blue, is_on: true }).unwrap();
+    assert_eq!(counts(&w), [0, 0, 0]);
+    for is_on in [false, true] {
+        w.apply(Command::SetHostAccess { network: blue, is_on }).unwrap();
+    }
+    start(&mut w, 3, blue);
+    assert_eq!(counts(&w), [1, 1, 1]);
+    route(&mut w, &["10.20.0.0/16"]);
+    w.network(spec("red", "10.21.0.0/24"));
+    assert_eq!(counts(&w), [2, 1, 2]);
+}
+
+#[test]
 fn a_host_waits_for_a_free_address_and_for_the_end_of_an_overlapping_route() {
     let (mut w, blue) = world("10.20.0.0/29");
     let [first, ..] = [3, 3, 3, 2].map(|node| start(&mut w, node, blue));

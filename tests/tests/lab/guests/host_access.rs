@@ -50,11 +50,15 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
                 &format!("was=$({count}); curl -s -m 0.3 http://{place} || true; [ \"$was\" != \"$({count})\" ]"),
             )
         };
-        leaves(&web)?;
-        eventually("nothing translated leaves", SETTLE_TIMEOUT, || {
-            ensure!(leaves("172.31.0.11:81").is_err());
+        eventually("nothing leaves for the overlay", SETTLE_TIMEOUT, || {
+            ensure!(leaves(&web).is_err() && leaves("172.31.0.11:81").is_err());
             Ok(())
         })?;
+        // A route of the host's own wins, and then only what another program has translated is dropped.
+        sh(lab, "w1", &format!("ip route add {web} via 172.31.0.1"))?;
+        leaves(&web)?;
+        ensure!(leaves("172.31.0.11:81").is_err());
+        sh(lab, "w1", &format!("ip route del {web}"))?;
         sh(lab, "w1", "ip route del 10.0.0.0/7; nft delete table ip misled")?;
 
         w1.create("pod")?;

@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use shoal_common::{
-    Invalid, NetworkId, NodeId, WorkloadId,
+    Invalid, Level, NetworkId, NodeId, WorkloadId,
     assignment::EndpointAssignment,
     container::Attachment,
     network::{Driver, TRANSIT_POOLS},
@@ -26,6 +26,7 @@ impl State {
         let mut network = self.network(id)?.clone();
         if network.spec.host_access != is_on {
             network.spec.host_access = is_on;
+            network.has_barrier = is_on && self.level >= Level::HAS_BARRIERS;
             self.check_host_access(&network)?;
             self.networks.insert(id, network);
         }
@@ -153,6 +154,19 @@ impl State {
                 && self.nodes.get(&node).is_some_and(|node| self.other_way(network, node).is_none())
         };
         self.networks.with(NetworkKey::HostAccess).filter(lacks).flat_map(Network::subnets).map(|it| it.net).collect()
+    }
+
+    /// The subnets that must not take the host's default route, whether or not it has an address there.
+    pub(crate) fn barriers(&self, node: NodeId) -> BTreeSet<IpNet> {
+        let is_barred = |network: &&Network| {
+            network.has_barrier && self.nodes.get(&node).is_some_and(|node| self.other_way(network, node).is_none())
+        };
+        self.networks
+            .with(NetworkKey::HostAccess)
+            .filter(is_barred)
+            .flat_map(Network::subnets)
+            .map(|it| it.net)
+            .collect()
     }
 
     /// The hosts that should have an endpoint on the network and have none, each with the reason.
