@@ -226,6 +226,11 @@ codes! {
     TaskGivenUp: Error,
         "A task has ended, and the restart policy of its service allows no further attempt. Its slot stays empty.",
         "read 'shoal service logs NAME', remove the cause, then start again: shoal service update --force NAME";
+    AddressNotFixed: Note,
+        "A service has an automatic address in place of the fixed one that its file names. That one was taken or unsuitable, or \
+         the task that had it may still run on a silent host.",
+        "after a failover, the next task gets it once that host has returned or was removed: shoal service update --force NAME; \
+         otherwise remove the service, and create it again";
     TaskCompleted: Note,
         "A replica of a service that 'shoal up' has deployed has ended with exit code 0, and is not started again.",
         "if it should run for ever, give it 'restart: always' in its Compose file, and run 'shoal up'";

@@ -1,7 +1,7 @@
 //! Says what has become of the addresses that a user has fixed.
 
 use shoal_common::{Invalid, service::NetworkAttachment};
-use shoal_state::{Service, State, Unmet};
+use shoal_state::{Service, State};
 use std::net::IpAddr;
 
 use super::Consequences;
@@ -19,13 +19,10 @@ pub(super) fn check(old: Option<&Service>, new: &Service, [before, after]: [&Sta
                 None if new.vips.contains_key(id) => found.warnings.push(fixes_vip(new, network.as_str(), ip)),
                 None => {}
                 Some(unmet) if fixed.is_required && was_unmet != Some(true) => {
-                    let why = format!("{name} cannot have this address on network {network}: {}", reason(new, &unmet));
+                    let why = format!("{name} cannot have this address on network {network}: {}", unmet.reason(name));
                     found.refusals.push(Invalid::because(if ip.is_ipv4() { "ip" } else { "ip6" }, ip, why));
                 }
-                Some(unmet) => found.warnings.push(format!(
-                    "{name} has an automatic address on network {network}, and not {ip}: {}",
-                    reason(new, &unmet)
-                )),
+                Some(unmet) => found.warnings.push(unmet.described(name, network, ip)),
             }
         }
     }
@@ -38,19 +35,4 @@ fn fixes_vip(service: &Service, network: &str, ip: IpAddr) -> String {
          is dnsrr",
         service.spec.name
     )
-}
-
-fn reason(service: &Service, unmet: &Unmet) -> String {
-    match unmet {
-        Unmet::SeveralTasks => {
-            "without a virtual IP, that needs one replica, and the order stop-first for updates and rollbacks"
-                .to_owned()
-        }
-        Unmet::Unsuitable(why) => why.clone(),
-        Unmet::Taken(holder) => format!("it is in use by {holder}"),
-        Unmet::HasAnother => format!(
-            "a service keeps the address that it has; 'shoal down' or 'shoal service rm {}' gives that up",
-            service.spec.name
-        ),
-    }
 }

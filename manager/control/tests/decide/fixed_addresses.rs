@@ -2,12 +2,13 @@
 
 use shoal_common::{
     ServiceId,
+    lan::LanReport,
     network::{Driver, MacvlanOptions},
     node::{Availability, Liveness},
     service::{EndpointMode, FixedAddresses, Mode, NetworkAttachment, ServiceSpec, UpdateOrder},
     task::TaskState,
 };
-use shoal_state::{Command, StackNetwork, StackService, StackSpec};
+use shoal_state::{Command, StackNetwork, StackService, StackSpec, Unmet};
 use std::net::Ipv4Addr;
 
 use crate::{
@@ -85,6 +86,46 @@ fn a_deploy_takes_fixed_addresses_before_automatic_ones() {
     lab.settle_in_time();
     assert_eq!((vip(&lab, "dns"), address(&lab, "db")), (FIXED, Some(own)));
     assert_eq!(change(&mut lab, command).unwrap(), "");
+}
+
+#[test]
+fn a_renamed_service_keeps_its_fixed_address() {
+    for endpoint_mode in [EndpointMode::Vip, EndpointMode::DnsRr] {
+        let (mut lab, blue) = lab(Driver::Overlay);
+        for name in ["old", "new"] {
+            let services = vec![StackService {
+                spec: ServiceSpec { endpoint_mode, ..spec(name, 1) },
+                networks: vec![(StackNetwork::Existing(blue.network), vec![])],
+                fixed: [(0, fixed(FIXED, false))].into(),
+                after: vec![],
+            }];
+            let spec = Box::new(StackSpec { services, ..StackSpec::default() });
+            let command =
+                Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None, commit: None };
+            let said = change(&mut lab, command).unwrap();
+            assert!(!said.contains("automatic"), "{said}");
+            lab.settle_in_time();
+            let own = address(&lab, name).unwrap();
+            assert_eq!(if endpoint_mode == EndpointMode::Vip { vip(&lab, name) } else { own }, FIXED);
+        }
+    }
+}
+
+#[test]
+fn the_next_task_tries_a_fixed_address_for_which_another_machine_has_answered() {
+    let [_, macvlan] = drivers();
+    let (mut lab, blue) = lab(macvlan);
+    let spec = service("db", &blue, EndpointMode::DnsRr, fixed(FIXED, false));
+    lab.propose(Command::CreateService { spec: Box::new(spec) }).unwrap();
+    lab.lead();
+    let (db, task) = (id(&lab, "db"), first(&lab, id(&lab, "db")));
+    let report = LanReport { released: [].into(), answered: [(task.id, FIXED.into())].into() };
+    lab.propose(Command::ReportLan { node: task.node.unwrap(), report }).unwrap();
+    lab.settle_in_time();
+    assert!(address(&lab, "db").is_some_and(|automatic| automatic != FIXED));
+    lab.update(db, |spec| spec.forced += 1);
+    lab.settle_in_time();
+    assert_eq!(address(&lab, "db"), Some(FIXED));
 }
 
 #[test]
@@ -170,7 +211,9 @@ fn a_silent_host_keeps_a_fixed_address_and_only_a_required_one_is_waited_for() {
             assert!(address(&lab, "db").is_some_and(|automatic| automatic != FIXED));
             lab.liveness(node.0, Liveness::Ready);
             lab.settle_in_time();
-            lab.update(db, |spec| spec.forced += 1);
+            assert_eq!(lab.state.unmet_address(lab.service(db), blue.network, FIXED.into()), Some(Unmet::ForNextTask));
+            let forced = ServiceSpec { forced: 1, ..lab.service(db).spec.clone() };
+            assert_eq!(deploy(&mut lab, &forced).unwrap(), "");
         }
         lab.settle_in_time();
         assert_eq!(address(&lab, "db"), Some(FIXED), "{is_required}");

@@ -75,7 +75,7 @@ impl State {
             note("service", old.spec.name.to_string(), Did::Removed);
         }
         for service in spec.services.iter().filter(|it| !it.fixed.is_empty()) {
-            self.attachments(service)?.into_iter().for_each(|it| self.spare(it.network, it.fixed));
+            self.attached(service)?.networks.into_iter().for_each(|it| self.spare(it.network, it.fixed));
         }
         for service in &spec.services {
             let inheritance = inheritances.iter().find(|it| it.heir == service.spec.name);
@@ -270,7 +270,8 @@ impl State {
         }
     }
 
-    fn attachments(&self, service: &StackService) -> Result<Vec<NetworkAttachment>, Rejection> {
+    /// The spec of a stack's service, with its networks.
+    fn attached(&self, service: &StackService) -> Result<ServiceSpec, Rejection> {
         let attachment = |(nth, (network, aliases)): (usize, &(StackNetwork, Vec<Alias>))| {
             let network = match network {
                 StackNetwork::Existing(id) => *id,
@@ -279,14 +280,15 @@ impl State {
                 }
             };
             let fixed = service.fixed.get(&nth).copied().unwrap_or_default();
-            Ok(NetworkAttachment { network, aliases: aliases.clone(), fixed })
+            Ok::<_, Rejection>(NetworkAttachment { network, aliases: aliases.clone(), fixed })
         };
-        service.networks.iter().enumerate().map(attachment).collect()
+        let mut spec = service.spec.clone();
+        spec.networks.extend(service.networks.iter().enumerate().map(attachment).collect::<Result<Vec<_>, _>>()?);
+        Ok(spec)
     }
 
     fn deploy_service(&mut self, entry: Entry, wanted: &StackService) -> Result<(ServiceId, Did), Rejection> {
-        let mut spec = wanted.spec.clone();
-        spec.networks.extend(self.attachments(wanted)?);
+        let spec = self.attached(wanted)?;
         let there = self.services.named(spec.name.as_str());
         let (done, did) = match there.map(|service| (service.id, service.version, service.spec.clone())) {
             None => (self.create_service(entry, &spec)?, Did::Created),

@@ -189,9 +189,13 @@ impl State {
         if let Some(ip) = taken {
             return Err(Rejection::AddressTaken { address: ip.to_string(), holder: self.holder_of(id, ip) });
         }
+        self.count_holder(id, holder);
+        Ok((v4, v6))
+    }
+
+    pub(super) fn count_holder(&mut self, id: NetworkId, holder: &str) {
         let places = self.holders.get(&(id, holder.to_owned())).copied().unwrap_or(0);
         self.holders.insert((id, holder.to_owned()), places + 1);
-        Ok((v4, v6))
     }
 
     /// Takes the `wanted` addresses from idle slots, and one address of each other subnet that is full.
@@ -258,6 +262,10 @@ impl State {
             let was_used = network.pools.iter_mut().any(|pool| pool.release(ip));
             assert!(was_used, "address {ip} of {holder} was in use on {id}");
         }
+        self.uncount_holder(id, holder);
+    }
+
+    pub(super) fn uncount_holder(&mut self, id: NetworkId, holder: &str) {
         let key = (id, holder.to_owned());
         match self.holders.get(&key).copied() {
             Some(places) if places > 1 => drop(self.holders.insert(key, places - 1)),

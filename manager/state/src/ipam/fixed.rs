@@ -5,7 +5,7 @@
 //! last task may still run on another host, the next one gets automatic addresses, or waits if the fixed ones are required.
 
 use shoal_common::{
-    NetworkId, Timestamp,
+    Name, NetworkId, Timestamp,
     network::Driver,
     service::{EndpointMode, FixedAddresses, Mode, ServiceSpec, UpdateOrder},
     task::Slot,
@@ -29,6 +29,33 @@ pub enum Unmet {
     Taken(String),
     /// The service had another address before the spec named this one, or while this one was taken.
     HasAnother,
+    /// It is free and reserved, but the present task has started without it.
+    ForNextTask,
+}
+
+impl Unmet {
+    /// The reason in words, with the way out if there is one.
+    pub fn reason(&self, service: &Name) -> String {
+        match self {
+            Self::SeveralTasks => {
+                "without a virtual IP, that needs one replica, and the order stop-first for updates and rollbacks"
+                    .to_owned()
+            }
+            Self::Unsuitable(why) => why.clone(),
+            Self::Taken(holder) => format!("it is in use by {holder}"),
+            Self::HasAnother => format!(
+                "a service keeps the address that it has; 'shoal down' or 'shoal service rm {service}' gives that up"
+            ),
+            Self::ForNextTask => {
+                format!("it was in use when the task started; 'shoal service update --force {service}' tries again")
+            }
+        }
+    }
+
+    /// The whole message for a service that works without the address.
+    pub fn described(&self, service: &Name, network: &Name, ip: IpAddr) -> String {
+        format!("{service} has an automatic address on network {network}, and not {ip}: {}", self.reason(service))
+    }
 }
 
 /// Whether the service never has two tasks that should run.
@@ -66,11 +93,12 @@ impl State {
         all.find(|(_, it)| it.addresses().any(|ip| fixed.contains(ip))).map(|(key, it)| (key, *it))
     }
 
-    /// The task that has this address, if it is of this service or of a removed one with its name.
+    /// The task that has this address, if it is of this service or of a removed one whose place it has taken.
     fn task_with_address(&self, service: &Service, network: NetworkId, ip: IpAddr) -> Option<&Task> {
         let has_it =
             |task: &&Task| task.endpoints.iter().any(|it| it.network == network && it.addresses().any(|own| own == ip));
-        self.tasks_of_network(network).filter(|task| task.service_name == service.spec.name).find(has_it)
+        let is_own = |task: &&Task| task.service_name == service.spec.name || service.replaces.contains(&task.service);
+        self.tasks_of_network(network).filter(is_own).find(has_it)
     }
 
     /// Refuses automatic addresses for a task whose service requires its fixed ones. The caller has found that they do not pass to it.
@@ -157,15 +185,20 @@ impl State {
 
     /// Why the service does not have this fixed address. `None` if it has it.
     pub fn unmet_address(&self, service: &Service, network: NetworkId, ip: IpAddr) -> Option<Unmet> {
+        let held_outside = || self.holder_outside_pool(network, ip).map(Unmet::Taken);
         let has_it = match service.vips.get(&network) {
             Some(vip) => vip.addresses().any(|own| own == ip),
             None if !has_one_task(&service.spec) => return Some(Unmet::SeveralTasks),
-            None => {
-                self.fixed_reservation(service, network).is_some_and(|(_, it)| it.addresses().any(|own| own == ip))
-                    || self.task_with_address(service, network, ip).is_some()
+            None if self
+                .fixed_reservation(service, network)
+                .is_some_and(|(_, it)| it.addresses().any(|own| own == ip)) =>
+            {
+                let stays = |task: &Task| task.is_live() && task.spec_version == service.spec_version;
+                let runs_without = self.tasks_of_service(service.id).any(|task| stays(task) && task.node.is_some());
+                return runs_without.then(|| held_outside().unwrap_or(Unmet::ForNextTask));
             }
+            None => self.task_with_address(service, network, ip).is_some(),
         };
-        let is_held = || self.holder_outside_pool(network, ip).map(Unmet::Taken);
-        (!has_it).then(|| self.obstacle(network, ip).or_else(is_held).unwrap_or(Unmet::HasAnother))
+        (!has_it).then(|| self.obstacle(network, ip).or_else(held_outside).unwrap_or(Unmet::HasAnother))
     }
 }

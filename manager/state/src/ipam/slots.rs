@@ -136,9 +136,11 @@ impl State {
         let (network, since) = (endpoint.network, task.status.since);
         let host = task.node.filter(|node| self.nodes.get(node).is_some_and(|it| !it.left));
         let is_given_up = task.status.state == TaskState::Orphaned && host.is_some();
-        // Fixed addresses also pass to a service that was removed and created again.
-        let service = self.services.named(task.service_name.as_str()).filter(|it| it.attachment(network).is_some());
-        let heir = service.filter(|service| {
+        // Fixed addresses also pass to a service that was removed and created again, also under another name.
+        let replacing = self.removed.get(&task.service).into_iter().flat_map(|_| self.services.values());
+        let replacing = replacing.filter(|it| it.replaces.contains(&task.service));
+        let services = self.services.named(task.service_name.as_str()).into_iter().chain(replacing);
+        let heir = services.filter(|it| it.attachment(network).is_some()).find(|service| {
             self.is_fixed(service, network, endpoint.addresses())
                 || (service.id == task.service
                     && !is_given_up
@@ -147,8 +149,10 @@ impl State {
                     && self.endpoints_of_slot(service, task.slot, network).all(|other| other == task.id))
         });
         let key = heir.map(|service| (network, service.id, task.slot));
-        if let Some(key) = key {
-            self.end_reservation(key, &task.service_name);
+        if let Some((key, name)) = key.zip(heir.map(|service| service.spec.name.clone())) {
+            self.end_reservation(key, &name);
+            self.uncount_holder(network, &holder(&task.service_name));
+            self.count_holder(network, &holder(&name));
             let reserved = Reservation { v4: endpoint.v4, v6: endpoint.v6, task: Some(task.id), since };
             self.reservations.slots.insert(key, reserved);
         }

@@ -24,7 +24,7 @@ enum Likeness {
     StorageAndCommand,
     StorageAndImage,
     Storage,
-    Port,
+    PortOrAddress,
     Image,
 }
 
@@ -35,10 +35,10 @@ impl State {
         let pairs = Vec::from_iter(pairs.filter_map(|(new, old)| Some((new, old, self.likeness(new, old)?))));
         let takeover = |&(new, old, likeness): &(&'a ServiceSpec, &'a Service, Likeness)| {
             let rivals = pairs.iter().filter(|it| (it.0.name == new.name || it.1.id == old.id) && it.2 <= likeness);
-            // Another program may get a port, and has no use for the data.
+            // Another program may get a port or an address, and has no use for the data.
             let is_rename = rivals.count() == 1
                 && new.job.is_some() == old.spec.job.is_some()
-                && (likeness != Likeness::Port || is_same_program(new, &old.spec));
+                && (likeness != Likeness::PortOrAddress || is_same_program(new, &old.spec));
             (is_rename || likeness != Likeness::Image).then_some(Takeover { new, old, is_rename })
         };
         pairs.iter().filter_map(takeover).collect()
@@ -73,8 +73,8 @@ impl State {
                 (true, false) => Likeness::StorageAndImage,
                 (false, _) => Likeness::Storage,
             })
-        } else if new.publish.iter().any(|a| old.publish.iter().any(|b| clash(a, b))) {
-            Some(Likeness::Port)
+        } else if new.publish.iter().any(|a| old.publish.iter().any(|b| clash(a, b))) || fixes_same_address(new, old) {
+            Some(Likeness::PortOrAddress)
         } else {
             // Only volumes without a name are left. A service without data serves on until the new one runs.
             let names_storage = written(new).chain(written(old)).next().is_some();
@@ -120,6 +120,13 @@ impl State {
             }
         })
     }
+}
+
+fn fixes_same_address(a: &ServiceSpec, b: &ServiceSpec) -> bool {
+    a.networks.iter().any(|own| {
+        let mut others = b.networks.iter().filter(|other| other.network == own.network);
+        others.any(|other| own.fixed.addresses().any(|ip| other.fixed.contains(ip)))
+    })
 }
 
 /// A volume or a directory to which the tasks of both specs write.

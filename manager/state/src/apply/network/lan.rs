@@ -157,6 +157,11 @@ impl State {
             None => &mut Arc::make_mut(self.containers.get_mut(&id)?).endpoints,
         };
         *endpoints.iter_mut().find(|it| **it == before)? = endpoint;
+        // The other machine may go away, so a later task tries a fixed address again.
+        let service = self.services.get(&self.tasks.get(&id)?.service)?;
+        if self.is_fixed(service, before.network, [old].into_iter()) {
+            self.reserve_fixed(before.network, &service.clone(), now);
+        }
         Some(())
     }
 }

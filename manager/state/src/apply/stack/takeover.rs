@@ -34,7 +34,10 @@ impl State {
     ) -> Result<Vec<Inheritance>, Rejection> {
         let was = self.clone();
         let wanted = || spec.services.iter().map(|service| &service.spec);
-        let new = Vec::from_iter(wanted().filter(|spec| was.services.named(spec.name.as_str()).is_none()));
+        let new = spec.services.iter().filter(|it| was.services.named(it.spec.name.as_str()).is_none());
+        // A network that does not exist is refused later, when the service is deployed.
+        let new = Vec::from_iter(new.map(|it| was.attached(it).unwrap_or_else(|_| it.spec.clone())));
+        let new = Vec::from_iter(&new);
         let pruned = pruned.services.iter().filter_map(|id| was.services.get(id));
         let pruned = Vec::from_iter(pruned.filter(|old| wanted().all(|spec| spec.name != old.spec.name)));
         let takeovers = was.takeovers(&new, &pruned);
