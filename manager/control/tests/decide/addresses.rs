@@ -12,7 +12,11 @@ use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 use crate::{data::mount, lab::Lab};
 
 /// Three nodes, and a service on an overlay with this subnet.
-pub(crate) fn lab(subnet: &str, replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -> (Lab, NetworkAttachment, ServiceId) {
+pub(crate) fn lab(
+    subnet: &str,
+    replicas: u32,
+    change: impl FnOnce(&mut ServiceSpec),
+) -> (Lab, NetworkAttachment, ServiceId) {
     let mut lab = Lab::new(3);
     let blue = lab.network("blue", subnet);
     let db = lab.create("db", replicas, |spec| {
@@ -201,7 +205,13 @@ fn a_slot_that_gets_no_further_task_fills_no_subnet() {
         lab.settle_in_time();
         lab.report(first(lab, db).id, TaskState::Failed);
     };
-    let ends: [(RestartPolicy, Event); 4] = [
+    let ends: [(RestartPolicy, Event); 5] = [
+        (policy(RestartCondition::Any, 0), |lab, db| {
+            let node = first(lab, db).node.unwrap();
+            lab.update(db, |spec| spec.placement.constraints = vec![format!("node.id=={node}").parse().unwrap()]);
+            lab.settle_in_time();
+            lab.availability(node.0, Availability::Drain);
+        }),
         (policy(RestartCondition::Any, 0), |lab, db| lab.update(db, ServiceSpec::stop)),
         (policy(RestartCondition::None, 0), |lab, db| lab.report(first(lab, db).id, TaskState::Failed)),
         (policy(RestartCondition::OnFailure, 0), |lab, db| lab.report(first(lab, db).id, TaskState::Complete)),

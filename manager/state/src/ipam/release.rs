@@ -140,8 +140,11 @@ impl State {
                 && has_host
                 && (policy.max_attempts == 0 || ends() <= policy.max_attempts as usize)
         };
-        self.slots.contains_key(&(service.id, slot))
-            || self.preparations.contains_key(&(service.id, slot))
+        if let Some(next) = self.slots.get(&(service.id, slot)).and_then(|task| self.tasks.get(task)) {
+            // A pending task that says why it has no host may wait for ever.
+            return next.node.is_some() || next.status.message.is_empty();
+        }
+        self.preparations.contains_key(&(service.id, slot))
             || reserved.task.and_then(|task| self.tasks.get(&task)).is_some_and(|last| restarts(last))
     }
 }
