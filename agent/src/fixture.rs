@@ -151,6 +151,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
                 mtu: None,
                 underlay: None,
                 policy: Default::default(),
+                ipv6_is_outgoing: false,
             },
         )]
         .into(),

@@ -147,7 +147,7 @@ pub struct NodeAssignment {
     /// Whether the managers record the writable mounts of tasks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_mounts: bool,
-    /// The addresses on LANs that the host's workloads lost while it was silent. Nobody else gets them before its report.
+    /// The addresses of the host's workloads that have ended or were given up, and that pass to no other host before its report.
     #[serde(default, skip_serializing_if = "LanAddresses::is_empty")]
     pub given_up: LanAddresses,
     /// The subnets of the overlays with host access on which this host has no address, and to which it has no other way.
@@ -183,6 +183,9 @@ pub struct NetworkAssignment {
     pub underlay: Option<Mtu>,
     #[serde(default, skip_serializing_if = "PolicyMode::is_open")]
     pub policy: PolicyMode,
+    /// See [`crate::network::NetworkSpec::ipv6_is_outgoing`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ipv6_is_outgoing: bool,
 }
 
 /// How a network is realised on this node.

@@ -174,6 +174,10 @@ pub struct NetworkSpec {
     /// Whether each host with containers on this overlay has an address there too (`--opt host-access`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub host_access: bool,
+    /// Whether IPv6 only leads out of the network. Names and published ports then lead to IPv4 addresses, as without IPv6, so
+    /// they also reach a program that listens only at 0.0.0.0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ipv6_is_outgoing: bool,
 }
 
 impl NetworkSpec {

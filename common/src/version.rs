@@ -79,7 +79,9 @@ impl Level {
     /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots. 7: hosts report the mounts of
     /// tasks, data keeps its history and its owner, an address has one holder on its LAN, a port keeps its address family,
     /// hosts can be members of overlays, slots judge hosts by results, the log has timelines, and a node is one machine. 8: a job
-    /// of a first deploy is retried while its dependency starts, and a service with an inherited health check can complete.
+    /// of a first deploy is retried while its dependency starts, a service with an inherited health check can complete, slots keep
+    /// their addresses, services have fixed ones, networks change in place, subnets avoid the hosts' surroundings, a sidecar can
+    /// fail an update, routes keep subnets with host access off the default route, and a network can have IPv6 for egress alone.
     pub const KNOWN: Self = Self(8 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
@@ -141,6 +143,7 @@ impl Level {
     pub const CHANGES_NETWORKS: Self = Self(8);
     pub const KEEPS_ADDRESSES: Self = Self(8);
     pub const HAS_BARRIERS: Self = Self(8);
+    pub const HAS_OUTGOING_IPV6: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -43,6 +43,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
         mtu: None,
         underlay: None,
         policy: Default::default(),
+        ipv6_is_outgoing: false,
     };
     a.networks.insert(BLUE, network);
     for s in 0..services {

@@ -35,6 +35,7 @@ fn network(name: &str, vni: u32, nets: &[&str], internal: bool) -> NetworkAssign
         mtu: None,
         underlay: None,
         policy: Default::default(),
+        ipv6_is_outgoing: false,
     }
 }
 

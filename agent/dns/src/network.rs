@@ -38,6 +38,8 @@ pub(crate) struct Network {
     pub(crate) name: Box<[u8]>,
     pub(crate) subnets: Vec<IpNet>,
     pub(crate) internal: bool,
+    /// Whether names lead only to IPv4 addresses.
+    ipv6_is_outgoing: bool,
     /// Whether each team finds only its own containers here, as on a host's default bridge.
     separates_teams: bool,
     endpoints: Endpoints,
@@ -148,6 +150,7 @@ impl Network {
             name: name.into(),
             subnets: Vec::new(),
             internal: false,
+            ipv6_is_outgoing: false,
             separates_teams: false,
             endpoints: Endpoints::new(),
             services: Services::new(),
@@ -158,6 +161,7 @@ impl Network {
         });
         now.subnets = network.subnets.iter().map(|s| s.net).collect();
         now.internal = network.internal;
+        now.ipv6_is_outgoing = network.ipv6_is_outgoing;
         now.separates_teams = matches!(&network.kind, NetworkKind::Bridge(bridge) if bridge.is_default);
         now.follow_endpoints(endpoints);
         now.follow_services(services);
@@ -342,6 +346,9 @@ impl Network {
                     entry.offers.push(Offer { network: self, service: id });
                 }
             }
+        }
+        if self.ipv6_is_outgoing {
+            entry.v6.clear();
         }
         Some(entry)
     }

@@ -55,6 +55,7 @@ pub fn spec(c: &Create) -> Result<pb::NetworkSpec, Usage> {
         labels: map(&c.label),
         encrypted: options.encrypted,
         host_access: options.host_access,
+        ipv6_is_outgoing: false,
     };
     // Check the spec as the managers will. Node ids are not known here, so any node passes.
     network_spec(spec.clone(), |_| Ok::<_, Invalid>(NodeId(1)))?;

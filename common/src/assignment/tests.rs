@@ -9,6 +9,7 @@ fn at(generation: u64, networks: &[(u64, u32)]) -> Assignment {
         mtu: None,
         underlay: None,
         policy: Default::default(),
+        ipv6_is_outgoing: false,
     };
     Assignment {
         generation: Generation(generation),

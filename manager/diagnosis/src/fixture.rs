@@ -40,6 +40,7 @@ pub(crate) fn cluster() -> State {
     let blue = NetworkSpec {
         encrypted: None,
         host_access: false,
+        ipv6_is_outgoing: false,
         name: "blue".parse().unwrap(),
         driver: Driver::Overlay,
         subnets: vec![],

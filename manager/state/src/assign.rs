@@ -71,6 +71,7 @@ pub(crate) fn network_assignment(state: &State, network: &Network, node: NodeId)
         mtu: network.spec.mtu,
         underlay: state.visible().underlay(network.id).filter(|_| is_overlay),
         policy: state.policy_of(network.id),
+        ipv6_is_outgoing: network.spec.ipv6_is_outgoing,
     })
 }
 
@@ -317,12 +318,11 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
         // Check the task's own networks too: it may belong to an earlier version of the service, which had other networks.
         row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
         if let Some(backend) = host.mesh.as_mut().filter(|_| serves || task.may_recover) {
-            let has_way = |has_family: fn(&Endpoint) -> bool| {
-                let networks = task.endpoints.iter().filter(|it| has_family(it)).map(|it| it.network);
-                state.port_way(networks).is_some()
+            let way = |has_family: fn(&Endpoint) -> bool| {
+                state.port_way(task.endpoints.iter().filter(|it| has_family(it)).map(|it| it.network))
             };
-            backend.has_v4 |= has_way(|it| it.v4.is_some());
-            backend.has_v6 |= has_way(|it| it.v6.is_some());
+            backend.has_v4 |= way(|it| it.v4.is_some()).is_some();
+            backend.has_v6 |= way(|it| it.v6.is_some()).is_some_and(|way| !way.link.spec.ipv6_is_outgoing);
         }
     }
     row.routes = routes(state, service);

@@ -253,6 +253,7 @@ fn of_network(spec: &NetworkSpec) -> Level {
     let NetworkSpec {
         encrypted,
         host_access,
+        ipv6_is_outgoing,
         // Every release knows these.
         name: _,
         driver: _,
@@ -264,7 +265,11 @@ fn of_network(spec: &NetworkSpec) -> Level {
         mtu: _,
         labels: _,
     } = spec;
-    Level::highest([(encrypted.is_some(), Level::ENCRYPTS), (*host_access, Level::HAS_HOST_ACCESS)])
+    Level::highest([
+        (encrypted.is_some(), Level::ENCRYPTS),
+        (*host_access, Level::HAS_HOST_ACCESS),
+        (*ipv6_is_outgoing, Level::HAS_OUTGOING_IPV6),
+    ])
 }
 
 fn of_container(spec: &RunSpec) -> Level {

@@ -128,6 +128,7 @@ fn network(n: pb::NetworkAssignment) -> Result<(NetworkId, NetworkAssignment), I
             .map(|(i, s)| s.try_into().inside(format!("subnets[{i}]")))
             .collect::<Result<_, _>>()?,
         internal: n.internal,
+        ipv6_is_outgoing: n.ipv6_is_outgoing,
         mtu: mtu("mtu", n.mtu)?,
         underlay: mtu("underlay_mtu", n.underlay_mtu)?,
         policy: if n.policy.is_empty() { PolicyMode::Open } else { n.policy.parse()? },
@@ -175,6 +176,7 @@ fn network_entry((key, n): (NetworkId, NetworkAssignment)) -> pb::NetworkAssignm
         name: n.name.into(),
         subnets: n.subnets.into_iter().map(Into::into).collect(),
         internal: n.internal,
+        ipv6_is_outgoing: n.ipv6_is_outgoing,
         mtu: n.mtu.map_or(0, Mtu::get),
         underlay_mtu: n.underlay.map_or(0, Mtu::get),
         policy: text(Some(n.policy).filter(|policy| !policy.is_open())),

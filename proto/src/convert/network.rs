@@ -209,6 +209,7 @@ fn whole(n: pb::NetworkSpec, driver: Driver) -> Result<NetworkSpec, Invalid> {
             labels: labels("labels", n.labels)?,
             encrypted: n.encrypted,
             host_access: n.host_access,
+            ipv6_is_outgoing: n.ipv6_is_outgoing,
         })
     }
 }
@@ -243,6 +244,7 @@ impl From<NetworkSpec> for pb::NetworkSpec {
             labels: n.labels,
             encrypted: n.encrypted,
             host_access: n.host_access,
+            ipv6_is_outgoing: n.ipv6_is_outgoing,
         }
     }
 }

@@ -29,14 +29,19 @@ fn prefer_temporary_address(lab: &Lab, host: &str) -> anyhow::Result<()> {
     })
 }
 
-/// The lab's switch stands for the world outside.
+/// The lab's switch stands for the world outside. The project's server listens only at 0.0.0.0.
 fn reaches_out(lab: &Lab) -> anyhow::Result<()> {
-    let file = "services: {app: {image: page, pull_policy: never, command: idle, deploy: {placement: {constraints: [node.hostname==m1]}}}}";
+    let file = "services: {app: {image: page, pull_policy: never, command: serve 0.0.0.0:80, ports: [8081:80], \
+                deploy: {placement: {constraints: [node.hostname==m1]}}}}";
     let up = format!("mkdir /run/shop; cd /run/shop; echo '{file}' >compose.yaml; shoal up; shoal up");
     lab.exec("m1", ["sh", "-ec", &up])?.success()?;
-    let ping = "cd /run/shop; shoal compose exec -T app ping -c1 -W2 fd5a:10ab::1";
-    eventually("the switch answers", Duration::from_secs(10), || {
-        lab.exec("m1", ["sh", "-ec", ping])?.success().map(drop)
+    let inside = "cd /run/shop; shoal compose exec -T app sh -ec 'ping -c1 -W2 fd5a:10ab::1; ! ping -6 -c1 -W2 app'";
+    eventually("the switch and the port answer", Duration::from_secs(10), || {
+        for host in [M1, W1] {
+            lab.exec("w2", ["curl", "-gsS", "--fail", "--max-time", "3", &format!("http://[{host}]:8081/")])?
+                .success()?;
+        }
+        lab.exec("m1", ["sh", "-ec", inside])?.success().map(drop)
     })
 }
 

@@ -185,7 +185,8 @@ impl Ports {
     }
 
     fn inwards(&mut self, cx: &Context<'_>, id: WorkloadId, port: u16, is_v4: bool, by: Way) -> Option<LocalTarget> {
-        let PortWay { link: way, is_detour } = gateway::of_ports(cx.ways(cx.local.get(&id)?, is_v4))?;
+        let way = gateway::of_ports(cx.ways(cx.local.get(&id)?, is_v4));
+        let PortWay { link: way, is_detour } = way.filter(|way| is_v4 || !way.link.network.ipv6_is_outgoing)?;
         // Another link of the same container may have its default route.
         let is_detour = is_detour || !cx.may_route(id) || cx.host.routed_elsewhere.contains(&id);
         let to = SocketAddr::new(way.own, port);

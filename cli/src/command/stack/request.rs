@@ -181,6 +181,7 @@ fn network_spec(
         labels: network.labels.clone(),
         encrypted: options.encrypted,
         host_access: options.host_access,
+        ipv6_is_outgoing: false,
         ..Default::default()
     };
     // Only a bridge network names a node, so any node id will do for this check.

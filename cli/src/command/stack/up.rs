@@ -42,7 +42,7 @@ use super::{
     find, history,
 };
 use crate::{
-    command::{report_all, route, upload::send},
+    command::{network::need_level, report_all, route, upload::send},
     connection::Connection,
     failure::Failure,
     out,
@@ -269,12 +269,15 @@ async fn prepare(daemon: &Connection, a: &Up) -> Result<Prepared, Failure> {
     request.is_partial = !a.services.is_empty() && !a.prune;
     request.retried_jobs = defaults::retried_jobs(&request, &stack);
     request.commit = history::commit(files.directory());
-    let ipv6 = ipv6::Choice::of(&request, &stack);
     selection.restrict(&mut request, &stack, &present);
     let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
     let networks = Vec::from_iter(networks.into_iter().filter_map(|it| it.spec));
     hosts.encrypt(&networks, &mut request);
-    ipv6.apply(&networks, hosts.without_ipv4(), &mut request).iter().for_each(out::note);
+    let mut without_ipv4 = hosts.without_ipv4();
+    if without_ipv4.is_some() && need_level(&client, Level::HAS_OUTGOING_IPV6, "IPv6 for egress").await.is_err() {
+        without_ipv4 = None;
+    }
+    ipv6::choose(&stack, &networks, without_ipv4, &mut request).iter().for_each(out::note);
     let builds = Build::all(&stack, &loaded, (&request, &selection.deployed), &hosts)?;
     let of_flag = Resolve::of_flag(&a.resolve_image);
     if of_flag != Resolve::Never {

@@ -112,6 +112,7 @@ pub fn parse_create(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
         macvlan,
         encrypted,
         host_access,
+        ipv6_is_outgoing: false,
     };
     sent.refuse_unread().map(|()| spec)
 }

@@ -135,6 +135,7 @@ impl Lab {
         let spec = NetworkSpec {
             encrypted: None,
             host_access: false,
+            ipv6_is_outgoing: false,
             name: name.parse().unwrap(),
             driver,
             subnets: vec![SubnetSpec {

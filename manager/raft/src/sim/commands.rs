@@ -147,6 +147,7 @@ pub(super) fn create_network(dice: &mut Dice) -> Command {
     let spec = NetworkSpec {
         encrypted: None,
         host_access: false,
+        ipv6_is_outgoing: false,
         name: name.parse().expect("this is a name"),
         driver: Driver::Overlay,
         subnets: Vec::new(),

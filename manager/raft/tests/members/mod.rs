@@ -259,6 +259,7 @@ pub(crate) fn network(name: &str) -> Proposal {
     let spec = NetworkSpec {
         encrypted: None,
         host_access: false,
+        ipv6_is_outgoing: false,
         name: name.parse().unwrap(),
         driver: Driver::Overlay,
         subnets: Vec::new(),

@@ -230,6 +230,7 @@ fn default_bridge_spec(node: NodeId, wanted: DefaultBridge) -> Result<NetworkSpe
     Ok(NetworkSpec {
         encrypted: None,
         host_access: false,
+        ipv6_is_outgoing: false,
         name: BridgeOptions::DEFAULT_NAME.parse()?,
         driver: Driver::Bridge(BridgeOptions { link: Some(link), is_default: true, ..BridgeOptions::on(node) }),
         subnets: v4.into_iter().chain(v6).collect(),

@@ -222,6 +222,7 @@ impl Rights<'_> {
             mtu: _,
             labels: _,
             encrypted: _,
+            ipv6_is_outgoing: _,
             host_access,
         } = spec;
         self.need(Right::Deploy, object, &format_args!("network {name}"))?;

@@ -160,6 +160,7 @@ pub(crate) fn network(name: &str, subnets: &[&str]) -> NetworkSpec {
     NetworkSpec {
         encrypted: None,
         host_access: false,
+        ipv6_is_outgoing: false,
         name: name.parse().unwrap(),
         driver: Driver::Overlay,
         subnets: subnets.iter().map(subnet).collect(),

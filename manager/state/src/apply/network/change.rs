@@ -55,9 +55,11 @@ impl State {
         for kind in [Kind::Fixed, Kind::Mtu, Kind::Attachable] {
             self.refuse_change(network, wanted, &Vec::from_iter(differences.iter().filter(|it| it.kind == kind)))?;
         }
-        let (labels, attachable, mtu) = (wanted.labels.clone(), wanted.attachable, wanted.mtu);
-        let changed =
-            Network { spec: NetworkSpec { labels, attachable, mtu, ..network.spec.clone() }, ..network.clone() };
+        let NetworkSpec { labels, attachable, mtu, ipv6_is_outgoing, .. } = wanted.clone();
+        let changed = Network {
+            spec: NetworkSpec { labels, attachable, mtu, ipv6_is_outgoing, ..network.spec.clone() },
+            ..network.clone()
+        };
         self.networks.insert(id, changed);
         Ok(Did::Changed)
     }
@@ -76,7 +78,7 @@ impl State {
                 let attached = attached.filter(|_| network.spec.driver == Driver::Overlay);
                 (listed_users(attached.chain(self.leases_named(id))), "disconnect or release them first")
             }
-            Kind::Attachable | Kind::Label => return Ok(()),
+            Kind::Attachable | Kind::Free => return Ok(()),
         };
         let change = Vec::from_iter(these.iter().map(ToString::to_string)).join(" and ");
         match users {

@@ -19,7 +19,8 @@ pub(super) struct Difference {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    Label,
+    /// Nothing stands in its way.
+    Free,
     Attachable,
     /// The MTU of an overlay.
     Mtu,
@@ -51,6 +52,7 @@ impl Network {
             allow_overlap,
             mtu,
             labels,
+            ipv6_is_outgoing,
             name: _,
             encrypted: _,
             host_access: _,
@@ -83,6 +85,7 @@ impl Network {
             (Kind::Fixed, "internal", [own.internal, *internal]),
             (Kind::Fixed, "encrypted", [own.is_encrypted(), wanted.is_encrypted()]),
             (Kind::Fixed, "allow-overlap", [own.allow_overlap, *allow_overlap]),
+            (Kind::Free, "IPv6 for egress alone", [own.ipv6_is_outgoing, *ipv6_is_outgoing]),
             (Kind::Attachable, "attachable", [own.attachable, *attachable]),
         ] {
             compare(kind, field, values.map(|it| it.to_string()));
@@ -90,7 +93,7 @@ impl Network {
         let kind = if own.driver == Driver::Overlay { Kind::Mtu } else { Kind::Fixed };
         compare(kind, "mtu", [own.mtu, *mtu].map(mtu_text));
         for key in BTreeSet::from_iter(own.labels.keys().chain(labels.keys())) {
-            let kind = if key == label::STACK { Kind::Fixed } else { Kind::Label };
+            let kind = if key == label::STACK { Kind::Fixed } else { Kind::Free };
             let values = [&own.labels, labels].map(|it| it.get(key).map_or("none".to_owned(), |it| format!("{it:?}")));
             compare(kind, &format!("label {key}"), values);
         }
