@@ -215,10 +215,11 @@ mod tests {
 
     #[test]
     fn networks_and_ports_are_read_in_both_notations() {
-        assert_eq!(attachment("blue"), Ok(Attachment { network: "blue".into(), aliases: vec![] }));
+        let blue = Attachment { network: "blue".into(), aliases: vec![], fixed: FixedAddresses::default() };
+        assert_eq!(attachment("blue"), Ok(blue.clone()));
         assert_eq!(
             attachment("name=blue,alias=db,alias=sql"),
-            Ok(Attachment { network: "blue".into(), aliases: vec!["db".into(), "sql".into()] })
+            Ok(Attachment { aliases: vec!["db".into(), "sql".into()], ..blue })
         );
         assert!(attachment("alias=db").is_err() && attachment("name=b,what=1").is_err());
         assert_eq!(port("http=80"), Ok(Port { name: "http".into(), port: 80, protocol: Protocol::Tcp }));

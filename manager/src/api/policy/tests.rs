@@ -1,10 +1,12 @@
 use shoal_common::{
     Level, NodeId,
+    policy::PolicyMode,
     service::{Mode, ServiceSpec},
     task::Slot,
     user::Principal,
 };
-use shoal_state::command::UserChange;
+use shoal_diagnosis::policy::warnings;
+use shoal_state::{Command, command::UserChange};
 
 use super::*;
 use crate::{

@@ -49,7 +49,7 @@ mod tests {
         let text = format!("services: {{app: {{image: i}}}}\nnetworks: {{default: {{{network}}}}}");
         let file = Source { name: "f".to_owned(), text };
         let loaded = shoal_compose::load(&[file], &around, &|_| Err(std::io::ErrorKind::NotFound.into())).unwrap();
-        let stack = loaded.project.in_stack("shop").unwrap();
+        let stack = loaded.project.clone().in_stack("shop").unwrap();
         let mut request = draft(&stack, &|_| Ok(Vec::new())).checked(&loaded, &stack).unwrap();
         let with = |(ipv6, ipv6_is_outgoing)| pb::NetworkSpec { ipv6, ipv6_is_outgoing, ..request.networks[0].clone() };
         let present = Vec::from_iter(present.map(with));
