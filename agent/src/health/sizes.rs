@@ -150,12 +150,22 @@ impl Sizes {
         self.failing = narrow.map(count).collect();
     }
 
-    /// The narrowest path, unless `paths` has reported one already.
+    /// The narrowest path of an overlay, unless `paths` has reported one already.
     pub(crate) fn condition(&self, paths: &Paths) -> Option<WorkloadCondition> {
+        self.narrowest(paths, |path| path.network.is_some())
+    }
+
+    /// The narrowest path of the mesh, unless another is reported. Only the managers know whether a service fills such packets.
+    pub(crate) fn of_mesh(&self, paths: &Paths) -> Option<WorkloadCondition> {
+        self.narrowest(paths, |path| path.network.is_none()).filter(|_| self.condition(paths).is_none())
+    }
+
+    fn narrowest(&self, paths: &Paths, counts: fn(&Path) -> bool) -> Option<WorkloadCondition> {
         let carried = |(path, it): &(&Path, &Failing)| {
             it.largest_bytes + Mtu::ETHERNET.get() - Mtu::ETHERNET.room_in_overlay(path.vtep, path.is_encrypted)
         };
-        let narrow = self.failing.iter().filter(|(_, it)| it.rounds >= FAILURES && !paths.has_narrow());
+        let narrow =
+            self.failing.iter().filter(|(path, it)| counts(path) && it.rounds >= FAILURES && !paths.has_narrow());
         let worst = narrow.min_by_key(carried)?;
         let (Path { network, vtep, .. }, Failing { mtu_bytes, largest_bytes, .. }) = worst;
         let kind = if network.is_some() { "overlay packets" } else { "packets of the routing mesh" };

@@ -107,7 +107,8 @@ pub(crate) async fn run(
         conditions.extend(host.history().borrow().conditions.iter().cloned());
         conditions.truncate(MAX_CONDITIONS);
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
-        let notes = converged.borrow().notes.iter().cloned().map(WorkloadCondition::of_host).collect();
+        let mut notes = Vec::from_iter(converged.borrow().notes.iter().cloned().map(WorkloadCondition::of_host));
+        notes.extend(sizes.of_mesh(&paths));
         host.health_report().send_replace(HealthReport {
             paths: paths.clone(),
             unreached: paths

@@ -257,11 +257,8 @@ impl Findings<'_> {
                 self.add(Code::RestoreStuck, here, volume, format!("the host cannot rename it: {why}"));
             }
             self.all.extend(paths::lossy(self.it, node.id));
-            report
-                .symptoms
-                .iter()
-                .chain(&report.notes)
-                .for_each(|condition| self.workload_condition(node.id, condition));
+            report.symptoms.iter().for_each(|condition| self.workload_condition(node.id, condition));
+            self.all.extend(report.notes.iter().filter_map(|note| paths::of_note(state, node.id, note)));
         }
     }
 

@@ -1,8 +1,12 @@
 //! What the probes of a host say about its paths to others.
 
-use shoal_common::{NodeId, finding::Code, policy::PolicyMode};
+use shoal_common::{
+    NodeId,
+    finding::{Code, Severity},
+    policy::PolicyMode,
+};
 use shoal_proto::pb;
-use shoal_state::{Network, Object, Rights};
+use shoal_state::{Network, Object, Rights, Service, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ClusterSnapshot;
@@ -22,6 +26,20 @@ pub(crate) fn lossy(it: &ClusterSnapshot, node: NodeId) -> Option<pb::Finding> {
     };
     let message = format!("overlay packets are lost: {}", Vec::from_iter(peers.into_iter().map(shown)).join(", "));
     Some(pb::Finding::new(Code::PathLossy.as_str(), &it.state.hostname(node), "", message))
+}
+
+/// What a host has noted of its published ports. A narrow path of the routing mesh is an error, unless the user has chosen the MTU
+/// of each service that the mesh carries: TCP then sends no larger packets.
+pub(crate) fn of_note(state: &State, node: NodeId, note: &pb::Symptom) -> Option<pb::Finding> {
+    let code: Code = note.code.parse().ok()?;
+    let has_chosen_mtu = |service: &Service| {
+        state.port_way(service.spec.networks.iter().map(|it| it.network)).is_some_and(|way| way.link.spec.mtu.is_some())
+    };
+    let mut finding = pb::Finding::new(code.as_str(), &state.hostname(node), "", note.message.clone());
+    if code != Code::PathNarrow || state.services.values().filter(|it| it.is_published()).all(has_chosen_mtu) {
+        Severity::Note.as_str().clone_into(&mut finding.severity);
+    }
+    Some(finding)
 }
 
 /// The networks that enforce a policy, have tasks on several hosts, and on which no host has probed a path.

@@ -4,6 +4,7 @@ use shoal_common::{
     finding::Code,
     node::{Liveness, Role},
     policy::{AllowFrom, PolicyMode},
+    port::Protocol,
     service::{Mode, Publish, ServiceSpec},
     task::{Slot, TaskState},
     upload::{Blob, Digest, Variant},
@@ -90,6 +91,28 @@ fn a_broken_path_names_its_peer_and_is_no_finding_while_that_peer_is_down() {
     };
     assert_eq!(found(Liveness::Ready).message, "nothing from m1 (a), node-12 (b)");
     assert!(found(Liveness::Down).remedy.ends_with("shoal node rm m1"));
+}
+
+#[test]
+fn a_narrow_path_of_the_mesh_is_an_error_only_if_a_service_may_fill_its_packets() {
+    for (mtu, severity) in [(None, "error"), (Some(1280), "note")] {
+        let (mut state, mut web) = (cluster(), spec(Mode::Replicated { replicas: 0 }));
+        web.publish = vec![Publish {
+            published: Some(8080),
+            target: 80,
+            protocol: Protocol::Tcp,
+            mode: Default::default(),
+            host_ip: None,
+        }];
+        create(&mut state, web);
+        let mut blue = state.networks[&BLUE].clone();
+        blue.spec.mtu = mtu.map(|bytes: u32| bytes.try_into().unwrap());
+        state.networks.insert(BLUE, blue);
+        let notes = vec![pb::Symptom { code: Code::PathNarrow.to_string(), ..Default::default() }];
+        let it = snapshot(state, pb::Checkup { notes, ..healthy() });
+        let [finding] = findings(&it, it.state.rights(Principal::Root)).try_into().unwrap();
+        assert_eq!(finding.severity, severity);
+    }
 }
 
 #[test]

@@ -156,7 +156,7 @@ impl Service {
     }
 
     /// Whether every host needs to know where the service's tasks are.
-    pub(crate) fn is_published(&self) -> bool {
+    pub fn is_published(&self) -> bool {
         self.all_ingress().next().is_some() || !self.spec.routes.is_empty()
     }
 }
