@@ -268,7 +268,7 @@ fn hosts_to_write(
         true => of.spec.name.as_str(),
         false => &status.hostname,
     };
-    let hosts = (started_at_ms, config::standalone_hosts(of, hostname));
+    let hosts = (started_at_ms, config::standalone_hosts(of, hostname, &config::outgoing_ipv6(assignment)));
     if life.run.hosts.as_ref() == Some(&hosts) {
         life.run.hosts_right = Some((started_at_ms, generation));
         return None;

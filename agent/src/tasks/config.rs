@@ -1,7 +1,7 @@
 //! Builds the runtime's configuration of a container from its assignment.
 
 use shoal_common::{
-    Alias, WorkloadId,
+    Alias, NetworkId, WorkloadId,
     assignment::{Assignment, ContainerAssignment, NetworkKind, TaskAssignment},
     container::{Kind, Networking, RunSpec},
     label,
@@ -13,7 +13,12 @@ use shoal_common::{
 use shoal_dns::ResolvConf;
 use shoal_image::RunConfig;
 use shoal_runtime::{ContainerConfig, Options};
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, slice};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    path::PathBuf,
+    slice,
+};
 
 use super::links;
 use crate::{containers, volumes::ANONYMOUS};
@@ -33,7 +38,7 @@ impl Identity {
         let usual = || if spec.tuning.host.network { host.hostname.clone() } else { default_hostname(&task.name) };
         let hostname = spec.hostname.clone().unwrap_or_else(usual);
         Self {
-            hosts: hosts(spec, &task.endpoints, &host.gateways, &hostname),
+            hosts: hosts(spec, named(&task.endpoints, &host.outgoing_ipv6), &host.gateways, &hostname),
             resolv_conf: match task.endpoints.is_empty() {
                 true if spec.tuning.host.network => host.resolv_conf_with(&spec.dns),
                 true => String::new(),
@@ -51,7 +56,7 @@ impl Identity {
             (Networking::Own(_) | Networking::None | Networking::Of(_), None) => name.to_string(),
         };
         Self {
-            hosts: standalone_hosts(container, &hostname),
+            hosts: standalone_hosts(container, &hostname, &host.outgoing_ipv6),
             resolv_conf: match networking {
                 Networking::Own(_) => resolv_conf(&host.resolv_conf, &spec.dns),
                 Networking::Host => host.resolv_conf_with(&spec.dns),
@@ -117,8 +122,13 @@ pub(crate) fn standalone(
 }
 
 /// The lines of a standalone container's `/etc/hosts`. They change when its networks do.
-pub(crate) fn standalone_hosts(container: &ContainerAssignment, hostname: &str) -> Vec<String> {
-    let own = hosts(&container.spec.container, &container.endpoints, &container.gateways, hostname);
+pub(crate) fn standalone_hosts(
+    container: &ContainerAssignment,
+    hostname: &str,
+    outgoing_ipv6: &BTreeSet<NetworkId>,
+) -> Vec<String> {
+    let own =
+        hosts(&container.spec.container, named(&container.endpoints, outgoing_ipv6), &container.gateways, hostname);
     own.into_iter().chain(container.links.iter().flat_map(links::hosts)).collect()
 }
 
@@ -148,6 +158,8 @@ pub(crate) struct HostFiles {
     pub(crate) images: BTreeMap<String, RunConfig>,
     /// The addresses that `host-gateway` stands for in a task's extra hosts.
     pub(crate) gateways: Vec<IpAddr>,
+    /// The networks whose IPv6 only leads out.
+    pub(crate) outgoing_ipv6: BTreeSet<NetworkId>,
 }
 
 impl HostFiles {
@@ -166,6 +178,16 @@ pub(crate) fn gateways(assignment: &Assignment) -> Vec<IpAddr> {
     let mut networks = assignment.networks.values();
     let default = networks.find(|network| matches!(&network.kind, NetworkKind::Bridge(bridge) if bridge.is_default));
     default.into_iter().flat_map(|network| &network.subnets).map(|subnet| subnet.gateway).collect()
+}
+
+pub(crate) fn outgoing_ipv6(assignment: &Assignment) -> BTreeSet<NetworkId> {
+    assignment.networks.iter().filter(|(_, network)| network.ipv6_is_outgoing).map(|(id, _)| *id).collect()
+}
+
+/// The addresses to which a container's hostname leads. Programs listen there.
+fn named(endpoints: &[Endpoint], outgoing_ipv6: &BTreeSet<NetworkId>) -> Vec<IpAddr> {
+    let all = endpoints.iter().flat_map(|it| it.addresses().map(move |ip| (it.network, ip)));
+    all.filter(|(network, ip)| ip.is_ipv4() || !outgoing_ipv6.contains(network)).map(|(_, ip)| ip).collect()
 }
 
 /// `replaced` is true for a container that is never restarted, such as a service's task. Its anonymous volumes are then deleted
@@ -231,7 +253,7 @@ pub(crate) fn sidecar_labels(task: &TaskAssignment) -> Labels {
 
 /// The lines of `/etc/hosts`: first the extra hosts, then the container itself with each of its addresses. Like Docker,
 /// the whole hostname comes before the short one.
-fn hosts(spec: &ContainerSpec, endpoints: &[Endpoint], gateways: &[IpAddr], hostname: &str) -> Vec<String> {
+fn hosts(spec: &ContainerSpec, own: Vec<IpAddr>, gateways: &[IpAddr], hostname: &str) -> Vec<String> {
     let names = match hostname.split_once('.') {
         Some((short, _)) => format!("{hostname} {short}"),
         None => hostname.to_owned(),
@@ -243,7 +265,7 @@ fn hosts(spec: &ContainerSpec, endpoints: &[Endpoint], gateways: &[IpAddr], host
         };
         ips.iter().map(move |ip| format!("{ip}\t{name}"))
     });
-    extra.chain(endpoints.iter().flat_map(|e| e.addresses()).map(|ip| format!("{ip}\t{names}"))).collect()
+    extra.chain(own.into_iter().map(|ip| format!("{ip}\t{names}"))).collect()
 }
 
 /// A resolv.conf that names our resolver, which forwards to the container's own DNS servers if it has any.
@@ -291,7 +313,7 @@ mod tests {
         let nas: IpAddr = [192, 0, 2, 9].into();
         container.spec.container.extra_hosts =
             vec![("up".to_owned(), HostAddress::Gateway), ("nas".to_owned(), HostAddress::At(nas))];
-        let lines = standalone_hosts(&container, "db");
+        let lines = standalone_hosts(&container, "db", &BTreeSet::new());
         assert_eq!(lines, ["172.17.0.1\tup", "192.0.2.9\tnas", "10.0.1.11\tdb"]);
     }
 

@@ -114,11 +114,13 @@ impl Tasks {
 
     fn host_files(&self) -> impl Future<Output = HostFiles> + use<> {
         let (names, gateways) = (self.names.clone(), config::gateways(&self.assignment.borrow()));
+        let outgoing_ipv6 = config::outgoing_ipv6(&self.assignment.borrow());
         async move {
             HostFiles {
                 hostname: nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default(),
                 resolv_conf: names.host_resolv_conf().await.unwrap_or_default(),
                 gateways,
+                outgoing_ipv6,
                 ..HostFiles::default()
             }
         }

@@ -35,7 +35,7 @@ fn reaches_out(lab: &Lab) -> anyhow::Result<()> {
                 deploy: {placement: {constraints: [node.hostname==m1]}}}}";
     let up = format!("mkdir /run/shop; cd /run/shop; echo '{file}' >compose.yaml; shoal up; shoal up");
     lab.exec("m1", ["sh", "-ec", &up])?.success()?;
-    let inside = "cd /run/shop; shoal compose exec -T app sh -ec 'ping -c1 -W2 fd5a:10ab::1; ! ping -6 -c1 -W2 app'";
+    let inside = "cd /run/shop; shoal compose exec -T app sh -ec 'ping -c1 -W2 fd5a:10ab::1; ! ping -6 -c1 -W2 app && ! ping -6 -c1 -W2 $(hostname)'";
     eventually("the switch and the port answer", Duration::from_secs(10), || {
         for host in [M1, W1] {
             lab.exec("w2", ["curl", "-gsS", "--fail", "--max-time", "3", &format!("http://[{host}]:8081/")])?
