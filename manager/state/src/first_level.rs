@@ -92,6 +92,7 @@ impl From<FirstState> for State {
                 restart: None,
                 may_waive_lease: false,
                 failed_sidecars: Default::default(),
+                records_sidecars: false,
                 lease_term: Default::default(),
                 may_recover: false,
                 never_pulls: false,

@@ -108,6 +108,9 @@ pub struct Task {
     /// The sidecars that have exited or become unhealthy while the task ran. Empty before level 8.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failed_sidecars: BTreeMap<Name, SidecarFailure>,
+    /// Whether the task has sidecars, and `failed_sidecars` has covered them from its start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub records_sidecars: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

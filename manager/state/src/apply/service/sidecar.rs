@@ -49,7 +49,7 @@ impl State {
         let tasks = || self.tasks_of_service(before.id).filter(|task| task.spec_version == version);
         let has_lasted = |task: &Task| {
             let until = if task.is_live() { now } else { task.status.since };
-            task.started.is_some_and(|started| until.since(started) >= monitor)
+            task.records_sidecars && task.started.is_some_and(|started| until.since(started) >= monitor)
         };
         // A sidecar that fails at about the end of the monitor time may do so a little earlier in the next task.
         let has_failed_in = |task: &Task, name: &Name| {

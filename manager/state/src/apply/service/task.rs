@@ -202,6 +202,7 @@ impl State {
             restart: self.restart_in_place(&service.spec),
             may_waive_lease: false,
             failed_sidecars: Default::default(),
+            records_sidecars: self.level >= Level::WATCHES_SIDECARS && !spec.sidecars.is_empty(),
             lease_term: Default::default(),
             may_recover: false,
             never_pulls: self.never_pulls(service),
