@@ -105,13 +105,13 @@ impl ServiceSpec {
             resources,
             generic,
             resolve_early,
+            endpoint_mode,
             // Only the ports in the mode `host` count.
             publish: _,
             // These change without a new task.
             name: _,
             labels: _,
             mode: _,
-            endpoint_mode: _,
             restart: _,
             placement: _,
             update: _,
@@ -124,7 +124,9 @@ impl ServiceSpec {
         // A task keeps its addresses, whichever the spec names.
         let joined = |NetworkAttachment { network, aliases, fixed: _ }: &NetworkAttachment| (*network, aliases.clone());
         let next = &*next.with_live_files_of(self);
-        *container != next.container
+        // The endpoint mode decides whether a fixed address is that of the task.
+        (*endpoint_mode != next.endpoint_mode && networks.iter().chain(&next.networks).any(|it| !it.fixed.is_unset()))
+            || *container != next.container
             || *sidecars != next.sidecars
             || *forced != next.forced
             || !networks.iter().map(joined).eq(next.networks.iter().map(joined))

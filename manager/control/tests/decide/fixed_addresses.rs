@@ -89,6 +89,15 @@ fn a_deploy_takes_fixed_addresses_before_automatic_ones() {
 }
 
 #[test]
+fn a_fixed_vip_becomes_the_address_of_the_task_with_dnsrr() {
+    let (mut lab, blue) = lab(Driver::Overlay);
+    for mode in [EndpointMode::Vip, EndpointMode::DnsRr] {
+        deploy(&mut lab, &service("db", &blue, mode, fixed(FIXED, true))).unwrap();
+    }
+    assert_eq!(address(&lab, "db"), Some(FIXED));
+}
+
+#[test]
 fn a_renamed_service_keeps_its_fixed_address() {
     for endpoint_mode in [EndpointMode::Vip, EndpointMode::DnsRr] {
         let (mut lab, blue) = lab(Driver::Overlay);
