@@ -4,7 +4,9 @@
 //! two projections differ. So no kind of change can be forgotten, and the streams of other nodes do nothing.
 
 use shoal_common::{
-    Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId, assignment::EndpointAssignment, network::Driver,
+    Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId,
+    assignment::EndpointAssignment,
+    network::{Driver, NetworkSpec},
     node::Role,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -390,7 +392,8 @@ impl State {
 /// The part of a network that assignments contain, which excludes the addresses in use.
 fn shown(network: &Network) -> impl PartialEq {
     let subnets: Vec<&Subnet> = network.subnets().collect();
-    (&network.spec, network.vni, network.has_barrier, subnets)
+    let spec = NetworkSpec { labels: Default::default(), attachable: false, ..network.spec.clone() };
+    (spec, network.vni, network.has_barrier, subnets)
 }
 
 /// The old and the new value of a row, as far as they exist.
