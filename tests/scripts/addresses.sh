@@ -2,6 +2,7 @@
 # Programs that remember addresses: addresses.sh [PROGRAM]. Debian's Redis Cluster has to accept writes after a release, a reboot of
 # all hosts, a move and a stop. Sentinel has to fail over and back. No address may be in two tasks after partitions, power cuts and
 # restarts without a manager.
+# shellcheck disable=SC2016,SC2317 # inner shells expand the quoted text, and `check` calls the functions
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 shoal=${1:-}
@@ -59,13 +60,13 @@ keys="a b c"
 accepts_writes() {
     local key
     for key in $keys; do
-        [ "$(cli redis_a -c set "$key" "$1")" = OK ] && [ "$(cli redis_c -c get "$key")" = "$1" ] || { cli redis_a cluster nodes; return 1; }
+        [ "$(cli redis_a -c set "$key" "$1") $(cli redis_c -c get "$key")" = "OK $1" ] || { cli redis_a cluster nodes; return 1; }
     done
 }
 # after NAME COMMAND…
 after() { "${@:2}" && within 60 accepts_writes "$1"; }
 form() {
-    project up -d && cli redis_a --cluster create "$(for it in a b c; do printf '%s:6379 ' "$(address redis_$it)"; done)" --cluster-yes
+    project up -d && cli redis_a --cluster create "$(for it in a b c; do printf '%s:6379 ' "$(address "redis_$it")"; done)" --cluster-yes
 }
 move() {
     local to=m1
@@ -100,14 +101,13 @@ check "it fails over when the master crashes, and finds it again" crash_master
 # Prints each overlay address of a task's link on these hosts.
 links() {
     local host
-    # shellcheck disable=SC2016 # for the inner shell
     for host; do on "$host" 'for ns in /run/shoal/netns/task-*; do nsenter --net=$ns ip -4 -o address show 2>/dev/null || true; done'; done |
         grep -o '10\.77\.0\.[0-9]*'
 }
 # never_twice SECONDS: a task may move between two readings, so an address counts only if m1 has it before and after w1.
 never_twice() {
     local end=$((SECONDS + $1)) first second twice
-    while [ $SECONDS -lt $end ]; do
+    while ((SECONDS < end)); do
         first=$(links m1 | sort) second=$(links w1 | sort)
         twice=$(uniq -d <<<"$first"; uniq -d <<<"$second"; comm -12 <(echo "$first") <(echo "$second") | comm -12 - <(links m1 | sort))
         [ -z "$twice" ] || { echo "twice: $twice"; return 1; }

@@ -239,9 +239,8 @@ fn reservations(state: &State, found: &mut Vec<String>) {
             continue;
         };
         let is_empty = state.endpoints_of_slot(service, *slot, *network).next().is_none();
-        if !state.is_fixed(service, *network, reserved.addresses())
-            && !(is_empty && state.keeps_addresses(service, *network))
-        {
+        let is_kept = is_empty && state.keeps_addresses(service, *network);
+        if !is_kept && !state.is_fixed(service, *network, reserved.addresses()) {
             found.push(format!("slot {slot} of {id} has a reservation on {network}, and needs none"));
         }
     }

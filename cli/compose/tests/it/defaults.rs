@@ -41,7 +41,7 @@ fn specs(text: &str, dialect: Dialect) -> BTreeMap<String, Vec<String>> {
         // The command applies these to the spec.
         all.extend(fields(&format!("{:#?}", service.up)).iter().map(|field| format!("up.{field}")));
         all.extend(service.local_targets.iter().map(|target| format!("up.local_target: {target}")));
-        all.retain(|field| !field.starts_with("name:") && !field.contains("aliases"));
+        all.retain(|field| !field.starts_with("name:") && !field.contains("aliases") && !field.contains(".fixed."));
         (name.clone(), all)
     });
     specs.collect()

@@ -1,6 +1,7 @@
 use shoal_common::{
     Level, NodeId, ServiceId, Timestamp,
     directory::{DataKind, HostPath},
+    lan::LanReport,
     node::{Availability, Liveness, NodeDescription, Role},
     service::{Mode, Mount, MountSource, ReplaceAfter, ServiceSpec},
     task::TaskState,
@@ -72,6 +73,12 @@ impl Cluster {
             let due = self.state.tasks_of_service(self.service).filter(is_due);
             for (node, task) in Vec::from_iter(due.map(|task| (task.node.unwrap(), task.id))) {
                 report(&mut self.state, node.0, task, TaskState::Running);
+            }
+            let released = shoal_state::assignment(&self.state, W2).and_then(|it| it.node).map(|it| it.given_up);
+            let is_ready = |_: &_| self.state.nodes[&W2].liveness == Liveness::Ready;
+            if let Some(released) = released.filter(|it| !it.is_empty()).filter(is_ready) {
+                let report = LanReport { released, ..LanReport::default() };
+                apply(&mut self.state, Command::ReportLan { node: W2, report });
             }
             let commands = shoal_control::decide(&self.state, self.now()).commands;
             if commands.is_empty() {
