@@ -149,8 +149,9 @@ impl State {
                     visible.update_network(self, network.id);
                     touched.networks.insert(network.id);
                     touched.nodes.extend(on);
-                    touched.all |= network.spec.host_access;
                 }
+                let access = |network: &Network| network.spec.host_access.then_some(network.has_barrier);
+                touched.all |= old.and_then(access) != new.and_then(access);
             }
         }
         for row in before.nodes.diff(&self.nodes) {
