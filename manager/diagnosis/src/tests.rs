@@ -15,7 +15,7 @@ use shoal_state::{Command, State, UploadChange};
 
 use crate::{
     ClusterSnapshot,
-    findings::findings,
+    findings::{findings, findings_and_notes},
     fixture::{BLUE, apply, cluster, cluster_at, create, report, spec, start},
     trace::{End, Evidence, Route, judge},
 };
@@ -110,7 +110,8 @@ fn a_narrow_path_of_the_mesh_is_an_error_only_if_a_service_may_fill_its_packets(
         state.networks.insert(BLUE, blue);
         let notes = vec![pb::Symptom { code: Code::PathNarrow.to_string(), ..Default::default() }];
         let it = snapshot(state, pb::Checkup { notes, ..healthy() });
-        let [finding] = findings(&it, it.state.rights(Principal::Root)).try_into().unwrap();
+        let (findings, notes) = findings_and_notes(&it, it.state.rights(Principal::Root));
+        let [finding] = [findings, notes].concat().try_into().unwrap();
         assert_eq!(finding.severity, severity);
     }
 }

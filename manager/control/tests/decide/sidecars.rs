@@ -116,6 +116,7 @@ fn a_sidecar_that_fails_after_the_monitor_time_keeps_its_task() {
 #[test]
 fn nothing_says_that_a_sidecar_has_worked_in_a_task_from_before_the_upgrade() {
     let (mut lab, web) = lab(Level(7));
+    lab.describe(1, |it| it.level = Level::KNOWN);
     lab.propose(Command::RaiseLevel { level: Level::KNOWN }).unwrap();
     lab.pass(MINUTE);
     assert!(survives(&mut lab, web, new_image, &["proxy"]));
