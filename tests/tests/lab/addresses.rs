@@ -44,7 +44,7 @@ fn a_slot_keeps_its_address_through_an_update_a_move_and_a_reboot() -> anyhow::R
                     ("10.9.0.3", "shop_own.1"),
                     ("[fd09::3]", "shop_own.1"),
                 ] {
-                    let page = run(&format!("exec shop_client.1 wget -T 2 -qO- http://{address}/"))?;
+                    let page = run(&format!("exec shop_client.1 timeout 2 wget -qO- http://{address}/"))?;
                     ensure!(page == run(&format!("exec {task} hostname"))?, "{address} leads to {page}");
                 }
                 ensure!(link("web.1")? == web && link("shop_own.1")? == "10.9.0.3");

@@ -164,17 +164,20 @@ fn each_task_of_a_service_has_its_sidecars() -> anyhow::Result<()> {
         ensure!(tasks()? == before, "{:?}", tasks()?);
 
         // A release whose sidecar crashes fails, and leaves both replicas with the one that works.
-        let said =
-            lab.shoal("m1", ["service", "update", "--sidecar-add", "--name side page httpd -f -h /nosuch", "web"])?;
+        let crashes = "--name side page httpd -f -h /nosuch";
+        let said = lab.shoal("m1", ["service", "update", "--update-monitor", "5s", "--sidecar-add", crashes, "web"])?;
         ensure!(said.stderr.contains("its sidecar side has exited"), "{said}");
         ensure!(page(lab, "m1", &["web.2"], "http://localhost:81/")? == "web-2");
         eventually("the first replica has its old sidecar", SETTLE_TIMEOUT, works)?;
 
         // Whoever looks into a task does not keep its address from the next one.
         let debug = ["run", "-d", "--name", "debug", "--network", "container:web.1", "page", "sleep", "1000"];
-        lab.shoal("m1", debug)?.success()?;
-        lab.shoal("m1", ["service", "update", "--sidecar-rm", "side", "web"])?.success()?;
-        ensure!(inspected(lab, "m1", &["inspect", "debug"])?["State"]["Status"] == "exited");
+        let rows: Vec<Value> = lab.shoal("m1", ["service", "ps", "--format", "json", "web"])?.json()?;
+        let first = rows.iter().find(|task| task["Name"] == "web.1" && task["DesiredState"] == "Running");
+        let host = first.and_then(|task| task["Node"].as_str()).context("web.1 is on no host")?;
+        lab.shoal(host, debug)?.success()?;
+        lab.shoal("m1", ["service", "update", "--update-monitor", "0s", "--sidecar-rm", "side", "web"])?.success()?;
+        ensure!(inspected(lab, host, &["inspect", "debug"])?["State"]["Status"] == "exited");
         lab.shoal("m1", ["exec", "-c", "side", "web.1", "true"])?.failure(3)?;
 
         let add = ["service", "update", "--timeout", "3s", "--sidecar-add", "--name bad page nosuch", "web"];
