@@ -335,13 +335,13 @@ fn the_laws_hold_in_random_histories() {
 fn slow_each_law_catches_a_planted_fault() {
     // The search begins at a seed that has caught the fault, which saves time until the model changes.
     for (law, planted, first_seed) in [
-        ("law A", Planted::LeaderHasNoBudget, 9),
+        ("law A", Planted::LeaderHasNoBudget, 24),
         ("law B", Planted::LeaderForgetsGoodVersions, 13),
         ("law C", Planted::SupervisorsDoNotFreeze, 168),
         ("law D", Planted::DirectoriesHoldNoData, 15),
         ("law E", Planted::LeaderNeverPrepares, 0),
         ("law F", Planted::LeaderForgetsWhereSlotsFailed, 121),
-        ("law F", Planted::LeaderHasNoDeadlines, 356),
+        ("law F", Planted::LeaderHasNoDeadlines, 664),
         ("law F", Planted::LeaderIgnoresBrokenPaths, 423),
         ("law F", Planted::LeaderKeepsUnhealthyTasks, 50),
         ("law F", Planted::LeaderNeverMovesAddresses, 3),
@@ -349,7 +349,7 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law F", Planted::LeaderKeepsTrafficOnSilentHosts, 91),
         ("law G", Planted::AssignmentsAllowNoRestart, 6),
         ("law G", Planted::HostsKeepDeadBackends, 16),
-        ("law H", Planted::AddressesPassWithoutConfirmation, 0),
+        ("law H", Planted::AddressesPassWithoutConfirmation, 3),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
         let seed = (first_seed..first_seed + 2_000).find(|seed| is_caught(*seed));
