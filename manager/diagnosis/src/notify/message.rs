@@ -3,8 +3,8 @@
 use shoal_common::finding::{Code, Severity};
 use shoal_state::{command::Topic, state::Incident};
 
-/// Slack and Mattermost may split a text of more than 4,000 characters, also in the middle of a quotation.
-const TEXT_MAX_BYTES: usize = 3500;
+/// Discord refuses a text of more than 2,000 characters, and a message that is refused holds up all later ones.
+const TEXT_MAX_BYTES: usize = 2000;
 
 /// An incident as programs read it. What does not apply is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,6 +73,11 @@ pub fn text(cluster: &str, manager: &str, events: &[Event]) -> (String, usize) {
             return (text, count);
         }
         text = text + "\n" + &line;
+        if text.len() > TEXT_MAX_BYTES {
+            // The cut is inside a quotation, which must end.
+            let cut = text.floor_char_boundary(TEXT_MAX_BYTES - "…`".len());
+            return (format!("{}…`", text[..cut].trim_end_matches('`')), 1);
+        }
     }
     (text, events.len())
 }
@@ -92,4 +97,23 @@ fn quoted(text: &str) -> String {
         c => c,
     });
     format!("`{}`", String::from_iter(inert).trim().replace("://", ":\u{200b}//"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_is_too_long_for_discord_and_each_has_an_event() {
+        for (object, message) in [("web", "its host is silent"), (&"@".repeat(400)[..], &"<".repeat(400)[..])] {
+            let event = Event { object: object.to_owned(), message: message.to_owned(), ..Event::test() };
+            let mut events = &vec![event; 100][..];
+            while !events.is_empty() {
+                let (text, count) = text("3f9c", "m1", events);
+                assert!(text.len() <= 2000 && count > 0 && text.matches('`').count() % 2 == 0, "{text}");
+                assert_eq!(text.lines().count(), 1 + count);
+                events = &events[count..];
+            }
+        }
+    }
 }
