@@ -8,6 +8,7 @@ mod compression;
 pub mod copy;
 mod entry;
 mod extract;
+pub mod images;
 mod pax;
 mod reader;
 mod writer;

@@ -5,8 +5,6 @@ use serde::{Deserialize, Deserializer};
 use shoal_common::Platform;
 use std::collections::BTreeMap;
 
-use super::platform::Processor;
-
 /// An index may refer to other indexes, but only to this depth.
 pub(crate) const INDEX_DEPTH: usize = 3;
 
@@ -80,11 +78,7 @@ impl Index {
         self.manifests.iter().filter(|entry| !entry.is_artifact())
     }
 
-    /// The entries that this processor may run, each with its rank, the best first. Those without a platform are last.
-    pub(crate) fn candidates(&self, processor: &Processor) -> Vec<(usize, &Descriptor)> {
-        self.ranked(|own| processor.rank(own))
-    }
-
+    /// The entries that have a rank, each with it, the best first. Those without a platform are last.
     pub(crate) fn ranked(&self, rank: impl Fn(&Platform) -> Option<usize>) -> Vec<(usize, &Descriptor)> {
         let rank = |entry: &Descriptor| entry.platform().map_or(Some(usize::MAX), |own| rank(&own));
         let mut ranked: Vec<_> = self.images().filter_map(|entry| Some((rank(entry)?, entry))).collect();

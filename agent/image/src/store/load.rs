@@ -9,32 +9,22 @@ use crate::{
         bounds::{Bounds, Unpacked, check_disk},
     },
     oci::{
-        JSON_MAX_BYTES,
         config::ImageConfig,
-        manifest::{INDEX_DEPTH, Index, Manifest},
         platform::{self, Processor},
     },
 };
-use serde::{Deserialize, Serialize};
-use shoal_archive::{Kind, Owners, decompress, extract};
+use shoal_archive::{
+    Kind, Owners, decompress, extract,
+    images::{self as archived, read_json_bytes},
+};
+use shoal_common::{Platform, Reference, chain};
 use shoal_rt::chunks::CHUNK_BYTES;
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
-    fs::{self, File},
+    fs::File,
     io::{self, BufReader, Read},
-    path::{Component, Path, PathBuf},
+    path::Path,
 };
-
-use shoal_common::{Reference, chain};
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct DockerManifest {
-    pub(crate) config: String,
-    pub(crate) repo_tags: Option<Vec<String>>,
-    pub(crate) layers: Vec<String>,
-}
 
 impl Images {
     /// Loads the images of a `docker save` or OCI layout archive, compressed or not.
@@ -57,53 +47,67 @@ fn load(images: &Images, archive: impl Read) -> Result<Vec<(Reference, Image)>, 
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::file("unpack an image in", root)(e),
         _ => Error::NotAnImage(chain(&e)),
     })?;
+    let all = archived::list(root).map_err(not_an_image)?;
+    let chosen = for_processor(&all, Processor::of_this_host());
+    if chosen.is_empty() {
+        return Err(Error::NotAnImage(format!("it has no image for linux/{}", platform::architecture())));
+    }
     let mut loaded = Vec::new();
-    if let Some(manifests) = read::<Vec<DockerManifest>>(root, "manifest.json")? {
-        for manifest in manifests {
-            let names = manifest.repo_tags.unwrap_or_default();
-            let config = bytes(root, &manifest.config)?;
-            take(images, root, &config, &manifest.layers, &names, &mut loaded)?;
-        }
-    } else if let Some(index) = read::<Index>(root, "index.json")? {
-        for (name, manifest) in pick(root, index, None, INDEX_DEPTH)? {
-            let manifest: Manifest = blob_json(root, &manifest)?;
-            let config = blob(root, &manifest.config.digest)?;
-            let paths = manifest.layers.iter().map(|l| blob_path(&l.digest)).collect::<Result<Vec<_>, _>>()?;
-            for descriptor in &manifest.layers {
-                verify(root, &descriptor.digest)?;
-            }
-            take(images, root, &config, &paths, &name.into_iter().collect::<Vec<_>>(), &mut loaded)?;
-        }
-    } else {
-        let why =
-            "there is neither a manifest.json nor an index.json in it; 'shoal image import' reads a root file system";
-        return Err(Error::NotAnImage(why.to_owned()));
+    for image in chosen {
+        loaded.extend(take(images, image)?);
     }
     Ok(loaded)
 }
 
-fn take(
-    images: &Images,
-    root: &Path,
-    config: &[u8],
-    layers: &[String],
-    names: &[String],
-    loaded: &mut Vec<(Reference, Image)>,
-) -> Result<(), Error> {
-    let parsed: ImageConfig =
-        serde_json::from_slice(config).map_err(|e| Error::NotAnImage(format!("its configuration is damaged: {e}")))?;
-    if parsed.rootfs.diff_ids.len() != layers.len() {
+fn not_an_image(error: io::Error) -> Error {
+    Error::NotAnImage(chain(&error))
+}
+
+/// Of the platforms under one name, only the best for this processor. An image that has no choice of platforms is taken for any
+/// processor, because an emulator may run it.
+fn for_processor<'a>(all: &'a [archived::Image], processor: &Processor) -> Vec<&'a archived::Image> {
+    let rank = |image: &archived::Image| match &image.platform {
+        Some(it) => match Platform::new(&it.os, &it.architecture, it.variant.as_deref().unwrap_or_default()) {
+            Ok(platform) => processor.rank(&platform),
+            Err(_) => Some(usize::MAX),
+        },
+        None => Some(config_of(image).ok().and_then(|(_, it)| processor.rank(&it.platform()?)).unwrap_or(usize::MAX)),
+    };
+    let ranked = Vec::from_iter(all.iter().filter_map(|image| Some((rank(image)?, image))));
+    let is_best = |(rank, image): &&(usize, &archived::Image)| {
+        let stands_alone = image.names.is_empty() && image.platform.is_none();
+        stands_alone || ranked.iter().all(|(other, it)| it.names != image.names || other >= rank)
+    };
+    ranked.iter().filter(is_best).map(|(_, image)| *image).collect()
+}
+
+fn config_of(image: &archived::Image) -> Result<(Vec<u8>, ImageConfig), Error> {
+    let config = read_json_bytes(&image.config).map_err(not_an_image)?;
+    let parsed =
+        serde_json::from_slice(&config).map_err(|e| Error::NotAnImage(format!("its configuration is damaged: {e}")))?;
+    Ok((config, parsed))
+}
+
+fn take(images: &Images, image: &archived::Image) -> Result<Vec<(Reference, Image)>, Error> {
+    let open = |path: &Path| File::open(path).map_err(Error::file("open", path));
+    for (digest, path) in &image.blobs {
+        let got = Hashing::new(open(path)?).finish().map_err(Error::file("read", path))?;
+        if got != *digest {
+            return Err(Error::Digest { layer: digest.into(), expected: digest.into(), got });
+        }
+    }
+    let (config, parsed) = config_of(image)?;
+    if parsed.rootfs.diff_ids.len() != image.layers.len() {
         return Err(Error::NotAnImage("its configuration and its manifest differ in the number of layers".to_owned()));
     }
-    let names = names.iter().map(|n| n.parse()).collect::<Result<Vec<Reference>, _>>()?;
+    let names = image.names.iter().map(|n| n.parse()).collect::<Result<Vec<Reference>, _>>()?;
     // Without a name, nobody could refer to the image. So its ID serves as its name.
-    let names = if names.is_empty() { vec![format!("loaded@{}", layer::digest(config)).parse()?] } else { names };
-    for (path, diff_id) in layers.iter().zip(&parsed.rootfs.diff_ids) {
-        images.add_layer(open(root, path)?, Some(diff_id))?;
+    let names = if names.is_empty() { vec![format!("loaded@{}", layer::digest(&config)).parse()?] } else { names };
+    for (path, diff_id) in image.layers.iter().zip(&parsed.rootfs.diff_ids) {
+        images.add_layer(open(path)?, Some(diff_id))?;
     }
-    let image = images.add_loaded(&names, config)?;
-    loaded.extend(names.into_iter().map(|name| (name, image.clone())));
-    Ok(())
+    let added = images.add_loaded(&names, &config)?;
+    Ok(names.into_iter().map(|name| (name, added.clone())).collect())
 }
 
 /// Unpacks the outer archive: only files, directories, and links between them.
@@ -120,86 +124,6 @@ fn spool(archive: impl Read, root: &Path) -> io::Result<()> {
         ))),
         _ => bounds.borrow_mut().file(),
     })
-}
-
-/// The manifests for this host, with their names from the index.
-fn pick(root: &Path, index: Index, above: Option<&str>, depth: usize) -> Result<Vec<(Option<String>, String)>, Error> {
-    let mut found = Vec::new();
-    let mut best = BTreeMap::new();
-    for (rank, descriptor) in index.candidates(Processor::of_this_host()) {
-        let name = ["io.containerd.image.name", "org.opencontainers.image.ref.name"]
-            .iter()
-            .find_map(|key| descriptor.annotations.get(*key))
-            .map(String::as_str)
-            .or(above);
-        // Of several variants under one name, only the best is loaded.
-        if descriptor.platform().is_some() && *best.entry(name).or_insert(rank) < rank {
-            continue;
-        }
-        if descriptor.media_type.contains("index") || descriptor.media_type.contains("manifest.list") {
-            if depth == 0 {
-                return Err(Error::NotAnImage("its indexes are nested too deep".to_owned()));
-            }
-            found.extend(pick(root, blob_json(root, &descriptor.digest)?, name, depth - 1)?);
-        } else {
-            found.push((name.map(str::to_owned), descriptor.digest.clone()));
-        }
-    }
-    if found.is_empty() {
-        return Err(Error::NotAnImage(format!("it has no image for linux/{}", platform::architecture())));
-    }
-    Ok(found)
-}
-
-fn blob_path(digest: &str) -> Result<String, Error> {
-    let hex = digest.strip_prefix("sha256:").filter(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
-    hex.map(|hex| format!("blobs/sha256/{hex}"))
-        .ok_or_else(|| Error::NotAnImage(format!("{digest} is not a sha256 digest")))
-}
-
-fn verify(root: &Path, digest: &str) -> Result<(), Error> {
-    let path = blob_path(digest)?;
-    let got = Hashing::new(open(root, &path)?).finish().map_err(Error::file("read", path))?;
-    if got == digest { Ok(()) } else { Err(Error::Digest { layer: digest.into(), expected: digest.into(), got }) }
-}
-
-fn blob(root: &Path, digest: &str) -> Result<Vec<u8>, Error> {
-    verify(root, digest)?;
-    bytes(root, &blob_path(digest)?)
-}
-
-fn blob_json<T: serde::de::DeserializeOwned>(root: &Path, digest: &str) -> Result<T, Error> {
-    serde_json::from_slice(&blob(root, digest)?).map_err(|e| Error::NotAnImage(format!("{digest} is damaged: {e}")))
-}
-
-fn read<T: serde::de::DeserializeOwned>(root: &Path, name: &str) -> Result<Option<T>, Error> {
-    if !root.join(name).exists() {
-        return Ok(None);
-    }
-    serde_json::from_slice(&bytes(root, name)?)
-        .map(Some)
-        .map_err(|e| Error::NotAnImage(format!("its {name} is damaged: {e}")))
-}
-
-fn bytes(root: &Path, name: &str) -> Result<Vec<u8>, Error> {
-    let mut out = Vec::new();
-    open(root, name)?.take(JSON_MAX_BYTES).read_to_end(&mut out).map_err(Error::file("read", root.join(name)))?;
-    Ok(out)
-}
-
-/// Opens a file of the archive. Its links may lead to other files of the archive, but not outside.
-fn open(root: &Path, name: &str) -> Result<File, Error> {
-    let missing = || Error::NotAnImage(format!("it refers to the file {name}, but does not contain it"));
-    let path = PathBuf::from(name);
-    if !path.components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir)) {
-        return Err(missing());
-    }
-    let real = fs::canonicalize(root.join(&path)).map_err(|_| missing())?;
-    let inside = fs::canonicalize(root).map_err(Error::file("resolve", root))?;
-    if !real.starts_with(inside) || !real.is_file() {
-        return Err(missing());
-    }
-    File::open(&real).map_err(Error::file("open", real))
 }
 
 #[cfg(test)]
@@ -233,14 +157,20 @@ mod tests {
 
     #[test]
     fn of_several_variants_under_one_name_the_best_is_loaded() {
-        let entry = |name: &str, digest: &str, variant: &str| {
-            let platform =
-                serde_json::json!({ "os": "linux", "architecture": platform::architecture(), "variant": variant });
-            serde_json::json!({ "digest": digest, "platform": platform, "annotations": { "io.containerd.image.name": name } })
+        let image = |name: &str, config: &str, architecture: &str, variant: &str| {
+            let (os, architecture, variant) = ("linux".into(), architecture.into(), Some(variant.into()));
+            let platform = Some(archived::Platform { os, architecture, variant });
+            archived::Image { names: vec![name.into()], platform, config: config.into(), layers: vec![], blobs: vec![] }
         };
-        let entries = [entry("a", "worse", "odd"), entry("a", "best", ""), entry("b", "only", "odd")];
-        let index = serde_json::from_value(serde_json::json!({ "manifests": entries })).unwrap();
-        let picked = pick(Path::new("/nonexistent"), index, None, 0).unwrap();
-        assert_eq!(picked.iter().map(|(_, digest)| digest).collect::<Vec<_>>(), ["best", "only"]);
+        let all = [
+            image("a", "worse", "amd64", "odd"),
+            image("a", "best", "amd64", ""),
+            image("b", "only", "amd64", "odd"),
+            image("c", "foreign", "s390x", ""),
+            archived::Image { platform: None, ..image("d", "without-choice", "s390x", "") },
+        ];
+        let chosen = for_processor(&all, &Processor::new("amd64", ""));
+        let configs = Vec::from_iter(chosen.iter().flat_map(|it| it.config.to_str()));
+        assert_eq!(configs, ["best", "only", "without-choice"]);
     }
 }

@@ -12,7 +12,9 @@ use std::{
 };
 use tar::{Builder, Header};
 
-use super::{Image, Images, load::DockerManifest};
+use shoal_archive::images::DockerManifest;
+
+use super::{Image, Images};
 use crate::{
     Error,
     error::blocking,
@@ -66,7 +68,7 @@ impl<W: Write> Exporter<'_, W> {
             let path = blob(&layer::digest(&config));
             self.file(&path, config.len() as u64, &config[..])?;
             let layers = digests.iter().map(|digest| blob(digest)).collect();
-            manifests.push(DockerManifest { config: path, repo_tags: Some(names), layers });
+            manifests.push(DockerManifest { config: path, repo_tags: Some(names), layers: Some(layers) });
         }
         let manifests = serde_json::to_vec(&manifests)?;
         self.file("manifest.json", manifests.len() as u64, &manifests[..])?;

@@ -1,65 +1,20 @@
 //! Reads an archive of images: that of `docker save`, or an OCI layout. Unlike a host, it takes all platforms.
 
-use serde::{Deserialize, de::DeserializeOwned};
-use shoal_archive::{Kind, Owners, decompress, extract_chosen};
+use shoal_archive::{Kind, Owners, decompress, extract_chosen, images};
 use shoal_common::upload::{CONFIG_MAX_BYTES, Digest};
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs::{self, File},
+    collections::BTreeSet,
     io::{self, BufReader, Read},
-    path::{Path, PathBuf},
+    path::Path,
     sync::Arc,
 };
-use tempfile::TempDir;
 
 use super::image::LocalImage;
-
-/// How deep indexes may be nested, and how many manifests they may name in all.
-const INDEX_DEPTH: usize = 3;
-const MAX_MANIFESTS: usize = 1000;
 
 #[derive(Debug)]
 pub struct Archived {
     pub names: Vec<String>,
     pub image: LocalImage,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct DockerManifest {
-    config: String,
-    repo_tags: Option<Vec<String>>,
-    layers: Option<Vec<String>>,
-}
-
-/// An OCI index has `manifests`, and a manifest has the other fields.
-#[derive(Deserialize)]
-struct Document {
-    manifests: Option<Vec<Descriptor>>,
-    config: Option<Descriptor>,
-    layers: Option<Vec<Descriptor>>,
-}
-
-#[derive(Deserialize)]
-struct Descriptor {
-    digest: Digest,
-    annotations: Option<BTreeMap<String, String>>,
-}
-
-impl Descriptor {
-    fn path(&self) -> String {
-        format!("blobs/{}", self.digest.to_string().replace(':', "/"))
-    }
-
-    fn annotation(&self, key: &str) -> Option<&String> {
-        self.annotations.as_ref()?.get(key)
-    }
-
-    /// The OCI annotation may hold only a tag.
-    fn name(&self) -> Option<&String> {
-        let of_oci = || self.annotation("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/']));
-        self.annotation("io.containerd.image.name").or_else(of_oci)
-    }
 }
 
 /// Unpacks the archive into a temporary directory. This blocks.
@@ -71,95 +26,36 @@ pub fn read_archive(archive: impl Read, held: &BTreeSet<Digest>) -> io::Result<V
         let digest = path.file_stem().and_then(|stem| format!("sha256:{}", stem.to_str()?).parse().ok());
         digest.is_some_and(|digest| held.contains(&digest))
     };
-    let dir = Unpacked(Arc::new(tempfile::tempdir()?));
-    extract_chosen(BufReader::new(decompress(archive)?), dir.0.path(), Owners::ThisUser, |entry| match &entry.kind {
+    let dir = Arc::new(tempfile::tempdir()?);
+    extract_chosen(BufReader::new(decompress(archive)?), dir.path(), Owners::ThisUser, |entry| match &entry.kind {
         Kind::File(content) if content.is_sparse() => {
             Err(io::Error::other(format!("{:?} is a sparse file", entry.path)))
         }
         _ => Ok(!is_held(&entry.path)),
     })?;
-    // Docker writes both files, and only its index has more than one platform.
-    let mut found = if dir.file("index.json").is_ok() { dir.of_index()? } else { Vec::new() };
-    if found.is_empty() && dir.file("manifest.json").is_ok() {
-        for DockerManifest { config, repo_tags, layers } in dir.json::<Vec<DockerManifest>>("manifest.json")? {
-            found.push(Archived {
-                names: repo_tags.unwrap_or_default(),
-                image: dir.image(&config, layers.unwrap_or_default())?,
-            });
+    let mut found = Vec::<Archived>::new();
+    for images::Image { mut names, platform, config, layers, .. } in images::list(dir.path())? {
+        let config = images::read_json_bytes(&config)?;
+        if config.len() > CONFIG_MAX_BYTES {
+            let why = format!("its configuration is larger than the limit of {CONFIG_MAX_BYTES} bytes");
+            return Err(io::Error::other(why));
         }
-    }
-    if found.is_empty() {
-        return Err(io::Error::other("neither a manifest.json nor an index.json in it names a whole image"));
+        let image = LocalImage::new(config, layers, Arc::clone(&dir))?;
+        // A tag alone is no name.
+        names.retain(|name| name.contains([':', '/']));
+        match found.iter_mut().find(|other| other.names == names && (platform.is_some() || !names.is_empty())) {
+            Some(other) => other.image.merge(image),
+            None => found.push(Archived { names, image }),
+        }
     }
     Ok(found)
-}
-
-struct Unpacked(Arc<TempDir>);
-
-impl Unpacked {
-    fn of_index(&self) -> io::Result<Vec<Archived>> {
-        let (mut found, mut left) = (Vec::<Archived>::new(), MAX_MANIFESTS);
-        for entry in self.json::<Document>("index.json")?.manifests.unwrap_or_default() {
-            let (names, mut image) = (Vec::from_iter(entry.name().cloned()), LocalImage::default());
-            self.add(&entry, INDEX_DEPTH, &mut left, &mut image)?;
-            match found.iter_mut().find(|other| other.names == names) {
-                _ if image.configs.is_empty() => {}
-                Some(other) => other.image.merge(image),
-                None => found.push(Archived { names, image }),
-            }
-        }
-        Ok(found)
-    }
-
-    /// Leaves out attestations, and the platforms that an index names and the archive lacks.
-    fn add(&self, entry: &Descriptor, depth: usize, left: &mut usize, image: &mut LocalImage) -> io::Result<()> {
-        *left = left
-            .checked_sub(1)
-            .ok_or_else(|| io::Error::other(format!("it has more than {MAX_MANIFESTS} manifests")))?;
-        if entry.annotation("vnd.docker.reference.type").is_some() || self.file(&entry.path()).is_err() {
-            return Ok(());
-        }
-        let Document { manifests, config, layers } = self.json(&entry.path())?;
-        for inner in manifests.unwrap_or_default() {
-            let depth = depth.checked_sub(1).ok_or_else(|| io::Error::other("its indexes are nested too deep"))?;
-            self.add(&inner, depth, left, image)?;
-        }
-        if let Some(config) = config {
-            image.merge(self.image(&config.path(), layers.iter().flatten().map(Descriptor::path).collect())?);
-        }
-        Ok(())
-    }
-
-    fn image(&self, config: &str, layers: Vec<String>) -> io::Result<LocalImage> {
-        let layers = layers.iter().map(|layer| self.file(layer)).collect::<Result<_, _>>()?;
-        LocalImage::new(self.bytes(config)?, layers, Arc::clone(&self.0))
-    }
-
-    fn json<T: DeserializeOwned>(&self, name: &str) -> io::Result<T> {
-        serde_json::from_slice(&self.bytes(name)?)
-            .map_err(|error| io::Error::other(format!("its {name} is damaged: {error}")))
-    }
-
-    fn bytes(&self, name: &str) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        if File::open(self.file(name)?)?.take(CONFIG_MAX_BYTES as u64 + 1).read_to_end(&mut bytes)? > CONFIG_MAX_BYTES {
-            return Err(io::Error::other(format!("its {name} is larger than the limit of {CONFIG_MAX_BYTES} bytes")));
-        }
-        Ok(bytes)
-    }
-
-    /// A link may lead to another file of the archive, but to no other file of this machine.
-    fn file(&self, name: &str) -> io::Result<PathBuf> {
-        let root = fs::canonicalize(self.0.path())?;
-        let real = fs::canonicalize(root.join(name)).ok().filter(|real| real.starts_with(&root) && real.is_file());
-        real.ok_or_else(|| io::Error::other(format!("it refers to the file {name:?}, but does not contain it")))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::{Value, json};
+    use std::fs;
 
     fn archive(files: &[(String, Value)]) -> Vec<u8> {
         let mut tar = tar::Builder::new(Vec::new());
@@ -173,7 +69,7 @@ mod tests {
     }
 
     fn blob(n: u8, content: Value) -> (String, Value) {
-        (Descriptor { digest: Digest([n; 32]), annotations: None }.path(), content)
+        (format!("blobs/{}", Digest([n; 32])).replace(':', "/"), content)
     }
 
     fn to(n: u8) -> Value {
@@ -189,8 +85,11 @@ mod tests {
         let attestation =
             json!({"digest": Digest([2; 32]), "annotations": {"vnd.docker.reference.type": "attestation"}});
         let named = json!({"digest": Digest([1; 32]), "annotations": {"io.containerd.image.name": "app:1"}});
+        let signature = json!({"digest": Digest([8; 32]), "annotations": {"io.containerd.manifest.subject": "it"}});
         let files = [
-            ("index.json".to_owned(), json!({"manifests": [named]})),
+            ("index.json".to_owned(), json!({"manifests": [named, signature]})),
+            blob(8, json!({"config": to(10), "layers": [to(7)]})),
+            blob(10, json!({})),
             blob(1, json!({"manifests": [to(3), to(4), to(77), attestation]})),
             blob(2, json!({"config": to(77)})),
             blob(3, json!({"config": to(5), "layers": [to(7)]})),
