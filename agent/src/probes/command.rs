@@ -11,6 +11,9 @@ const OUTPUT_BYTES: usize = 4096;
 /// How long after its timeout a probe may take to be killed. Then it counts as failed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The exit code of a probe that was killed at its timeout. Another may be late only because its children kept the output open.
+const KILLED: i32 = 128 + nix::libc::SIGKILL;
+
 /// Runs a command in a container. The error has its exit code, and the beginning of its output.
 pub(crate) async fn run_command(
     runtime: &Runtime,
@@ -33,7 +36,7 @@ pub(crate) async fn run_command(
     };
     match tokio::time::timeout(limit + KILL_TIMEOUT, run).await {
         Ok(Ok((0, _))) => Ok(()),
-        Ok(Ok(_)) if begun.elapsed() >= limit => Err(too_long()),
+        Ok(Ok((KILLED, _))) if begun.elapsed() >= limit => Err(too_long()),
         Ok(Ok((code, said))) if said.is_empty() => Err(format!("exit code {code}")),
         Ok(Ok((code, said))) => Err(format!("exit code {code}: {said}")),
         Ok(Err(why)) => Err(why),

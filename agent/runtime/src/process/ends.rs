@@ -25,6 +25,8 @@ pub(crate) struct Ends {
     /// Standard output and standard error. A terminal has only the first.
     pub(crate) outputs: [Option<File>; 2],
     pub(crate) is_terminal: bool,
+    /// The process's side of its terminal. While that is open here, the process may close it and open it again.
+    pub(crate) slave: Option<OwnedFd>,
 }
 
 /// The process's ends of its standard streams.
@@ -52,7 +54,7 @@ impl Ends {
             fchown(fd, Some(Uid::from_raw(uid)), None)?;
         }
         let outputs = [Some(unblocking(stdout)?), Some(unblocking(stderr)?)];
-        let ends = Ends { stdin: our_stdin, outputs, is_terminal: false };
+        let ends = Ends { stdin: our_stdin, outputs, is_terminal: false, slave: None };
         Ok((ends, ChildEnds { stdin: their_stdin, stdout: their_stdout, stderr: their_stderr }))
     }
 
@@ -63,7 +65,7 @@ impl Ends {
         fchown(&slave, Some(Uid::from_raw(uid)), None)?;
         let master = unblocking(master)?;
         let stdin = if stdin { Some(master.try_clone()?) } else { None };
-        Ok(Ends { stdin, outputs: [Some(master), None], is_terminal: true })
+        Ok(Ends { stdin, outputs: [Some(master), None], is_terminal: true, slave: Some(slave) })
     }
 
     /// Sets the size of the terminal, if there is one.

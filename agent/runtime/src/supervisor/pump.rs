@@ -32,9 +32,11 @@ use crate::{
 /// The most that is read from a process's output at once. Also the largest piece sent to a client.
 const READ_BYTES: usize = 64 << 10;
 
-/// The limit of what is read from each output after a process has ended. Anything beyond it comes from a process that
-/// it left behind.
+/// The limit of what is read from each output at the end. Anything beyond it comes from a process that was left behind.
 const LEFT_MAX_BYTES: usize = 1 << 20;
+
+/// How long the children of an exec process may keep its output open after its end, as under Docker.
+const LINGER: Duration = Duration::from_secs(2);
 
 /// The limit of input that waits for the process. Above it, no more is read from clients.
 const INPUT_MAX_BYTES: usize = 64 << 10;
@@ -125,27 +127,57 @@ impl Pump {
     pub(crate) fn run(&mut self, pid: i32, pidfd: &OwnedFd) -> io::Result<Ended> {
         let mut buffer = vec![0_u8; READ_BYTES];
         loop {
-            let ready = self.poll(pidfd)?;
+            let due = self.stop.as_ref().and_then(Stop::due);
+            let ready = self.poll(Some(pidfd), due.map(|at| at.saturating_duration_since(Instant::now())))?;
             if let Some(stop) = &mut self.stop {
                 stop.advance(pid, pidfd);
             }
             let ended = reap(pid)?;
-            for (who, flags) in ready {
-                match who {
-                    // These events were handled above.
-                    Who::Process | Who::Stop => {}
-                    Who::Listener => drop(self.accept()),
-                    Who::Output(n) => drop(self.copy(n, &mut buffer)),
-                    Who::Input => self.feed(),
-                    Who::Client(n) => self.attend(n, flags),
-                }
-            }
-            self.dismiss(pid, ended.is_some());
+            self.serve(ready, &mut buffer);
+            self.dismiss(ended.is_none().then_some(pid));
             if let Some(ended) = ended {
+                self.ends.slave = None;
                 self.take_the_rest(&mut buffer);
                 return Ok(ended);
             }
         }
+    }
+
+    /// After [`Self::run`], copies what the children of an exec process still write, until they close the output or [`LINGER`] is
+    /// over. Time in which a client is behind does not count. A terminal ends with its process, as under Docker.
+    pub(crate) fn linger(&mut self) -> io::Result<()> {
+        self.stop = None;
+        let (mut left, mut buffer) =
+            (if self.ends.is_terminal { Duration::ZERO } else { LINGER }, vec![0_u8; READ_BYTES]);
+        while !left.is_zero() && !self.clients.is_empty() && self.ends.outputs.iter().any(Option::is_some) {
+            let (begun, counts) = (Instant::now(), !self.waits());
+            let ready = self.poll(None, counts.then_some(left))?;
+            self.serve(ready, &mut buffer);
+            self.dismiss(None);
+            if counts {
+                left = left.saturating_sub(begun.elapsed());
+            }
+        }
+        self.take_the_rest(&mut buffer);
+        Ok(())
+    }
+
+    fn serve(&mut self, ready: Vec<(Who, PollFlags)>, buffer: &mut [u8]) {
+        for (who, flags) in ready {
+            match who {
+                // The caller handles these.
+                Who::Process | Who::Stop => {}
+                Who::Listener => drop(self.accept()),
+                Who::Output(n) => drop(self.copy(n, buffer)),
+                Who::Input => self.feed(),
+                Who::Client(n) => self.attend(n, flags),
+            }
+        }
+    }
+
+    /// Whether the output waits for a client.
+    fn waits(&self) -> bool {
+        self.clients.iter().any(Client::is_behind)
     }
 
     /// Sends the exit code to all clients, and waits until each has read everything or is gone.
@@ -175,11 +207,11 @@ impl Pump {
         }
     }
 
-    fn poll(&self, pidfd: &OwnedFd) -> io::Result<Vec<(Who, PollFlags)>> {
-        let waits = self.clients.iter().any(Client::is_behind);
+    fn poll(&self, pidfd: Option<&OwnedFd>, timeout: Option<Duration>) -> io::Result<Vec<(Who, PollFlags)>> {
+        let waits = self.waits();
         let hear = self.input.len() < INPUT_MAX_BYTES;
-        let mut who = vec![Who::Process];
-        let mut fds = vec![PollFd::new(pidfd, PollFlags::IN)];
+        let (mut who, mut fds): (Vec<_>, Vec<_>) =
+            pidfd.map(|pidfd| (Who::Process, PollFd::new(pidfd, PollFlags::IN))).into_iter().unzip();
         if let Some(signals) = self.stop.as_ref().and_then(Stop::descriptor) {
             who.push(Who::Stop);
             fds.push(PollFd::new(signals, PollFlags::IN));
@@ -202,9 +234,7 @@ impl Pump {
             who.push(Who::Client(n));
             fds.push(PollFd::new(&client.socket, client.interest(hear)));
         }
-        let life = self.stop.as_ref().and_then(Stop::due).map(|at| at.saturating_duration_since(Instant::now()));
-        let timeout = life.map(timespec);
-        match poll(&mut fds, timeout.as_ref()) {
+        match poll(&mut fds, timeout.map(timespec).as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(e) => return Err(e.into()),
         }
@@ -251,7 +281,7 @@ impl Pump {
         length
     }
 
-    /// Reads all remaining output after the end. In a container, the kernel has killed all other writers by then.
+    /// Reads the output that is there. After the end of a first process, the kernel has killed all other writers.
     fn take_the_rest(&mut self, buffer: &mut [u8]) {
         for n in 0..self.ends.outputs.len() {
             let mut left = LEFT_MAX_BYTES;
@@ -310,8 +340,8 @@ impl Pump {
         }
     }
 
-    /// Removes clients that are gone.
-    fn dismiss(&mut self, pid: i32, is_reaped: bool) {
+    /// Removes clients that are gone. `running` is the process, unless it has been reaped.
+    fn dismiss(&mut self, running: Option<i32>) {
         let before = self.clients.len();
         self.clients.retain(|c| !c.gone);
         // After the end of input, what waits here is still passed on.
@@ -323,7 +353,7 @@ impl Pump {
             (self.ends.stdin, self.ends.outputs) = (None, [None, None]);
         } else {
             self.broken_input = self.ends.stdin.take();
-            if self.broken_input.is_some() && !is_reaped {
+            if let Some(pid) = running.filter(|_| self.broken_input.is_some()) {
                 family::kill_all(pid);
             }
         }
