@@ -15,7 +15,7 @@ use std::{
 use crate::Error;
 pub(crate) use devices::Filter;
 
-const ROOT: &str = "/sys/fs/cgroup";
+pub(crate) const ROOT: &str = "/sys/fs/cgroup";
 
 /// How often a cgroup is checked before its removal fails. It becomes empty only when the kernel has finished with its
 /// killed processes.
@@ -97,6 +97,15 @@ pub(crate) fn directories(cgroup: &str) -> Vec<PathBuf> {
         return Vec::new();
     }
     hierarchies().into_iter().map(|root| root.join(relative)).filter(|dir| dir.is_dir()).collect()
+}
+
+/// The cgroup of a container's process, relative to the container's own, if the process has moved below that. Version 2 refuses
+/// further processes in a cgroup whose children have controllers.
+pub(crate) fn below(cgroup: &str, pid: i32) -> Option<String> {
+    let table = is_unified().then(|| fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()).flatten()?;
+    let own = Path::new(table.lines().find_map(|line| line.strip_prefix("0::"))?);
+    let below = own.strip_prefix(Path::new("/").join(cgroup)).ok()?.to_str()?;
+    (!below.is_empty()).then(|| below.to_owned())
 }
 
 /// Limits memory and swap together to `both`, or else to twice the memory, as Docker does. This is not left to libcontainer,

@@ -2,5 +2,7 @@
 
 pub(crate) mod aside;
 pub(crate) mod hosts;
+pub(crate) mod mount;
+pub(crate) mod mountinfo;
 pub(crate) mod record;
 pub(crate) mod rootfs;

@@ -65,6 +65,7 @@ pub use config::{
     ContainerConfig, ContainerState, ContainerStatus, Exit, Fault, Mount, MountSource, Options, RuntimeConfig,
     SentFiles, Size,
 };
+pub use container::mountinfo::mount_point;
 pub use error::{Error, SetAside};
 pub use lease::BootTime;
 pub use log::{LogLine, LogStream, keep::read_kept_log, reader::LogOptions};

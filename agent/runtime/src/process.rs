@@ -3,6 +3,7 @@
 pub(crate) mod ends;
 pub(crate) mod failure;
 pub(crate) mod family;
+pub(crate) mod inherited;
 pub(crate) mod limits;
 pub(crate) mod program;
 pub(crate) mod user;

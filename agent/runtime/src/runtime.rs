@@ -132,20 +132,24 @@ impl Drop for Inner {
 
 impl Runtime {
     /// Opens the store, and adopts the containers of an earlier daemon: running ones, and those that have ended since.
-    /// Must be called inside a tokio runtime.
+    /// Must be called inside a tokio runtime. It sets the umask of this process to 022, as dockerd does, because containers inherit
+    /// that and must be able to read the files that are made for them.
     pub async fn open(config: RuntimeConfig) -> Result<Runtime, Error> {
+        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         // The paths must be absolute, because the supervisor has another working directory.
         let absolute = |path: &PathBuf| std::path::absolute(path).map_err(Error::file("resolve", path));
         let config =
             RuntimeConfig { data_dir: absolute(&config.data_dir)?, run_dir: absolute(&config.run_dir)?, ..config };
         let locks = Locks(config.run_dir.join("live"));
         let containers_dir = config.data_dir.join("containers");
-        let attach = config.run_dir.join("attach");
-        for dir in [&containers_dir, &locks.0, &attach, &config.data_dir.join("removing")] {
+        let (attach, exec) = (config.run_dir.join("attach"), config.run_dir.join(sessions::EXEC_DIR));
+        for dir in [&containers_dir, &locks.0, &attach, &exec, &config.data_dir.join("removing")] {
             fs::create_dir_all(dir).map_err(Error::file("create the directory", dir))?;
         }
-        // A process that connects to a socket in this directory can type into a container.
-        fs::set_permissions(&attach, fs::Permissions::from_mode(0o700)).map_err(Error::file("protect", &attach))?;
+        // A process that connects to a socket in these directories can type into a container.
+        for dir in [&attach, &exec] {
+            fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(Error::file("protect", dir))?;
+        }
         let ids = Ids::read().map_err(Error::file("read", "/proc/self/uid_map"))?;
         let aside = config.data_dir.join("set-aside").join("images");
         let store = config.data_dir.join("images");

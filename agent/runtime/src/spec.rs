@@ -6,6 +6,7 @@ pub(crate) mod filter;
 pub(crate) mod merge;
 pub(crate) mod mounts;
 pub(crate) mod seccomp;
+pub(crate) mod trees;
 
 use serde_json::{Value, json};
 use shoal_common::service::{Resources, Tuning};
@@ -23,6 +24,7 @@ use crate::{
     devices::{self, Node},
     process::user::User,
 };
+use trees::Trees;
 
 const CAPABILITIES: &[&str] = &[
     "CAP_AUDIT_WRITE",
@@ -78,6 +80,9 @@ const CPU_QUOTA_MIN: u64 = 1_000;
 /// The annotation in `config.json` with the names of the capabilities that programs in the container can have.
 const BOUNDING: &str = "shoal.capabilities";
 
+/// The annotation in `config.json` with the name of the container's session keyring.
+const KEYRING: &str = "shoal.keyring";
+
 /// The environment that libcontainer gets for each process. The real one is set only by execve(2), so that it cannot steer a
 /// process that is still privileged. Without a `HOME`, libcontainer would call getpwuid(3) inside the container's root, and
 /// glibc would load the image's libraries.
@@ -130,9 +135,26 @@ pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
     }
 }
 
-/// Builds `config.json`. The new process sets its capabilities, seccomp filter and environment itself, so libcontainer gets
-/// none of them. `bounding` is stored for later exec processes.
-pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, bounding: &[&str]) -> Value {
+/// The name of the session keyring in a container's `config.json`. Older releases gave a container none.
+pub(crate) fn keyring_in(config: &Value) -> Option<&str> {
+    config["annotations"][KEYRING].as_str()
+}
+
+/// The paths that a container must not read, or not write.
+pub(crate) fn protected(record: &Record) -> Vec<&'static str> {
+    if record.options.privileged { Vec::new() } else { [READONLY, MASKED].concat() }
+}
+
+/// Builds `config.json`. The new process sets its capabilities, seccomp filter, environment and working directory itself, and
+/// attaches the `trees`, so libcontainer gets none of them. `bounding` is stored for later exec processes.
+pub(crate) fn spec(
+    record: &Record,
+    dir: &Dir,
+    user: &User,
+    host: &HostSupport,
+    bounding: &[&str],
+    trees: &Trees,
+) -> Value {
     let options = &record.options;
     let shared = options.tuning.host;
     let own = [("pid", !shared.pid), ("ipc", !shared.ipc && options.ipc_of.is_none()), ("uts", true), ("mount", true)];
@@ -147,28 +169,31 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, 
     if host.cgroup_namespaces {
         namespaces.push(json!({ "type": "cgroup" }));
     }
+    let chosen = || host.devices.iter().map(Node::specified);
+    // Whoever knows the name can join the keyring.
+    let keyring = format!("_ses.{:032x}", rand::random::<u128>());
     let mut spec = json!({
         "ociVersion": "1.0.2",
-        "root": { "path": dir.at("rootfs"), "readonly": options.read_only },
+        "root": { "path": dir.at("rootfs") },
         "hostname": record.hostname,
         "process": {
             "terminal": options.tty,
             "user": { "uid": user.uid, "gid": user.gid, "additionalGids": user.groups },
             "args": record.args,
             "env": SETUP_ENVIRONMENT,
-            "cwd": record.cwd,
+            "cwd": "/",
             "oomScoreAdj": host.container_oom_score_adj(options.tuning.oom_score_adj),
         },
-        "annotations": { BOUNDING: bounding.join(" ") },
-        "mounts": mounts(record, dir, host),
+        "annotations": { BOUNDING: bounding.join(" "), KEYRING: keyring },
+        "mounts": mounts(record, dir, host, trees),
         "linux": {
             "cgroupsPath": record.cgroup,
             "namespaces": namespaces,
             // A host without cgroups gets no resource settings. Otherwise libcontainer would try to filter devices, and fail.
             "resources": (host.cgroups != Cgroups::None).then(|| resources(&record.resources, &options.tuning, host)),
-            "devices": host.devices.iter().map(Node::specified).collect::<Vec<_>>(),
+            "devices": chosen().collect::<Vec<_>>(),
             "maskedPaths": MASKED,
-            "readonlyPaths": read_only(record, cgroup::read_only_paths(host.cgroups)),
+            "readonlyPaths": read_only(record, cgroup::read_only_paths(host.cgroups), trees),
             "sysctl": sysctls(record, host),
         },
     });
@@ -180,8 +205,7 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, 
         if host.cgroups != Cgroups::None {
             linux["resources"]["devices"] = json!([{ "allow": true, "access": "rwm" }]);
         }
-        let chosen = host.devices.iter().map(Node::specified);
-        linux["devices"] = devices::of_host(&host.devices).into_iter().chain(chosen).collect();
+        linux["devices"] = devices::of_host(&host.devices).into_iter().chain(chosen()).collect();
     }
     spec
 }
@@ -198,10 +222,10 @@ fn sysctls(record: &Record, host: &HostSupport) -> BTreeMap<String, String> {
     usual.map(|(name, value)| (name.to_owned(), value)).chain(own).collect()
 }
 
-fn mounts(record: &Record, dir: &Dir, host: &HostSupport) -> Vec<Value> {
+fn mounts(record: &Record, dir: &Dir, host: &HostSupport, trees: &Trees) -> Vec<Value> {
     let access = if record.options.privileged { "rw" } else { "ro" };
     let mount = |destination: &str, kind: &str, options: &[&str]| json!({ "destination": destination, "type": kind, "source": kind, "options": options });
-    let file = |destination: &str, name: &str| json!({ "destination": destination, "type": "bind", "source": dir.at(name), "options": ["rbind", "rprivate"] });
+    let other_shm = |source: &Path| json!({ "destination": SHM, "type": "bind", "source": source, "options": ["rbind", "rprivate"] });
     let mut terminals = vec!["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"];
     if host.ids.have_group(TTY) {
         terminals.push("gid=5");
@@ -217,30 +241,31 @@ fn mounts(record: &Record, dir: &Dir, host: &HostSupport) -> Vec<Value> {
         mount(SHM, "tmpfs", &["nosuid", "noexec", "nodev", "mode=1777", &shm]),
         mount("/dev/mqueue", "mqueue", &["nosuid", "noexec", "nodev"]),
         mount("/sys", "sysfs", &["nosuid", "noexec", "nodev", access]),
-        file("/etc/hosts", "hosts"),
-        file("/etc/hostname", "hostname"),
-        file("/etc/resolv.conf", "resolv.conf"),
     ];
     if host.cgroups != Cgroups::None {
         out.push(mount("/sys/fs/cgroup", "cgroup", &["nosuid", "noexec", "nodev", "relatime", access]));
     }
     if record.options.ipc_of.is_some() {
         out.retain(|usual| usual["destination"] != SHM);
-        out.push(file(SHM, SHARED_SHM));
+        out.push(other_shm(&dir.at(SHARED_SHM)));
     } else if record.options.tuning.host.ipc && Path::new(SHM).is_dir() {
         out.retain(|usual| usual["destination"] != SHM);
-        out.push(json!({ "destination": SHM, "type": "bind", "source": SHM, "options": ["rbind", "rprivate"] }));
+        out.push(other_shm(Path::new(SHM)));
     }
-    // A mount of the user replaces ours at the same path.
-    let own = mounts::specified(record, dir);
-    out.retain(|usual| own.iter().all(|mount| mount["destination"] != usual["destination"]));
-    out.extend(own);
+    // A mount of the user replaces these. libcontainer needs the others, so it only covers them.
+    for replaced in [SHM, "/dev/mqueue", cgroup::ROOT].into_iter().filter(|path| trees.has(Path::new(path))) {
+        out.retain(|usual| usual["destination"] != replaced);
+    }
     out
 }
 
 /// The cgroup paths to make read-only. Those that the user mounts are left out: an init system in a container writes to them.
-fn read_only(record: &Record, cgroups: Vec<PathBuf>) -> Vec<PathBuf> {
-    let is_users = |path: &PathBuf| record.options.mounts.iter().any(|mount| path.starts_with(&mount.target));
+/// The tmpfs that holds the hierarchies stays writable if it needs a mount point.
+fn read_only(record: &Record, cgroups: Vec<PathBuf>, trees: &Trees) -> Vec<PathBuf> {
+    let is_users = |path: &PathBuf| {
+        record.options.mounts.iter().any(|mount| path.starts_with(&mount.target))
+            || (path == Path::new(cgroup::ROOT) && trees.targets().any(|target| target.starts_with(path)))
+    };
     READONLY.iter().map(PathBuf::from).chain(cgroups.into_iter().filter(|path| !is_users(path))).collect()
 }
 

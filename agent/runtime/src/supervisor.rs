@@ -6,11 +6,13 @@
 //!
 //! SIGTERM does not end it. It stops the container as `stop` would, and stays to store the last output.
 
+mod dev;
 pub(crate) mod exec;
 mod fence;
 mod init;
 mod ipc;
 mod payload;
+mod place;
 mod pump;
 mod stop;
 mod sysctl;
@@ -22,11 +24,11 @@ use serde::{Deserialize, Serialize};
 use shoal_common::service::ContainerSpec;
 use shoal_image::ids::Ids;
 use std::{
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io::{self, Write},
     os::{
-        fd::{AsFd, AsRawFd as _, OwnedFd},
-        unix::net::UnixStream,
+        fd::{AsFd, OwnedFd},
+        unix::{fs::PermissionsExt as _, net::UnixStream},
     },
     path::Path,
     process::ExitCode,
@@ -38,7 +40,7 @@ use crate::{
     cgroup::{self, Cgroups},
     config::{Exit, Fault},
     container::{
-        hosts,
+        hosts, mountinfo,
         record::{Dir, Record, Started, now_ms},
         rootfs,
     },
@@ -51,15 +53,16 @@ use crate::{
     process::{
         self, ends,
         failure::{Failure, os, silence},
-        user,
+        inherited, user,
     },
     session::client::Client,
     socket,
-    spec::{self, HostSupport, capabilities, filter::Filter, mounts},
+    spec::{self, HostSupport, capabilities, filter::Filter, mounts, trees::Trees},
 };
 use fence::Fence;
 use init::Parent;
 use payload::{Confined, Payload, Streams};
+use place::Place;
 use pump::{Owner, Pump};
 use stop::{Stop, Terminations};
 
@@ -101,7 +104,7 @@ fn supervise_container(dir: &Path) -> ExitCode {
         let mut netns = None;
         if !record.options.host_network {
             let file = rootfs::take_netns(&record.netns).map_err(os("open the network namespace"))?;
-            record.netns = format!("/proc/self/fd/{}", netns.insert(file).as_raw_fd()).into();
+            record.netns = rootfs::path_of(netns.insert(file));
         }
         let container = start(&record, &dir, io.client, terminations)?;
         // From now on, the container keeps its network namespace alive.
@@ -198,16 +201,22 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
         rootfs::complete(record, dir, &ids).map_err(os("complete the root file system"))?;
     }
     let root = dir.at("rootfs");
+    rootfs::make_own_directories(&root).map_err(os("complete the root file system"))?;
     let read = |path| rootfs::read_small(&root, path).map_err(os("read the image's users"));
     let (group, tuning) = (read("/etc/group")?, &record.options.tuning);
     let user = user::resolve(&record.user, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
-    shoal_image::paths::make_directory(&root, &record.cwd).map_err(os("create the working directory"))?;
+    shoal_image::paths::make_directory(&root, &record.cwd)
+        .map_err(|e| Failure::WorkingDirectory(record.cwd.clone(), e))?;
     let socket = socket::Listeners::of(record).map_err(os("create the container's socket"))?;
     mounts::attach(record, dir)?;
     if let Some(other) = &record.options.ipc_of {
         ipc::borrow(other, dir)?;
     }
     write_files(record, dir)?;
+    let trees = Trees::at_start(record, dir)?;
+    let passwd = trees.read(Path::new("/etc/passwd")).map_err(os("read the mounted /etc/passwd"))?;
+    let user = user.with_home_in(&passwd.unwrap_or_default());
+    mountinfo::hide_unreadable(|| Ok(())).map_err(os("read the host's mounts"))?;
 
     // Save our own OOM score. libcontainer overwrites it with the container's, so that the container inherits it.
     let own_oom_score = fs::read_to_string(OOM_SCORE_ADJ).map_err(os("read Shoal's own out-of-memory score"))?;
@@ -230,8 +239,10 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let filter =
         (!record.options.privileged && !tuning.unconfined).then(|| Filter::of(&bounding, &dir.filters())).transpose();
     let filter = filter.map_err(os("create the seccomp filter"))?;
-    let text = serde_json::to_vec(&spec::spec(record, dir, &user, &host, &bounding))
-        .map_err(|e| Failure::Os("write the container's OCI configuration", e.into()))?;
+    let specified = spec::spec(record, dir, &user, &host, &bounding, &trees);
+    spec::keyring_in(&specified).into_iter().for_each(inherited::join_keyring);
+    let text =
+        serde_json::to_vec(&specified).map_err(|e| Failure::Os("write the container's OCI configuration", e.into()))?;
     fs::write(&config, text).map_err(os("write the container's OCI configuration"))?;
 
     let log = (!tuning.log.none)
@@ -245,7 +256,13 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let streams = Streams { tty: record.options.tty, stdin: record.options.stdin, uid: user.uid };
     let confined = Confined::new(user.uid, &bounding, filter)?.within(record);
     let init = tuning.init.then(|| Parent::Init { is_open: init::open::is_safe(&bounding) });
-    let payload = Payload::new(confined, user.environment(&record.env), record.options.size, init);
+    let payload = Payload::new(
+        confined,
+        Place::of_first(record, trees),
+        user.environment(&record.variables(record.options.tty)),
+        record.options.size,
+        init,
+    );
     let (mut container, ends) =
         streams.give(dir.path(), builder, payload, build).map_err(|e| sysctl::explain(record, e))?;
     fs::write(OOM_SCORE_ADJ, own_oom_score).map_err(os("restore our own out-of-memory score"))?;
@@ -306,11 +323,17 @@ fn device_filter(
 
 fn write_files(record: &Record, dir: &Dir) -> Result<(), Failure> {
     hosts::forget(dir).map_err(os("delete the list of earlier lines in /etc/hosts"))?;
-    let hosts = hosts::first(&record.hosts);
+    let hosts = match record.options.host_network.then(|| fs::read("/etc/hosts")) {
+        Some(Ok(of_host)) => hosts::first_with_hosts(&record.hosts, &String::from_utf8_lossy(&of_host)),
+        Some(Err(_)) | None => hosts::first(&record.hosts),
+    };
     for (name, text) in
         [(hosts::FILE, &hosts), ("hostname", &format!("{}\n", record.hostname)), ("resolv.conf", &record.resolv_conf)]
     {
-        fs::write(dir.at(name), text).map_err(os("write a file for /etc"))?;
+        // The file of an earlier start may have another mode.
+        let write =
+            |path| fs::write(path, text).and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o644)));
+        write(&dir.at(name)).map_err(os("write a file for /etc"))?;
     }
     Ok(())
 }

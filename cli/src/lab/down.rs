@@ -4,7 +4,6 @@ use nix::mount::{MntFlags, umount2};
 use rustix::process::Signal;
 use std::{
     fs,
-    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -72,30 +71,8 @@ fn unmount_below(dir: &Path) -> Result<(), Failure> {
     first
 }
 
-/// proc(5): the mount point is the fifth field. Spaces and similar characters appear as a backslash and three octal
-/// digits.
 fn mount_points(mountinfo: &[u8]) -> Vec<PathBuf> {
-    let field = |line: &[u8]| line.split(|b| *b == b' ').nth(4).map(unescape);
-    mountinfo.split(|b| *b == b'\n').filter_map(field).collect()
-}
-
-fn unescape(field: &[u8]) -> PathBuf {
-    let mut bytes = Vec::new();
-    let mut rest = field;
-    while let Some((first, after)) = rest.split_first() {
-        let octal = after.get(..3).and_then(|d| u8::from_str_radix(std::str::from_utf8(d).ok()?, 8).ok());
-        match (first, octal) {
-            (b'\\', Some(byte)) => {
-                bytes.push(byte);
-                rest = &after[3..];
-            }
-            _ => {
-                bytes.push(*first);
-                rest = after;
-            }
-        }
-    }
-    PathBuf::from(std::ffi::OsStr::from_bytes(&bytes))
+    mountinfo.split(|b| *b == b'\n').filter_map(shoal_runtime::mount_point).collect()
 }
 
 #[cfg(test)]

@@ -18,11 +18,20 @@ pub(crate) const FILE: &str = "hosts";
 /// The file that lists the lines that Shoal may have written to `/etc/hosts`. It exists only if they changed since the start.
 const OURS: &str = "hosts.ours";
 
-const LOCALHOST: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n";
+const LOCALHOST: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\n\
+                         ff00::0\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
 
 /// The content of `/etc/hosts` when the container starts.
 pub(crate) fn first(lines: &[String]) -> String {
     with(LOCALHOST, &[], lines)
+}
+
+/// The same on the host's network, where the host's names apply too. The first line with a name counts, so they come last.
+pub(crate) fn first_with_hosts(lines: &[String], of_host: &str) -> String {
+    let has_localhost = of_host.lines().any(|line| {
+        line.split('#').next().unwrap_or_default().split_ascii_whitespace().any(|name| name == "localhost")
+    });
+    with(if has_localhost { "" } else { LOCALHOST }, &[], lines) + of_host
 }
 
 /// Replaces the lines in `ours` with `wanted`. All other lines stay.
@@ -105,6 +114,14 @@ mod tests {
         assert_eq!(inode(), before, "the container would not see another file");
         forget(&dir).unwrap();
         forget(&dir).unwrap();
+    }
+
+    #[test]
+    fn on_the_hosts_network_extra_hosts_come_before_the_hosts_own() {
+        let of_host = "127.0.0.1 localhost\n192.0.2.1 db\n";
+        assert_eq!(first_with_hosts(&[], of_host), of_host);
+        assert_eq!(first_with_hosts(&lines(&["192.0.2.2\tdb"]), of_host), format!("192.0.2.2\tdb\n{of_host}"));
+        assert_eq!(first_with_hosts(&[], "# localhost\n"), format!("{LOCALHOST}# localhost\n"));
     }
 
     #[test]

@@ -81,6 +81,11 @@ impl Record {
         all.filter(|(_, target)| !self.options.kept_volumes.contains_key(*target))
     }
 
+    /// The variables of a process, each `NAME=VALUE`. Of two with one name, the later counts.
+    pub(crate) fn variables(&self, has_terminal: bool) -> Vec<String> {
+        has_terminal.then(|| "TERM=xterm".to_owned()).into_iter().chain(self.env.iter().cloned()).collect()
+    }
+
     /// Lets a named volume take the place of the container's own one at this path.
     pub(crate) fn keep_volume(&mut self, at: &Path, name: &str) {
         self.options.kept_volumes.insert(at.to_owned(), name.to_owned());

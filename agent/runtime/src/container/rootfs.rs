@@ -1,7 +1,8 @@
 //! The root file system of a container: overlayfs with the image's layers and one writable directory.
 
+use nix::sched::{CloneFlags, setns, unshare};
 use rustix::{
-    fs::{CWD, Mode, OFlags, ResolveFlags, openat2},
+    fs::{CWD, FileType, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fstat, fstatfs, openat2},
     io::Errno,
     mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change},
 };
@@ -16,17 +17,22 @@ use std::{
     ffi::CString,
     fs::{self, File, Permissions},
     io::{self, Read},
+    iter,
     os::{
-        fd::{AsRawFd as _, OwnedFd},
-        unix::fs::PermissionsExt as _,
+        fd::{AsRawFd, OwnedFd},
+        unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     },
     path::{Path, PathBuf},
+    thread,
 };
 
 use super::record::{Dir, Record};
 
 /// The limit of a file such as `/etc/passwd` that is read from an image into memory. Normal ones are much smaller.
 const SMALL_FILE_MAX_BYTES: u64 = 1 << 20;
+
+/// How often to repeat a lookup that the kernel could not keep inside its root.
+const OPEN_TRIES: usize = 128;
 
 /// Our own lowest layer, relative to the directory of layers. See [`make_mount_points`].
 const MOUNT_POINTS: &str = "../mount-points";
@@ -57,7 +63,16 @@ pub(crate) fn make_mount_points(images: &Path) -> io::Result<()> {
 /// Creates the files and directories that every container has, in place of whatever the image has there. For example,
 /// systemd-resolved leaves a dangling link at `/etc/resolv.conf`.
 fn make_own_files(root: &Path) -> io::Result<()> {
-    for path in OWN_DIRECTORIES.into_iter().chain(OWN_FILES) {
+    make_own(root, OWN_DIRECTORIES.into_iter().chain(OWN_FILES))
+}
+
+/// libcontainer would follow a link at `/dev` to the host's files (CVE-2026-41579), so this runs before every start.
+pub(crate) fn make_own_directories(root: &Path) -> io::Result<()> {
+    make_own(root, OWN_DIRECTORIES.into_iter())
+}
+
+fn make_own<'a>(root: &Path, paths: impl Iterator<Item = &'a str>) -> io::Result<()> {
+    for path in paths {
         let is_directory = OWN_DIRECTORIES.contains(&path);
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let place = make_directory(root, Path::new(parent))?.join(name);
@@ -78,7 +93,7 @@ fn make_own_files(root: &Path) -> io::Result<()> {
 
 /// Moves the process into a new mount namespace. Its mounts do not reach the host, but the host's unmounts reach it.
 pub(crate) fn leave_host_mounts() -> io::Result<()> {
-    nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
+    unshare(CloneFlags::CLONE_NEWNS)?;
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
     Ok(())
 }
@@ -187,23 +202,58 @@ fn escape(path: &Path) -> io::Result<String> {
 
 /// Reads a file inside `root`. Returns an empty text if there is none. Symbolic links cannot lead outside.
 pub(crate) fn read_small(root: &Path, path: &str) -> io::Result<String> {
-    let file = match open_inside(root, Path::new(path), OFlags::RDONLY | OFlags::NONBLOCK) {
-        Ok(fd) => File::from(fd),
-        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            return Ok(String::new());
-        }
-        Err(e) => return Err(e),
-    };
-    if !file.metadata()?.is_file() {
-        return Ok(String::new());
+    match open_inside(root, Path::new(path), OFlags::PATH) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(String::new()),
+        found => read_plain(&found?),
     }
-    let mut bytes = Vec::new();
-    file.take(SMALL_FILE_MAX_BYTES).read_to_end(&mut bytes)?;
+}
+
+/// Reads a file that was only looked up, if it is an ordinary one. A supervisor is outside the container's device filter, and
+/// merely opening a device or reading `/proc/kmsg` has effects on the host.
+pub(crate) fn read_plain(found: &OwnedFd) -> io::Result<String> {
+    let (about, mut bytes) = (fstat(found)?, Vec::new());
+    if FileType::from_raw_mode(about.st_mode).is_file() && fstatfs(found)?.f_type != PROC_SUPER_MAGIC {
+        let file = File::options().read(true).custom_flags(nix::libc::O_NONBLOCK).open(path_of(found))?;
+        file.take(SMALL_FILE_MAX_BYTES).read_to_end(&mut bytes)?;
+    }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// A path that leads to an open file.
+pub(crate) fn path_of(file: &impl AsRawFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Opens a path inside `root`. Symbolic links cannot lead outside.
 pub(crate) fn open_inside(root: &Path, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     let root = openat2(CWD, root, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::empty())?;
-    Ok(openat2(root, path, flags | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::IN_ROOT)?)
+    let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    let open = || openat2(&root, path, flags | OFlags::CLOEXEC, Mode::empty(), inside);
+    // The kernel gives up at a `..` if anything on the host was mounted or renamed meanwhile.
+    Ok(iter::repeat_with(open).take(OPEN_TRIES).find(|it| !matches!(it, Err(Errno::AGAIN))).unwrap_or_else(open)?)
+}
+
+/// Runs `enter` and then `work` on a new thread, which may change its root and its mount namespace.
+pub(crate) fn inside<T: Send>(
+    enter: impl FnOnce() -> io::Result<()> + Send,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    let apart = || {
+        unshare(CloneFlags::CLONE_FS)?;
+        enter()?;
+        work()
+    };
+    thread::scope(|scope| scope.spawn(apart).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Enters a mount namespace, at its root. Only a thread of [`inside`] may do that.
+#[expect(clippy::disallowed_methods, reason = "the thread is its own, and ends afterwards")]
+pub(crate) fn enter_mounts(namespace: &File) -> io::Result<()> {
+    Ok(setns(namespace, CloneFlags::CLONE_NEWNS)?)
+}
+
+/// The root of a running container. `/proc/PID/root` is another directory once the process has called chroot(2).
+pub(crate) fn of_running(pid: i32) -> io::Result<File> {
+    let namespace = File::open(format!("/proc/{pid}/ns/mnt"))?;
+    inside(|| enter_mounts(&namespace), || File::options().read(true).custom_flags(nix::libc::O_PATH).open("/"))
 }

@@ -1,7 +1,7 @@
 //! Why a supervisor cannot start its process.
 
 use shoal_common::chain;
-use std::{fs::OpenOptions, io};
+use std::{fs::OpenOptions, io, path::PathBuf};
 
 use super::{
     program::Unrunnable,
@@ -13,6 +13,10 @@ use crate::{Error, config::Fault};
 pub(crate) enum Failure {
     #[error("cannot {0}: {1}")]
     Os(&'static str, #[source] io::Error),
+    #[error("cannot mount {what} at {}: {error}", .target.display())]
+    Mount { what: String, target: PathBuf, error: io::Error },
+    #[error("cannot use the working directory {}: {}", .0.display(), .1)]
+    WorkingDirectory(PathBuf, io::Error),
     #[error("{0}")]
     Disk(#[from] Error),
     #[error("{0}")]
@@ -21,7 +25,7 @@ pub(crate) enum Failure {
     AbsentUser(#[from] Absent),
     #[error("{}", chain(.0))]
     Container(#[from] libcontainer::error::LibcontainerError),
-    /// The program cannot be run.
+    /// What the new process has reported.
     #[error("{}", .0.reason)]
     Program(Unrunnable),
     #[error("cannot set sysctl {name} to {value:?}: {why}")]
@@ -39,6 +43,8 @@ impl Failure {
         match self {
             Failure::Program(unrunnable) => unrunnable.fault,
             Failure::Os(..)
+            | Failure::Mount { .. }
+            | Failure::WorkingDirectory(..)
             | Failure::Disk(_)
             | Failure::User(_)
             | Failure::AbsentUser(_)

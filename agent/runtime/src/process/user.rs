@@ -37,16 +37,27 @@ pub(crate) struct Absent {
 }
 
 impl User {
-    /// The environment of a process with these variables, each `NAME=VALUE`. Of two with one name, the later counts. A missing
-    /// or empty `HOME` becomes the user's, as with runc.
+    /// The environment of a process with these variables, each `NAME=VALUE`. Of two with one name, the later counts, and a name
+    /// alone unsets its variable. A missing or empty `HOME` becomes the user's, as with runc.
     pub(crate) fn environment(&self, variables: &[String]) -> Environment {
-        let pairs = variables.iter().map(|one| one.split_once('=').unwrap_or((one, "")));
-        let mut env: Environment = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let mut env = Environment::new();
+        for one in variables {
+            match one.split_once('=') {
+                Some((name, value)) => env.insert(name.to_owned(), value.to_owned()),
+                None => env.remove(one),
+            };
+        }
         let home = env.entry("HOME".to_owned()).or_default();
         if home.is_empty() {
             home.push_str(if self.home.is_empty() { "/" } else { &self.home });
         }
         env
+    }
+
+    /// Takes the home directory from another `/etc/passwd`, if that lists the user's ID.
+    pub(crate) fn with_home_in(self, passwd: &str) -> Self {
+        let listed = resolve(&self.uid.to_string(), passwd, "").ok().filter(|it| !it.home.is_empty());
+        Self { home: listed.map_or(self.home, |it| it.home), ..self }
     }
 
     /// Adds the user to these groups, which are numbers or names from the image's `/etc/group`.
@@ -156,6 +167,7 @@ mod tests {
             ("web", "HOME=/else=where", "/else=where"),
             ("web", "HOME=", "/srv"),
             ("web", "HOME", "/srv"),
+            ("web", "PATH=/bin PATH", "/srv"),
             ("web", "HOME=/else HOME=", "/srv"),
         ] {
             let variables = Vec::from_iter(variables.split_whitespace().map(str::to_owned));

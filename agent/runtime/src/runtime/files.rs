@@ -1,30 +1,19 @@
 //! Reads and writes the files of containers. The work is done by a thread whose root is the container's, so that no link in
 //! the container leads to the host's files.
 
-use nix::sched::{CloneFlags, setns, unshare};
-use rustix::mount::{MountFlags, UnmountFlags, mount_bind_recursive, mount_remount, unmount};
-use shoal_image::{
-    ids::Ids,
-    paths::{make_directory, resolve},
-};
-use std::{
-    env,
-    fs::File,
-    io,
-    os::unix::fs::chroot,
-    path::{Path, PathBuf},
-    thread,
-    time::Duration,
-};
+use rustix::mount::{UnmountFlags, unmount};
+use shoal_image::{ids::Ids, paths::make_directory};
+use std::{env, fs::File, io, os::unix::fs::chroot, path::Path, thread, time::Duration};
 
 use super::{Runtime, blocking};
 use crate::{
     ContainerState, Error, Exit,
     container::{
+        mount::{Depth, Tree},
         record::{Dir, Record, now_ms},
-        rootfs,
+        rootfs::{self, inside},
     },
-    spec::mounts,
+    spec::{mounts, trees::Trees},
 };
 
 /// How often a copy tries to lock a container that does not run, and the pause between two attempts.
@@ -92,64 +81,25 @@ pub(super) fn make_files(record: &Record, dir: &Dir) -> Result<(), Error> {
     })
 }
 
-/// Runs `enter` and then `work` on a new thread. The thread's mounts disappear when it ends.
-pub(super) fn inside<T: Send>(
-    enter: impl FnOnce() -> io::Result<()> + Send,
-    work: impl FnOnce() -> io::Result<T> + Send,
-) -> io::Result<T> {
-    let apart = || {
-        unshare(CloneFlags::CLONE_FS)?;
-        enter()?;
-        work()
-    };
-    thread::scope(|scope| scope.spawn(apart).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
 /// Enters a copy of a running container's mounts. `/proc` is unmounted, because its links lead to other processes' files.
-#[allow(clippy::disallowed_methods, reason = "the thread is its own, and ends afterwards")]
 fn enter(pid: i32) -> io::Result<()> {
-    setns(File::open(format!("/proc/{pid}/ns/mnt"))?, CloneFlags::CLONE_NEWNS)?;
+    rootfs::enter_mounts(&File::open(format!("/proc/{pid}/ns/mnt"))?)?;
     rootfs::leave_host_mounts()?;
     unmount("/proc", UnmountFlags::DETACH)?;
     // Some files in `/sys` cannot be read, which would abort a copy of the whole container.
     let _ = unmount("/sys", UnmountFlags::DETACH);
-    Ok(())
+    // The daemon has no device filter, and the container may exchange a file for a device during the copy.
+    Tree::at(Path::new("/"))?.forbid_devices(Depth::All)
 }
 
 /// Mounts the file systems that a container has while it runs, except those in memory.
 fn assemble(record: &Record, dir: &Dir) -> io::Result<()> {
     rootfs::leave_host_mounts()?;
     rootfs::mount_overlay(record, dir, &Ids::read()?)?;
-    mounts::attach(record, dir).map_err(|failure| io::Error::other(failure.to_string()))?;
-    let (root, read_only) = (dir.at("rootfs"), MountFlags::BIND | MountFlags::RDONLY);
-    for mount in mounts::specified(record, dir).iter().filter(|mount| mount["type"] == "bind") {
-        let path = |key: &str| Path::new(mount[key].as_str().unwrap_or_default());
-        let (source, target) = (path("source"), path("destination"));
-        let failed = |e| io::Error::other(format!("cannot mount {} at {}: {e}", source.display(), target.display()));
-        let place = bind(source, &root, target).map_err(failed)?;
-        if mount["options"].as_array().is_some_and(|options| options.contains(&"ro".into())) {
-            mount_remount(&place, read_only, "")?;
-        }
-    }
-    if record.options.read_only {
-        mount_remount(&root, read_only, "")?;
-    }
+    let root = dir.at("rootfs");
+    let attached = mounts::attach(record, dir).and_then(|()| Trees::at_rest(record, dir)?.attach(&root, None));
+    attached.map_err(|failure| io::Error::other(failure.to_string()))?;
     change_root(&root)
-}
-
-/// Bind-mounts `source` inside `root`. It creates the mount point, which before the first start exists only if the
-/// image has it.
-fn bind(source: &Path, root: &Path, target: &Path) -> io::Result<PathBuf> {
-    let target = resolve(root, target)?;
-    let place = root.join(&target);
-    if source.metadata()?.is_dir() {
-        make_directory(root, &target)?;
-    } else if !place.exists() {
-        make_directory(root, target.parent().unwrap_or(&target))?;
-        File::create_new(&place)?;
-    }
-    mount_bind_recursive(source, &place)?;
-    Ok(place)
 }
 
 fn change_root(root: &Path) -> io::Result<()> {

@@ -13,6 +13,9 @@ use crate::{
     supervisor::exec,
 };
 
+/// The directory, in the run directory, of exec processes that are starting. They must start on a full disk too.
+pub(super) const EXEC_DIR: &str = "exec";
+
 impl Runtime {
     /// Like `start`, but attached before the first process runs, so that no output is missed.
     pub async fn start_attached(&self, config: ContainerConfig) -> Result<(ContainerStatus, Session), Error> {
@@ -82,10 +85,8 @@ impl Runtime {
         if config.args.first().is_none_or(String::is_empty) {
             return Err(failed("no program was given".to_owned()));
         }
-        let container = self.dir(&record.id);
+        let (container, root) = (self.dir(&record.id), self.0.config.run_dir.join(EXEC_DIR));
         let dir = blocking("prepare a process", move || {
-            let root = container.at("exec");
-            fs::create_dir_all(&root).map_err(Error::file("create the directory", &root))?;
             let dir = tempfile::tempdir_in(&root).map_err(Error::file("create a directory in", root))?;
             let request = exec::Request { config, container: container.0, detached };
             // No process outlives a power cut, so this is not synced. Each health check would cost two syncs.

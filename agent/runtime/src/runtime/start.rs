@@ -8,16 +8,13 @@ use tokio::{
     sync::watch,
 };
 
-use super::{
-    Busy, Entry, KILL_TIMEOUT, Runtime, START_TIMEOUT, blocking,
-    files::{inside, make_files},
-};
+use super::{Busy, Entry, KILL_TIMEOUT, Runtime, START_TIMEOUT, blocking, files::make_files};
 use crate::{
     ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image,
     cgroup::{self, Cgroups},
     container::{
         record::{Dir, Record, now_ms},
-        rootfs,
+        rootfs::{self, inside},
     },
     spec::{
         apparmor, capabilities,

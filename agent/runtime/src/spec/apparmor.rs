@@ -3,7 +3,7 @@
 //!
 //! The daemon loads the profile and notes it in the container's record. Each new process of the container enters it.
 
-use rustix::fs::{PROC_SUPER_MAGIC, fstatfs};
+use rustix::fs::{Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fstatfs, openat2};
 use shoal_rt::mutex::lock;
 use std::{
     fs::{self, File},
@@ -82,12 +82,15 @@ fn load() -> io::Result<()> {
 /// Confines this process at once. libcontainer would do it at the next execve(2), which the process of `--init` never
 /// calls.
 pub(crate) fn enter(profile: &str) -> io::Result<()> {
-    let open = |name| File::options().write(true).open(format!("/proc/thread-self/attr/{name}"));
-    // Before Linux 5.8, all security modules share one file.
-    let mut file = open("apparmor/current").or_else(|_| open("current"))?;
-    if fstatfs(&file)?.f_type != PROC_SUPER_MAGIC {
+    let proc = File::open("/proc")?;
+    if fstatfs(&proc)?.f_type != PROC_SUPER_MAGIC {
         return Err(io::Error::other("something else is mounted at /proc"));
     }
+    // A mount on the way could lead to another file of `/proc`, which takes any text (CVE-2025-52881).
+    let flags = OFlags::WRONLY | OFlags::CLOEXEC;
+    let open = |name| openat2(&proc, format!("thread-self/attr/{name}"), flags, Mode::empty(), ResolveFlags::NO_XDEV);
+    // Before Linux 5.8, all security modules share one file.
+    let mut file = File::from(open("apparmor/current").or_else(|_| open("current"))?);
     file.write_all(format!("changeprofile {profile}").as_bytes())
 }
 

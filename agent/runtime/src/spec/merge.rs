@@ -47,9 +47,6 @@ pub(crate) fn record(image: &ImageConfig, wanted: ContainerConfig, origin: Origi
 
     let image_env = run.env.clone().unwrap_or_default();
     let mut env: Vec<String> = vec![DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
-    if options.tty {
-        env.push("TERM=xterm".to_owned());
-    }
     for one in image_env.into_iter().chain(spec.env.iter().map(|(k, v)| format!("{k}={v}"))) {
         let key = |s: &str| s.split('=').next().unwrap_or_default().to_owned();
         match env.iter_mut().find(|e| key(e) == key(&one)) {

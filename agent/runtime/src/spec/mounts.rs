@@ -1,19 +1,10 @@
-//! What is mounted into a container besides its image. The daemon checks the mounts; the supervisor mounts them.
+//! The sources of a container's mounts. The daemon checks and creates them, and the supervisor fills the volumes.
 
-use rustix::{
-    fs::OFlags,
-    mount::{MountPropagationFlags, mount_bind_recursive, mount_change},
-};
-use serde_json::{Value, json};
-use shoal_common::{
-    service::{Propagation, TmpfsOptions},
-    setting::CREATE_SUBPATH,
-};
+use shoal_common::setting::CREATE_SUBPATH;
 use std::{
     collections::BTreeMap,
     fs, io,
-    os::fd::AsRawFd as _,
-    path::{Component, Path, PathBuf},
+    path::{Component, Path},
 };
 
 use crate::{
@@ -27,7 +18,6 @@ use crate::{
         failure::{Failure, os},
         user,
     },
-    socket,
     volumes::{self, Volumes, sent, subpath},
 };
 
@@ -105,17 +95,8 @@ pub(crate) fn make_sources(record: &Record, known: &mut Volumes) -> Result<(), E
 pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
     let filling = || os("copy the image's files into a volume (volume-nocopy leaves it empty)");
     let mut attached = BTreeMap::new();
-    for (n, mount) in record.options.mounts.iter().enumerate() {
-        let name = match &mount.source {
-            MountSource::Volume(name) => name,
-            MountSource::Bind(path) => {
-                if mount.bind.propagation == Propagation::Private {
-                    mount_private(path, &part(dir, n)).map_err(os("mount a path of the host"))?;
-                }
-                continue;
-            }
-            MountSource::Tmpfs {} | MountSource::Socket(_) => continue,
-        };
+    for mount in &record.options.mounts {
+        let MountSource::Volume(name) = &mount.source else { continue };
         let mounted = match attached.get(name) {
             Some(mounted) => *mounted,
             None => *attached.entry(name).or_insert(volumes::attach(&record.volumes_dir, name)?),
@@ -132,20 +113,12 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
             sent::merge(&volumes_dir.join(name), Path::new(part), files)
                 .map_err(os("copy sent files into a volume"))?;
         }
-        if !part.is_empty() {
-            mount_part(&volumes_dir.join(name), part, &self::part(dir, n)).map_err(os("mount a part of a volume"))?;
-        }
     }
     let own = dir.volumes();
     for (name, target) in record.own_volumes() {
         volumes::fill(&own, &name, &dir.at("rootfs"), target, false).map_err(filling())?;
     }
     Ok(())
-}
-
-/// The staging directory of the n-th mount. Only subpaths of volumes, and host paths with private propagation, need one.
-fn part(dir: &Dir, n: usize) -> PathBuf {
-    dir.at("parts").join(n.to_string())
 }
 
 /// Creates the mount's subpath, and the mount points of the volumes below it, which a read-only mount could not get later.
@@ -162,30 +135,6 @@ fn create_part(record: &Record, dir: &Dir, volume: &Path, mount: &Mount) -> io::
     let (passwd, group) = (rootfs::read_small(&root, "/etc/passwd")?, rootfs::read_small(&root, "/etc/group")?);
     let user = user::resolve(&record.user, &passwd, &group).map_err(io::Error::other)?;
     subpath::hand_over(volume, part, &root, &mount.target, (user.uid, user.gid))
-}
-
-/// Mounts a subpath of a volume. The container can write to the volume, and its symbolic links must not lead to other
-/// files of the host. So the subpath is mounted from a descriptor, and no other process looks it up again.
-fn mount_part(volume: &Path, subpath: &str, at: &Path) -> io::Result<()> {
-    let found = rootfs::open_inside(volume, Path::new(subpath), OFlags::PATH)?;
-    mount_beside(Path::new(&format!("/proc/self/fd/{}", found.as_raw_fd())), at)
-}
-
-/// Bind-mounts a path with private propagation. libcontainer leaves the propagation of a bind mount unchanged, and the
-/// supervisor's mounts receive the host's mount events.
-fn mount_private(path: &Path, at: &Path) -> io::Result<()> {
-    mount_beside(path, at)?;
-    Ok(mount_change(at, MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?)
-}
-
-fn mount_beside(path: &Path, at: &Path) -> io::Result<()> {
-    fs::create_dir_all(at.parent().unwrap_or(at))?;
-    if fs::metadata(path)?.is_dir() {
-        fs::create_dir_all(at)?
-    } else {
-        drop(fs::File::create(at)?)
-    }
-    Ok(mount_bind_recursive(path, at)?)
 }
 
 /// The volumes whose data may be on another machine.
@@ -212,64 +161,6 @@ pub(crate) fn make_image_volumes(record: &Record, dir: &Dir) -> Result<(), Error
         volumes::make_directory(&dir.volumes(), &name)?;
     }
     Ok(())
-}
-
-/// The mounts in the format of the OCI specification. Outer ones come first, so that none hides another.
-pub(crate) fn specified(record: &Record, dir: &Dir) -> Vec<Value> {
-    let privileged = record.options.privileged;
-    let volumes = record.own_volumes().map(|(name, target)| {
-        let source = dir.volumes().join(&name);
-        (target, one(&Mount::new(MountSource::Volume(name), target), source, privileged))
-    });
-    let users = record.options.mounts.iter().enumerate().map(|(n, mount)| {
-        let source = match &mount.source {
-            MountSource::Volume(_) if !mount.volume.subpath.is_empty() => part(dir, n),
-            MountSource::Volume(name) => record.volumes_dir.join(name),
-            MountSource::Bind(_) if mount.bind.propagation == Propagation::Private => part(dir, n),
-            MountSource::Bind(path) => path.clone(),
-            MountSource::Tmpfs {} => "tmpfs".into(),
-            MountSource::Socket(_) => socket::paths(record)[0].clone(),
-        };
-        (&mount.target, one(mount, source, privileged))
-    });
-    let mut mounts: Vec<(&PathBuf, Value)> = volumes.chain(users).collect();
-    mounts.sort_by_key(|(target, _)| target.components().count());
-    mounts.into_iter().map(|(_, mount)| mount).collect()
-}
-
-fn one(mount: &Mount, source: PathBuf, privileged: bool) -> Value {
-    let (kind, mut options) = match &mount.source {
-        MountSource::Bind(_) => {
-            let scope = if mount.bind.not_recursive { "bind" } else { "rbind" };
-            // A bind mount gets no `nodev`, because the user may mount a device.
-            ("bind", vec![scope.to_owned()])
-        }
-        MountSource::Volume(_) => {
-            let mut options = vec!["rbind".to_owned()];
-            // The container could create a device node here, so this gets `nodev` like the root file system.
-            options.extend((!privileged).then(|| "nodev".to_owned()));
-            ("bind", options)
-        }
-        MountSource::Socket(_) => ("bind", vec!["bind".to_owned()]),
-        MountSource::Tmpfs {} => ("tmpfs", in_memory(&mount.tmpfs)),
-    };
-    if mount.read_only {
-        options.push("ro".to_owned());
-        if kind == "bind" {
-            // Mounts below the source must be read-only too.
-            options.push("rro".to_owned());
-        }
-    }
-    json!({ "destination": mount.target, "type": kind, "source": source, "options": options })
-}
-
-fn in_memory(tmpfs: &TmpfsOptions) -> Vec<String> {
-    let mut options = vec!["nosuid".to_owned(), "nodev".to_owned(), format!("mode={:o}", tmpfs.mode.unwrap_or(0o1777))];
-    options.extend((!tmpfs.exec).then(|| "noexec".to_owned()));
-    options.extend(tmpfs.size_bytes.map(|bytes| format!("size={bytes}")));
-    options.extend(tmpfs.uid.map(|uid| format!("uid={uid}")));
-    options.extend(tmpfs.gid.map(|gid| format!("gid={gid}")));
-    options
 }
 
 #[cfg(test)]

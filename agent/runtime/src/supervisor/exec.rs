@@ -32,16 +32,17 @@ use std::{
 use super::{
     init::{self, Parent},
     payload::{Confined, Payload, Streams},
+    place::Place,
     pump::{Owner, Pump},
     stop::Stop,
 };
 use crate::{
-    Size,
-    container::{record::Dir, rootfs},
+    Size, cgroup,
+    container::{mountinfo, record::Dir, rootfs},
     process::{
         self,
         failure::{Failure, os, silence},
-        user,
+        inherited, user,
     },
     session::{client::Client, frame::Frame},
     spec::{self, capabilities, filter::Filter},
@@ -99,7 +100,7 @@ pub(crate) fn supervise(dir: &Path) -> ExitCode {
             if !detached {
                 pump.add(client);
             }
-            match watch(pid).and_then(|pidfd| pump.run(pid, &pidfd)) {
+            match watch(pid).and_then(|pidfd| pump.run(pid, &pidfd)).and_then(|ended| pump.linger().map(|()| ended)) {
                 Ok(ended) => {
                     pump.end(ended.code);
                     ExitCode::SUCCESS
@@ -171,16 +172,15 @@ fn start(dir: &Path) -> Result<Running, Failure> {
     let started = container.started()?.ok_or(Failure::Ended)?;
     let first = process::open(&started).map_err(os("check the container's main process"))?.ok_or(Failure::Ended)?;
 
-    // The root file system is mounted only in the container's mount namespace.
-    let root = PathBuf::from(format!("/proc/{}/root", started.pid));
-    let read = |path| rootfs::read_small(&root, path).map_err(os("read the container's users"));
+    let root = rootfs::of_running(started.pid).map_err(os("open the container's root"))?;
+    let read = |path| rootfs::read_small(&rootfs::path_of(&root), path).map_err(os("read the container's users"));
     let wanted = config.user.as_ref().filter(|user| !user.is_empty()).unwrap_or(&record.user);
     let ids = Ids::read().map_err(os("read the available user IDs"))?;
     let (group, tuning) = (read("/etc/group")?, &record.options.tuning);
     let user = user::resolve(wanted, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
+    drop(root);
 
-    let mut env = record.env.clone();
-    env.extend(config.tty.then(|| "TERM=xterm".to_owned()));
+    let mut env = record.variables(config.tty);
     env.extend(config.env.iter().map(|(name, value)| format!("{name}={value}")));
     let cwd = config.workdir.as_ref().filter(|w| !w.is_empty()).map_or(record.cwd.clone(), |w| record.cwd.join(w));
     let process = json!({
@@ -188,7 +188,7 @@ fn start(dir: &Path) -> Result<Running, Failure> {
         "user": { "uid": user.uid, "gid": user.gid, "additionalGids": user.groups },
         "args": config.args,
         "env": spec::SETUP_ENVIRONMENT,
-        "cwd": cwd,
+        "cwd": "/",
         "oomScoreAdj": tuning.oom_score_adj,
     });
     let path = dir.join("process.json");
@@ -201,13 +201,20 @@ fn start(dir: &Path) -> Result<Running, Failure> {
         .map_err(os("copy the container's state"))?;
 
     let is_privileged = config.privileged || record.options.privileged;
-    let mut confined = confined(&container, user.uid, is_privileged, tuning.unconfined)?.within(&record);
+    let written = written(&container)?;
+    spec::keyring_in(&written).into_iter().for_each(inherited::join_keyring);
+    mountinfo::hide_unreadable(rootfs::leave_host_mounts).map_err(os("read the host's mounts"))?;
+    let mut confined = confined(&container, &written, user.uid, is_privileged, tuning.unconfined)?.within(&record);
     confined.first = Some(Arc::new(first));
     confined.terminal_of = config.tty.then(|| Uid::from_raw(user.uid));
     let builder = ContainerBuilder::new(record.id.clone(), SyscallType::default()).with_root_path(dir)?;
-    let build = |builder: ContainerBuilder| builder.as_tenant().with_detach(true).with_process(Some(path)).build();
+    let below = cgroup::below(&record.cgroup, started.pid);
+    let build = |builder: ContainerBuilder| {
+        builder.as_tenant().with_detach(true).with_sub_cgroup(below).with_process(Some(path)).build()
+    };
     let streams = Streams { tty: config.tty, stdin: config.stdin, uid: user.uid };
-    let payload = Payload::new(confined, user.environment(&env), config.size, config.time_limit.map(|_| Parent::Check));
+    let parent = config.time_limit.map(|_| Parent::Check);
+    let payload = Payload::new(confined, Place::of_exec(cwd), user.environment(&env), config.size, parent);
     let (pid, ends) = streams.give(dir, builder, payload, build)?;
     let stop = config.time_limit.and_then(|limit| Stop::after(limit, init::TIME_IS_UP, CHECK_GRACE));
     let pump = Pump::new(ends, Owner::Client).with_stop(stop);
@@ -216,14 +223,19 @@ fn start(dir: &Path) -> Result<Running, Failure> {
 
 /// An exec process gets the same restrictions as the container's first process, except for the user. A privileged one
 /// gets none.
-fn confined(container: &Dir, uid: u32, privileged: bool, unconfined: bool) -> Result<Confined, Failure> {
+fn confined(
+    container: &Dir,
+    written: &serde_json::Value,
+    uid: u32,
+    privileged: bool,
+    unconfined: bool,
+) -> Result<Confined, Failure> {
     if privileged {
         let options = crate::Options { privileged, ..crate::Options::default() };
         let held = capabilities::held().map_err(os("read our own capabilities"))?;
         return Confined::new(uid, &capabilities::chosen(&[], &options, held)?, None);
     }
-    let written = written(container)?;
-    let bounding = spec::bounding_in(&written);
+    let bounding = spec::bounding_in(written);
     let filter = (!unconfined).then(|| Filter::of(&bounding, &container.filters())).transpose();
     Confined::new(uid, &bounding, filter.map_err(os("create the seccomp filter"))?)
 }

@@ -14,12 +14,12 @@ use nix::{
         signal::{SigSet, Signal, kill},
         wait::wait,
     },
-    unistd::{ForkResult, Pid, fork, getpid, setpgid, tcsetpgrp},
+    unistd::{ForkResult, Pid, fork, geteuid, getpid, setpgid, tcsetpgrp},
 };
+use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
 use std::{
     fs,
     io::{self, Read as _},
-    os::fd::AsRawFd as _,
     process::exit,
 };
 
@@ -27,9 +27,6 @@ use crate::process::{self, user::Environment};
 
 /// Tells a [`Parent::Check`] that the time is up.
 pub(crate) const TIME_IS_UP: i32 = libc::SIGALRM;
-
-/// The limit up to which descriptors are closed one by one. A supervisor opens only a few dozen.
-const DESCRIPTORS_MAX: u32 = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parent {
@@ -41,20 +38,19 @@ pub(crate) enum Parent {
 }
 
 impl Parent {
-    /// Forks, and returns only in the child, which becomes the user's program and must unblock its signals. The parent
-    /// stays, and exits with the program's status. The process must have only one thread. `env` is the program's.
+    /// Forks, and returns only in the child, which becomes the user's program. The parent stays, and exits with the program's
+    /// status. The process must have only one thread, only its standard streams, and all signals blocked. `env` is the program's.
     pub(crate) fn stay_behind(self, env: &Environment) -> io::Result<()> {
-        // A signal that comes before the program exists waits until it does.
-        SigSet::all().thread_set_mask()?;
         prctl::set_child_subreaper(true)?;
+        if self != Self::Check {
+            // Docker's init is a program of its own, so its child does not inherit them either.
+            drop_permitted()?;
+        }
         let (mut is_ready, ready) = io::pipe()?;
         // SAFETY: there is only one thread, so the child can go on like any other process.
         if let ForkResult::Parent { child } = unsafe { fork() }? {
-            // The parent never calls execve(2), so it must close its inherited descriptors itself. Other processes wait for them
-            // to close.
-            let kept = ready.as_raw_fd().cast_unsigned();
-            close(3, kept - 1);
-            close(kept + 1, u32::MAX);
+            drop(is_ready);
+            drop_permitted()?;
             let _ = prctl::set_name(if self == Self::Check { c"health-check" } else { c"init" });
             if self == (Self::Init { is_open: true }) {
                 open::open(env);
@@ -96,6 +92,15 @@ impl Parent {
     }
 }
 
+/// execve(2) takes the capabilities from every user but root, and a parent never calls it.
+fn drop_permitted() -> io::Result<()> {
+    if !geteuid().is_root() {
+        let none = CapabilitySet::empty();
+        set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
+    }
+    Ok(())
+}
+
 /// Kills all descendants. This process inherits the children of each killed one, even those that have left its group.
 fn kill_descendants() -> ! {
     while let Ok(children) = fs::read_to_string("/proc/thread-self/children") {
@@ -109,14 +114,4 @@ fn kill_descendants() -> ! {
     // The kernel does not list children. This kills our group, and so this process too.
     let _ = kill(Pid::from_raw(0), Signal::SIGKILL);
     exit(128 + libc::SIGKILL)
-}
-
-fn close(first: u32, last: u32) {
-    // SAFETY: nothing here uses these descriptors any more.
-    if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } != 0 {
-        for descriptor in first..=last.min(DESCRIPTORS_MAX) {
-            // SAFETY: the same. Linux has close_range(2) since 5.9.
-            unsafe { libc::close(descriptor.cast_signed()) };
-        }
-    }
 }

@@ -1,6 +1,5 @@
 //! Lets a container join the IPC namespace and the `/dev/shm` of another one.
 
-use nix::sched::{CloneFlags, setns, unshare};
 use rustix::{
     fs::CWD,
     mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree},
@@ -9,11 +8,10 @@ use std::{
     fs::{self, File},
     io,
     os::fd::OwnedFd,
-    thread,
 };
 
 use crate::{
-    container::record::Dir,
+    container::{record::Dir, rootfs},
     process::{
         self,
         failure::{Failure, os},
@@ -42,14 +40,7 @@ pub(super) fn borrow(other: &str, dir: &Dir) -> Result<(), Failure> {
 }
 
 /// A copy of the mount `/dev/shm` of a mount namespace. Only a thread inside the namespace may make one.
-#[expect(clippy::disallowed_methods, reason = "the thread ends inside the namespace, and runs nothing else")]
 fn shm_of(mounts: &File) -> io::Result<OwnedFd> {
-    let inside = || {
-        unshare(CloneFlags::CLONE_FS)?;
-        setns(mounts, CloneFlags::CLONE_NEWNS)?;
-        let flags =
-            OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_SYMLINK_NOFOLLOW;
-        Ok(open_tree(CWD, SHM, flags)?)
-    };
-    thread::scope(|scope| scope.spawn(inside).join()).map_err(|_| io::Error::other("a thread has panicked"))?
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_SYMLINK_NOFOLLOW;
+    rootfs::inside(|| rootfs::enter_mounts(mounts), || Ok(open_tree(CWD, SHM, flags)?))
 }

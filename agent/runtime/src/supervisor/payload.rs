@@ -26,14 +26,14 @@ use std::{
     sync::Arc,
 };
 
-use super::init::Parent;
+use super::{init::Parent, place::Place};
 use crate::{
-    Size,
+    Fault, Size,
     container::record::Record,
     process::{
         ends::{Console, Ends},
         failure::{Failure, os},
-        limits,
+        inherited, limits,
         program::{self, Unrunnable},
         user::Environment,
     },
@@ -44,6 +44,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(crate) struct Payload {
     confined: Confined,
+    place: Place,
     env: Environment,
     /// The size of the process's terminal, if it has one.
     size: Option<Size>,
@@ -75,10 +76,10 @@ impl Confined {
     /// all system calls.
     pub(crate) fn new(uid: u32, bounding: &[impl AsRef<str>], filter: Option<Filter>) -> Result<Self, Failure> {
         let bounding: Vec<&str> = bounding.iter().map(AsRef::as_ref).collect();
-        // Only root keeps the capabilities of the bounding set, as after execve.
-        let held = if uid == 0 { &bounding[..] } else { &[] };
+        // execve(2) takes the permitted ones from other users than root. With no-new-privileges, they limit those of a file.
+        let effective = if uid == 0 { &bounding[..] } else { &[] };
         let capabilities = json!({
-            "bounding": bounding, "permitted": held, "effective": held, "inheritable": [], "ambient": [],
+            "bounding": bounding, "permitted": bounding, "effective": effective, "inheritable": [], "ambient": [],
         });
         let capabilities =
             serde_json::from_value(capabilities).map_err(|e| Failure::Os("choose the capabilities", e.into()))?;
@@ -97,8 +98,14 @@ impl Confined {
 }
 
 impl Payload {
-    pub(crate) fn new(confined: Confined, env: Environment, size: Option<Size>, parent: Option<Parent>) -> Self {
-        Self { confined, env, size, parent, fault: None }
+    pub(crate) fn new(
+        confined: Confined,
+        place: Place,
+        env: Environment,
+        size: Option<Size>,
+        parent: Option<Parent>,
+    ) -> Self {
+        Self { confined, place, env, size, parent, fault: None }
     }
 
     fn find(&self, name: &str) -> Result<PathBuf, Unrunnable> {
@@ -112,39 +119,52 @@ impl Payload {
         }
         ExecutorValidationError::ArgValidationError(why.reason.clone())
     }
-}
 
-impl Executor for Payload {
-    /// libcontainer calls this while the process still has all capabilities. Loading a seccomp filter needs one.
-    fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
+    /// The steps that need capabilities. The last one drops them.
+    fn set_up(&self) -> Result<(), String> {
         let Confined { filter, capabilities, limits, no_new_privileges, apparmor, terminal_of, first } = &self.confined;
-        let refused = |what: &str| ExecutorValidationError::ArgValidationError(what.to_owned());
-        if let Some(first) = first {
-            let mut fds = [PollFd::new(&**first, PollFlags::IN)];
-            match poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) {
-                Ok(0) => {}
-                Ok(_) | Err(_) => return Err(refused("the container has ended")),
-            }
+        if let Some(first) = first
+            && poll(&mut [PollFd::new(&**first, PollFlags::IN)], Some(&Timespec::default())) != Ok(0)
+        {
+            return Err(Failure::Ended.to_string());
         }
         if terminal_of.is_some() {
             fchown(io::stdin(), *terminal_of, None)
-                .map_err(|e| refused(&format!("cannot change the owner of the terminal: {e}")))?;
+                .map_err(|e| format!("cannot change the owner of the terminal: {e}"))?;
         }
+        self.place.enter().map_err(|failure| failure.to_string())?;
         for limit in limits {
-            limits::set(limit).map_err(|e| refused(&format!("cannot set the limit {limit}: {e}")))?;
+            limits::set(limit).map_err(|e| format!("cannot set the limit {limit}: {e}"))?;
         }
         if let Some(profile) = apparmor {
-            apparmor::enter(profile)
-                .map_err(|e| refused(&format!("cannot enter the AppArmor profile {profile}: {e}")))?;
+            apparmor::enter(profile).map_err(|e| format!("cannot enter the AppArmor profile {profile}: {e}"))?;
         }
         if *no_new_privileges {
-            set_no_new_privs().map_err(|e| refused(&format!("cannot prevent new privileges: {e}")))?;
+            set_no_new_privs().map_err(|e| format!("cannot prevent new privileges: {e}"))?;
         }
         if let Some(filter) = filter {
-            filter.load().map_err(|e| refused(&format!("cannot load the seccomp filter: {e}")))?;
+            filter.load().map_err(|e| format!("cannot load the seccomp filter: {e}"))?;
         }
-        drop_privileges(capabilities, &*create_syscall())
-            .map_err(|e| refused(&format!("cannot drop capabilities: {e}")))?;
+        drop_privileges(capabilities, &*create_syscall()).map_err(|e| format!("cannot drop capabilities: {e}"))
+    }
+
+    /// Returns only if the program cannot be run.
+    fn run(&self, name: &str, args: &[String]) -> io::Result<Unrunnable> {
+        // A signal that comes before the program exists waits until it does.
+        SigSet::all().thread_set_mask()?;
+        inherited::heed_signals();
+        inherited::close_descriptors();
+        self.parent.map_or(Ok(()), |parent| parent.stay_behind(&self.env))?;
+        SigSet::empty().thread_set_mask()?;
+        let exec = |file| Command::new(file).arg0(name).args(args).env_clear().envs(&self.env).exec();
+        Ok(self.find(name).map_or_else(|why| why, |file| program::not_started(name, &exec(file))))
+    }
+}
+
+impl Executor for Payload {
+    /// libcontainer calls this while the process still has all capabilities.
+    fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
+        self.set_up().map_err(|reason| self.refuse(&Unrunnable { fault: Fault::Other, reason }))?;
         if let Some(Size { rows, columns }) = self.size {
             // Set the size before the program can ask for it. Without a terminal, this does nothing.
             let size = Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
@@ -156,18 +176,7 @@ impl Executor for Payload {
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         let (name, args) = arguments(spec).split_first().ok_or(ExecutorError::InvalidArg)?;
-        if let Some(parent) = self.parent {
-            parent.stay_behind(&self.env).map_err(|e| ExecutorError::Execution(e.into()))?;
-        }
-        // The program would inherit the signals that its supervisor blocks.
-        SigSet::empty().thread_set_mask().map_err(|e| ExecutorError::Execution(e.into()))?;
-        let error = match self.find(name) {
-            // `exec` also restores the default action of SIGPIPE, which Rust changes at the start of every program.
-            Ok(file) => {
-                program::not_started(name, &Command::new(file).arg0(name).args(args).env_clear().envs(&self.env).exec())
-            }
-            Err(why) => why,
-        };
+        let error = self.run(name, args).unwrap_or_else(|error| program::not_started(name, &error));
         // The process counts as started, so only its output and exit code can still report the error.
         let _ = writeln!(io::stderr(), "{}", error.reason);
         process::exit(error.fault.exit_code())

@@ -315,3 +315,87 @@ async fn a_fork_bomb_and_a_full_disk_do_not_affect_other_containers() {
     }
     assert!(host.cgroups().iter().all(|c| !c.join("bomb").exists()), "a cgroup is left");
 }
+
+/// A pipe stands in for a device, because opening it is harmless.
+#[tokio::test]
+async fn a_supervisor_opens_no_special_file_of_a_container_and_lends_no_directory() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let pipe = host.dir.path().join("pipe");
+    run("mkfifo", &[pipe.to_str().unwrap()]);
+    let mut config = host.container("t1", "exec sleep 1000");
+    config.options.mounts = vec![Mount::new(MountSource::Bind(pipe.clone()), "/etc/group")];
+    config.options.tuning.host.pid = true;
+    runtime.start(config).await.unwrap();
+    let watcher = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC).unwrap();
+    inotify::add_watch(&watcher, &pipe, inotify::WatchFlags::OPEN).unwrap();
+    let exec = |workdir: Option<&str>| {
+        let config =
+            ExecConfig { args: vec!["true".into()], workdir: workdir.map(Into::into), ..ExecConfig::default() };
+        runtime.exec("t1", config)
+    };
+    assert_eq!(within(exec(None).await.unwrap().exit).await.unwrap(), 0);
+    assert!(rustix::io::read(&watcher, &mut [0; 1024]).is_err(), "exec has opened it");
+    let error = exec(Some("/proc/1/root")).await.map(drop).unwrap_err().to_string();
+    assert!(error.contains("cannot use the working directory /proc/1/root"), "{error}");
+    within(runtime.remove("t1")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_container_inherits_neither_the_daemons_umask_nor_its_signals_nor_its_keyring() {
+    let host = Host::new();
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o027));
+    let runtime = host.open_with_script("trap '' HUP; exec \"$@\"").await;
+    runtime.images().import(Cursor::new(busybox()), "busybox", Vec::new()).await.unwrap();
+    let mut config = host.container("t1", "");
+    config.spec.args =
+        ["grep", "-h", "-e", "Umask", "-e", "SigIgn", "-e", "host-of", "/proc/self/status", "/etc/hostname"]
+            .map(String::from)
+            .to_vec();
+    config.spec.user = Some("web".into());
+    assert_eq!(says(&runtime, config).await, ["Umask:\t0022", "SigIgn:\t0000000000000000", "host-of-t1"]);
+
+    runtime.images().import(Cursor::new(image_with_perl()), "busybox", Vec::new()).await.unwrap();
+    // KEYCTL_GET_KEYRING_ID of the session keyring.
+    let ask = format!("perl -e 'print syscall({}, 0, -3, 0), qq(\\n)'", nix::libc::SYS_keyctl);
+    let mut keyrings = BTreeSet::new();
+    for id in ["t2", "t3"] {
+        let mut config = host.container(id, &format!("{ask} > /new; /bin/busybox mv /new /id; exec sleep 1000"));
+        config.options.tuning.unconfined = true;
+        runtime.start(config).await.unwrap();
+        let script = format!("until test -e /id; do sleep 0.01; done; {ask} | grep -Fx -f /id");
+        let args = ["sh", "-c", &script].map(String::from).to_vec();
+        let session = runtime.exec(id, ExecConfig { args, ..ExecConfig::default() }).await.unwrap();
+        let (keyring, _, code) = crate::sessions::whole(session).await;
+        assert!(code == 0 && keyrings.insert(keyring.clone()) || keyring == "-1\n", "{keyring}");
+        within(runtime.remove(id)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_file_keeps_its_capabilities_without_new_privileges_and_no_parent_has_any() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let program = host.dir.path().join("grep");
+    run("cp", &["/bin/busybox", program.to_str().unwrap()]);
+    // `cap_net_raw+ep`, as `struct vfs_cap_data` of version 2.
+    let net_raw = [0x0200_0001_u32, 1 << 13, 0, 0, 0].map(u32::to_le_bytes).concat();
+    rustix::fs::setxattr(&program, "security.capability", &net_raw, rustix::fs::XattrFlags::empty()).unwrap();
+    let mut config = host.container("t1", "exec sleep 1000");
+    config.spec.user = Some("web".into());
+    config.options.mounts = vec![Mount::new(MountSource::Bind(program), "/opt/grep")];
+    (config.options.tuning.no_new_privileges, config.options.tuning.init) = (true, true);
+    runtime.start(config).await.unwrap();
+    for (args, permitted) in [
+        (&["/opt/grep", "CapPrm", "/proc/self/status"][..], 0x2000),
+        (&["grep", "CapPrm", "/proc/self/status"], 0),
+        (&["grep", "CapPrm", "/proc/1/status"], 0),
+        (&["sh", "-c", "grep CapPrm /proc/$PPID/status"], 0),
+    ] {
+        let args = args.iter().map(|arg| (*arg).to_owned()).collect();
+        let check = ExecConfig { args, time_limit: Some(crate::common::TIMEOUT), ..ExecConfig::default() };
+        let (said, ..) = crate::sessions::whole(runtime.exec("t1", check).await.unwrap()).await;
+        assert_eq!(said, format!("CapPrm:\t{permitted:016x}\n"));
+    }
+    within(runtime.remove("t1")).await.unwrap();
+}

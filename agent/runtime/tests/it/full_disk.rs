@@ -2,7 +2,7 @@
 
 use crate::common::{Host, busybox, run, within};
 
-pub(crate) struct Disk(std::path::PathBuf);
+pub(crate) struct Disk(pub(crate) std::path::PathBuf);
 
 impl Disk {
     pub(crate) fn new(at: &std::path::Path, size: &str) -> Self {
@@ -75,4 +75,18 @@ async fn images_can_be_removed_from_a_disk_without_a_free_byte() {
     let images = runtime.stored_images().await.unwrap();
     assert_eq!(runtime.remove_unused_images(images, Vec::new).await.unwrap().len(), 1);
     assert!(!runtime.images().space().unwrap().is_exhausted());
+}
+
+#[tokio::test]
+async fn exec_and_health_checks_work_on_a_full_disk() {
+    let host = Host::new();
+    let disk = Disk::new(&host.config().data_dir, "8m");
+    let runtime = host.open_with_busybox().await;
+    runtime.start(host.container("t1", "exec sleep 1000")).await.unwrap();
+    std::fs::write(disk.0.join("filler"), vec![1; 8 << 20]).unwrap_err();
+    for (tty, time_limit) in [(true, None), (false, Some(crate::common::TIMEOUT))] {
+        let config = shoal_runtime::ExecConfig { args: vec!["true".into()], tty, time_limit, ..Default::default() };
+        assert_eq!(crate::sessions::whole(runtime.exec("t1", config).await.unwrap()).await.2, 0);
+    }
+    within(runtime.remove("t1")).await.unwrap();
 }

@@ -1,9 +1,15 @@
 //! The options of mounts, as a container sees them. Needs root, `ip` and a static busybox.
 
-use crate::common::{Host, output, run, says, within};
+use crate::common::{Host, busybox, output, root_owned, run, says, within};
 use shoal_common::service::{Backing, BindOptions, Propagation, TmpfsOptions, VolumeOptions};
-use shoal_runtime::{ContainerConfig, Error, Mount, MountSource, Options};
-use std::fs;
+use shoal_runtime::{ContainerConfig, Error, ExecConfig, Mount, MountSource, Options};
+use std::{
+    ffi::OsStr,
+    fs,
+    io::Cursor,
+    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
+    path::Path,
+};
 
 fn with(host: &Host, id: &str, script: &str, mounts: Vec<Mount>) -> ContainerConfig {
     ContainerConfig { options: Options { mounts, ..Options::default() }, ..host.container(id, script) }
@@ -46,7 +52,10 @@ async fn a_container_may_get_a_part_of_a_volume_and_nothing_of_its_host() {
     // Inside the volume, the link leads to the volume's own /etc.
     for missing in ["out", "a/none"] {
         let error = runtime.start(with(&host, "t4", "ls /data", part(missing))).await.unwrap_err().to_string();
-        assert!(error.contains("cannot mount a part of a volume"), "{missing}: {error}");
+        assert!(
+            error.contains(&format!("cannot mount {missing} of volume v at /data: No such file")),
+            "{missing}: {error}"
+        );
     }
 }
 
@@ -163,4 +172,102 @@ async fn a_directory_of_its_own_ends_with_the_container() {
     config.options = Options { own_volumes: vec!["/etc".into()], read_only: true, ..Options::default() };
     assert_eq!(says(&runtime, config).await, ["/etc/passwd", "/etc/new"]);
     assert!(runtime.volumes().await.unwrap().is_empty());
+}
+
+fn bind(source: &Path, target: &str) -> Mount {
+    Mount::new(MountSource::Bind(source.to_owned()), target)
+}
+
+#[tokio::test]
+async fn a_mounted_dev_stays_as_it_is_and_terminals_work() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let dev = crate::full_disk::Disk::new(&host.dir.path().join("dev"), "1m");
+    let copy = format!(
+        "cd {} && cp -a /dev/null /dev/ptmx /dev/stdin . && mkdir pts net && cp -a /dev/zero net",
+        dev.0.display()
+    );
+    run("sh", &["-c", &copy]);
+    let inodes =
+        || Vec::from_iter(fs::read_dir(&dev.0).unwrap().flatten().map(|it| (it.path(), it.metadata().unwrap().ino())));
+    let before = inodes();
+
+    let mut config = with(&host, "t1", "exec sleep 1000", vec![bind(&dev.0, "/dev")]);
+    config.options.tty = true;
+    runtime.start(config).await.unwrap();
+    let args = ["sh", "-c", "test -c /dev/net/zero && tty | grep /dev/pts/"].map(String::from).to_vec();
+    let session = runtime.exec("t1", ExecConfig { args, tty: true, ..ExecConfig::default() }).await.unwrap();
+    assert_eq!(crate::sessions::whole(session).await.2, 0);
+    within(runtime.remove("t1")).await.unwrap();
+
+    let log = host.dir.path().join("log");
+    fs::write(&log, "mounted\n").unwrap();
+    let mounts = vec![bind(&dev.0.join("net"), "/dev/net"), bind(&log, "/dev/stderr")];
+    let script = "test -c /dev/net/zero && cat /dev/stderr > /dev/stdout; /bin/busybox stat -c %a /dev/dri";
+    let mut config = with(&host, "t2", script, mounts);
+    config.options.tuning.devices =
+        ["/dev/zero:/dev/net/zero", "/dev/zero:/dev/dri/card"].map(|it| it.parse().unwrap()).into();
+    assert_eq!(says(&runtime, config).await, ["mounted", "755"]);
+    assert_eq!(inodes(), before);
+}
+
+#[tokio::test]
+async fn mount_points_and_the_working_directory_are_created_inside_the_root() {
+    let host = Host::new();
+    let runtime = host.open().await;
+    let (app, zone, outside) =
+        (host.dir.path().join("app"), host.dir.path().join("zone"), host.dir.path().join("outside"));
+    let mut tar = tar::Builder::new(Vec::new());
+    let mut header = root_owned();
+    header.set_entry_type(tar::EntryType::Symlink);
+    header.set_size(0);
+    tar.append_link(&mut header, "etc/localtime", outside.join("UTC")).unwrap();
+    let image = [tar.get_ref().clone(), busybox()].concat();
+    runtime.images().import(Cursor::new(image), "busybox", Vec::new()).await.unwrap();
+    fs::create_dir(&app).and_then(|()| fs::write(&zone, "zone\n")).unwrap();
+
+    let mounts = vec![Mount { read_only: true, ..bind(&zone, "/etc/localtime") }, bind(&app, "/app")];
+    let mut config = with(&host, "t1", "cat /etc/localtime; pwd; touch /x 2>/dev/null || echo read-only", mounts);
+    (config.spec.workdir, config.spec.user, config.options.read_only) =
+        (Some("/app/work".into()), Some("web".into()), true);
+    assert_eq!(says(&runtime, config).await, ["zone", "/app/work", "read-only"]);
+    assert!(!outside.exists() && app.join("work").metadata().unwrap().uid() == 0);
+
+    let read_only = Mount { read_only: true, ..bind(&app, "/app") };
+    for (mounts, why) in [
+        (vec![bind(&app, "/etc/passwd")], "app at /etc/passwd: a directory cannot be mounted on a file"),
+        (vec![bind(&zone, "/tmp")], "zone at /tmp: a file cannot be mounted on a directory"),
+        (vec![read_only, bind(&zone, "/app/new")], "zone at /app/new: cannot create the mount point: Read-only"),
+    ] {
+        let error = runtime.start(with(&host, "t2", "true", mounts)).await.unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn mounts_hide_neither_the_protected_paths_nor_the_names_and_may_give_a_home() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let (sys, passwd) = (host.dir.path().join("sys"), host.dir.path().join("passwd"));
+    fs::create_dir_all(sys.join("firmware/table")).and_then(|()| fs::write(&passwd, "me:x:7:7::/home/me:\n")).unwrap();
+    let mounts = vec![bind(&sys, "/sys"), volume("v", "/etc", VolumeOptions::default()), bind(&passwd, "/etc/passwd")];
+    let mut config = with(&host, "t1", "ls /sys; ls /sys/firmware; cat /etc/hostname; echo $HOME", mounts);
+    config.spec.user = Some("7".into());
+    assert_eq!(says(&runtime, config).await, ["firmware", "host-of-t1", "/home/me"]);
+}
+
+#[tokio::test]
+async fn a_mount_point_of_the_host_need_not_be_utf8() {
+    let host = Host::new();
+    let odd = host.dir.path().join(OsStr::from_bytes(b"caf\xe9"));
+    fs::create_dir(&odd).unwrap();
+    // Only the supervisors see the mount, so that it disturbs no other test.
+    let mount = format!("mount -t tmpfs odd {}/caf?; exec \"$@\"", host.dir.path().display());
+    let script = format!("export PATH=/usr/sbin:/usr/bin:/sbin:/bin\nexec unshare --mount sh -ec '{mount}' - \"$@\"");
+    let runtime = host.open_with_script(&script).await;
+    runtime.images().import(Cursor::new(busybox()), "busybox", Vec::new()).await.unwrap();
+    runtime.start(host.container("t1", "exec sleep 1000")).await.unwrap();
+    let session = runtime.exec("t1", ExecConfig { args: vec!["true".into()], ..ExecConfig::default() }).await.unwrap();
+    assert_eq!(within(session.exit).await.unwrap(), 0);
+    within(runtime.remove("t1")).await.unwrap();
 }

@@ -19,7 +19,7 @@ fn interactive(mut config: ContainerConfig, tty: bool) -> ContainerConfig {
 }
 
 /// The whole output, as one text per stream, and the exit code.
-async fn whole(session: Session) -> (String, String, i32) {
+pub(crate) async fn whole(session: Session) -> (String, String, i32) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let Session { mut output, exit, stdin: _stdin, terminal: _terminal } = session;
     within(async {
@@ -117,7 +117,7 @@ async fn exec_returns_the_output_and_exit_code_of_a_process() {
 
     within(runtime.stop("t1", Duration::ZERO)).await.unwrap();
     assert!(matches!(runtime.exec("t1", command("true")).await, Err(Error::NotRunning(_))));
-    let left: Vec<_> = std::fs::read_dir(host.config().data_dir.join("containers/t1/exec")).unwrap().collect();
+    let left: Vec<_> = std::fs::read_dir(host.config().run_dir.join("exec")).unwrap().collect();
     assert!(left.is_empty(), "{left:?}");
     within(runtime.remove("t1")).await.unwrap();
 }
@@ -347,4 +347,45 @@ fn exec_works_with_a_daemon_in_child_namespaces() {
         .unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && said.contains("4 passed"), "{said}");
+}
+
+#[tokio::test]
+async fn exec_returns_what_children_write_after_the_end_however_slow_the_reader_is() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    runtime.start(host.container("t1", "exec sleep 1000")).await.unwrap();
+    let late = "(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; seq 1000000) & exit 3";
+    let session = runtime.exec("t1", command(late)).await.unwrap();
+    // A child that stays takes the whole bound, and meanwhile nobody reads the first session.
+    let check = ExecConfig { time_limit: Some(Duration::from_secs(1)), ..command("echo early; sleep 1000 &") };
+    for config in [command("echo early; sleep 1000 &"), check] {
+        assert_eq!(said(&runtime, config).await, ("early\n".to_owned(), String::new(), 0));
+    }
+    let (out, _, code) = whole(session).await;
+    assert_eq!((out.lines().count(), code), (1_000_000, 3));
+    within(runtime.remove("t1")).await.unwrap();
+}
+
+#[tokio::test]
+async fn exec_finds_the_root_after_a_chroot_and_keeps_the_containers_terminal_type() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let jail = "mkdir /jail; /bin/busybox cp /bin/busybox /jail/sleep; exec /bin/busybox chroot /jail /sleep 1000";
+    let mut config = host.container("t1", jail);
+    config.spec.user = Some("root".into());
+    config.spec.env.insert("TERM".into(), "vt100".into());
+    runtime.start(config).await.unwrap();
+    said(&runtime, command("until test -e /proc/1/root/sleep; do sleep 0.01; done")).await;
+    let config = ExecConfig { tty: true, user: Some("web".into()), ..command("echo $TERM $(id -u)") };
+    assert_eq!(said(&runtime, config).await.0, "vt100 33\r\n");
+    within(runtime.remove("t1")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_terminal_can_be_closed_and_opened_again() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let mut config = host.container("t1", "exec <&- >&- 2>&-; sleep 0.3; echo again > /dev/console");
+    config.options.tty = true;
+    assert_eq!(crate::common::says(&runtime, config).await.concat().trim(), "again");
 }
