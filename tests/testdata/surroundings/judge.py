@@ -74,8 +74,8 @@ FIXED = [
 ]
 
 # The paths that Docker covers with a mount, if the kernel has them.
-COVERED = {f"/proc/{name}" for name in "acpi asound bus fs irq kcore keys latency_stats sched_debug scsi sys".split()}
-COVERED |= {"/proc/sysrq-trigger", "/proc/timer_list", "/proc/timer_stats", "/sys/firmware"}
+COVERED = {"/proc/acpi", "/proc/asound", "/proc/bus", "/proc/fs", "/proc/irq", "/proc/kcore", "/proc/keys", "/proc/latency_stats"}
+COVERED |= {"/proc/sched_debug", "/proc/scsi", "/proc/sys", "/proc/sysrq-trigger", "/proc/timer_list", "/proc/timer_stats", "/sys/firmware"}
 # Every kernel has these.
 COMMON = {"/proc", "/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/sys"}
 # This begins a fact that depends on the machine. It is not recorded.
@@ -122,6 +122,9 @@ def mount(fact: str) -> list[str]:
     if path.startswith("/sys/fs/cgroup"):
         # Version 1 has a tmpfs with a mount for each hierarchy, and version 2 has one mount.
         return [LOCAL + fact] + ([" ".join(["mount cgroups", *flags])] if kind != "tmpfs" else [])
+    if path == "/sbin/docker-init":
+        # The type and the flags are those of the machine's file system.
+        return [f"mount {path}"]
     return [LOCAL + fact if path.startswith(("/proc", "/sys")) and path not in COMMON else fact]
 
 
@@ -135,6 +138,7 @@ def capabilities(fact: str, host: set[str]) -> str:
 
 def normalise(fact: str, host: set[str]) -> list[str]:
     fact = re.sub(r"\b[0-9a-f]{12}\b", "ID", fact.replace("'", ""))
+    fact = re.sub(r"\b(fixed|seed)-\d+$", "NAME", fact)
     fact = re.sub(r"\b172\.\d+\.0\.\d+\b", "ADDRESS", fact)
     fact = re.sub(r"pipe:\[\d+\]", "pipe", fact)
     if fact.startswith("mount "):
@@ -222,7 +226,7 @@ def read_rules() -> list[Rule]:
 def expected(facts: set[str], words: set[str], rules: list[Rule], used: set[str]) -> set[str]:
     """Turns Docker's facts into those that Shoal must give."""
     for rule in rules:
-        if "fails" in facts or not all(w[1:] not in words if w[0] == "!" else w in words for w in rule.when):
+        if not all(w[1:] not in words if w[0] == "!" else w in words for w in rule.when):
             continue
         changed = {re.sub(f"^(?:{rule.pattern})$", rule.replacement, fact) for fact in facts | {""}} - {""}
         if changed != facts:
@@ -231,7 +235,7 @@ def expected(facts: set[str], words: set[str], rules: list[Rule], used: set[str]
     return facts
 
 
-def compare(docker: Answers, shoal: Answers) -> int:
+def compare(docker: Answers, shoal: Answers, is_local: bool) -> int:
     rules, used, differences, total = read_rules(), set[str](), 0, 0
     for case in sorted({case for case, _ in docker | shoal}):
         words = words_of(case) if "-" in case else []
@@ -241,8 +245,10 @@ def compare(docker: Answers, shoal: Answers) -> int:
         found: dict[tuple[str, str], list[str]] = defaultdict(list)
         for role in roles:
             context = {*(word for word in words if word not in EXECS), role}
-            wanted = expected(docker.get((case, role), set()), context, rules, used)
-            given = shoal.get((case, role), set())
+            facts, given = docker.get((case, role), set()), shoal.get((case, role), set())
+            context |= {"root-user"} if "status Uid: 0 0 0 0" in facts else set()
+            wanted = expected(facts, context, rules, used) if any(it.startswith("cwd") for it in facts) else facts
+            wanted = wanted if is_local else {fact for fact in wanted if not fact.startswith(LOCAL)}
             total += len(wanted)
             if ("fails" in wanted) != ("fails" in given):
                 wanted, given = ({"fails" if "fails" in side else "runs"} for side in (wanted, given))
@@ -256,7 +262,7 @@ def compare(docker: Answers, shoal: Answers) -> int:
                 for line in sorted(answers.get((case, "said"), ())):
                     print(f"    {side} said: {line}")
         differences += len(found)
-    for row in sorted({rule.row for rule in rules} - used):
+    for row in sorted({rule.row for rule in rules if LOCAL not in rule.pattern} - used):
         print(f"listed, but not found: {row}")
         differences += 1
     cases = {case for case, _ in docker}
@@ -272,9 +278,9 @@ def main() -> int:
         case ["record", docker]:
             print_record(read(docker))
         case ["compare", docker, shoal]:
-            return compare(read(docker), read(shoal))
+            return compare(read(docker), read(shoal), is_local=True)
         case ["recorded", shoal]:
-            return compare(read_record(), portable(read(shoal)))
+            return compare(read_record(), portable(read(shoal)), is_local=False)
         case _:
             sys.exit(__doc__)
     return 0

@@ -57,6 +57,7 @@ mod shutdown;
 mod snapshots;
 mod sockets;
 mod stacks;
+mod surroundings;
 mod survive;
 mod teams;
 mod translated;
