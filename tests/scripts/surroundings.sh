@@ -45,7 +45,7 @@ in_labs() {
 
 in_machine() {
     local program files=("$shoal" "$(dirname "$shoal")/shoal-supervisor")
-    for program in bash docker docker-proxy dockerd tini-static containerd containerd-shim-runc-v2 runc; do
+    for program in bash comm docker docker-proxy dockerd tini-static containerd containerd-shim-runc-v2 runc; do
         files+=("$(command -v $program)")
     done
     cat >"$work/script" <<'END'
@@ -56,8 +56,9 @@ hostname m1
 mount -t securityfs securityfs /sys/kernel/security
 modprobe -a bridge veth
 grep -qx Y /sys/module/apparmor/parameters/enabled || { echo "the kernel has no AppArmor"; exit 1; }
-for engine in docker shoal; do
-    unshare --net sh -c "ip link set lo up && bash /files/ask.sh $engine /files /$engine" >/tmp/answers || exit
+network='ip link set lo up; ip link add eth0 up type bridge; ip address add 192.0.2.1/24 dev eth0; ip route add default via 192.0.2.254'
+for engine in shoal docker; do
+    unshare --net sh -ec "$network; bash /files/ask.sh $engine /files /$engine" >/tmp/answers || exit
     sed "s/^/$engine: /" /tmp/answers
 done
 END

@@ -4,7 +4,7 @@
 set -euo pipefail
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=1 exec unshare --mount --propagation private bash "$0" "$@"
 engine=$1 inputs=$2 cgroup=$3
-work=$inputs/$engine src=$inputs/$engine/src image=127.0.0.1:1/probe:1
+work=$inputs/of-$engine src=$inputs/of-$engine/src image=127.0.0.1:1/probe:1
 patience=${patience:-1}
 export LC_ALL=C DOCKER_HOST=unix:///run/docker.sock DOCKER_CONFIG=$work SHOAL_HOST=/run/probe.sock
 umask 022
