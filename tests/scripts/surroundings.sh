@@ -49,7 +49,7 @@ in_machine() {
         files+=("$(command -v $program)")
     done
     cat >"$work/script" <<'END'
-export PATH=/files:$PATH patience=25 poll_s=0.5
+export PATH=/files:$PATH patience=10 poll_s=0.5
 ln -s tini-static /files/docker-init
 ln -s /run /var/run
 hostname m1
@@ -58,8 +58,8 @@ modprobe -a bridge veth
 grep -qx Y /sys/module/apparmor/parameters/enabled || { echo "the kernel has no AppArmor"; exit 1; }
 network='ip link set lo up; ip link add eth0 up type bridge; ip address add 192.0.2.1/24 dev eth0; ip route add default via 192.0.2.254'
 for engine in shoal docker; do
-    unshare --net sh -ec "$network; bash /files/ask.sh $engine /files /$engine" >/tmp/answers || exit
-    sed "s/^/$engine: /" /tmp/answers
+    { unshare --net sh -ec "$network; bash /files/ask.sh $engine /files /$engine" || touch /failed; } | sed "s/^/$engine: /"
+    [ ! -e /failed ] || exit 1
 done
 END
     VM_MINUTES=${VM_MINUTES:-$((10 + $(wc -l <"$work/cases")))} VM_PACKAGES=apparmor "$repo/tests/scripts/vm.sh" "$work/script" \

@@ -95,8 +95,8 @@ list_host() { find /dev "$src/dev" "$src/app" "$src/inner" -path '/dev/pts/*' -o
 answer() { if [ -e "$src/out/$2" ]; then sed "s/^/$1 $2 /" "$src/out/$2"; else echo "$1 $2 fails"; fi; }
 
 has_answered() { [ -e "$src/out/first" ] && [ -e "$src/out/health" ]; }
-has_ended() { [ "$("$engine" inspect -f '{{.State.Running}}' "$1")" = false ]; }
-is_settled() { has_answered || { ((++tries % 25 == 0)) && has_ended "$1"; }; }
+has_failed() { "$engine" inspect "$1" | grep -E '"Running": false|"unhealthy"'; }
+is_settled() { has_answered || { ((++tries % 25 == 0)) && has_failed "$1"; }; }
 
 # try CASE SHELL FLAGS [ROLE FLAGS]…: starts a container whose probe runs in this shell, and an `exec` for each role. In the flags
 # of `run`, @ stands for the directory with the sources of mounts.
