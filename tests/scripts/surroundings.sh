@@ -48,8 +48,10 @@ in_machine() {
     for program in bash comm docker docker-proxy dockerd tini-static containerd containerd-shim-runc-v2 runc; do
         files+=("$(command -v $program)")
     done
+    # Emulation is slow, so of the cases of CI only a plain and a privileged one run.
+    sed -i '/^try fixed-[^13]/d' "$work/cases"
     cat >"$work/script" <<'END'
-export PATH=/files:$PATH patience=10 poll_s=0.5
+export PATH=/files:$PATH patience=20 poll_s=1 interval=8s
 ln -s tini-static /files/docker-init
 ln -s /run /var/run
 hostname m1
@@ -62,7 +64,7 @@ for engine in shoal docker; do
     [ ! -e /failed ] || exit 1
 done
 END
-    VM_MINUTES=${VM_MINUTES:-$((10 + $(wc -l <"$work/cases")))} VM_PACKAGES=apparmor "$repo/tests/scripts/vm.sh" "$work/script" \
+    VM_MINUTES=${VM_MINUTES:-$((15 + 2 * $(wc -l <"$work/cases")))} VM_PACKAGES=apparmor "$repo/tests/scripts/vm.sh" "$work/script" \
         "${files[@]}" "$data/ask.sh" "$work"/{cases,image.tar} >"$work/output" ||
         { grep -avE '^(docker|shoal): ' "$work/output" >&2; return 1; }
     for engine in docker shoal; do sed -n "s/^$engine: //p" "$work/output" >"$work/$engine.txt"; done

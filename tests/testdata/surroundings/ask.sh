@@ -20,7 +20,7 @@ until_true() {
 # Fills a directory with the devices of a small host. Its console is a null device, and no driver has the numbers of `card`.
 fill_dev() {
     mkdir -p "$1"/{pts,shm,mqueue,dri}
-    mount -t devpts -o newinstance,ptmxmode=666 devpts "$1/pts"
+    mount -t devpts -o newinstance,ptmxmode=666,gid=5,mode=620 devpts "$1/pts"
     local name major minor
     while read -r name major minor; do mknod -m 666 "$1/$name" c "$major" "$minor"; done <<END
 null 1 3
@@ -107,7 +107,7 @@ try() {
     fill_sources
     list_host >"$work/before"
     if "$engine" run -d --name "$name" --pull never -v "$src/out:/out" --health-cmd "$shell /bin/probe health" \
-        --health-interval "$((200 * patience))ms" --health-timeout 10m "${flags[@]}" $image "$shell" /bin/probe first \
+        --health-interval "${interval:-200ms}" --health-timeout 10m "${flags[@]}" $image "$shell" /bin/probe first \
         >/dev/null 2>"$work/said"; then
         until_true is_settled "$name" || true
         answer "$name" first
@@ -133,7 +133,7 @@ try() {
 try_child_cgroup() {
     local tries=0
     fill_sources
-    "$engine" run -d --name moved --pull never --privileged -h box -v "$src/out:/out" --health-interval "$((200 * patience))ms" \
+    "$engine" run -d --name moved --pull never --privileged -h box -v "$src/out:/out" --health-interval "${interval:-200ms}" \
         --health-timeout 10m --health-cmd '[ ! -e /out/first ] || grep ^0:: /proc/self/cgroup >>/out/health' $image sh -ec '
         cd /sys/fs/cgroup; mkdir init.scope; echo 1 >init.scope/cgroup.procs
         until echo +memory +pids >cgroup.subtree_control; do sleep 0.1; done

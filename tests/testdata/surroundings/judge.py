@@ -47,7 +47,8 @@ GROUPS: list[dict[str, str]] = [
     {"capable": ""},
     {"host": "--network host", "none": "--network none", "unnamed": ""},
     {"add-host": "--add-host extra:192.0.2.7"},
-    {"ulimit": "--ulimit nofile=333:444 --ulimit msgqueue=5000"},
+    # runc sometimes raises the soft limit of open files to the hard one, so they are equal here.
+    {"ulimit": "--ulimit nofile=444 --ulimit msgqueue=4000:5000"},
     {"shm": "--shm-size 3m"},
     {"home-empty": "-e HOME=", "home": "-e HOME=/given"},
     {"term-empty": "-e TERM=", "term": "-e TERM=vt100"},
@@ -228,7 +229,9 @@ def expected(facts: set[str], words: set[str], rules: list[Rule], used: set[str]
     for rule in rules:
         if not all(w[1:] not in words if w[0] == "!" else w in words for w in rule.when):
             continue
-        changed = {re.sub(f"^(?:{rule.pattern})$", rule.replacement, fact) for fact in facts | {""}} - {""}
+        # Only an answer of the probe gains facts.
+        new = {""} if any(fact.startswith("cwd ") for fact in facts) else set()
+        changed = {re.sub(f"^(?:{rule.pattern})$", rule.replacement, fact) for fact in facts | new} - {""}
         if changed != facts:
             used.add(rule.row)
         facts = changed
@@ -247,7 +250,7 @@ def compare(docker: Answers, shoal: Answers, is_local: bool) -> int:
             context = {*(word for word in words if word not in EXECS), role}
             facts, given = docker.get((case, role), set()), shoal.get((case, role), set())
             context |= {"root-user"} if "status Uid: 0 0 0 0" in facts else set()
-            wanted = expected(facts, context, rules, used) if any(it.startswith("cwd") for it in facts) else facts
+            wanted = expected(facts, context, rules, used)
             wanted = wanted if is_local else {fact for fact in wanted if not fact.startswith(LOCAL)}
             total += len(wanted)
             if ("fails" in wanted) != ("fails" in given):
@@ -262,7 +265,8 @@ def compare(docker: Answers, shoal: Answers, is_local: bool) -> int:
                 for line in sorted(answers.get((case, "said"), ())):
                     print(f"    {side} said: {line}")
         differences += len(found)
-    for row in sorted({rule.row for rule in rules if LOCAL not in rule.pattern} - used):
+    # Only the cases of CI are sure to meet each row.
+    for row in [] if is_local else sorted({rule.row for rule in rules if LOCAL not in rule.pattern} - used):
         print(f"listed, but not found: {row}")
         differences += 1
     cases = {case for case, _ in docker}

@@ -5,15 +5,23 @@ role=$1
 [ ! -e "/out/$role" ] || exit 0
 
 mounts() {
-    # Only the last mount at a path is visible.
-    awk '{
+    # A mount is left out if another one lies on top of it, or on a directory above it.
+    awk '
+    function is_below_another(id,   other) {
+        if (!(parent[id] in path) || parent[id] == id) return 0
+        for (other in path) if (parent[other] == parent[id] && index(path[id], path[other] "/") == 1) return 1
+        return is_below_another(parent[id])
+    }
+    {
         for (n = 7; $n != "-"; n++);
         flags = ""
         split("ro nosuid nodev noexec", known, " ")
         for (k = 1; k <= 4; k++) if (index("," $6 ",", "," known[k] ",")) flags = flags " " known[k]
         size = match($(n + 3), /size=[0-9]+k/) && $5 ~ /^\/(dev|dev\/shm|sized)$/ ? " " substr($(n + 3), RSTART, RLENGTH) : ""
-        seen[$5] = $(n + 1) flags size
-    } END { for (path in seen) print "mount", path, seen[path] }' /proc/self/mountinfo
+        path[$1] = $5; parent[$1] = $2; kind[$1] = $(n + 1) flags size; covered[$2 " " $5] = 1
+    }
+    END { for (id in kind) if (!((id " " path[id]) in covered) && !is_below_another(id)) print "mount", path[id], kind[id] }
+    ' /proc/self/mountinfo
 }
 
 files() {
