@@ -66,10 +66,10 @@ EXECS = {
 # The cases of CI. Together they have each entry of both tables.
 FIXED = [
     "unnamed exec exec-t exec-u exec-privileged",
-    "user group-add capable no-new-privileges workdir passwd host add-host exec exec-w-e",
+    "user group-add capable no-new-privileges workdir passwd device-dri host add-host exec exec-w-e",
     "privileged dri tty term tmpfs home-empty exec exec-t",
     "root dev tty term-empty read-only none add-host nested exec exec-u-t",
-    "number init cap-none card device localtime ulimit shm tmpfs-options home-empty exec exec-privileged",
+    "number init capable no-new-privileges cap-none card device localtime ulimit shm tmpfs-options home-empty exec exec-privileged",
     "user-group cap-add etc volume device-outside directory-ro home tty exec",
     "cap-all dri device-dri directory init tty host exec",
 ]
