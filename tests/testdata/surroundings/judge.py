@@ -153,7 +153,8 @@ def normalise(fact: str, host: set[str]) -> list[str]:
         return []
     if fact.startswith("apparmor"):
         return [LOCAL + re.sub("(docker|shoal)-default", "default", fact)]
-    if fact.startswith("cgroup "):
+    # /dev/core is there if the kernel has /proc/kcore.
+    if fact.startswith(("cgroup ", "file /dev/core ")):
         return [LOCAL + fact]
     return [re.sub(r"^(descriptor \d+ /dev/pts/)\d+", r"\1N", fact).removesuffix(" 0,0")]
 
