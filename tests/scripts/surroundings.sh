@@ -24,7 +24,9 @@ trap 'lab down >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
 fetch_dockerd() (
     mkdir -p "$work/apt/lists/partial" "$programs"
     cd "$work/apt"
-    echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main' >sources.list
+    # shellcheck disable=SC2016 # apt expands it
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >sources.list
     apt=(apt-get -qq -o "Dir::Etc::SourceList=$PWD/sources.list" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$PWD/lists"
         -o "Dir::Cache=$PWD" -o APT::Sandbox::User=root)
     "${apt[@]}" update

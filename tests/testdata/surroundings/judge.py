@@ -39,7 +39,7 @@ GROUPS: list[dict[str, str]] = [
     },
     {"volume": "-v /srv"},
     {"dev": "-v @/dev:/dev", "dri": "-v /dev/dri:/dev/dri", "card": "-v /dev/card:/dev/card"},
-    {"device": "--device /dev/card", "device-dri": "--device /dev/dri/card", "device-outside": "--device /dev/card:/opt/card"},
+    {"device": "--device /dev/card", "device-dri": "--device /dev/dri/card", "device-renamed": "--device /dev/card:/dev/other:r"},
     {"passwd": "-v @/passwd:/etc/passwd:ro", "etc": "-v /etc"},
     {"localtime": "-v @/zone:/etc/localtime:ro"},
     {"no-new-privileges": "--security-opt no-new-privileges"},
@@ -70,7 +70,7 @@ FIXED = [
     "privileged dri tty term tmpfs home-empty exec exec-t",
     "root dev tty term-empty read-only none add-host nested exec exec-u-t",
     "number init capable no-new-privileges cap-none card device localtime ulimit shm tmpfs-options home-empty exec exec-privileged",
-    "user-group cap-add etc volume device-outside directory-ro home tty exec",
+    "user-group cap-add etc volume device-renamed directory-ro home tty exec",
     "cap-all dri device-dri directory init tty host exec",
 ]
 

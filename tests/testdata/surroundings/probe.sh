@@ -27,12 +27,12 @@ mounts() {
 files() {
     find /dev -path /dev/pts/\[0-9]\* -o -exec stat -c 'file %N %A %u:%g %t,%T' {} + 2>/dev/null
     stat -c 'file %N %A %u:%g %t,%T' / /etc/hosts /etc/hostname /etc/resolv.conf /etc/localtime /usr/share/zoneinfo/UTC \
-        /run /sized /srv /srv/* /app /app/* /app/*/* /opt/card 2>/dev/null
+        /run /sized /srv /srv/* /app /app/* /app/*/* 2>/dev/null
     for file in /etc/hosts /etc/hostname /etc/resolv.conf; do
         if true 2>/dev/null >>$file; then echo "writable $file yes"; else echo "writable $file no"; fi
     done
     # No driver has these numbers, so the error says whether the device may be opened.
-    for file in /dev/card /dev/dri/card /opt/card /app/card; do
+    for file in /dev/card /dev/dri/card /dev/other /app/card; do
         [ ! -e $file ] || echo "open $file $({ true <$file; } 2>&1 | sed 's/.*: //')"
     done
     sed '/^$/d; s/^/hosts /' /etc/hosts
