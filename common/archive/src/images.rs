@@ -63,8 +63,10 @@ struct Document {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Descriptor {
     digest: String,
+    media_type: Option<String>,
     platform: Option<Platform>,
     annotations: Option<BTreeMap<String, String>>,
 }
@@ -109,24 +111,33 @@ fn name_of(file: &Path) -> &Path {
     file.file_name().map_or(file, Path::new)
 }
 
-/// `manifest.json` has one platform of each image, and its names count.
-fn with_other_platforms(mut listed: Vec<Image>, indexed: Vec<Image>) -> Vec<Image> {
-    let is_listed = |image: &Image| listed.iter().any(|it| it.config == image.config);
-    let others = indexed.iter().filter(|image| image.platform.is_some() && !is_listed(image)).map(|image| {
+/// `manifest.json` has one platform of each image, and its spelling of a name counts.
+fn with_other_platforms(mut all: Vec<Image>, indexed: Vec<Image>) -> Vec<Image> {
+    let listed = all.clone();
+    let is_listed = |name: &String| {
+        let mut names = listed.iter().flat_map(|it| &it.names);
+        !name.contains([':', '/']) || names.any(|it| name == it || name.ends_with(&format!("/{it}")))
+    };
+    for image in &indexed {
         let mut siblings = indexed.iter().filter(|it| it.names == image.names);
         let main = siblings.find_map(|sibling| listed.iter().find(|it| it.config == sibling.config));
-        Image { names: main.unwrap_or(image).names.clone(), ..image.clone() }
-    });
-    let mut others = others.collect();
-    listed.append(&mut others);
-    listed
+        let names = match image.names.iter().all(is_listed) {
+            true if image.platform.is_none() || listed.iter().any(|it| it.config == image.config) => continue,
+            true => &main.unwrap_or(image).names,
+            false => &image.names,
+        };
+        if !all.iter().any(|it| it.names == *names && it.config == image.config) {
+            all.push(Image { names: names.clone(), ..image.clone() });
+        }
+    }
+    all
 }
 
 /// The result of a walk through an index.
 #[derive(Default)]
 struct Indexed {
     whole: Vec<Image>,
-    /// The names of the entries that lack a file, each with the error.
+    /// The names of the platforms that lack a file, each with the error.
     lacking: Vec<(Vec<String>, io::Error)>,
     entries: usize,
 }
@@ -185,8 +196,11 @@ impl Unpacked {
             }
             let own = NAMES.into_iter().find_map(annotation).filter(|_| names.is_empty());
             let names = own.map_or_else(|| names.to_vec(), |name| vec![name.clone()]);
+            let is_a_platform = entry.platform.is_some() || !above.is_empty();
             match self.add(&entry, &names, above, found) {
-                Err(error) if error.kind() == ErrorKind::NotFound => found.lacking.push((names, error)),
+                Err(error) if error.kind() == ErrorKind::NotFound && is_a_platform => {
+                    found.lacking.push((names, error))
+                }
                 added => added?,
             }
         }
@@ -206,9 +220,14 @@ impl Unpacked {
         if let Some(entries) = manifests {
             return self.walk(entries, names, &way, found);
         }
-        let Some(config) = config.map(|it| self.blob(&it)).transpose()? else { return Ok(()) };
-        // An artifact may have anything there, so what is not JSON is no damage.
-        if serde_json::from_slice::<Config>(&read_json_bytes(&config.1)?).is_ok_and(|it| it.rootfs.is_some()) {
+        let Some(descriptor) = config else { return Ok(()) };
+        let config = self.blob(&descriptor)?;
+        let is_an_image = match json::<Config>(&config.1) {
+            // An artifact may have anything there.
+            Err(_) if descriptor.media_type.is_some_and(|kind| !kind.contains(".image.")) => false,
+            read => read?.rootfs.is_some(),
+        };
+        if is_an_image {
             let layers: Vec<_> = layers.iter().flatten().map(|it| self.blob(it)).collect::<io::Result<_>>()?;
             found.whole.push(Image {
                 names: names.to_vec(),
@@ -263,6 +282,7 @@ mod tests {
             ("half", json!({"config": to("of-arm"), "layers": [to("gone")]})),
             ("signed", json!({"config": to("of-amd"), "layers": []})),
             ("artifact", json!({"config": to("empty"), "layers": [to("gone")]})),
+            ("damaged", json!({"config": to("layer")})),
             ("loop", json!({"manifests": [to("loop")]})),
             ("of-amd", json!({"rootfs": {}})),
             ("of-arm", json!({"rootfs": {}})),
@@ -287,12 +307,17 @@ mod tests {
         assert_eq!(listed(&index, None).unwrap(), ["example/app:1 of-amd", "example/app:1 of-arm"]);
         let manifest = json!([{"Config": "blobs/sha256/of-amd", "RepoTags": ["app:1", "app:2"], "Layers": null}]);
         assert_eq!(listed(&index, Some(manifest.clone())).unwrap(), ["app:1,app:2 of-amd", "app:1,app:2 of-arm"]);
+        let both = [named("all", "example/app:1"), named("all", "example/app:2"), named("amd", "other:1")];
+        let wanted = ["app:1,app:2 of-amd", "app:1,app:2 of-arm", "other:1 of-amd"];
+        assert_eq!(listed(&both, Some(manifest.clone())).unwrap(), wanted);
         assert_eq!(listed(&[to("loop")], Some(manifest)).unwrap(), ["app:1,app:2 of-amd"]);
 
         for (index, why) in [
             (vec![signature, to("artifact")], "it has no image"),
             (vec![named("amd", "a"), named("half", "b")], "does not contain it"),
             (vec![to("../../../../../../../../etc/passwd")], "does not contain it"),
+            (vec![to("amd"), to("half")], "does not contain it"),
+            (vec![to("amd"), to("damaged")], "is damaged"),
             (vec![to("loop")], "nested too deep"),
         ] {
             assert!(listed(&index, None).is_err_and(|error| error.contains(why)), "{index:?}");

@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use super::MASKED;
 use crate::{
     Mount, MountSource,
     container::{
@@ -73,7 +74,12 @@ impl Trees {
             let kind = if above.clone().next().is_some() { Kind::Optional } else { Kind::Files };
             (!above.clone().any(is_hidden)).then(|| bind(&dir.at(name), &target, kind))
         });
-        Self::open(record, dir, mounts.iter(), own_files)
+        let mut trees = Self::open(record, dir, mounts.iter(), own_files)?;
+        // A mask has no place for a mount point, and under Docker it hides the mount.
+        let is_masked =
+            |target: &Path| target.ancestors().skip(1).any(|it| MASKED.iter().any(|mask| it == Path::new(mask)));
+        trees.wanted.retain(|it| record.options.privileged || !is_masked(&it.target));
+        Ok(trees)
     }
 
     fn open<'a>(

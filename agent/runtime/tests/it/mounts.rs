@@ -254,6 +254,8 @@ async fn mounts_hide_neither_the_protected_paths_nor_the_names_and_may_give_a_ho
     let mut config = with(&host, "t1", "ls /sys; ls /sys/firmware; cat /etc/hostname; echo $HOME", mounts);
     config.spec.user = Some("7".into());
     assert_eq!(says(&runtime, config).await, ["firmware", "host-of-t1", "/home/me"]);
+    let below = vec![bind(&sys, "/sys/firmware/acpi")];
+    assert_eq!(says(&runtime, with(&host, "t2", "ls /sys/firmware; echo none", below)).await, ["none"]);
 }
 
 #[tokio::test]

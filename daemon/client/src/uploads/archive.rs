@@ -34,16 +34,17 @@ pub fn read_archive(archive: impl Read, held: &BTreeSet<Digest>) -> io::Result<V
         _ => Ok(!is_held(&entry.path)),
     })?;
     let mut found = Vec::<Archived>::new();
-    for images::Image { mut names, platform, config, layers, .. } in images::list(dir.path())? {
+    for images::Image { mut names, config, layers, blobs, .. } in images::list(dir.path())? {
         let config = images::read_json_bytes(&config)?;
         if config.len() > CONFIG_MAX_BYTES {
             let why = format!("its configuration is larger than the limit of {CONFIG_MAX_BYTES} bytes");
             return Err(io::Error::other(why));
         }
         let image = LocalImage::new(config, layers, Arc::clone(&dir))?;
-        // A tag alone is no name.
-        names.retain(|name| name.contains([':', '/']));
-        match found.iter_mut().find(|other| other.names == names && (platform.is_some() || !names.is_empty())) {
+        // In an index, a tag alone is no name, and the entries without a name are the platforms of one image.
+        let is_of_index = !blobs.is_empty();
+        names.retain(|name| !is_of_index || name.contains([':', '/']));
+        match found.iter_mut().find(|other| other.names == names && (is_of_index || !names.is_empty())) {
             Some(other) => other.image.merge(image),
             None => found.push(Archived { names, image }),
         }

@@ -74,7 +74,7 @@ pub fn text(cluster: &str, manager: &str, events: &[Event]) -> (String, usize) {
         }
         text = text + "\n" + &line;
         if text.len() > TEXT_MAX_BYTES {
-            // The cut is inside a quotation, which must end.
+            // A line is nearly all quotations, and an open one would show its text as Markdown.
             let cut = text.floor_char_boundary(TEXT_MAX_BYTES - "…`".len());
             return (format!("{}…`", text[..cut].trim_end_matches('`')), 1);
         }
