@@ -25,6 +25,8 @@ pub(crate) struct Converged {
     /// The workloads whose network is ready for a start. A standalone container is listed with the number of that
     /// start, because the namespace of an earlier start may be about to be removed.
     pub(crate) wired: BTreeMap<WorkloadId, u64>,
+    /// The workloads that have a namespace, wired or not. The removal of a container is reported once it has none.
+    pub(crate) namespaces: BTreeSet<WorkloadId>,
     /// The last failure in each namespace.
     pub(crate) failures: BTreeMap<Ns, Failure>,
     /// The generation of the assignment that the last pass worked on.

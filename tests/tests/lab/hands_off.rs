@@ -47,7 +47,9 @@ fn a_container_keeps_its_routes_and_a_host_its_firewall() -> anyhow::Result<()> 
             let routes = inside(lab, "vpn", "ip route")?;
             ensure!(routes == fresh, "{routes}");
             Ok(())
-        })
+        })?;
+        // The command waits until the namespace is gone, which happens only after the container's end.
+        lab.shoal("m1", ["rm", "-f", "vpn"])?.success().map(drop)
     })
 }
 

@@ -40,6 +40,7 @@ impl Reconciler {
             let next = Converged {
                 generation: if converged { assignment.generation } else { before.generation },
                 wired,
+                namespaces: self.namespaces.wanted.clone(),
                 failures: self.failures.clone(),
                 seen: assignment.generation,
                 failed_operations: u32::try_from(self.failed_operations).unwrap_or(u32::MAX),
