@@ -30,7 +30,8 @@ pub(super) fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_
     let hosts = |what: &str, wanted: &[String]| {
         eventually(what, SETTLE_TIMEOUT, || {
             let text = lab.shoal("m1", ["exec", "cont1", "cat", "/etc/hosts"])?.success()?;
-            let seen: Vec<&str> = text.lines().filter(|line| !line.contains("localhost")).collect();
+            let seen: Vec<&str> =
+                text.lines().filter(|line| !line.contains("localhost") && !line.contains("\tip6-")).collect();
             ensure!(seen == wanted, "{text}");
             Ok(())
         })
