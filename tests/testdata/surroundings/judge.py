@@ -39,7 +39,11 @@ GROUPS: list[dict[str, str]] = [
     },
     {"volume": "-v /srv"},
     {"dev": "-v @/dev:/dev", "dri": "-v /dev/dri:/dev/dri", "card": "-v /dev/card:/dev/card"},
-    {"device": "--device /dev/card", "device-dri": "--device /dev/dri/card", "device-renamed": "--device /dev/card:/dev/other:r"},
+    {
+        "device": "--device /dev/card",
+        "device-dri": "--device /dev/dri/card",
+        "device-renamed": "--device /dev/card:/dev/other:r",
+    },
     {"passwd": "-v @/passwd:/etc/passwd:ro", "etc": "-v /etc"},
     {"localtime": "-v @/zone:/etc/localtime:ro"},
     {"no-new-privileges": "--security-opt no-new-privileges"},
@@ -69,14 +73,32 @@ FIXED = [
     "user group-add capable no-new-privileges workdir passwd device-dri host add-host exec exec-w-e",
     "privileged dri tty term tmpfs home-empty exec exec-t",
     "root dev tty term-empty read-only none add-host nested exec exec-u-t",
-    "number init capable no-new-privileges cap-none card device localtime ulimit shm tmpfs-options home-empty exec exec-privileged",
+    "number init capable no-new-privileges cap-none card device localtime ulimit shm "
+    "tmpfs-options home-empty exec exec-privileged",
     "user-group cap-add etc volume device-renamed directory-ro home tty exec",
     "cap-all dri device-dri directory init tty host exec",
 ]
 
 # The paths that Docker covers with a mount, if the kernel has them.
-COVERED = {"/proc/acpi", "/proc/asound", "/proc/bus", "/proc/fs", "/proc/irq", "/proc/kcore", "/proc/keys", "/proc/latency_stats"}
-COVERED |= {"/proc/sched_debug", "/proc/scsi", "/proc/sys", "/proc/sysrq-trigger", "/proc/timer_list", "/proc/timer_stats", "/sys/firmware"}
+COVERED = {
+    "/proc/acpi",
+    "/proc/asound",
+    "/proc/bus",
+    "/proc/fs",
+    "/proc/irq",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/latency_stats",
+}
+COVERED |= {
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/proc/sys",
+    "/proc/sysrq-trigger",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/sys/firmware",
+}
 # Every kernel has these.
 COMMON = {"/proc", "/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/sys"}
 # This begins a fact that depends on the machine. It is not recorded.
@@ -218,7 +240,9 @@ def read_rules() -> list[Rule]:
         elif row and line:
             when, pattern, replacement = (part.strip() for part in line.split(";"))
             rules.append(Rule(row, frozenset(when.split()), pattern, replacement))
-    manual = (HERE / "../../../docs/containers.md").read_text().partition("### What a process sees")[2].partition("\n#")[0]
+    manual = (
+        (HERE / "../../../docs/containers.md").read_text().partition("### What a process sees")[2].partition("\n#")[0]
+    )
     rows = {line.split("|")[1].strip() for line in manual.splitlines() if line.startswith("| ")} - {"What"}
     unmatched = rows ^ {rule.row for rule in rules}
     assert not unmatched, f"only one of docs/containers.md and differences.txt has the rows {unmatched}"
@@ -272,7 +296,10 @@ def compare(docker: Answers, shoal: Answers, is_local: bool) -> int:
         differences += 1
     cases = {case for case, _ in docker}
     refused = sum("fails" in docker.get((case, "first"), ()) for case in cases)
-    print(f"{len(cases)} cases, of which Docker refuses {refused}; {total} facts; {differences} differences that are not listed")
+    print(
+        f"{len(cases)} cases, of which Docker refuses {refused}; {total} facts; "
+        f"{differences} differences that are not listed"
+    )
     return int(differences > 0)
 
 
