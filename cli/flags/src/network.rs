@@ -132,6 +132,7 @@ mod tests {
             ("", None),
             ("-o encrypted ", Some(true)),
             ("-o encrypted=true ", Some(true)),
+            ("-o encrypted=yes ", Some(true)),
             ("-o encrypted=false ", Some(false)),
         ] {
             assert_eq!(parse(&format!("-d overlay {option}n")).expect("accepted").encrypted, encrypted, "{option}");
@@ -174,7 +175,7 @@ mod tests {
             ("--aux-address a=10.0.2.1 --subnet 10.0.1.0/24 n", "aux-address"),
             ("--aux-address a=10.0.1.1 --subnet 10.0.1.0/24 n", "aux-address: \"a=10.0.1.1\" is invalid"),
             ("--aux-address a=x --subnet 10.0.1.0/24 n", "aux-address"),
-            ("-d overlay -o encrypted=perhaps n", "opt encrypted: \"perhaps\" is invalid: expected true or false"),
+            ("-d overlay -o encrypted=no n", "opt encrypted: \"no\" is invalid: expected true or false"),
             ("-o encrypted n", "expected an option of bridge networks"),
             ("-o parent=eth0 n", "opt parent"),
             ("-d overlay -o com.docker.network.bridge.name=x n", "mtu, encrypted or host-access"),

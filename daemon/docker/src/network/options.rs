@@ -33,10 +33,13 @@ impl DriverOptions {
         for (key, value) in options {
             let bad = |expected: &str| Invalid::new(key, value, expected);
             let yes = || match value.as_str() {
-                // As in Docker, `--opt encrypted` needs no value.
-                "" if key == "encrypted" || key == "host-access" => Ok(true),
+                "" if key == "host-access" => Ok(true),
                 "true" | "1" => Ok(true),
                 "false" | "0" => Ok(false),
+                // Docker encrypts whatever the value is. One that seems to say the opposite is refused.
+                text if key == "encrypted" && !["false", "no", "off"].contains(&text.to_lowercase().as_str()) => {
+                    Ok(true)
+                }
                 _ => Err(bad("true or false")),
             };
             match (key.as_str(), &mut out) {
