@@ -4,7 +4,7 @@ use shoal_common::Invalid;
 use std::collections::BTreeSet;
 
 use crate::{
-    Position, Surroundings,
+    Position, Surroundings, command,
     diagnostic::Report,
     limits::Budget,
     literal,
@@ -88,17 +88,19 @@ impl Canonical<'_> {
         }
         let at = node.at.clone();
         let text = |text: &str| Node::text(text, &at);
-        literal::note(rule, &node, self.report);
+        literal::note(rule, &node, self.is_up, self.report);
         node.value = match (rule.shape, node.value) {
             (_, Value::Null) => Value::Null,
             (Shape::Any, value) if self.is_up && rule.name == "build" => self.build(rule, Node::new(value, &at)),
             (Shape::Any, value) | (Shape::Text, value @ Value::Text { .. }) => value,
             (Shape::Path, Value::Text { text, plain }) => Value::Text { text: self.directory.resolve(&text), plain },
-            (Shape::Command, Value::Text { text: line, .. }) => match shlex::split(&line) {
-                Some(words) => Value::List(words.iter().map(|word| text(word)).collect()),
-                None => self.refuse(&node.at, Invalid::because(rule.name, line, "a quotation mark is not closed")),
+            // `command::split_texts` splits it after the files are merged.
+            (Shape::Command, value @ Value::Text { .. }) if self.is_up => value,
+            (Shape::Command, Value::Text { text: line, .. }) => match command::as_shell(rule.name, &line) {
+                Ok(words) => command::list(&words, &at),
+                Err(invalid) => self.refuse(&at, invalid),
             },
-            (Shape::Test, Value::Text { text: line, .. }) => Value::List(vec![text("CMD-SHELL"), text(&line)]),
+            (Shape::Test, Value::Text { text: line, .. }) => command::list(&["CMD-SHELL".to_owned(), line], &at),
             (Shape::List | Shape::Paths, Value::Text { text: item, .. }) if item.is_empty() => Value::List(Vec::new()),
             (Shape::List, value @ Value::Text { .. }) => Value::List(vec![Node::new(value, &at)]),
             (Shape::Paths, Value::Text { text: path, .. }) => Value::List(vec![text(&self.directory.resolve(&path))]),
@@ -211,10 +213,10 @@ impl Canonical<'_> {
 
     /// Checks an item of a list of strings. It drops an empty item, which an unset variable leaves behind.
     fn item(&mut self, rule: &Rule, node: Node) -> Option<Node> {
-        let keeps_empty = matches!(rule.shape, Shape::Command | Shape::Test);
         let node = self.text_only(rule, node);
         match node.as_text() {
-            Some("") if !keeps_empty => None,
+            Some(word) if matches!(rule.shape, Shape::Command | Shape::Test) => Some(command::word(word, &node.at)),
+            Some("") => None,
             Some(path) if matches!(rule.shape, Shape::Paths) => {
                 Some(Node::text(self.directory.resolve(path), &node.at))
             }

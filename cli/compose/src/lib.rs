@@ -12,7 +12,7 @@
 //! | `interpolate` | `${NAME:-default}`, for each file |
 //! | `canonical` | short forms to long forms, relative paths to absolute ones |
 //! | `sources` | `extends`, `include`, and several files to one tree |
-//! | `up` | only for `shoal up`: the project's name, `build`, and Compose's defaults |
+//! | `up` | only for `shoal up`: the project's name, `build`, the words of commands, and Compose's defaults |
 //! | `check` | unknown, refused and ignored keys, as the table says |
 //! | `normal` | profiles, `env_file`, and keys that say the same as others |
 //! | `model` | the tree to typed values |
@@ -21,6 +21,7 @@
 
 mod canonical;
 mod check;
+mod command;
 mod conflicts;
 mod diagnostic;
 mod dotenv;
@@ -52,6 +53,7 @@ mod up_config;
 use shoal_common::Invalid;
 use std::{collections::BTreeMap, io};
 
+pub use command::{CommandLine, EarlierWords};
 pub use diagnostic::{Diagnostic, Position, Severity, Spanned};
 pub use keys::KEYS;
 pub use limits::MAX_FILE_BYTES;
@@ -108,6 +110,8 @@ pub struct Loaded {
     pub inactive: Vec<String>,
     /// The environment together with the files of variables.
     pub variables: BTreeMap<String, String>,
+    /// The services whose commands earlier releases of `shoal up` split differently, by their names in the cluster.
+    pub earlier_words: BTreeMap<String, EarlierWords>,
     tree: Node,
     directory: Directory,
 }
@@ -145,9 +149,10 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         return Err(loader.report.finish());
     }
     let inactive = normal::activate(&mut tree, around, &mut loader);
-    if around.dialect != Dialect::Swarm {
-        up::translate(&mut tree, around, &mut loader);
-    }
+    let earlier_words = match around.dialect {
+        Dialect::Swarm => BTreeMap::new(),
+        Dialect::Up { .. } => up::translate(&mut tree, around, &mut loader),
+    };
     check::check(keys::root(), &mut tree, &mut loader.report);
     normal::normalize(&mut tree, &mut loader);
     let project = read::root::<Project>(tree.clone(), &mut loader.report);
@@ -155,9 +160,15 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         references::check(project, &mut loader.report);
     }
     match (project, loader.report.finish()) {
-        (Some(project), notes) if notes.iter().all(|d| d.severity == Severity::Note) => {
-            Ok(Loaded { project, notes, inactive, variables: loader.variables, tree, directory: Directory::of(around) })
-        }
+        (Some(project), notes) if notes.iter().all(|d| d.severity == Severity::Note) => Ok(Loaded {
+            project,
+            notes,
+            inactive,
+            variables: loader.variables,
+            earlier_words,
+            tree,
+            directory: Directory::of(around),
+        }),
         (_, diagnostics) => Err(diagnostics),
     }
 }

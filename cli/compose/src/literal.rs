@@ -6,7 +6,7 @@ use crate::{
     tree::{Node, Value},
 };
 
-pub(crate) fn note(rule: &Rule, node: &Node, report: &mut Report) {
+pub(crate) fn note(rule: &Rule, node: &Node, is_up: bool, report: &mut Report) {
     match (rule.shape, &node.value) {
         (Shape::Pairs, Value::Map(map)) => {
             for node in map.values() {
@@ -20,7 +20,7 @@ pub(crate) fn note(rule: &Rule, node: &Node, report: &mut Report) {
                 }
             }
         }
-        (Shape::Command, Value::Text { text, .. }) if has_kept_backslash(text) => {
+        (Shape::Command, Value::Text { text, .. }) if !is_up && has_kept_backslash(text) => {
             let advice = "Docker removes it; write the command as a list, which is the same in both";
             report.note(&node.at, "a backslash in double quotation marks stays, as in a shell", advice);
         }

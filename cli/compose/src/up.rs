@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     Source, Surroundings,
     canonical::{CREATED, HOME, LOCAL, PWD},
+    command::{self, EarlierWords},
     normal,
     sources::Loader,
+    stack::service_name,
     tree::{Map, Node, Value},
 };
 
@@ -40,7 +42,13 @@ pub(crate) fn project_name(
     named.unwrap_or_else(|| of_directory(&around.directory))
 }
 
-pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) {
+/// Returns [`crate::Loaded::earlier_words`].
+pub(crate) fn translate(
+    tree: &mut Node,
+    around: &Surroundings,
+    loader: &mut Loader<'_>,
+) -> BTreeMap<String, EarlierWords> {
+    let mut earlier_words = BTreeMap::new();
     let name = loader.variables.get(PROJECT_NAME).cloned().unwrap_or_default();
     *tree.slot("name") = Node::text(&name, &tree.at.clone());
     depend_on_links(tree.slot("services").keys());
@@ -48,6 +56,8 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
     for (key, service) in tree.slot("services").keys() {
         build(service, &format!("{name}_{key}").to_lowercase(), &around.directory, loader);
         list_targets(service);
+        earlier_words
+            .extend(command::split_texts(service, &mut loader.report).map(|it| (service_name(&name, key), it)));
         // Compose restarts nothing unless the file says so. A cluster has to replace what fails, but a failed migration
         // may have done half of its work.
         let mode = service.get("deploy.mode").and_then(Node::as_text);
@@ -92,6 +102,7 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
             network.take("driver");
         }
     }
+    earlier_words
 }
 
 /// A link is a dependency too. One that would close a circle stays only a name, because earlier releases deployed such files.
