@@ -129,10 +129,26 @@ impl Loaded {
 
     /// Turns the error for a service's spec into a diagnostic. It points to the refused value if the file contains it.
     pub fn refusal(&self, service: &Spanned<Service>, invalid: Invalid) -> Diagnostic {
-        let services = self.tree.get("services").and_then(Node::as_map).into_iter().flatten();
-        let node = services.map(|(_, node)| node).find(|node| node.at == service.at);
-        diagnostic::refusal(node.and_then(|node| node.place_of(&invalid.value)).unwrap_or(&service.at), invalid)
+        let mut services = self.tree.get("services").and_then(Node::as_map).into_iter().flatten();
+        let found = services.find(|(_, node)| node.at == service.at);
+        if let Some(refusal) = found.and_then(|(key, node)| restarting_job(key, node, &invalid)) {
+            return refusal;
+        }
+        diagnostic::refusal(found.and_then(|(_, node)| node.place_of(&invalid.value)).unwrap_or(&service.at), invalid)
     }
+}
+
+/// A job often inherits `restart` from the settings that all services share, so the position alone does not name it.
+fn restarting_job(key: &str, service: &Node, invalid: &Invalid) -> Option<Diagnostic> {
+    let policy = service.get("deploy.restart_policy").filter(|_| invalid.field == "restart-condition")?;
+    let at = &policy.get("condition")?.at;
+    // A policy that was made from the key `restart` has only that key's position.
+    let keys = match *at == policy.at {
+        true => r#"`restart: "no"` or `restart: on-failure`"#,
+        false => "`condition: none` or `condition: on-failure` under `deploy.restart_policy`",
+    };
+    let problem = format!("the service {key} is a job, which does not restart after it has completed");
+    Some(diagnostic::error(at, problem, format!("give {key} its own {keys}")))
 }
 
 /// Reads the files of `-c`, in their order. On failure, the diagnostics contain the notes too.

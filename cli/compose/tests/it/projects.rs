@@ -43,6 +43,26 @@ fn project(text: &str) -> Project {
 }
 
 #[test]
+fn a_job_that_inherits_endless_restarts_is_named_with_the_key_to_write() {
+    let job = "mode: replicated-job, x-shoal-schedule: '@daily'";
+    for (shared, deploy, place, keys) in [
+        ("restart: unless-stopped", "", "1:", r#"`restart: "no"`"#),
+        ("init: true", "restart_policy: {condition: any}", "3:", "`condition: none`"),
+    ] {
+        let text = format!(
+            "x-app: &app {{image: i, {shared}}}\nservices:\n  backup: {{<<: *app, deploy: {{{job}, {deploy}}}}}"
+        );
+        let loaded = loaded(&[&text]);
+        let stack = loaded.project.clone().in_stack("shop").unwrap();
+        let service = &stack.project.services["shop_backup"];
+        let invalid = stack.spec("shop_backup", service).unwrap().0.check().unwrap_err();
+        let said = loaded.refusal(service, invalid).to_string();
+        assert!(said.starts_with(&format!("compose.yaml:{place}")), "{said}");
+        assert!(said.contains(&format!("give backup its own {keys}")), "{said}");
+    }
+}
+
+#[test]
 fn values_are_typed() {
     let project = project(
         "services:\n  web:\n    image: nginx\n    ports: [80:8080/udp, {target: 22, published: '2222', mode: host}]\n    \
