@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Takes the project of tests/testdata/compose through its steps with Docker Compose 5.5 on Debian's Docker Engine, and with
 # Shoal on three hosts. It records Compose's answers for CI, and fails unless Shoal's differ just as differences.txt says.
+# It also records the flags of Compose's `up`, and compares how the two split 20,000 generated commands.
 #     compose-answers.sh [PROGRAM [docker|shoal]]      (default: a build of this checkout, and both)
 # Compose comes from conda-forge, into target/compose-5.5. Needs micromamba and root.
 set -eu
@@ -18,6 +19,9 @@ echo "{}" >"$work/config.json"
 
 if [ "${2:-docker}" = docker ]; then
     [ -e "$programs/bin/docker-compose" ] || micromamba create -y -q -p "$programs" -c conda-forge docker-compose=5.5
+    "$programs/bin/docker-compose" up --help |
+        sed -nE 's/^  (-., |    )(--[a-z-]+( [a-zA-Z]+)?)  .*/\1\2/p' | sed 's/^ *//' >"$repo/cli/testdata/compose-up.txt"
+    (cd "$repo" && SHOAL_COMPOSE=$programs/bin/docker-compose cargo test --profile quick -p shoal-compose generated_lines)
     have tini-static || (unpack tini)
     mkdir "$work/cli-plugins"
     ln -s "$programs/bin/docker-compose" "$work/cli-plugins"
