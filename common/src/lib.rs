@@ -35,6 +35,7 @@ pub mod node;
 pub mod one_off;
 pub mod owner;
 pub mod parse;
+pub mod path_volume;
 mod platform;
 pub mod policy;
 pub mod port;

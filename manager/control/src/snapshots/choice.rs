@@ -15,7 +15,10 @@ use shoal_common::{
 use shoal_state::{PlannedVolume, RestorePlan, Rights, State, VolumeHistory};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::catalog::{Catalog, Found, Stored, Undecided};
+use super::{
+    catalog::{Catalog, Found, Stored, Undecided},
+    layout,
+};
 
 /// How many snapshots a message offers.
 const OFFERED_MAX: usize = 5;
@@ -142,6 +145,9 @@ impl<'a> Chooser<'a> {
                 if let [at] = places[..]
                     && open.iter().filter(|other| fits(other, &inside[at])).count() == 1
                 {
+                    let warning =
+                        layout::check(self.state, &self.slot.service, (&volume.name, volume.path), &inside[at]);
+                    self.notes.extend(warning.map_err(Undecided::Refused)?);
                     chosen.insert(volume.name.clone(), inside.remove(at));
                 }
             }

@@ -4,6 +4,7 @@
 pub mod catalog;
 pub mod choice;
 pub mod last;
+mod layout;
 pub mod loss;
 pub mod protection;
 pub mod prune;

@@ -458,3 +458,35 @@ fn a_renamed_service_finds_the_snapshots_of_its_earlier_name() {
     world.restore("shop_postgres", None, None).unwrap();
     assert_eq!(world.contents("shop_postgres"), saved);
 }
+
+#[test]
+fn a_restore_does_not_silently_put_files_where_the_task_does_not_look() {
+    for (source, target, is_source_removed, expected) in [
+        ("shop_dir-data", "test_copy-data/content", false, Err("mount a named volume")),
+        ("shop_dir-data", "test_copy-data/content", true, Err("mount a named volume")),
+        ("shop_copy-data/content", "test_dir-data", false, Err("x-shoal-send: all")),
+        ("shop_copy-data/content", "test_dir-data", true, Err("x-shoal-send: all")),
+        ("shop_dir-data/db", "test_dir-data-db", false, Err("in its directory db")),
+        ("shop_copy-data/content", "rescued", true, Ok(true)),
+        ("shop_rows/a", "test_rows/b", false, Ok(true)),
+        ("shop_dir-data", "test_rows", false, Ok(false)),
+        ("shop_dir-data/db", "test_dir-data/db", true, Ok(false)),
+        ("shop_copy-data/content", "test_copy-data/content", false, Ok(false)),
+        ("shop_copy-data/content/db", "test_copy-data/content/db", true, Ok(false)),
+    ] {
+        let mut world = World::new(Lab::new(1));
+        world.create("db", &[&format!("{source}:/data")], None);
+        world.save("db");
+        if is_source_removed {
+            world.remove("db");
+        }
+        world.create("staging", &[&format!("{target}:/data")], None);
+        let said = world.choose(Principal::Root, "staging", None, Some("db")).map(|it| it.notes.concat());
+        let is_right = match (&said, expected) {
+            (Ok(notes), Ok(warns)) => notes.contains("will not find them") == warns,
+            (Err(why), Err(remedy)) => why.contains(remedy),
+            _ => false,
+        };
+        assert!(is_right, "{source} into {target}: {said:?}");
+    }
+}

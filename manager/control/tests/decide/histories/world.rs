@@ -75,10 +75,13 @@ pub(super) fn access(url: &str) -> Access {
     Access::new(url.to_owned(), [(PASSWORD.to_owned(), "x".repeat(16))].into()).unwrap()
 }
 
-/// Reads `NAME:/PATH[:ro]`.
+/// Reads `NAME[/SUBPATH]:/PATH[:ro]`.
 pub(super) fn mount(text: &str) -> Mount {
     let (name, path) = text.trim_end_matches(":ro").split_once(':').unwrap();
-    Mount { read_only: text.ends_with(":ro"), ..Mount::new(MountSource::Volume(name.parse().unwrap()), path) }
+    let (name, subpath) = name.split_once('/').unwrap_or((name, ""));
+    let mut mount = Mount::new(MountSource::Volume(name.parse().unwrap()), path);
+    (mount.read_only, mount.volume.subpath) = (text.ends_with(":ro"), subpath.to_owned());
+    mount
 }
 
 impl World {
