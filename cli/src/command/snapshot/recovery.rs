@@ -22,6 +22,7 @@ pub(super) async fn recover(client: &Client) -> Result<(), Failure> {
         let age = ago(*time_ms, now().0).to_lowercase();
         out::line(format!("{slot} has snapshot {id} of {} ({age}).", rfc3339(*time_ms)))?;
     }
+    out::warnings(&done.warnings);
     if !done.error.is_empty() {
         return Err(Failure::new(Exit::General, done.error));
     }

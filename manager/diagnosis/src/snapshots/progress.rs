@@ -5,7 +5,7 @@ use shoal_proto::pb::{self, snapshot_request::Action};
 use shoal_state::{Repository, SlotSnapshots, State, Upkeep};
 use std::collections::BTreeSet;
 
-use super::{recovery, warnings::REPAIR};
+use super::{jobs, recovery, warnings::REPAIR};
 
 pub fn of(state: &State, request: &pb::SnapshotRequest, slots: &[SlotName]) -> pb::SnapshotProgress {
     let (mut progress, entry) = (pb::SnapshotProgress::default(), LogIndex(request.entry));
@@ -24,6 +24,9 @@ pub fn of(state: &State, request: &pb::SnapshotRequest, slots: &[SlotName]) -> p
         Action::Restore => slots.iter().try_for_each(|slot| restored(state, entry, slot, &mut progress)),
         Action::Check => checked(state, entry, &mut progress),
     };
+    if !progress.restarted.is_empty() {
+        progress.warnings.extend(jobs::after_restore(state, &progress.restarted));
+    }
     pb::SnapshotProgress {
         is_done: done.is_err() || progress.notes.is_empty(),
         error: done.err().unwrap_or_default(),
