@@ -155,16 +155,34 @@ pub fn of_discarding(state: &State, spec: &ServiceSpec) -> Vec<String> {
 
 /// The paths with data that the service's snapshots lack, each with what is behind it. `counts` tells which fates count.
 fn left_out(state: &State, service: &Service, counts: impl Fn(Fate) -> bool) -> BTreeSet<String> {
-    let holds_data = |task: &Task, mount: &WritableMount| {
-        let is_given_up = task.asked_at(&mount.at).is_some_and(|it| it.volume.anywhere) || mount.at.is_scratch();
-        task.fate(mount).ties() || (!is_given_up && !matches!(mount.behind, MountKind::Memory | MountKind::System))
-    };
     let mounts = reported(state, service).filter(|(task, mount, fate)| counts(*fate) && holds_data(task, mount));
-    let shown = |mount: &WritableMount| match mount.volume.as_ref().map(ToString::to_string).or(mount.source.clone()) {
+    mounts.map(|(_, mount, _)| with_source(mount)).collect()
+}
+
+fn holds_data(task: &Task, mount: &WritableMount) -> bool {
+    let is_given_up = task.asked_at(&mount.at).is_some_and(|it| it.volume.anywhere) || mount.at.is_scratch();
+    task.fate(mount).ties() || (!is_given_up && can_hold_data(mount))
+}
+
+fn can_hold_data(mount: &WritableMount) -> bool {
+    !matches!(mount.behind, MountKind::Memory | MountKind::System)
+}
+
+fn with_source(mount: &WritableMount) -> String {
+    match mount.volume.as_ref().map(ToString::to_string).or(mount.source.clone()) {
         Some(source) => format!("{} ({source})", mount.at),
         None => mount.at.to_string(),
-    };
-    mounts.map(|(_, mount, _)| shown(mount)).collect()
+    }
+}
+
+/// Names what [`not_in_snapshots`] omits: the volumes whose data may be lost. That is no fault, so only `snapshot create`
+/// says it.
+pub fn disposable(state: &State, service: &Service) -> Option<String> {
+    let mounts = reported(state, service)
+        .filter(|(task, mount, fate)| *fate != Fate::InSnapshots && can_hold_data(mount) && !holds_data(task, mount));
+    let paths = Vec::from_iter(BTreeSet::from_iter(mounts.map(|(_, mount, _)| with_source(mount)))).join(", ");
+    let why = "volumes with volume-anywhere, and those for temporary files, are not included";
+    (!paths.is_empty()).then(|| format!("the snapshots of {} leave out {paths}: {why}", service.spec.name))
 }
 
 /// Says what the snapshots of a service lack. Before a task of this spec has reported, the spec has to tell.

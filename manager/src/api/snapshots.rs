@@ -164,8 +164,9 @@ impl snapshots_server::Snapshots for Snapshots {
         let service = asking.state.find_service(slots[0].service.as_str());
         let warnings =
             service.and_then(|service| shoal_diagnosis::mounts::not_in_snapshots(asking.state.whole(), &service.spec));
-        let warnings =
-            warnings.into_iter().chain(warnings::of_damage(asking.state.whole(), &slots[0].service)).collect();
+        let disposable = service.and_then(|service| shoal_diagnosis::mounts::disposable(asking.state.whole(), service));
+        let damage = warnings::of_damage(asking.state.whole(), &slots[0].service);
+        let warnings = warnings.into_iter().chain(disposable).chain(damage).collect();
         let names = slots.iter().map(ToString::to_string).collect();
         let logged = asking.log(id, Action::Create, SnapshotChange::RequestSnapshot { slots }).await?;
         Ok(Response::new(pb::SnapshotRequest { slots: names, warnings, ..logged }))

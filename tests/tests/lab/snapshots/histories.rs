@@ -32,7 +32,14 @@ fn doctor_says_when_a_snapshot_would_fit_on_no_other_host() -> anyhow::Result<()
         create(lab, "db", "rows")?;
         ask(lab, "shoal exec db.1 dd if=/dev/urandom of=/d/rows bs=1M count=8")?;
         ask(lab, &format!("shoal snapshot setup {} --env-file keys", storage.url()))?;
-        ask(lab, "shoal service update -q --constraint-rm node.role==manager --snapshot-every 1h db")?;
+        let cache = "--mount-add src=cache,dst=/c,volume-anywhere=true";
+        ask(
+            lab,
+            &format!("shoal service update -q --constraint-rm node.role==manager {cache} --snapshot-every 1h db"),
+        )?;
+        eventually("the cache is named", SETTLE_TIMEOUT, || {
+            has(ask(lab, "shoal snapshot create db")?, "leave out /c")
+        })?;
         ask(lab, "shoal snapshot create db && ! shoal doctor | grep NotRestorable")?;
         sh(lab, "w1", &format!("mount -t tmpfs -o size=6M small '{}'", volumes.display()))?.success()?;
         eventually("doctor says so", SETTLE_TIMEOUT, || ask(lab, "shoal doctor | grep 'has room for its'")).map(drop)
