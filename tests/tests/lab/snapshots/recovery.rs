@@ -41,6 +41,7 @@ fn slow_a_restore_gives_nothing_up_and_can_be_undone() -> anyhow::Result<()> {
         a_mount_point_is_refused_while_its_task_runs(lab).context("a mount point")?;
         a_restore_passes_the_command_of_another_service(lab).context("a restore and its undo")?;
         a_drain_saves_the_last_write(lab).context("a drain")?;
+        down_saves_the_last_write_before_it_deletes_the_volume(lab).context("down -v")?;
         a_host_that_comes_late_keeps_its_data(lab).context("a lost cluster")
     })
 }
@@ -77,6 +78,17 @@ fn a_drain_saves_the_last_write(lab: &Lab) -> anyhow::Result<()> {
     eventually("the other task runs", SETTLE_TIMEOUT, || ask(lab, "shoal exec other.1 touch /d/at-the-end"))?;
     ask(lab, "shoal service rm other")?;
     has(ask(lab, ". ./keys && restic --no-cache --no-lock -r repository/service-other ls latest")?, "at-the-end")
+}
+
+fn down_saves_the_last_write_before_it_deletes_the_volume(lab: &Lab) -> anyhow::Result<()> {
+    let file = format!(
+        r#"{{name: shop, volumes: {{rows: {{}}}}, services: {{db: {{image: page, pull_policy: never, command: [sh, -c, "{TASK}"],
+            volumes: ["rows:/d"], x-shoal-snapshots: {{every: 1h}}}}}}}}"#
+    );
+    fs::write(lab.dir("m1")?.join("shop.yaml"), file)?;
+    ask(lab, "shoal up -f shop.yaml && shoal compose -f shop.yaml down -v")?;
+    let restic = "restic --no-cache --no-lock -r repository/service-shop_db";
+    has(ask(lab, &format!(". ./keys && {restic} dump latest /shop_rows/last"))?, "stopped")
 }
 
 fn a_host_that_comes_late_keeps_its_data(lab: &Lab) -> anyhow::Result<()> {

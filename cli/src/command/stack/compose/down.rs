@@ -8,9 +8,9 @@ use shoal_proto::pb;
 use shoal_template::{Named, TaskFacts, Template};
 use std::collections::BTreeSet;
 
-use super::{life::stop_dependents, project::Project};
+use super::{life, project::Project};
 use crate::{
-    command::{report_all, stack::remove},
+    command::{report_all, snapshot::last, stack::remove},
     failure::{Exit, Failure},
     out,
 };
@@ -43,7 +43,8 @@ pub(super) async fn down(project: &Project, a: &Down) -> Result<(), Failure> {
         volumes.iter().try_for_each(|it| out::line(format!("volume {} on {} will be deleted", it.name, it.host)))?;
     }
     if project.deployed.is_some() {
-        remove::stacks_after(client, std::slice::from_ref(&project.name), false, stop_dependents(project)).await?;
+        let stopped = stop(project, !volumes.is_empty());
+        remove::stacks_after(client, std::slice::from_ref(&project.name), false, stopped).await?;
     }
     let mut failures = Vec::new();
     for volume in volumes {
@@ -53,6 +54,28 @@ pub(super) async fn down(project: &Project, a: &Down) -> Result<(), Failure> {
         }
     }
     report_all(failures)
+}
+
+/// Stops the services that must end before the removal. If volumes will be deleted, all stop, and those with a schedule get a
+/// snapshot of their last writes: a removed service gets none.
+async fn stop(project: &Project, deletes_volumes: bool) -> Result<(), Failure> {
+    let is_active = |name: &String| {
+        project.deployed.iter().any(|all| all.contains(name))
+            && project.file.iter().any(|file| file.project.services.contains_key(name))
+    };
+    let scheduled = match deletes_volumes {
+        true => last::scheduled(&project.client, |it| it.spec.iter().any(|spec| is_active(&spec.name))).await,
+        false => Vec::new(),
+    };
+    if scheduled.is_empty() {
+        return life::stop_dependents(project).await;
+    }
+    // The removal follows in any case.
+    if let Err(failure) = life::stop(project, &[]).await {
+        out::note(failure.message);
+    }
+    last::after_stop(&project.client, &scheduled).await;
+    Ok(())
 }
 
 /// The volumes that slots of these services have claimed under one of the templates. Warns of a template that gives none.
