@@ -58,6 +58,7 @@ mod routes;
 mod sampler;
 mod session;
 mod shutdown;
+mod snapshot_contents;
 mod snapshots;
 mod store;
 mod surroundings;

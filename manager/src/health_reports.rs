@@ -30,8 +30,10 @@ impl HealthReports {
         let failures = std::mem::take(&mut report.rename_failures).into_iter().take(MAX);
         report.rename_failures =
             failures.map(|(volume, why)| (text::cut(volume, TEXT_MAX_BYTES), text::cut(why, TEXT_MAX_BYTES))).collect();
-        let sizes = std::mem::take(&mut report.snapshot_bytes).into_iter().take(MAX);
-        report.snapshot_bytes = sizes.map(|(slot, bytes)| (text::cut(slot, TEXT_MAX_BYTES), bytes)).collect();
+        for by_slot in [&mut report.snapshot_bytes, &mut report.filled_snapshot_bytes, &mut report.empty_snapshots] {
+            let kept = std::mem::take(by_slot).into_iter().take(MAX);
+            *by_slot = kept.map(|(slot, number)| (text::cut(slot, TEXT_MAX_BYTES), number)).collect();
+        }
         let drops = report
             .drops
             .iter_mut()

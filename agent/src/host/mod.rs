@@ -42,6 +42,7 @@ use crate::{
     proxy,
     resolver::Client,
     shutdown,
+    snapshot_contents::SnapshotContents,
     store::{self, AssignmentStore},
 };
 
@@ -129,6 +130,7 @@ struct Inner {
     cgroup_parent: String,
     proxy_memory_bytes: u64,
     kept_logs: KeptLogs,
+    snapshot_contents: SnapshotContents,
     kernel_boot: String,
     boot: Boot,
     standing: Standing,
@@ -205,6 +207,7 @@ impl Host {
             boot: Boot::open(&config.run_dir, &kernel_boot),
             standing: Standing::open(&config.data_dir),
             kernel_boot,
+            snapshot_contents: SnapshotContents::default(),
             kept_logs: KeptLogs::new(runtime.clone(), config.data_dir.join("logs")),
             runtime,
             kernel,
@@ -380,6 +383,10 @@ impl Host {
 
     pub(crate) fn kept_logs(&self) -> &KeptLogs {
         &self.0.kept_logs
+    }
+
+    pub(crate) fn snapshot_contents(&self) -> &SnapshotContents {
+        &self.0.snapshot_contents
     }
 
     /// Identifies the present boot of this host.

@@ -3,7 +3,11 @@
 
 use shoal_common::Timestamp;
 use shoal_proto::pb;
-use std::{cmp::Reverse, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 use crate::Host;
@@ -29,6 +33,7 @@ impl LastHealthReport {
                 symptoms,
                 notes,
                 drops: found.drops.clone(),
+                empty_snapshots: host.snapshot_contents().empty(),
                 ..Default::default()
             }
         };
@@ -39,7 +44,7 @@ impl LastHealthReport {
             return None;
         }
         self.0 = Some((Instant::now(), faults));
-        let space = host.runtime().images().space().ok();
+        let (space, scheduled) = (host.runtime().images().space().ok(), scheduled(host));
         Some(pb::Checkup {
             time_ms: shoal_rt::clock::now().0,
             disk_total_bytes: space.map_or(0, |space| space.total_bytes),
@@ -48,7 +53,8 @@ impl LastHealthReport {
             load: host.history().borrow().load,
             rename_failures: host.runtime().rename_failures(),
             volume_spare_bytes: host.runtime().space_of_volumes().ok().map(|space| space.spare_bytes()),
-            snapshot_bytes: largest_snapshots(host),
+            snapshot_bytes: largest(host.runtime().snapshot_bytes(&scheduled)),
+            filled_snapshot_bytes: largest(host.snapshot_contents().filled_bytes(&scheduled)),
             no_session: host.standing().unconnected_for(NO_SESSION_AFTER).unwrap_or_default(),
             lacks_restic: !shoal_restic::is_installed(),
             ..found
@@ -56,10 +62,14 @@ impl LastHealthReport {
     }
 }
 
-fn largest_snapshots<T: FromIterator<(String, u64)>>(host: &Host) -> T {
+/// The slots with a schedule of snapshots.
+fn scheduled(host: &Host) -> BTreeSet<String> {
     let assignment = host.assignment();
-    let scheduled = assignment.node.iter().flat_map(|node| &node.snapshots.mirrored).map(ToString::to_string).collect();
-    let mut sizes = Vec::from_iter(host.runtime().snapshot_bytes(&scheduled));
+    assignment.node.iter().flat_map(|node| &node.snapshots.mirrored).map(ToString::to_string).collect()
+}
+
+fn largest(sizes: BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+    let mut sizes = Vec::from_iter(sizes);
     sizes.sort_by_key(|(_, bytes)| Reverse(*bytes));
     sizes.into_iter().take(SIZES_MAX).collect()
 }

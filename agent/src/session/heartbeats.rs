@@ -24,6 +24,7 @@ impl Session {
         loop {
             let begun = Instant::now();
             let health_report = sent.next(&self.host, self.credentials.current().expires);
+            let empty_snapshots = health_report.as_ref().map(|it| it.empty_snapshots.clone());
             let request = {
                 let converged = self.converged.borrow();
                 pb::HeartbeatRequest {
@@ -38,6 +39,9 @@ impl Session {
             match deadline(tempo.period() * 2, client.send(request)).await {
                 Ok(reply) => {
                     self.heard.notify_one();
+                    if let Some(empty) = empty_snapshots {
+                        self.host.snapshot_contents().acknowledge(empty);
+                    }
                     self.host.standing().set_copies(reply.copies);
                     tempo.follow(Duration::from_millis(reply.period_ms));
                     let is_missing =

@@ -8,10 +8,13 @@ use shoal_common::{
 use shoal_restic::{Directory, Repository};
 use shoal_runtime::{ContainerState, Error, Mirror};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 
 use super::turns::{Turns, while_there_is_room};
-use crate::{Host, containers, probes::command::run_command, tasks::slot_volumes};
+use crate::{Host, containers, probes::command::run_command, snapshot_contents::Contents, tasks::slot_volumes};
 
 /// How long the command before a snapshot may take. Only its own slot waits meanwhile.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -20,6 +23,8 @@ const MIRROR_TRIES: u32 = 5;
 const MIRROR_RETRY: Duration = Duration::from_secs(1);
 /// How long the managers may take to replace an order that lacks a volume. After that, they do not want the volume.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long an empty snapshot waits for the heartbeat that reports it. `snapshot create` asks for that report when it ends.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn take(
     host: &Host,
@@ -48,13 +53,20 @@ pub(super) async fn take(
     }
     say("copying the volumes".to_owned());
     let Mirror { path, time, pause, lock } = mirror(host, order, &say).await.map_err(|error| chain(&error))?;
+    let (slot, mirror_path) = (order.slot.to_string(), path.clone());
+    let fills_holes = !repository.restores_holes().await.map_err(|error| error.to_string())?;
+    let contents =
+        spawn_blocking(move || Contents::of(&mirror_path, fills_holes)).await.map_err(|error| error.to_string())?;
+    host.snapshot_contents().record(&slot, time, contents);
     let sent = |done: u64, all: u64| say(format!("sending: {} of {} MB", done / 1_000_000, all / 1_000_000));
     let from = Directory { path: &path, excluded: &[], lock: Some(&lock), tags };
-    let send =
-        async { repository.back_up(&order.slot.to_string(), time, from, sent).await.map_err(|it| it.to_string()) };
+    let send = async { repository.back_up(&slot, time, from, sent).await.map_err(|it| it.to_string()) };
     // A mirror cannot be deleted while restic reads it.
     let id = while_there_is_room(host.runtime(), send).await?;
-    drop(turn);
+    drop((turn, lock));
+    if !contents.has_files {
+        let _ = timeout(REPORT_TIMEOUT, host.snapshot_contents().acknowledged(&slot, time)).await;
+    }
     Ok(Snapshot { id, time, pause })
 }
 

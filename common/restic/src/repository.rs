@@ -157,7 +157,8 @@ impl Repository {
         if self.restores_holes().await? { self.stats(snapshot, "raw-data").await.map(Some) } else { Ok(None) }
     }
 
-    async fn restores_holes(&self) -> Result<bool, Error> {
+    /// Whether this restic keeps the holes of sparse files when it restores them.
+    pub async fn restores_holes(&self) -> Result<bool, Error> {
         let help = self.answer(Run { args: &["restore", "--help"], ..Run::default() }, ANSWER_MAX_BYTES).await?;
         Ok(String::from_utf8_lossy(&help.unwrap_or_default()).contains("--sparse"))
     }

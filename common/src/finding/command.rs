@@ -54,6 +54,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::DataUnavailable, TASKS),
     (Code::SnapshotFailing, "shoal snapshot create NAME"),
     (Code::SnapshotLate, "shoal snapshot create NAME"),
+    (Code::SnapshotEmpty, "shoal service inspect NAME"),
     (Code::NoSnapshots, "shoal service update --snapshot-every 1h NAME"),
     (Code::DataLeftOut, "shoal service inspect NAME"),
     (Code::DataPassedOver, "shoal volume ls --all-nodes"),

@@ -70,6 +70,7 @@ pub fn findings_and_notes(it: &ClusterSnapshot, rights: Rights<'_>) -> (Vec<pb::
     found.uploads();
     found.all.extend(routes::findings(&it.state, rights, it.now));
     found.all.extend(crate::snapshots::findings(&it.state, rights, it.now));
+    found.all.extend(crate::snapshots::empty::findings(it, rights));
     found.all.extend(crate::snapshots::room::findings(it, rights));
     found.all.extend(crate::mounts::findings(&it.state, rights));
     found.all.extend(crate::addresses::findings(&it.state, rights));

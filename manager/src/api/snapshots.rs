@@ -12,7 +12,7 @@ use shoal_common::{
     user::Right,
 };
 use shoal_control::snapshots::succession;
-use shoal_diagnosis::snapshots::{progress, warnings};
+use shoal_diagnosis::snapshots::{empty, progress, warnings};
 use shoal_proto::{
     Call, MAX_MESSAGE_BYTES,
     pb::{self, snapshot_request::Action, snapshots_server},
@@ -193,7 +193,7 @@ impl snapshots_server::Snapshots for Snapshots {
     }
 
     async fn get_snapshot_progress(&self, asked: Request<pb::SnapshotRequest>) -> Answer<pb::SnapshotProgress> {
-        let (Asking { state, .. }, asked) = (self.asking(&asked).await?, asked.into_inner());
+        let (Asking { manager, state, .. }, asked) = (self.asking(&asked).await?, asked.into_inner());
         let slots =
             asked.slots.iter().map(|slot| slot.parse()).collect::<Result<Vec<SlotName>, _>>().map_err(refused)?;
         for slot in &slots {
@@ -203,6 +203,9 @@ impl snapshots_server::Snapshots for Snapshots {
             state.rights().need(Right::View, Object::All, &"the snapshots of the cluster").map_err(refused)?;
         }
         let mut found = progress::of(state.whole(), &asked, &slots);
+        if asked.action() == Action::Create && found.is_done {
+            found.warnings.extend(empty::warnings(&self.diagnosis.examine(&manager).await, &found.snapshots));
+        }
         found
             .restarted
             .retain(|slot| slot.parse().is_ok_and(|it: SlotName| state.find_service(it.service.as_str()).is_some()));

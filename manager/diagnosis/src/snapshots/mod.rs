@@ -1,5 +1,6 @@
 //! The state of the snapshots of volumes: one row for each slot, and what is wrong.
 
+pub mod empty;
 mod jobs;
 pub mod progress;
 pub mod recovery;

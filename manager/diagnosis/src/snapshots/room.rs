@@ -1,25 +1,53 @@
 //! Finds the slots whose snapshots no other host could fetch, for lack of room or of restic. Hosts report both.
 
-use shoal_common::{NodeId, data::SlotName, finding::Code};
+use shoal_common::{
+    NodeId,
+    data::SlotName,
+    finding::{Code, Severity},
+};
 use shoal_control::snapshots::protection::lacks_room;
 use shoal_proto::pb;
 use shoal_state::Rights;
+use std::collections::BTreeSet;
 
 use crate::ClusterSnapshot;
 
 pub(crate) fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     let (state, mut found) = (&it.state, Vec::new());
     for node in state.nodes.values() {
-        for (slot, bytes) in it.health_report(node.id).into_iter().flat_map(|report| &report.snapshot_bytes) {
-            let Ok(slot) = slot.parse::<SlotName>() else { continue };
+        let Some(report) = it.health_report(node.id) else { continue };
+        for name in BTreeSet::from_iter(report.snapshot_bytes.keys().chain(report.filled_snapshot_bytes.keys())) {
+            let Ok(slot) = name.parse::<SlotName>() else { continue };
             let is_seen = state.services.named(slot.service.as_str()).is_some_and(|service| rights.sees(service));
+            if !is_seen || state.snapshot_source(&slot) != Ok(node.id) {
+                continue;
+            }
             let has_restic = |other| it.health_report(other).is_none_or(|report| !report.lacks_restic);
-            let has_room = |other| has_restic(other) && room_bytes(it, other).is_none_or(|room| room >= *bytes);
-            if is_seen && state.snapshot_source(&slot) == Ok(node.id) && lacks_room(state, &slot, &has_room) {
-                let (host, size) = (&node.description.hostname, bytes.div_ceil(1 << 20));
+            let fits_nowhere = |bytes: &u64| {
+                let has_room = |other| has_restic(other) && room_bytes(it, other).is_none_or(|room| room >= *bytes);
+                lacks_room(state, &slot, &has_room)
+            };
+            let finding = |what: String| {
+                let message = format!("{slot}: if its host is lost, no other host {what}");
+                pb::Finding::new(
+                    Code::NotRestorable.as_str(),
+                    &node.description.hostname,
+                    slot.service.as_str(),
+                    message,
+                )
+            };
+            let (used, filled) =
+                (report.snapshot_bytes.get(name).copied(), report.filled_snapshot_bytes.get(name).copied());
+            if let Some(bytes) = used.filter(fits_nowhere) {
                 let needs = if state.nodes.keys().copied().all(has_restic) { "room" } else { "restic and room" };
-                let message = format!("{slot}: if its host is lost, no other host has {needs} for its {size} MiB");
-                found.push(pb::Finding::new(Code::NotRestorable.as_str(), host, slot.service.as_str(), message));
+                found.push(finding(format!("has {needs} for its {} MiB", bytes.div_ceil(1 << 20))));
+            } else if let Some(bytes) = filled.filter(|bytes| Some(*bytes) > used && fits_nowhere(bytes)) {
+                // This is only a note, because another host may have a newer restic.
+                let what = format!(
+                    "can hold the {} MiB that its files take with their holes filled; restic 0.15 or newer keeps holes",
+                    bytes.div_ceil(1 << 20)
+                );
+                found.push(pb::Finding { severity: Severity::Note.as_str().to_owned(), ..finding(what) });
             }
         }
     }

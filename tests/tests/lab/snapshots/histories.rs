@@ -24,13 +24,12 @@ fn mark(lab: &Lab, service: &str) -> anyhow::Result<String> {
 }
 
 #[test]
-fn doctor_says_when_a_snapshot_would_fit_on_no_other_host() -> anyhow::Result<()> {
+fn doctor_says_when_a_snapshot_is_empty_or_would_fit_on_no_other_host() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let (storage, volumes) = (Storage::new(lab, false)?, lab.data("w1")?.join("volumes"));
         lab.import("page")?;
         fs::write(lab.dir("m1")?.join("keys"), Storage::VARIABLES)?;
         create(lab, "db", "rows")?;
-        ask(lab, "shoal exec db.1 dd if=/dev/urandom of=/d/rows bs=1M count=8")?;
         ask(lab, &format!("shoal snapshot setup {} --env-file keys", storage.url()))?;
         let cache = "--mount-add src=cache,dst=/c,volume-anywhere=true";
         ask(
@@ -40,8 +39,20 @@ fn doctor_says_when_a_snapshot_would_fit_on_no_other_host() -> anyhow::Result<()
         eventually("the cache is named", SETTLE_TIMEOUT, || {
             has(ask(lab, "shoal snapshot create db")?, "leave out /c")
         })?;
-        ask(lab, "shoal snapshot create db && ! shoal doctor | grep NotRestorable")?;
+        has(ask(lab, "shoal snapshot create db")?, "has no files")?;
+        has(sh(lab, "m1", "shoal doctor 2>&1")?.stdout, "has no files in /d")?;
+
+        let said = ask(lab, "shoal exec db.1 truncate -s 8M /d/rows && shoal snapshot create db")?;
+        ensure!(!said.contains("no files"), "{said}");
+        ask(lab, "! shoal doctor 2>&1 | grep -e NotRestorable -e 'no files'")?;
         sh(lab, "w1", &format!("mount -t tmpfs -o size=6M small '{}'", volumes.display()))?.success()?;
+        let fills_holes = !ask(lab, "restic restore --help")?.contains("--sparse");
+        eventually("doctor counts holes only if restic fills them", SETTLE_TIMEOUT, || {
+            let said = sh(lab, "m1", "shoal doctor 2>&1")?.stdout;
+            ensure!(said.contains("holes filled") == fills_holes, "{said}");
+            Ok(())
+        })?;
+        ask(lab, "shoal exec db.1 dd if=/dev/urandom of=/d/rows bs=1M count=8 && shoal snapshot create db")?;
         eventually("doctor says so", SETTLE_TIMEOUT, || ask(lab, "shoal doctor | grep 'has room for its'")).map(drop)
     })
 }
