@@ -9,7 +9,7 @@ use shoal_control::Consequences;
 use shoal_diagnosis::exposure;
 use shoal_rt::clock;
 use shoal_state::{Command, StackSpec, State};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     caller::{Caller, CallerState},
@@ -23,7 +23,17 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The warnings for a command, or why it is refused.
 pub(super) fn check(state: &CallerState, caller: Caller, command: &Command) -> Result<Vec<String>, Refusal> {
-    let Consequences { mut refusals, warnings } = of(state, caller, command);
+    check_omitting(state, caller, command, &BTreeSet::new())
+}
+
+/// The same for a deploy that leaves out these services of its file.
+pub(super) fn check_omitting(
+    state: &CallerState,
+    caller: Caller,
+    command: &Command,
+    omitted: &BTreeSet<String>,
+) -> Result<Vec<String>, Refusal> {
+    let Consequences { mut refusals, warnings } = of(state, caller, command, omitted);
     match refusals.is_empty() {
         true => Ok(warnings),
         false => Err(refusals.swap_remove(0).into()),
@@ -32,14 +42,14 @@ pub(super) fn check(state: &CallerState, caller: Caller, command: &Command) -> R
 
 /// For a rollback, which is never refused for its consequences: the user may have no other way back.
 pub(super) fn warnings(state: &CallerState, caller: Caller, command: &Command) -> Vec<String> {
-    let Consequences { refusals, warnings } = of(state, caller, command);
+    let Consequences { refusals, warnings } = of(state, caller, command, &BTreeSet::new());
     refusals.into_iter().map(|it| it.reason).chain(warnings).collect()
 }
 
 /// A command that is rejected has none. It gets its answer, and its record in the audit, from the log.
-fn of(state: &CallerState, caller: Caller, command: &Command) -> Consequences {
+fn of(state: &CallerState, caller: Caller, command: &Command, omitted: &BTreeSet<String>) -> Consequences {
     let Ok((after, _)) = try_for(state, caller, command.clone(), clock::now()) else { return Consequences::default() };
-    let mut found = Consequences::of(state.whole(), &after);
+    let mut found = Consequences::omitting(state.whole(), &after, omitted);
     found.warnings.extend(guards::warnings(state.whole(), &after, state.rights(), command));
     found.warnings.extend(exposures(state, caller, &after, command));
     found.refusals.extend(certificates::refusals(state, caller, &after));

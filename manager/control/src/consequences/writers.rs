@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 use super::Consequences;
 use crate::unnamed;
 
-pub(super) fn check(stack: &Name, before: &State, after: &State, found: &mut Consequences) {
+/// `omitted` are the services that the file still has, although the deploy leaves them out.
+pub(super) fn check(stack: &Name, before: &State, after: &State, omitted: &BTreeSet<String>, found: &mut Consequences) {
     let in_file = |state: &State, service: &Service| {
         let mut wanted = state.deploys.get(stack).into_iter().flat_map(|it| &it.present.spec.services);
         wanted.any(|it| it.spec.name == service.spec.name)
+            || (omitted.contains(service.spec.name.as_str()) && state.services.contains_key(&service.id))
     };
     let added = Vec::from_iter(after.services_of_stack(stack).filter(|it| !before.services.contains_key(&it.id)));
     let stays = |old: &&Service| in_file(before, old) && !in_file(after, old) && after.services.contains_key(&old.id);

@@ -147,6 +147,17 @@ fn a_second_file_may_add_a_writer_only_with_another_command_and_only_by_stack_de
 }
 
 #[test]
+fn a_service_of_an_inactive_profile_has_not_left_the_file() {
+    let [tool, web] = ["shop_tool", "shop_web"].map(|name| service(name, 1, vec![mount("uploads")]));
+    let mut lab = Lab::new(1);
+    up(&mut lab, &[&tool]);
+    let before = lab.state.clone();
+    lab.propose(deploy(&[&web], false)).unwrap();
+    assert_eq!(Consequences::of(&before, &lab.state).refusals.len(), 1);
+    assert_eq!(Consequences::omitting(&before, &lab.state, &["shop_tool".to_owned()].into()), Consequences::default());
+}
+
+#[test]
 fn services_that_share_nothing_are_spread() {
     let mut lab = Lab::new(2);
     up(&mut lab, &[&service("shop_a", 1, vec![mount("a")]), &service("shop_b", 1, vec![mount("b")])]);
