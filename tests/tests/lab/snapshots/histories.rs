@@ -36,10 +36,11 @@ fn doctor_says_when_a_snapshot_is_empty_or_would_fit_on_no_other_host() -> anyho
             lab,
             &format!("shoal service update -q --constraint-rm node.role==manager {cache} --snapshot-every 1h db"),
         )?;
-        eventually("the cache is named", SETTLE_TIMEOUT, || {
-            has(ask(lab, "shoal snapshot create db")?, "leave out /c")
+        let said = eventually("the cache is named", SETTLE_TIMEOUT, || {
+            let said = ask(lab, "shoal snapshot create db")?;
+            has(said.clone(), "leave out /c").map(|()| said)
         })?;
-        has(ask(lab, "shoal snapshot create db")?, "has no files")?;
+        has(said, "has no files")?;
         has(sh(lab, "m1", "shoal doctor 2>&1")?.stdout, "has no files in /d")?;
 
         let said = ask(lab, "shoal exec db.1 truncate -s 8M /d/rows && shoal snapshot create db")?;
