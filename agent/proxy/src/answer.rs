@@ -188,6 +188,9 @@ impl Exchange {
 
         let mut response =
             self.pass_on(table, authority, Request::from_parts(head, body), affinity.as_ref(), now).await?;
+        if let Some(meter) = self.meter.as_ref().filter(|_| response.status().as_u16() < 500) {
+            meter.count_good();
+        }
         let is_switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         let upgrade = upgrade.filter(|_| is_switched && head::is_websocket(response.headers()));
         let source = Source::Task { is_h2: response.version() == Version::HTTP_2 };

@@ -47,6 +47,9 @@ pub struct RouteCounts {
     pub service: String,
     /// The answers with 1xx, 2xx and so on.
     pub classes: [u64; 5],
+    /// The answers of tasks with a status below 500. The proxy's own redirects and refusals are not among them.
+    #[serde(default)]
+    pub good: u64,
     /// Each request counts in one bucket.
     pub buckets: [u64; BUCKETS_SECONDS.len() + 1],
     pub micros: u64,
@@ -57,6 +60,7 @@ pub(crate) struct Meter {
     pub(crate) route: String,
     pub(crate) service: String,
     classes: [AtomicU64; 5],
+    good: AtomicU64,
     buckets: [AtomicU64; BUCKETS_SECONDS.len() + 1],
     micros: AtomicU64,
     /// See [`crate::sample`].
@@ -81,6 +85,10 @@ impl Meter {
         self.micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(0), Relaxed);
     }
 
+    pub(crate) fn count_good(&self) {
+        self.good.fetch_add(1, Relaxed);
+    }
+
     pub(crate) fn count_loop(&self, sender: IpAddr, now: u64) {
         let mut looping = lock(&self.looping);
         let before = looping.filter(|(.., last)| now < last + LOOP_SHOWN_FOR_MS).map_or(0, |(_, count, _)| count);
@@ -98,6 +106,7 @@ impl Meter {
             route: self.route.clone(),
             service: self.service.clone(),
             classes: self.classes.each_ref().map(|count| count.load(Relaxed)),
+            good: self.good.load(Relaxed),
             buckets: self.buckets.each_ref().map(|count| count.load(Relaxed)),
             micros: self.micros.load(Relaxed),
         }

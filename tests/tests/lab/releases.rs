@@ -188,7 +188,12 @@ fn evidence_counts_until_the_update_has_ended_and_no_visitor_can_forge_it() -> a
             shop.sh("shoal doctor | grep RouteFailing")?.success()
         })?;
         ensure!(shop.sh("shoal trace http://shop.test/broken")?.stdout.contains("RouteFailing"));
-        shop.runs("two")
+        shop.runs("two")?;
+        eventually("good answers end the finding", SETTLE_TIMEOUT, || {
+            shop.answers("/")?;
+            ensure!(!shop.sh("shoal doctor")?.stdout.contains("RouteFailing"));
+            Ok(())
+        })
     })
 }
 
