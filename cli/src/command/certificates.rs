@@ -1,10 +1,8 @@
 //! `route renew`, and the answer of a CA that has just been set.
 
 use shoal_client::{Client, request_id};
-use shoal_docker::text::approximately;
 use shoal_flags::args::route::Renew;
 use shoal_proto::pb;
-use shoal_rt::clock::now;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -12,6 +10,7 @@ use super::each;
 use crate::{
     failure::{Exit, Failure},
     out,
+    table::route::problem,
 };
 
 /// How long `route renew` waits for one name. The leader gives the proxies 30 s, and the CA 90 s for its validation.
@@ -51,16 +50,6 @@ async fn wait(client: &Client, name: &str) -> Result<(), Failure> {
 
 pub(super) fn name_of(route: &str) -> &str {
     route.split('/').next().unwrap_or_default()
-}
-
-/// Why the last attempt to get a certificate has failed, and when the next one is.
-pub(super) fn problem(of: &pb::RouteSummary) -> Option<String> {
-    let next = until(of.next_attempt_ms).map(|left| format!("; the next attempt is in {left}"));
-    (!of.error.is_empty()).then(|| format!("{}{}", of.error, next.unwrap_or_default()))
-}
-
-pub(super) fn until(epoch_ms: u64) -> Option<String> {
-    epoch_ms.checked_sub(now().0).map(|ms| approximately(Duration::from_millis(ms)).to_lowercase())
 }
 
 /// Prints what the CA has answered to this change.

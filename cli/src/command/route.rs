@@ -8,10 +8,14 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    certificates::{name_of, problem, renew, until},
+    certificates::{name_of, renew},
     logs, show,
 };
-use crate::{failure::Failure, out};
+use crate::{
+    failure::Failure,
+    out,
+    table::route::{Cells, problem},
+};
 
 /// How long `up` waits for certificates.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,21 +53,8 @@ fn print(routes: &[pb::RouteSummary]) -> Result<(), Failure> {
     let header = ["ROUTE", "SERVICE", "PORT", "SHARE", "TASKS", "CERTIFICATE", "OWNER"];
     let columns = header.len() - usize::from(routes.iter().all(|it| it.owner.is_empty()));
     let cells = routes.iter().map(|it| {
-        let port = match (it.port, it.protocol.as_str()) {
-            (0, _) => "-".to_owned(),
-            (port, "http") => port.to_string(),
-            (port, protocol) => format!("{port}/{protocol}"),
-        };
-        let cells = [
-            it.route.clone(),
-            it.service.clone(),
-            port,
-            format!("{}%", it.weight),
-            it.tasks.to_string(),
-            certificate(it),
-            it.owner.clone(),
-        ];
-        cells.into_iter().take(columns).collect()
+        let Cells { route, service, port, share, tasks, certificate, owner, .. } = Cells::from(it);
+        [route, service, port, share, tasks, certificate, owner].into_iter().take(columns).collect()
     });
     out::table(&header[..columns], cells.collect())?;
     for it in routes.iter().filter(|it| !it.options.is_empty()) {
@@ -76,18 +67,6 @@ fn print(routes: &[pb::RouteSummary]) -> Result<(), Failure> {
         out::wrapped(&format!("{name}: "), &problem)?;
     }
     Ok(())
-}
-
-fn certificate(of: &pb::RouteSummary) -> String {
-    let has_issuer = !of.issuer.is_empty() && of.certificate != "self-signed";
-    let issuer = if has_issuer { format!(", by {}", of.issuer) } else { String::new() };
-    match (of.is_pending, of.error.is_empty(), until(of.expires_ms)) {
-        (true, true, _) => "being ordered".to_owned(),
-        (true, false, _) => "missing".to_owned(),
-        (false, _, None) => "expired".to_owned(),
-        (false, true, Some(left)) => format!("{}, valid for {left}{issuer}", of.certificate),
-        (false, false, Some(left)) => format!("{}, valid for {left}{issuer}, not replaced", of.certificate),
-    }
 }
 
 /// Each name whose last attempt to get a certificate has failed, with the reason.

@@ -7,6 +7,8 @@ pub(crate) mod lease;
 pub(crate) mod ports;
 pub(crate) mod pretty;
 pub(crate) mod registry;
+pub(crate) mod release;
+pub(crate) mod route;
 pub(crate) mod stack;
 pub(crate) mod upgrade;
 

@@ -130,7 +130,9 @@ impl Server {
                 let request = pb::GetUsageRequest { service: text("service"), node: text("node") };
                 json(StatusCode::OK, &client.diagnosis().get_usage(request).await?.into_inner())
             }
-            ("GET", "api/service") => json(StatusCode::OK, &service::details(&client, &text("service")).await?),
+            ("GET", "api/service") => {
+                json(StatusCode::OK, &service::details(&client, &text("service"), &text("stack")).await?)
+            }
             ("GET", "api/pools") => json(StatusCode::OK, &ipam::subnets(&client).await?),
             ("GET", "api/addresses") => json(StatusCode::OK, &networks::addresses(&client, &text("network")).await?),
             ("GET", "api/network-hosts") => {

@@ -1,12 +1,18 @@
-//! What the page of one service shows besides the overview: its deploys, its data and its schedule.
+//! What the page of one service shows besides the overview: its versions, its stack's releases, its data and its schedule.
 
 use serde_json::{Value, json};
-use shoal_client::{Client, services, state::ClaimExt as _, volumes};
+use shoal_client::{Client, projects, services, state::ClaimExt as _, volumes};
+use shoal_common::Name;
 use shoal_proto::pb;
-use tonic::Status;
+use shoal_rt::clock::now;
+use tonic::{Code, Status};
 
-pub(super) async fn details(client: &Client, name: &str) -> Result<Value, Status> {
+use crate::table::release::Cells;
+
+/// `stack` is empty for a service without one.
+pub(super) async fn details(client: &Client, name: &str, stack: &str) -> Result<Value, Status> {
     let found = services::one(client, name).await?;
+    let releases = releases(client, stack).await?;
     let claims = volumes::claims(client, "").await?;
     let own = claims.iter().filter(|it| it.service() == name);
     let claim = |it: &pb::Claim| json!({ "Task": it.slot, "Volume": it.volume, "Host": it.host, "State": it.state });
@@ -22,10 +28,21 @@ pub(super) async fn details(client: &Client, name: &str) -> Result<Value, Status
     let job = found.spec.as_ref().and_then(|spec| spec.job.as_ref());
     Ok(json!({
         "Deploys": Vec::from_iter(versions.zip(since_ms).map(deploy)),
+        "Releases": releases,
         "Claims": Vec::from_iter(own.map(claim)),
         "Schedule": job.map_or("", |job| &job.schedule),
         "NextRunMs": found.next_run_ms,
     }))
+}
+
+/// The newest comes first. The managers answer for a stack that the user may not see as for one that does not exist.
+async fn releases(client: &Client, stack: &str) -> Result<Vec<Cells>, Status> {
+    let Ok(stack) = stack.parse::<Name>() else { return Ok(Vec::new()) };
+    match projects::releases(client, &stack).await {
+        Ok(all) => Ok(all.iter().rev().map(|it| Cells::new(it, now().0)).collect()),
+        Err(status) if status.code() == Code::NotFound => Ok(Vec::new()),
+        Err(status) => Err(status),
+    }
 }
 
 fn state_of_newest(service: &pb::Service) -> &'static str {

@@ -19,7 +19,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, table::route};
 
 /// How many messages may wait for the browser. While the queue is full, nothing more is read from the cluster.
 const WAITING: usize = 64;
@@ -31,6 +31,15 @@ const RETRY: Duration = Duration::from_millis(500);
 const EVENTS_SINCE: Duration = Duration::from_secs(3600);
 /// How many events one message holds, and how many earlier lines of a log are shown.
 const TAIL: u32 = 200;
+
+/// The overview, with its routes in the words of `route ls`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Overview<'a> {
+    #[serde(flatten)]
+    cluster: &'a pb::Overview,
+    route_rows: Vec<route::Cells>,
+}
 
 struct Browser(mpsc::Sender<String>);
 
@@ -82,7 +91,9 @@ async fn overviews(client: &Client, browser: &Browser, changed: &Notify) {
         match client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await {
             Ok(mut overview) => {
                 findings::add_output(client, &mut overview.get_mut().findings).await;
-                browser.send("overview", overview.get_ref()).await;
+                let cluster = overview.get_ref();
+                let route_rows = cluster.routes.iter().map(route::Cells::from).collect();
+                browser.send("overview", &Overview { cluster, route_rows }).await;
             }
             Err(status) => browser.trouble(status).await,
         }

@@ -13,12 +13,21 @@ import { figure, usageCard } from './usage.js';
 /** Rules of each kind among the details of a service. */
 const MAX_RULES = 6;
 
+/** @type {Record<string, (route: RouteRow) => Child>} */
+const ROUTE_COLUMNS = {
+  Port: (it) => it.Port,
+  Share: (it) => it.Share,
+  Tasks: (it) => (it.LacksTasks ? badge({ tone: 'bad', text: 'none' }) : it.Tasks),
+  Options: (it) => it.Options,
+  Certificate: (it) => facts(it.Certificate, it.Problem),
+};
+
 /**
  * @param {State} state
  * @param {Overview} overview
  */
 export function stacksPage({ route }, overview) {
-  const { Services, Routes } = overview;
+  const { Services, RouteRows } = overview;
   const found = selectServices(Services, route.filter);
   const stacks = new Set(Services.map((service) => service.Stack).filter(Boolean));
   const cards = [...groupBy(found.slice(0, MAX_ROWS), (service) => service.Stack)].map(([stack, services]) =>
@@ -37,7 +46,7 @@ export function stacksPage({ route }, overview) {
   const summary = facts(count(stacks.size, 'stack'), count(Services.length, 'service'));
   return [
     heading('Stacks', summary, filterBox(route, 'Filter services')),
-    routesCard(Routes.filter(({ Service }) => found.some(({ Name }) => Name === Service))),
+    routesCard(RouteRows.filter(({ Service }) => found.some(({ Name }) => Name === Service))),
     ...cards,
     snapshotsCard(overview, found),
     found.length === 0 && card('', note('No services.')),
@@ -81,6 +90,7 @@ export function servicePage(state, overview) {
     trafficCard(state, overview, service),
     dataCard(state, overview),
     !route.task && logs,
+    releasesCard(state, service),
     deploysCard(state, overview),
   ];
 }
@@ -90,15 +100,13 @@ export function servicePage(state, overview) {
  * @param {Overview} overview
  * @param {Service} service
  */
-function trafficCard({ usage }, { Routes }, { Name }) {
-  const routes = Routes.filter(({ Service }) => Service === Name);
+function trafficCard({ usage }, { RouteRows }, { Name }) {
+  const routes = RouteRows.filter(({ Service }) => Service === Name);
   const rows = table(routes, (it) => it.Route, {
     Route: (it) => h('b', {}, it.Route),
-    Port: (it) => String(it.Port),
-    Share: (it) => `${it.Weight} %`,
+    ...ROUTE_COLUMNS,
     Requests: (it) => figure(usage.value, it.Route, 'requests'),
     'Errors (5xx)': (it) => figure(usage.value, it.Route, 'errors'),
-    Certificate: certificate,
   });
   return routes.length > 0 && card('Routes', rows);
 }
@@ -128,17 +136,35 @@ function dataCard({ details }, overview) {
 
 /**
  * @param {State} state
+ * @param {Service} service
+ */
+function releasesCard({ details }, { Stack }) {
+  const releases = details.value?.Releases ?? [];
+  const rows = table(releases, (it) => it.Release, {
+    Release: (it) => h('b', {}, it.Release),
+    Time: (it) => it.Time,
+    User: (it) => it.User,
+    Commit: (it) => it.Commit && h('code', {}, it.Commit),
+    Outcome: (it) => it.Outcome,
+    Changes: (it) => it.Changes,
+  });
+  return releases.length > 0 && card(`Releases of ${Stack}`, h('div.releases', {}, rows));
+}
+
+/**
+ * @param {State} state
  * @param {Overview} overview
  */
 function deploysCard({ details }, overview) {
-  const deploys = details.value?.Deploys ?? [];
+  const { Deploys: deploys = [], Releases = [] } = details.value ?? {};
   const rows = table(deploys, (it) => it.Version, {
-    Version: (it) => h('b', {}, it.Version),
+    // Beside releases, a version's number would be taken for that of a release.
+    ...(Releases.length === 0 && { Version: (it) => h('b', {}, it.Version) }),
     Image: (it) => h('code', { title: it.Image }, shortDigest(it.Image)),
     Deployed: (it) => it.SinceMs > 0 && ago(overview, it.SinceMs),
     State: (it) => it.State,
   });
-  return deploys.length > 0 && card('Deploys', rows);
+  return deploys.length > 0 && card('Versions of this service', rows);
 }
 
 /**
@@ -149,21 +175,14 @@ function ago({ TimeMs }, timeMs) {
   return timeMs ? `${duration(TimeMs - timeMs)} ago` : 'never';
 }
 
-/** @param {RouteSummary} route */
-function certificate({ Error: why, IsPending, Certificate }) {
-  return why || (IsPending ? 'being ordered' : Certificate);
-}
-
-/** @param {RouteSummary[]} routes */
+/** @param {RouteRow[]} routes */
 function routesCard(routes) {
   const rows = table(routes.slice(0, MAX_ROWS), (it) => `${it.Route} ${it.Service}`, {
     Route: (it) => h('b', {}, it.Route),
-    Service: (it) => link({ page: 'service', name: it.Service }, `${it.Service}:${it.Port}`),
-    Share: (it) => `${it.Weight} %`,
-    Tasks: (it) => String(it.Tasks),
-    Certificate: certificate,
+    Service: (it) => link({ page: 'service', name: it.Service }, it.Service),
+    ...ROUTE_COLUMNS,
   });
-  return routes.length > 0 && card('Routes', rows, omitted(routes.length, MAX_ROWS));
+  return routes.length > 0 && card('Routes', h('div.routes', {}, rows), omitted(routes.length, MAX_ROWS));
 }
 
 /**

@@ -115,7 +115,9 @@ function refresh() {
   const query = { [page === 'service' ? 'service' : 'node']: name };
   load('tasks', 0, () => api.listTasks(query));
   load('usage', USAGE_EVERY_MS, () => api.getUsage(query));
-  if (page === 'service') load('details', 0, () => api.getService(query));
+  if (page !== 'service') return;
+  const stack = state.overview?.Services.find(({ Name }) => Name === name)?.Stack ?? '';
+  load('details', 0, () => api.getService({ ...query, stack }));
 }
 
 /**

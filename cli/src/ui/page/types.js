@@ -13,7 +13,7 @@
  * @property {Path[]} Paths
  * @property {Finding[]} Findings
  * @property {FloatingAddress[]} Addresses
- * @property {RouteSummary[]} Routes
+ * @property {RouteRow[]} RouteRows
  * @property {SnapshotSummary[]} Snapshots
  * @property {number} AllFindings
  * @property {number} AllTasks
@@ -95,16 +95,17 @@
  */
 
 /**
- * One route of one service.
- * @typedef {object} RouteSummary
+ * One route of one service, in the words of `route ls`.
+ * @typedef {object} RouteRow
  * @property {string} Route
  * @property {string} Service
- * @property {number} Port
- * @property {number} Weight
- * @property {number} Tasks
+ * @property {string} Port
+ * @property {string} Share
+ * @property {string} Tasks
+ * @property {boolean} LacksTasks
+ * @property {string} Options
  * @property {string} Certificate
- * @property {boolean} IsPending
- * @property {string} Error
+ * @property {string} Problem Why the last attempt to get a certificate has failed.
  */
 
 /**
@@ -156,7 +157,8 @@
 /** @typedef {{StepMs: number, Series: Series[], MissingHosts: number}} Usage */
 /** @typedef {{Version: string, Image: string, SinceMs: number, State: string}} Deploy */
 /** @typedef {{Task: string, Volume: string, Host: string, State: string}} Claim */
-/** @typedef {{Deploys: Deploy[], Claims: Claim[], Schedule: string, NextRunMs: number}} ServiceDetails */
+/** @typedef {Record<'Release' | 'Time' | 'User' | 'Commit' | 'Outcome' | 'Changes', string>} Release */
+/** @typedef {{Deploys: Deploy[], Releases: Release[], Claims: Claim[], Schedule: string, NextRunMs: number}} ServiceDetails */
 /** @typedef {{Sentences: string[], Command: string, Version: string}} Plan */
 /** @typedef {{Name: string, Host: string, State: string, Should: string, Is: string, Saw: string}} Hop */
 /** @typedef {{Name: string, Host: string, Address: string, Code: string}} Backend */

@@ -348,9 +348,30 @@ def many_addresses_are_cut_and_found_and_a_holder_stays_text(lab, page):
     assert page.rows(".holders")[0][:2] == [address, "lease"] and not page.texts("#injected")
 
 
-def a_user_of_one_stack_sees_only_its_networks_and_holders(lab, page):
-    file = "services: {app: {image: page, command: idle}}"
-    lab.sh(lab.host, f"echo '{file}' | shoal stack deploy --detach --resolve-image never -c - shop")
+def only_the_routes_and_releases_of_shop_show(page, url):
+    page.open(f"{url}#/stacks")
+    routes = [
+        ["shop.test", "shop_site", "80", "100%", "none", "compress=true"],
+        ["www.shop.test", "shop_site", "-", "100%", "0", "redirect=shop.test"],
+    ]
+    wait_for("the routes", lambda: [row[:6] for row in page.rows(".routes")] == routes)
+    assert "bank" not in page.texts("main")[0]
+    page.press("a[href='#/service?name=shop_app']")
+    [[number, _, user, _, _, changes]] = wait_for("the release", lambda: page.rows(".releases"))
+    assert (number, user) == ("1", "root") and "shop_app" in changes, (number, user, changes)
+    ask = "fetch(arguments[0]).then((answer) => answer.json()).then(arguments[1])"
+    assert page.driver.execute_async_script(ask, f"{url}api/service?service=shop_app&stack=bank")["Releases"] == []
+
+
+def a_user_of_one_stack_sees_nothing_of_another(lab, page):
+    def deploy_stack(name, others=""):
+        routes = f'["host={name}.test,port=80,compress=true", "host=www.{name}.test,redirect={name}.test"]'
+        site = "site: {image: page, deploy: {replicas: 0}, x-shoal-routes: " + routes + "}"
+        file = "services: {" + others + site + "}"
+        lab.sh(lab.host, f"echo '{file}' | shoal stack deploy --detach --resolve-image never -c - {name}")
+
+    deploy_stack("shop", "app: {image: page, command: idle}, ")
+    deploy_stack("bank")
     create = ["service", "create", "-d", "--name", "audit", "--network", "shop_default", "--replicas", "0"]
     lab.shoal(*create, "--no-resolve-image", "page", "idle")
     lab.shoal("user", "create", "sam", "--grant", "view:shop", "--no-invitation")
@@ -359,12 +380,14 @@ def a_user_of_one_stack_sees_only_its_networks_and_holders(lab, page):
         names = wait_for("the networks", lambda: [row[0] for row in page.rows(".bounded") if "overlay" in row[1]])
         assert names == ["shop_default"] and "10.64." not in page.texts("main")[0], names
         page.press("a[href='#/network?name=shop_default']")
-        wait_for("the holders", lambda: [row[2] for row in page.rows(".holders")] == ["shop_app", "shop_app.1"])
+        holders = ["shop_app", "shop_app.1", "shop_site"]
+        wait_for("the holders", lambda: sorted(row[2] for row in page.rows(".holders")) == holders)
         page.wait_for_text("the others", ".holders .note", "may not see have 1 of the addresses")
         wait_for("a host that agrees", lambda: [row[0] for row in page.check_hosts().values()] == ["agrees"])
         assert "audit" not in page.texts("main")[0]
         page.open(f"{url}#/network?name=wide")
         page.wait_for_text("another's network", ".heading p", "no such network")
+        only_the_routes_and_releases_of_shop_show(page, url)
         page.open("about:blank")
 
 
@@ -465,7 +488,7 @@ def main(program, name):
         many_addresses_are_cut_and_found_and_a_holder_stays_text(lab, page)
         errors = page.driver.get_log("browser")
         each_change_shows_its_command_and_needs_the_right(lab, page, url)
-        a_user_of_one_stack_sees_only_its_networks_and_holders(lab, page)
+        a_user_of_one_stack_sees_nothing_of_another(lab, page)
         # The browser logs each refusal.
         page.driver.get_log("browser")
         page.open(url)
