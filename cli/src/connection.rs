@@ -6,7 +6,7 @@ use shoal_client::{
         self, Context, Key,
         store::{DEFAULT, Store},
     },
-    endpoint::{Attendance, Endpoint},
+    endpoint::{self, Attendance, Endpoint},
 };
 use shoal_common::{Invalid, Name};
 use shoal_rt::UserKey;
@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 
 use crate::{
     args::{self, Destination},
-    failure::Failure,
+    failure::{Exit, Failure},
     out,
 };
 
@@ -100,9 +100,10 @@ impl Connection {
 
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
         let dial = async || match self.choice()? {
-            Choice::Endpoint(endpoint) => Ok::<_, Failure>(
-                endpoint.dial(self.attendance, token_for(std::slice::from_ref(&endpoint))?.as_ref()).await?,
-            ),
+            Choice::Endpoint(endpoint) => {
+                let token = token_for(std::slice::from_ref(&endpoint))?;
+                endpoint.dial(self.attendance, token.as_ref()).await.map_err(|why| self.explain(why))
+            }
             Choice::Context(name) => {
                 let (context, key) = stored(&name)?;
                 let client = context.dial(self.attendance, &key).await?;
@@ -113,6 +114,24 @@ impl Connection {
             }
         };
         self.client.get_or_try_init(dial).await.cloned()
+    }
+
+    /// A user who has contexts and no daemon has most likely not chosen a context yet.
+    fn explain(&self, why: endpoint::Error) -> Failure {
+        let is_default = self.flags.context.is_none() && matches!(self.flags.endpoint(), Ok(None));
+        if is_default && let endpoint::Error::Unix(shoal_client::Error::NoDaemon(socket)) = &why {
+            let names = Vec::from_iter(Store::of_user().names().into_iter().flatten().map(String::from));
+            if let Some(first) = names.first() {
+                let name = if names.len() == 1 { first.as_str() } else { "NAME" };
+                let message = format!(
+                    "no shoal daemon answers at {}: choose a cluster with 'shoal context use {name}', or start a daemon \
+                     on this machine with 'shoal daemon'",
+                    socket.display()
+                );
+                return Failure::new(Exit::NoManager, message);
+            }
+        }
+        why.into()
     }
 
     /// Adds the cluster's managers to the context. A failure is ignored, because the context works as it is.

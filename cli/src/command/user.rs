@@ -151,6 +151,7 @@ async fn invite(client: &Client, a: &Invite) -> Result<(), Failure> {
     let (user, ttl) = (&a.user, humantime::format_duration(a.ttl));
     out::note(format!("This invitation works once, within {ttl}. Have {user} run:"));
     out::note(format!("    shoal context create NAME {} --invitation INVITATION", endpoints.join(" ")));
+    out::note("    shoal context use NAME");
     out::line(key.to_string())
 }
 

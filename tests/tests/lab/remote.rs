@@ -61,7 +61,7 @@ fn has(text: String, part: &str) -> anyhow::Result<()> {
 
 fn a_context_is_chosen_by_flag_variable_or_use(lab: &Lab, laptop: &Laptop<'_>) -> anyhow::Result<()> {
     laptop.sh("shoal context create prod ssh://ops@m2 ssh://ops@m1:2222/run/remote/host/shoal.sock")?.success()?;
-    has(laptop.sh("shoal info")?.failure(7)?, "no shoal daemon answers")?;
+    has(laptop.sh("shoal info")?.failure(7)?, "'shoal context use prod'")?;
     has(once(laptop, "shoal --context prod info")?.success()?, "Host: m2")?;
     has(once(laptop, "SHOAL_CONTEXT=prod shoal info")?.success()?, "Host: m2")?;
     has(once(laptop, "SHOAL_CONTEXT=prod SHOAL_HOST=ssh://ops@m1 shoal info")?.success()?, "Host: m1")?;
