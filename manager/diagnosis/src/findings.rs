@@ -77,6 +77,7 @@ pub fn findings_and_notes(it: &ClusterSnapshot, rights: Rights<'_>) -> (Vec<pb::
     found.all.extend(crate::notify::findings(&it.state, rights));
     found.all.extend(drops::findings(it, rights));
     crate::project::reword(&it.state, rights, &mut found.all);
+    found.all.iter_mut().for_each(|finding| demote_first(&it.state, finding));
     if !it.has_quorum {
         // These commands need a leader.
         let of_shoal = found.all.iter_mut().filter(|it| it.command.starts_with("shoal ") && !it.is(Code::NoQuorum));
@@ -89,6 +90,21 @@ pub fn findings_and_notes(it: &ClusterSnapshot, rights: Rights<'_>) -> (Vec<pb::
     let (notes, mut findings): (Vec<_>, Vec<_>) = found.all.into_iter().partition(pb::Finding::is_note);
     causes::link(it, &mut findings);
     (findings, notes)
+}
+
+/// `node rm` refuses a manager, so advice to remove one also names the step before.
+fn demote_first(state: &State, finding: &mut pb::Finding) {
+    if !finding.remedy.contains("shoal node rm") && !finding.message.contains("shoal node rm") {
+        return;
+    }
+    // A host that was installed again has the hostname of the node that it replaces.
+    let is_meant = |node: &&Node| match finding.is(Code::HostReplaced) {
+        true => node.id.to_string() == finding.object,
+        false => node.liveness == Liveness::Down && node.description.hostname == finding.host,
+    };
+    if let Some(name) = state.managers().find(is_meant).map(|node| state.node_name(node.id)) {
+        finding.remedy += &format!("; {name} is a manager, so before 'node rm' run: shoal node demote {name}");
+    }
 }
 
 /// The hosts that are up, but have sent no health report lately.

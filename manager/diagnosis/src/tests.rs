@@ -90,7 +90,21 @@ fn a_broken_path_names_its_peer_and_is_no_finding_while_that_peer_is_down() {
         finding
     };
     assert_eq!(found(Liveness::Ready).message, "nothing from m1 (a), node-12 (b)");
-    assert!(found(Liveness::Down).remedy.ends_with("shoal node rm m1"));
+    assert!(found(Liveness::Down).remedy.contains("shoal node rm m1"));
+}
+
+#[test]
+fn the_advice_to_remove_a_manager_names_its_demotion() {
+    for (node, end) in [(NodeId(1), "shoal node demote m1"), (NodeId(2), "shoal node rm w2")] {
+        let mut state = cluster();
+        let mut down = state.nodes[&node].clone();
+        down.liveness = Liveness::Down;
+        state.nodes.insert(node, down);
+        let it = snapshot(state, healthy());
+        let all = findings(&it, it.state.rights(Principal::Root));
+        let remedy = &all.iter().find(|it| it.is(Code::HostDown)).unwrap().remedy;
+        assert!(remedy.ends_with(end), "{remedy}");
+    }
 }
 
 #[test]
