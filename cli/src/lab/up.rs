@@ -54,7 +54,8 @@ pub(super) fn up(layout: &Layout, wanted: &Up) -> Result<(), Failure> {
     let hosts: Vec<String> = state.hosts.keys().map(ToString::to_string).collect();
     let of_name = if lab.to_string() == "lab" { String::new() } else { format!(" --name {lab}") };
     out::line(format!("Lab {lab} is up: {}.", hosts.join(" ")))?;
-    out::line(format!("Try: shoal lab{of_name} exec {} -- shoal node ls", hosts[0]))
+    let command = if wanted.no_cluster { "init" } else { "node ls" };
+    out::line(format!("Try: shoal lab{of_name} exec {} -- shoal {command}", hosts[0]))
 }
 
 fn build(layout: &Layout, state: &State, no_cluster: bool) -> Result<(), Failure> {

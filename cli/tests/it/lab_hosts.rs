@@ -133,6 +133,7 @@ fn each_host_has_its_own_namespaces_and_addresses() {
     let lab = Lab::new("hosts");
     let said = lab.up("2", "1");
     assert!(said.starts_with(&format!("Lab {} is up: m1 m2 w1.", lab.name)), "{said}");
+    assert!(said.contains("exec m1 -- shoal init"), "{said}");
     assert_eq!(lab.states(), ["up", "up", "up"]);
     // The host has its own name, links, processes and /run, and the machine's cgroups.
     assert_eq!(
