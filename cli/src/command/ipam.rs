@@ -44,7 +44,14 @@ pub(super) async fn run(client: &Client, verb: &Ipam) -> Result<(), Failure> {
             show::rows(a.listing.format.as_ref(), "KEY", &rows, || {
                 let cells =
                     rows.iter().map(|row| [&row.key, &row.ipv4, &row.ipv6, &row.until].map(Clone::clone).into());
-                out::table(&["KEY", "IPV4", "IPV6", "UNTIL"], cells.collect())
+                out::table(&["KEY", "IPV4", "IPV6", "UNTIL"], cells.collect())?;
+                if rows.is_empty() {
+                    let name = &a.network;
+                    out::note(format!(
+                        "note: {name} has no leases; 'shoal ipam ls --all {name}' lists all addresses in use"
+                    ));
+                }
+                Ok(())
             })
         }
     }

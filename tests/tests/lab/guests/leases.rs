@@ -30,6 +30,8 @@ fn an_address_has_one_holder_until_its_lease_ends() -> anyhow::Result<()> {
         ensure!(lab.shoal("m1", ["ipam", "ls", "-q", "blue"])?.success()?.trim() == "db", "one is left");
         lab.shoal("w1", ["ipam", "renew", "--lease", "2h", "blue", "db"])?.success()?;
         lab.shoal("w1", ["ipam", "release", "blue", "db"])?.success()?;
+        let empty = lab.shoal("m1", ["ipam", "ls", "blue"])?;
+        ensure!(empty.status.success() && empty.stderr.contains("'shoal ipam ls --all blue'"), "{empty}");
         let gone = lab.shoal("w1", ["ipam", "renew", "blue", "db"])?;
         ensure!(!gone.status.success() && gone.stderr.contains("db"), "{gone}");
         lab.shoal("m1", ["run", "-d", "--network", "blue", "--ip", db, "page", "idle"])?.success().map(drop)
