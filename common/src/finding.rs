@@ -260,6 +260,11 @@ codes! {
     SnapshotLate: Error,
         "The newest snapshot of a slot is older than twice its interval plus five minutes.",
         "'shoal snapshot create NAME' takes one now, or says why it cannot";
+    SnapshotEmpty: Note,
+        "The newest snapshot of a slot has no files. Its program may write its data outside its volumes, where the next \
+         task does not find it.",
+        "if the program has data, copy that out with 'shoal cp' before its task is replaced, and mount the volume where \
+         the program writes";
     NoSnapshots: Warning,
         "The cluster has a repository for snapshots, and a service with data has no schedule.",
         "'x-shoal-snapshots: {every: 1h}' in its stack's file, or 'shoal service update --snapshot-every 1h NAME'; give 0 if \

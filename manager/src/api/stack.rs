@@ -41,6 +41,7 @@ pub(super) async fn deploy(
     let unnamed = asked.unnamed_volumes().filter(|_| state.level >= shoal_common::Level::KNOWS_MOUNTS);
     let commit = commit(&asked.commit)?.filter(|_| state.level >= shoal_common::Level::LISTS_RELEASES);
     let needed = asked.needed_volumes.clone();
+    let omitted = std::mem::take(&mut asked.omitted_services).into_iter().collect();
     let opened = Vec::from_iter(asked.services.iter().flat_map(|it| service::until_upgrade(&state, it)));
     let zeros = Vec::from_iter(asked.services.iter_mut().filter_map(|it| {
         let present = state.find_service(&it.name);
@@ -65,7 +66,7 @@ pub(super) async fn deploy(
         .collect();
     let command = Command::DeployStack { name, spec, prune, unnamed, commit };
     consequences::need_volumes(manager, caller, &command, &needed).await?;
-    warnings.extend(consequences::check(&state, caller, &command)?);
+    warnings.extend(consequences::check_omitting(&state, caller, &command, &omitted)?);
     if dry_run || !expected.is_empty() {
         let planned = plan(&state, caller, command.clone(), clock::now())?;
         if dry_run {

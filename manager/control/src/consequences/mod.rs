@@ -16,6 +16,7 @@ use shoal_state::{
     Node, Service, State, Task,
     table::{key_of, sides},
 };
+use std::collections::BTreeSet;
 
 use crate::scheduler::filter::unmet;
 
@@ -28,6 +29,11 @@ pub struct Consequences {
 
 impl Consequences {
     pub fn of(before: &State, after: &State) -> Self {
+        Self::omitting(before, after, &BTreeSet::new())
+    }
+
+    /// The same for a deploy that leaves out these services of its file, such as those of inactive profiles.
+    pub fn omitting(before: &State, after: &State, omitted: &BTreeSet<String>) -> Self {
         let mut found = Self::default();
         for row in before.services.diff(&after.services) {
             let [old, Some(new)] = sides(&row) else { continue };
@@ -53,7 +59,7 @@ impl Consequences {
             if old.is_some_and(|old| old.is_same_apart_from_outcomes(new)) {
                 continue;
             }
-            writers::check(name, before, after, &mut found);
+            writers::check(name, before, after, omitted, &mut found);
             found.warnings.extend(schedules::of_stack(name, before, after));
         }
         found

@@ -43,6 +43,7 @@ impl Selection {
         if self.others.is_empty() {
             return;
         }
+        request.omitted_services = self.others.iter().cloned().collect();
         request.services.retain(|spec| self.deployed.contains(&spec.name));
         request.dependencies.retain(|it| self.deployed.contains(&it.service) && self.deployed.contains(&it.on));
         if request.prune {
