@@ -132,6 +132,7 @@ async fn failing_routes(host: &Host, assignment: &Assignment, requests: &mut Req
     let counts = if has_proxy { crate::proxy::counts(host.run_dir()).await } else { None };
     let shoal_proxy::Counts { routes, redirect_loops, has_lacked_memory, .. } = counts.unwrap_or_default();
     requests.note(routes);
+    requests.retain(assignment.ingress.iter().filter(|_| has_proxy).filter_map(|(_, row)| row.routes.as_ref()));
     let condition = |code, name: &str, why: String| {
         let mut rows = assignment.ingress.iter();
         let (id, _) =

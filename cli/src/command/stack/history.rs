@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use shoal_client::{Client, projects::releases, request_id};
-use shoal_docker::text::{ago, rfc3339};
+use shoal_docker::text::rfc3339;
 use shoal_flags::args::stack::{Data, Rollback};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
@@ -16,10 +16,8 @@ use crate::{
     command::show,
     failure::{Exit, Failure},
     out,
+    table::release::{Cells, changes},
 };
-
-/// How many changes a row of the table names.
-const CHANGES_SHOWN: usize = 3;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -44,10 +42,6 @@ pub(super) fn commit(directory: &Path) -> String {
     said.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned()).unwrap_or_default()
 }
 
-fn changes(release: &pb::Release) -> Vec<String> {
-    release.changes.iter().map(|it| format!("{} {} {}", it.kind, it.name, it.did)).collect()
-}
-
 pub(super) async fn print(client: &Client, a: &Data) -> Result<(), Failure> {
     let all = releases(client, &a.stack).await?;
     if all.is_empty() {
@@ -67,23 +61,8 @@ pub(super) async fn print(client: &Client, a: &Data) -> Result<(), Failure> {
         changes: changes(it),
         more_changes: it.more_changes,
     }));
-    let cells = |it: &pb::Release| {
-        let mut what = changes(it);
-        let more = what.drain(what.len().min(CHANGES_SHOWN)..).count() as u64 + it.more_changes;
-        what.extend((more > 0).then(|| format!("and {more} more")));
-        let back = if it.restores == 0 { String::new() } else { format!("back to {}: ", it.restores) };
-        let time = ago(it.at_ms, now().0);
-        vec![
-            it.number.to_string(),
-            time,
-            it.user.clone(),
-            it.commit.clone(),
-            it.outcome.clone(),
-            back + &what.join(", "),
-        ]
-    };
     show::rows(a.listing.format.as_ref(), "RELEASE", &rows, || {
-        out::table(&["RELEASE", "TIME", "USER", "COMMIT", "OUTCOME", "CHANGES"], all.iter().rev().map(cells).collect())
+        out::table(&Cells::HEADER, all.iter().rev().map(|it| Cells::new(it, now().0).into_vec()).collect())
     })
 }
 
