@@ -1,7 +1,7 @@
 //! Removes the containers, networks, volumes and images that nobody uses. If one cannot be removed, the others still are.
 
 use shoal_common::{NodeId, WorkloadId};
-use shoal_common::{data::VolumeInstanceId, snapshot::is_replaced};
+use shoal_common::{data::VolumeInstanceId, path_volume, snapshot::is_replaced};
 use shoal_docker::{container::row, filters::network::is_predefined};
 use shoal_proto::pb;
 use tonic::{Code, Status};
@@ -98,6 +98,8 @@ impl Prune<'_> {
                 && volume.users.is_empty()
                 // Only `volume rm` deletes what a restore has replaced.
                 && !volume.copy.is_some_and(|copy| is_replaced(&volume.name, VolumeInstanceId(copy)))
+                // Under Compose, it is a directory of the project, which no prune deletes.
+                && !path_volume::is_of_path(&volume.name)
                 && self.choice.fits(volume.created_ms, &volume.labels)
         });
         if unused.is_empty() {
