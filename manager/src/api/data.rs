@@ -46,6 +46,7 @@ pub(super) async fn list_mounts(
         let (service, whole) = (find::service(&state, name)?, state.whole());
         reply.mounts.extend(mounts::rows(whole, service));
         reply.notes.extend(mounts::notes(whole, service));
+        reply.notes.extend(shoal_control::on_mount_points(service, whole));
         reply.notes.extend(mounts::of_schedule(whole, service));
     }
     Ok(reply)

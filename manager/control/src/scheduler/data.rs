@@ -22,7 +22,7 @@ use shoal_template::{Budget, Template};
 use super::{
     filter::Refusal,
     sentence::{Tally, clause},
-    sharing, together,
+    shares, sharing, together,
 };
 use crate::{board::Board, history::SlotHistory};
 
@@ -44,6 +44,9 @@ pub(crate) struct Data<'v> {
     unnamed: BTreeMap<Slot, BTreeSet<NodeId>>,
     /// The volumes whose file system only hosts know, each with the hosts that have it. Any other would make an empty one.
     defined: Vec<(VolumeName, BTreeSet<NodeId>)>,
+    /// See [`shares::mount_points`].
+    mount_points: BTreeMap<NodeId, usize>,
+    are_shares_unchecked: bool,
 }
 
 impl<'v> Data<'v> {
@@ -66,6 +69,8 @@ impl<'v> Data<'v> {
             apart,
             unnamed: crate::unnamed::hosts(service, state),
             defined: defined_by_hosts(service, state),
+            mount_points: shares::mount_points(&service.spec, state),
+            are_shares_unchecked: shares::are_unchecked(&service.spec, state),
         };
         if !state.may_have_data(&service.spec) {
             return data;
@@ -89,7 +94,7 @@ impl<'v> Data<'v> {
         data.resting = claims.filter_map(|claim| Some((claim.of.slot, claim.data.as_ref()?.node))).collect();
         let claimed = data.resting.clone();
         data.free = with_any(&volumes, state);
-        for node in with_directories(service, state) {
+        for node in with_directories(service, state).filter(|node| !data.mount_points.contains_key(node)) {
             *data.free.entry(node).or_default() += 1;
         }
         for history in histories {
@@ -155,6 +160,9 @@ impl<'v> Data<'v> {
         if let Some(home) = self.homes.get(&slot) {
             return Ok(Some([*home].into()));
         }
+        if self.are_shares_unchecked {
+            return Err("waits until the hosts have checked the paths of its mounts".to_owned());
+        }
         if let Some(node) = together::host(self.service, self.state, has_abandoned) {
             return Ok(Some([node].into()));
         }
@@ -175,6 +183,12 @@ impl<'v> Data<'v> {
             }
             Some(_) | None => Ok(hosts),
         }
+    }
+
+    /// Refuses the empty mount point of a share, unless the slot's data is on that node.
+    pub(crate) fn check_shares(&self, slot: Slot, node: NodeId) -> Result<(), Refusal> {
+        let is_free = |_: &&usize| self.hosts_with_data(slot) == Ok(None);
+        self.mount_points.get(&node).filter(is_free).map_or(Ok(()), |index| Err(Refusal::Unmounted(*index)))
     }
 
     /// Checks a node that was chosen without regard to the slot's data, as that of a global service is.

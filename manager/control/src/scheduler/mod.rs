@@ -5,6 +5,7 @@ mod choice;
 pub(crate) mod data;
 pub(crate) mod filter;
 pub(crate) mod sentence;
+mod shares;
 mod sharing;
 mod spare;
 pub(crate) mod spread;
@@ -12,6 +13,7 @@ pub(crate) mod together;
 pub mod uneven;
 
 pub(crate) use data::Data;
+pub use shares::on_mount_points;
 pub use sharing::sharing;
 pub use spare::check_spare_capacity;
 pub(crate) use spread::{Occupancy, Spread, Wish};

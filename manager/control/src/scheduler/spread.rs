@@ -132,6 +132,7 @@ impl<'s> Spread<'s> {
             most @ 1.. if present >= most + freed => return Err(Refusal::Full),
             _ => filter::check_capacity(board, node, &self.service.spec, wish.old)?,
         }
+        self.data.check_shares(wish.slot, node.id)?;
         let needs = self.service.spec.resources.reservations;
         let free = || excess(board.left(node, wish.old), board.kept(node.id, (self.service.id, wish.slot)));
         if needs == Amount::default() || excess(needs, free()) == Amount::default() {

@@ -50,11 +50,17 @@ pub(super) fn host(service: &Service, state: &State, has_abandoned: bool) -> Opt
         .chain(tasks().filter(has_it).filter_map(|task| task.node))
         .chain(mounts.iter().flat_map(|mount| hosts_with_volume(mount, state)))
         .find(|node| !has_abandoned || fits_id(node));
-    // Of the hosts that fit, one that has the directories comes first, and then one that runs some of the tasks.
+    // Of the hosts that fit, one that has the shares and the directories comes first, and then one that runs some of the tasks.
+    let mount_points = Vec::from_iter(group.members.iter().map(|it| super::shares::mount_points(&it.spec, state)));
     let rank = |node: &&Node| {
         let lacks = mounts.iter().filter(|mount| state.host_path(node.id, mount).is_some_and(|it| !it.exists)).count();
         let load = state.tasks_of_node(node.id).filter(|task| task.is_live()).count();
-        (lacks, !tasks().any(|task| task.node == Some(node.id)), load)
+        (
+            mount_points.iter().any(|all| all.contains_key(&node.id)),
+            lacks,
+            !tasks().any(|task| task.node == Some(node.id)),
+            load,
+        )
     };
     known.or_else(|| state.nodes.values().filter(|node| fits(node)).min_by_key(rank).map(|node| node.id))
 }
