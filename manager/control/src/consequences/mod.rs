@@ -2,6 +2,7 @@
 //! on which command has made the change.
 
 mod addresses;
+mod data;
 mod mesh;
 pub(crate) mod networks;
 mod schedules;
@@ -45,6 +46,7 @@ impl Consequences {
             found.warnings.extend(freezes_with_a_manager(old, new, after));
             let earlier = old.or_else(|| renamed(new, before));
             found.warnings.extend(schedules::weakened(earlier, new, before));
+            found.warnings.extend(data::changes(earlier, new, before, after));
         }
         for row in before.networks.diff(&after.networks) {
             match sides(&row) {

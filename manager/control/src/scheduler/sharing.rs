@@ -1,19 +1,17 @@
-//! Warns of specs whose tasks will write into one directory, or leave their data behind.
+//! Warns of specs whose tasks will write into one directory.
 
 use shoal_common::{
-    data::Storage,
     directory::DataKind,
     node::Availability,
     service::{ContainerSpec, Mode, Mount, ServiceSpec, UpdateOrder},
 };
-use shoal_state::{Claim, Node, State};
-use std::collections::BTreeSet;
+use shoal_state::{Node, State};
 
 use super::{filter, together};
 
 /// The warnings for a spec. `others` are the other services that exist, or are deployed with this one.
 pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item = &'a ServiceSpec>) -> Vec<String> {
-    let (name, mut warnings) = (&spec.name, left_behind(state, spec));
+    let (name, mut warnings) = (&spec.name, Vec::new());
     for mount in spec.mounts().filter(|mount| !mount.read_only) {
         let Some(storage) = storage(state, mount) else { continue };
         for (change, option, policy) in
@@ -77,26 +75,4 @@ fn storage(state: &State, mount: &Mount) -> Option<String> {
     let may_hold_data = kinds.peek().is_none() || kinds.any(|path| path.kind != DataKind::None);
     let directory = mount.directory().filter(|_| may_hold_data).map(|path| format!("directory {path}"));
     mount.kept_source().map(|source| format!("volume {source}")).or(directory)
-}
-
-/// Warns of data that the spec no longer mounts. A mistyped mount would otherwise be noticed only after the next
-/// prune.
-fn left_behind(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let present = state.find_service(spec.name.as_str());
-    let is_dropped = |claim: &&Claim| !claim.counts_for(spec) && present.is_some_and(|it| claim.counts_for(&it.spec));
-    let dropped = state.claims_of_service(&spec.name).filter(is_dropped);
-    let warning = |claim: &Claim| match &claim.data.as_ref()?.storage {
-        Storage::Volume(volume) if claim.is_unnamed() => Some(format!(
-            "{} no longer gets what it has written to {}; that stays in volume {volume}, which 'volume prune --all' \
-             would delete after the next update",
-            claim.of,
-            state.claim_target(claim)?
-        )),
-        Storage::Volume(_) => Some(format!(
-            "{} no longer keeps its data in volume {}; after its next update, 'volume prune --all' would delete it",
-            spec.name, claim.source
-        )),
-        Storage::Directory(_) => Some(format!("{} no longer keeps its data in directory {}", spec.name, claim.source)),
-    };
-    dropped.filter_map(warning).collect::<BTreeSet<_>>().into_iter().collect()
 }
