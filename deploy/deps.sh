@@ -54,6 +54,7 @@ missing_for_short() {
     have python3 || echo python3-minimal
     have git || echo git
     have xz || echo xz-utils
+    have sqlite3 || echo sqlite3
 }
 
 missing_for_test() {

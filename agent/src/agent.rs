@@ -172,6 +172,7 @@ impl Agent {
             snapshots::Orders { host: host.clone(), pulls: tasks.pulls().clone(), manager: manager_rx.clone() };
         forever(owner, "agent: snapshots", orders.run(assignment_rx.clone()));
         forever(owner, "agent: names of volumes", snapshots::settle(host.runtime().clone(), assignment_rx.clone()));
+        forever(owner, "agent: copies", crate::copies::run(host.clone()));
         host.health_report().send_replace(HealthReport::default());
         let certificates = proxy::Certificates::load(host.run_dir());
         let files = proxy::files::Files::load(host.run_dir());

@@ -129,6 +129,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             barriers: Default::default(),
             cut_off: Default::default(),
             keeps_logs: Default::default(),
+            copies: Default::default(),
             timeline: None,
             given_up: Default::default(),
             views: Default::default(),

@@ -31,6 +31,7 @@ mod api;
 mod attach;
 mod boot;
 mod containers;
+mod copies;
 mod disk;
 mod failover;
 mod files;

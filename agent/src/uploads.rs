@@ -3,14 +3,16 @@
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream::BoxStream};
 use rand::seq::SliceRandom as _;
 use shoal_common::{
-    NodeId, Reference, Timestamp, chain, label,
-    upload::{Digest, SENT_ENTRY, Variant},
+    NodeId, Reference, Timestamp, chain,
+    copy::Merge,
+    label,
+    upload::{Digest, Variant},
 };
-use shoal_image::{Images, Lookup, Source, Upload, Uploads};
+use shoal_image::{Lookup, Source, Upload, Uploads};
 use shoal_proto::pb::{self, blobs_client::BlobsClient};
 use shoal_rt::{Credentials, Expect, connect, connect::root_cause};
 use shoal_runtime::{ContainerConfig, Mount, MountSource, SentFiles};
-use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     sync::{OnceCell, watch},
     time::timeout,
@@ -18,6 +20,7 @@ use tokio::{
 use tonic::{Code, transport::Channel};
 
 use crate::{
+    Host, copies,
     files::{ANSWER_TIMEOUT, ManagerClient},
     pulls::Pulls,
 };
@@ -111,28 +114,46 @@ impl Source for Holder {
 
 /// Fetches the files of a container's sent mounts, and adds them to its mounts, or to what is merged into its volumes.
 pub(crate) async fn mount_sent(
-    images: &Images,
+    host: &Host,
     pulls: &Pulls,
     config: &mut ContainerConfig,
     say: impl Fn(String),
 ) -> Result<(), String> {
-    for (upload, mount) in config.spec.mounts.iter().filter_map(|mount| Some((mount.sent()?, mount))) {
-        let target = &mount.target;
-        pulls.ensure(upload, &say).await.map_err(|e| chain(&e))?;
-        let image = images.inspect(upload).map_err(|e| chain(&e))?;
-        let path = image.layers.first().map(|layer| images.layers_dir().join(layer).join(SENT_ENTRY));
-        // The kernel would follow a symbolic link to any path of this host.
-        let path = path.filter(|path| fs::symlink_metadata(path).is_ok_and(|it| it.is_dir() || it.is_file()));
-        let path = path.ok_or_else(|| format!("{upload} has no file or directory to mount at {target}"))?;
+    let assignment = host.assignment();
+    for (own, mount) in config.spec.mounts.iter().filter_map(|mount| Some((mount.sent()?, mount))) {
+        let named = mount.copy().and_then(|(at, _)| Some((assignment.node.as_ref()?.copies.get(&at)?, at)));
+        let merge = named.as_ref().map(|(it, at)| Merge {
+            subpath: at.subpath.clone().into(),
+            sent: it.sent.clone(),
+            is_one_off: it.is_one_off,
+            is_rollback: it.is_rollback,
+            spared: Vec::new(),
+        });
+        let upload = named.as_ref().map_or(own, |(it, _)| &it.sent.upload);
+        let mut path = PathBuf::new();
+        // Only a merge that is due needs its upload, so a task starts without a manager after a prune of images.
+        if !named.is_some_and(|(_, at)| host.runtime().known_volumes().borrow().contains_key(at.volume.as_str())) {
+            pulls.ensure(upload, &say).await.map_err(|e| chain(&e))?;
+            path = copies::files_of(host, upload)?.1;
+        }
+        config.options.mounted_images.extend(copies::files_of(host, upload).ok().map(|(image, _)| image.id));
         if mount.merged_upload().is_some() {
             let service =
                 config.labels.get(label::SERVICE).filter(|_| !shoal_common::setting::ONE_OFF.is_set(&config.labels));
-            let files = SentFiles { path, upload: upload.clone(), service: service.cloned() };
-            config.options.sent_files.insert(target.into(), files);
+            let files = SentFiles { path, upload: upload.clone(), service: service.cloned(), merge };
+            config.options.sent_files.insert(mount.target.clone().into(), files);
         } else {
-            config.options.mounts.push(Mount { read_only: true, ..Mount::new(MountSource::Bind(path), target) });
+            config.options.mounts.push(Mount { read_only: true, ..Mount::new(MountSource::Bind(path), &mount.target) });
         }
-        config.options.mounted_images.push(image.id);
+    }
+    Ok(())
+}
+
+/// Gives the copies in a container's volumes their files. Call this last before its start, because the tasks that it replaces see
+/// them too.
+pub(crate) async fn merge_sent(host: &Host, config: &ContainerConfig) -> Result<(), String> {
+    for volume in BTreeSet::from_iter(config.spec.mounts.iter().filter_map(|mount| mount.kept_source())) {
+        copies::merge(host, volume).await?;
     }
     Ok(())
 }

@@ -26,6 +26,7 @@ use crate::{
     Alias, Generation, LinkName, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, Subnet, Timestamp, Vni, Vtep,
     WorkloadId,
     container::{RunSpec, RunStatus, Wanted},
+    copy::Copies,
     data::{Claimed, VolumeInstances},
     floating::Duty,
     guest::GuestSpec,
@@ -165,6 +166,9 @@ pub struct NodeAssignment {
     /// The services of whose ended tasks the host keeps the output. It deletes that of all others.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub keeps_logs: BTreeSet<ServiceId>,
+    /// The writable copies in the volumes that its tasks mount, or that slots have claimed there.
+    #[serde(default, skip_serializing_if = "Copies::is_empty")]
+    pub copies: Copies,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -137,6 +137,9 @@ codes! {
         "The free space or the free inodes of a host's data directory have fallen to the reserve. The host pulls no \
          images, and gets only tasks that fit nowhere else.",
         "see 'shoal system df --node HOST', then run 'shoal system prune' there or enlarge the disk";
+    VersionsFillDisk: Note,
+        "A host's disk is nearly full, and much of its space holds files that 'shoal up' has replaced or removed, and set aside.",
+        "'shoal volume versions --node HOST VOLUME' lists them, and --delete-all deletes them";
     ClockSkew: Warning,
         "The clocks of a host and of its manager differ by more than 10 s. Certificates, schedules and the order of \
          logs rely on them.",
@@ -301,7 +304,7 @@ codes! {
         "A host cannot put a restored volume in the place of the old one, so its task does not start.",
         "remove the cause on HOST, which tries again by itself; 'shoal snapshot undo' for the task goes back to the old data";
     DataReplaced: Warning,
-        "A host still has a volume that a restore has replaced. It may have writes that the snapshot lacked.",
+        "A host still has a volume that a restore or 'up -V' has replaced. It may have writes that its successor lacks.",
         "save what you need with 'shoal volume export', and then remove it: shoal volume rm --node HOST NAME";
     LeaseMissing: Warning,
         "The single writer of shared storage has no lease, because it started before an upgrade or a change of its \

@@ -81,7 +81,8 @@ impl Level {
     /// hosts can be members of overlays, slots judge hosts by results, the log has timelines, and a node is one machine. 8: a job
     /// of a first deploy is retried while its dependency starts, a service with an inherited health check can complete, slots keep
     /// their addresses, services have fixed ones, networks change in place, subnets avoid the hosts' surroundings, a sidecar can
-    /// fail an update, routes keep subnets with host access off the default route, and a network can have IPv6 for egress alone.
+    /// fail an update, routes keep subnets with host access off the default route, a network can have IPv6 for egress alone, the log
+    /// names the files of writable copies, a release has its project, and a deploy can recreate services.
     pub const KNOWN: Self = Self(8 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
@@ -144,6 +145,7 @@ impl Level {
     pub const KEEPS_ADDRESSES: Self = Self(8);
     pub const HAS_BARRIERS: Self = Self(8);
     pub const HAS_OUTGOING_IPV6: Self = Self(8);
+    pub const NAMES_COPIES: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -136,6 +136,9 @@ impl Call {
             Call::NodeContainersListVolumes => (Manager, Named(View)),
             Call::NodeContainersCreateVolume => (Manager, Named(Deploy)),
             Call::NodeContainersRemoveVolume => (Manager, Named(Deploy)),
+            Call::NodeContainersMergeFiles => (Manager, Named(View)),
+            Call::NodeContainersExamineVolume => (Manager, Named(View)),
+            Call::NodeContainersFileVersions => (Manager, Named(Deploy)),
             Call::NodeLogsTaskLogs => (Manager, Host),
 
             // The host may have been off when the caller was promoted. It listens only while it has no session.

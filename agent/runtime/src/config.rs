@@ -98,6 +98,9 @@ pub struct SentFiles {
     pub upload: String,
     /// The id of the container's service. A one-off or a standalone container has none.
     pub service: Option<String>,
+    /// What the log wants there, if it says so. Then `path` is needed only for a volume that does not exist yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merge: Option<shoal_common::copy::Merge>,
 }
 
 /// The size of a terminal.

@@ -76,4 +76,8 @@ pub use shoal_image::{Image, ImageSummary, Images, Reference};
 pub use spec::PIDS_LIMIT_DEFAULT;
 pub use supervisor::{exec::ExecConfig, supervise};
 pub use supervisor_program::SupervisorProgram;
+pub use volumes::sent::{
+    Due, Listed, MergeReport,
+    aside::{AsideVersion, VersionsAction},
+};
 pub use volumes::{AboutVolume, Volume, Volumes};

@@ -2,6 +2,7 @@
 //! started.
 
 mod adopt;
+mod copies;
 mod disk;
 mod exits;
 mod fetched;

@@ -57,7 +57,7 @@ pub(crate) async fn run(
 ) {
     let (mut paths, mut upstream_failures, mut of_containers) = (Paths::default(), 0, Vec::new());
     let (mut ports, mut drops, mut requests) = (Ports::default(), Drops::default(), Requests::default());
-    let mut sizes = Sizes::default();
+    let (mut sizes, mut of_versions) = (Sizes::default(), None);
     // The random delay keeps hosts that start together from probing at the same moment.
     sleep(ROUND.mul_f64(rand::random())).await;
     for round in (0..CONTAINERS_EVERY).cycle() {
@@ -95,6 +95,7 @@ pub(crate) async fn run(
         count_drops(host, &assignment, &mut drops).await;
         if round == 0 {
             of_containers = examine_containers(host, &assignment).await;
+            of_versions = crate::copies::fill_disk(host).await;
         }
         let failing = failing_routes(host, &assignment, &mut requests).await;
         let mut conditions = of_network(&converged.borrow());
@@ -109,6 +110,7 @@ pub(crate) async fn run(
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
         let mut notes = Vec::from_iter(converged.borrow().notes.iter().cloned().map(WorkloadCondition::of_host));
         notes.extend(sizes.of_mesh(&paths));
+        notes.extend(of_versions.clone().map(WorkloadCondition::of_host));
         host.health_report().send_replace(HealthReport {
             paths: paths.clone(),
             unreached: paths

@@ -134,6 +134,10 @@ async fn give_unnamed(
         let claimed = task.data.unnamed.get(&at);
         let volume = claimed.or(Some(&usual).filter(|it| known.contains_key(it.as_str()) && !is_of_others(it)));
         let Some(volume) = volume else { continue };
+        let instance = known.get(volume.as_str()).and_then(|about| about.copy).filter(|_| claimed.is_none());
+        if instance.is_some_and(|it| assignment.node.iter().any(|node| node.snapshots.names.contains_key(&it))) {
+            return Ok(Some(format!("waiting for volume {volume} to be renamed, because it is renewed")));
+        }
         match runtime.running_with(volume.as_str()).into_iter().find(|user| *user != containers::id(id)) {
             None => drop(config.options.kept_volumes.insert(path, volume.to_string())),
             // The managers did not know of the volume, and keep its task until this one serves.

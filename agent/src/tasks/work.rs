@@ -184,7 +184,7 @@ impl Tasks {
         let (runtime, waiting) = (self.host.runtime().clone(), self.host.waiting().clone());
         let (turn, wanted, files) = (self.starts.clone(), self.still_wanted(id), self.files.clone());
         let (assignment, leases, pulls) = (self.assignment.clone(), self.leases.clone(), self.pulls.clone());
-        let activity = Activity::new("preparing its container");
+        let (host, activity) = (self.host.clone(), Activity::new("preparing its container"));
         self.begin(id, activity.clone(), async move {
             let mut config = match config.await {
                 Ok(config) => config,
@@ -198,7 +198,7 @@ impl Tasks {
                 Ok(mounts) => config.options.mounts.extend(mounts),
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
             }
-            if let Err(why) = uploads::mount_sent(runtime.images(), &pulls, &mut config, |it| activity.set(it)).await {
+            if let Err(why) = uploads::mount_sent(&host, &pulls, &mut config, |it| activity.set(it)).await {
                 return Outcome::Started(Err(Unstarted::other(why)));
             }
             activity.set("preparing its container");
@@ -215,6 +215,10 @@ impl Tasks {
                 if let Err(why) = super::one_off::wait_for_client(&waiting, id, &wanted).await {
                     return Outcome::Started(Err(Unstarted::other(why)));
                 }
+            }
+            activity.set("merging the sent files into its volumes");
+            if let Err(why) = uploads::merge_sent(&host, &config).await {
+                return Outcome::Started(Err(Unstarted::other(why)));
             }
             activity.set("waiting for the managers to confirm its lease");
             leases.wait_for_start(id, &wanted).await;

@@ -257,6 +257,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.volumes.bind.recursive", Text, Done),
     key("services.*.volumes.bind.selinux", Text, Ignored("Shoal sets no SELinux labels")),
     key("services.*.volumes.bind.x-shoal-data", Text, Done),
+    key("services.*.volumes.bind.x-shoal-send", Text, Done),
     key("services.*.volumes.consistency", Text, Silent("only old versions of Docker Desktop had it")),
     key("services.*.volumes.image", Any, Refused("copy the files into a volume, or into the service's image")),
     key("services.*.volumes.read_only", Text, Done),

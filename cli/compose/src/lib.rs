@@ -85,6 +85,8 @@ pub struct Surroundings {
     pub profiles: Vec<String>,
     /// The keys of services that are active whatever their profiles are.
     pub services: Vec<String>,
+    /// If there are any, only these services and those that they need are checked. Of the others, only the mounts are read.
+    pub checked: Vec<String>,
     pub dialect: Dialect,
 }
 
@@ -165,6 +167,7 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         return Err(loader.report.finish());
     }
     let inactive = normal::activate(&mut tree, around, &mut loader);
+    up::outline_unchecked(tree.slot("services").keys(), &around.checked);
     let earlier_words = match around.dialect {
         Dialect::Swarm => BTreeMap::new(),
         Dialect::Up { .. } => up::translate(&mut tree, around, &mut loader),

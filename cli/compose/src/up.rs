@@ -105,6 +105,26 @@ pub(crate) fn translate(
     earlier_words
 }
 
+/// See [`Surroundings::checked`]. The mounts of the other services still decide which volume a path of the project becomes.
+pub(crate) fn outline_unchecked(services: &mut Map, checked: &[String]) {
+    if checked.is_empty() {
+        return;
+    }
+    depend_on_links(services);
+    let (mut needed, mut open) = (BTreeSet::new(), checked.to_vec());
+    while let Some(key) = open.pop() {
+        let Some(service) = services.get(&key).filter(|_| needed.insert(key.clone())) else { continue };
+        open.extend(service.get("depends_on").and_then(Node::as_map).into_iter().flat_map(Map::keys).cloned());
+    }
+    for (_, service) in services.iter_mut().filter(|(key, _)| !needed.contains(*key)) {
+        service.keys().retain(|key, _| matches!(key.as_str(), "volumes" | "networks" | "profiles"));
+        if let Some(mounts) = service.keys().get_mut("volumes") {
+            mounts.items().retain(|it| matches!(it.get("type").and_then(Node::as_text), Some("bind" | "volume")));
+        }
+        *service.slot("image") = Node::text("unchecked", &service.at.clone());
+    }
+}
+
 /// A link is a dependency too. One that would close a circle stays only a name, because earlier releases deployed such files.
 fn depend_on_links(services: &mut Map) {
     let links = Vec::from_iter(services.iter().filter_map(|(key, it)| Some((key.clone(), it.get("links")?.clone()))));

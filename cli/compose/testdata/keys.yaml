@@ -136,7 +136,7 @@ services:
         source: ./src
         target: /src
         consistency: cached
-        bind: {create_host_path: true, propagation: rslave, recursive: disabled, selinux: z, x-shoal-data: shared}
+        bind: {create_host_path: true, propagation: rslave, recursive: disabled, selinux: z, x-shoal-data: shared, x-shoal-send: all}
       - {type: tmpfs, target: /tmp, tmpfs: {size: 10m, mode: 01777, x-shoal-exec: true, x-shoal-uid: 7, x-shoal-gid: 7}}
       - {type: volume, target: /image, image: {subpath: a}}
     volumes_from: [db]

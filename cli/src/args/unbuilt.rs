@@ -110,11 +110,36 @@ const VOLUME_FLAGS: &[(&str, &str)] = &[
     ("--type", CSI),
 ];
 
+const NO_LOGS: &str = "up shows no logs: follow them with 'shoal compose logs -f'";
+const NO_ABORT: &str =
+    "up does not wait for containers to end: 'shoal compose run SERVICE' runs one, and exits with its status";
+const NO_WATCH: &str = "up watches no files: run 'shoal up' after an edit";
+const STOP_TIME: &str = "the time in which a container has to stop is the service's `stop_grace_period`";
+
+const UP_FLAGS: &[(&str, &str)] = &[
+    ("--abort-on-container-exit", NO_ABORT),
+    ("--abort-on-container-failure", NO_ABORT),
+    ("--attach", NO_LOGS),
+    ("--attach-dependencies", NO_LOGS),
+    ("--exit-code-from", NO_ABORT),
+    (
+        "--no-build",
+        "up always builds, and a cached build changes nothing: to deploy a finished image, leave out `build`",
+    ),
+    ("--no-recreate", "'shoal compose start' starts what is stopped, and applies no change of the file"),
+    ("--no-start", "up starts what it deploys: use --scale SERVICE=0, or --dry-run to see what would change"),
+    ("-t", STOP_TIME),
+    ("--watch", NO_WATCH),
+    ("-w", NO_WATCH),
+];
+
 /// Unsupported flags whose advice depends on the command, keyed by the command's first word.
 const FLAGS_OF: &[(&str, &[(&str, &str)])] = &[
     ("run", RUN_FLAGS),
     ("create", RUN_FLAGS),
     ("volume", VOLUME_FLAGS),
+    ("up", UP_FLAGS),
+    ("compose", UP_FLAGS),
     ("context", &[("--docker", "give the endpoints as arguments: shoal context create NAME ssh://HOST")]),
     ("rm", &[("--link", "remove the container that has the link")]),
     ("secret", &[("--driver", "plugins for secrets are not supported: give the content")]),
@@ -176,6 +201,12 @@ fn flags(verb: &str) -> Vec<(&'static str, &'static str)> {
 
 /// Returns the word that clap has rejected and an explanation, if Docker knows that word.
 pub(crate) fn sentence(e: &clap::Error, verb: Option<&str>) -> Option<String> {
+    let text = |kind| if let Some(ContextValue::String(text)) = e.get(kind) { text.as_str() } else { "" };
+    let has_seconds = text(ContextKind::InvalidArg).starts_with("--timeout")
+        && text(ContextKind::InvalidValue).parse::<u32>().is_ok();
+    if has_seconds && matches!(verb, Some("up" | "compose")) {
+        return Some(format!("--timeout: here it limits the wait, and needs a unit, as in 5m; {STOP_TIME}"));
+    }
     let (kind, table) = match e.kind() {
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, flags(verb.unwrap_or_default())),
         ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, VERBS.to_vec()),

@@ -2,6 +2,7 @@
 
 mod compose;
 mod converge;
+mod copies;
 mod data;
 mod deploy;
 mod files;
@@ -9,6 +10,7 @@ mod find;
 mod history;
 mod plan;
 mod quota;
+mod recorded;
 mod remove;
 mod request;
 mod up;

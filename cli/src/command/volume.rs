@@ -3,6 +3,7 @@
 pub(super) mod claims;
 pub(super) mod moving;
 mod transfer;
+mod versions;
 
 use futures::future::join_all;
 use shoal_client::{
@@ -59,6 +60,7 @@ pub(super) async fn run(client: &Client, verb: &Volume) -> Result<(), Failure> {
         Volume::Import(i) => transfer::import(client, node(client, &i.on).await?, i).await,
         Volume::Move(m) => moving::run(client, m).await,
         Volume::Claims(c) => claims::ls(client, c).await,
+        Volume::Versions(a) => versions::run(client, a).await,
         Volume::Abandon(a) => claims::abandon(client, a).await,
     }
 }

@@ -34,6 +34,7 @@ fn node() -> NodeAssignment {
         barriers: Default::default(),
         cut_off: Default::default(),
         keeps_logs: Default::default(),
+        copies: Default::default(),
         timeline: None,
         given_up: Default::default(),
         views: Views::default(),

@@ -52,6 +52,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::TaskUnknown, TASKS),
     (Code::TaskBlocked, TASKS),
     (Code::DataUnavailable, TASKS),
+    (Code::VersionsFillDisk, "shoal volume ls --node HOST"),
     (Code::SnapshotFailing, "shoal snapshot create NAME"),
     (Code::SnapshotLate, "shoal snapshot create NAME"),
     (Code::SnapshotEmpty, "shoal service inspect NAME"),

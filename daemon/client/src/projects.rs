@@ -31,6 +31,18 @@ pub async fn services(client: &Client, stack: &Name) -> Result<Vec<String>, Stat
     Ok(stacks.into_iter().flat_map(|stack| stack.services).collect())
 }
 
+/// `None` if there is no such stack.
+pub async fn stack(client: &Client, name: &str) -> Result<Option<pb::Stack>, Status> {
+    match client
+        .control()
+        .list_stacks(pb::ListStacksRequest { stacks: vec![name.to_owned()], with_releases: false })
+        .await
+    {
+        Err(status) if status.code() == Code::NotFound => Ok(None),
+        reply => Ok(reply?.into_inner().stacks.pop()),
+    }
+}
+
 /// The releases of a stack, oldest first. Below feature level 7 there are none.
 pub async fn releases(client: &Client, stack: &Name) -> Result<Vec<pb::Release>, Status> {
     let request = pb::ListStacksRequest { stacks: vec![stack.to_string()], with_releases: true };

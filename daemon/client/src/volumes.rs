@@ -3,18 +3,20 @@
 
 pub mod moving;
 
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, future::join_all, stream};
 use shoal_common::NodeId;
 use shoal_proto::pb;
 use shoal_rt::chunks;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use crate::{Client, nodes, state::ClaimExt as _};
 
 /// How long a prune or a removal waits for the managers' list of claims.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(3);
+/// A host searches a volume for 10 s at most.
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Lists the volumes with these names, or all volumes if there are no names.
 pub async fn list(client: &Client, node: Option<NodeId>, names: &[String]) -> Result<Vec<pb::HostVolume>, Status> {
@@ -64,6 +66,30 @@ pub async fn import<E: From<Status>>(
     let (message, mut host) =
         (|data| pb::VolumeChunk { data, ..Default::default() }, client.disk(node.map(|node| node.0)));
     Ok(chunks::upload(archive, |rest| host.import_volume(stream::iter([first]).chain(rest.map(message)))).await?.copy)
+}
+
+/// Whether the host of each of these claims says that its volume has no database. A host that does not answer may have one.
+pub async fn have_no_database(client: &Client, claims: &[&pb::Claim]) -> bool {
+    examine(client, claims, false).await.iter().all(|it| it.has_database == Some(false))
+}
+
+/// Whether there are claims, and the host of each says that its volume has exactly the files that were sent.
+pub async fn are_as_sent(client: &Client, claims: &[&pb::Claim]) -> bool {
+    !claims.is_empty() && examine(client, claims, true).await.iter().all(|it| it.is_as_sent)
+}
+
+async fn examine(client: &Client, claims: &[&pb::Claim], compares: bool) -> Vec<pb::ExamineVolumeReply> {
+    let each = BTreeSet::from_iter(claims.iter().map(|it| (it.node, it.volume.clone()))).into_iter().map(
+        |(node, volume)| async move {
+            let asked = timeout(
+                EXAMINE_TIMEOUT,
+                client.containers(Some(node)).examine_volume(pb::ExamineVolumeRequest { volume, compares }),
+            )
+            .await;
+            asked.ok().and_then(Result::ok).map(Response::into_inner).unwrap_or_default()
+        },
+    );
+    join_all(Vec::from_iter(each)).await
 }
 
 /// Lists the claims on one node, or on all if `node` is empty. A daemon of an earlier release has none.

@@ -58,6 +58,7 @@ impl Named {
     }
 
     fn decode(call: Call, bytes: &[u8]) -> Result<Self, Status> {
+        let seen = |name| Self::Volumes { right: Right::View, names: vec![name], has_options: false };
         fn read<M: Message + Default>(bytes: &[u8]) -> Result<M, Status> {
             M::decode(bytes).map_err(|e| Status::invalid_argument(format!("cannot decode the request: {e}")))
         }
@@ -121,6 +122,9 @@ impl Named {
                 read(bytes).map(|r: pb::CreateVolumeRequest| volume(r.name, !r.options.is_empty()))?
             }
             Call::NodeContainersRemoveVolume => volume(read::<pb::RemoveVolumeRequest>(bytes)?.name, false),
+            Call::NodeContainersMergeFiles => seen(read::<pb::MergeFilesRequest>(bytes)?.volume),
+            Call::NodeContainersExamineVolume => seen(read::<pb::ExamineVolumeRequest>(bytes)?.volume),
+            Call::NodeContainersFileVersions => Self::Opened(read::<pb::FileVersionsRequest>(bytes)?.volume),
             Call::NodeDiskExportVolume => Self::Opened(read::<pb::ExportVolumeRequest>(bytes)?.name),
             Call::NodeDiskImportVolume => Self::Opened(read::<pb::VolumeChunk>(bytes)?.name),
             _ => {

@@ -2,6 +2,7 @@
 
 use shoal_common::{
     Invalid, Name, NetworkId, NodeId,
+    copy::CopyPath,
     docker_socket::DockerSocket,
     file::{Content, FileKind},
     text::cut,
@@ -9,7 +10,7 @@ use shoal_common::{
 };
 use shoal_proto::{
     Call,
-    convert::{network_spec, service_spec},
+    convert::{network_spec, sent, service_spec},
     pb,
 };
 use shoal_rt::clock;
@@ -17,7 +18,7 @@ use shoal_state::{
     Command, FileSpec, Object, Proposal, Rejection, Reply, Stack, StackNetwork, StackService, StackSpec, State,
     state::Release,
 };
-use std::{cell::RefCell, sync::Arc};
+use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 
 use super::{
     caller::{Caller, CallerState},
@@ -137,7 +138,8 @@ pub(super) async fn list(
     let state = caller.read(manager).await?;
     let shown = |name: &Name, stack: &Stack| {
         let releases = if asked.with_releases { releases(&state, name, stack) } else { Vec::new() };
-        pb::Stack { releases, ..shown(&state, name, stack) }
+        let copies = if asked.stacks.is_empty() { Vec::new() } else { copies(&state, name) };
+        pb::Stack { releases, copies, ..shown(&state, name, stack) }
     };
     let find = |name: &String| -> Result<pb::Stack, Refusal> {
         let name: Name = name.parse()?;
@@ -170,7 +172,28 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
         secrets: files(FileKind::Secret),
         configs: files(FileKind::Config),
         releases: Vec::new(),
+        project: state
+            .standing_deploy(name, state.deploy_has_failed(name))
+            .and_then(|it| it.project.clone())
+            .map(Into::into),
+        copies: Vec::new(),
     }
+}
+
+fn copies(state: &State, stack: &Name) -> Vec<pb::StackCopy> {
+    let mounts = state.services_of_stack(stack).flat_map(|service| service.spec.mounts());
+    let row = |path: CopyPath| {
+        let files = state.copies.get(&path)?;
+        let (up, silent): (Vec<_>, Vec<_>) = state.nodes_of_copy(&path).into_iter().partition(|it| state.is_up(*it));
+        Some(pb::StackCopy {
+            path: path.to_string(),
+            upload: files.upload().clone(),
+            since: files.since.0,
+            nodes: up.into_iter().map(|node| node.0).collect(),
+            silent_hosts: silent.into_iter().map(|node| state.hostname(node)).collect(),
+        })
+    };
+    BTreeSet::from_iter(mounts.filter_map(|mount| Some(mount.copy()?.0))).into_iter().filter_map(row).collect()
 }
 
 fn releases(state: &State, name: &Name, stack: &Stack) -> Vec<pb::Release> {
@@ -249,6 +272,11 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
     let is_deployed = |name: &&String| services.iter().any(|it| it.spec.name.as_str() == *name);
     let retried = asked.retried_jobs.iter().filter(|_| state.level >= shoal_common::Level::RETRIES_FIRST_RUNS);
     let retried = retried.filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
+    let recreated = asked.recreated.iter().filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
+    let renewed = asked.renewed.iter().filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
+    let names_copies = state.level >= shoal_common::Level::NAMES_COPIES;
+    let copies = asked.copies.into_iter().filter(|_| names_copies).map(sent).collect::<Result<_, _>>()?;
+    let project = asked.project.filter(|_| names_copies).map(TryInto::try_into).transpose()?;
     Ok(StackSpec {
         networks,
         files,
@@ -257,5 +285,9 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
         is_partial,
         is_for_one_off: is_partial && asked.is_for_one_off,
         retried,
+        copies,
+        project,
+        recreated,
+        renewed,
     })
 }

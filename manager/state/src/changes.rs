@@ -140,6 +140,7 @@ impl State {
             stale.endpoints.extend(self.endpoints_of_service(key(&row)));
         }
         touched.nodes.extend(self.with_other_claims(before));
+        touched.nodes.extend(self.with_other_copies(before));
         touched.nodes.extend(self.log_hosts.with_other_services(&before.log_hosts));
         for row in before.networks.diff(&self.networks) {
             let [old, new] = sides(&row);
@@ -258,7 +259,7 @@ impl State {
     /// The nodes whose claimed volumes or orders of snapshots differ from those in `before`.
     fn with_other_claims(&self, before: &State) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
-        if before.claims.is_empty() && self.claims.is_empty() && self.snapshots.setup.is_none() {
+        if before.claims.is_empty() && self.claims.is_empty() && self.snapshots.is_unused() {
             return nodes;
         }
         let node = |claim: &Claim| claim.data.as_ref().map(|data| data.node);
@@ -284,7 +285,8 @@ impl State {
         }
         nodes.extend(before.volumes.diff(&self.volumes).map(|row| key(&row)));
         nodes.extend(before.instances.diff(&self.instances).map(|row| key(&row)));
-        let assigned = |state: &State, node| (state.claimed_on(node), state.snapshot_assignment(node));
+        let assigned =
+            |state: &State, node| (state.claimed_on(node), state.snapshot_assignment(node), state.copies_on(node));
         nodes.retain(|node| assigned(before, *node) != assigned(self, *node));
         nodes
     }

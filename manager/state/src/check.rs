@@ -46,6 +46,9 @@ pub fn violations(state: &State) -> Vec<String> {
     for network in state.policies.keys().filter(|network| !state.networks.contains_key(network)) {
         found.push(format!("{network} has a policy, and does not exist"));
     }
+    for path in state.copies.keys().filter(|path| state.users_of_copy(path).next().is_none()) {
+        found.push(format!("{path} has files, and no service mounts it"));
+    }
     for (digest, key) in state.keys.iter().filter(|(_, key)| !state.users.contains_key(&key.user)) {
         found.push(format!("key {digest} belongs to {}, which does not exist", key.user));
     }

@@ -294,12 +294,25 @@ fn of_container(spec: &RunSpec) -> Level {
 }
 
 fn of_stack(spec: &StackSpec) -> Level {
-    let StackSpec { networks, services, policies, is_partial, is_for_one_off, retried, files: _ } = spec;
+    let StackSpec {
+        networks,
+        services,
+        policies,
+        is_partial,
+        is_for_one_off,
+        retried,
+        copies,
+        project,
+        recreated,
+        renewed,
+        files: _,
+    } = spec;
     let own = Level::highest([
         (true, Level::HAS_GUESTS),
         (!policies.is_empty(), Level::HAS_POLICIES),
         (*is_partial || *is_for_one_off, Level::LISTS_RELEASES),
         (!retried.is_empty(), Level::RETRIES_FIRST_RUNS),
+        (!copies.is_empty() || project.is_some() || !recreated.is_empty() || !renewed.is_empty(), Level::NAMES_COPIES),
     ]);
     let of_member = |StackService { spec, networks, fixed, after: _ }: &StackService| {
         let own = of_service(spec).max(Level::highest([(!fixed.is_empty(), Level::KEEPS_ADDRESSES)]));

@@ -4,6 +4,7 @@ mod claim;
 mod cluster;
 mod constraint;
 mod container;
+pub(crate) mod copy;
 mod deploy;
 pub(crate) mod derived;
 mod directory;
@@ -47,6 +48,7 @@ use shoal_common::{
     Level, LogIndex, MacAddr, Name, NetworkId, NodeId, Reference, ServiceId, TaskId, Timestamp, UserId, Vni,
     WorkloadId,
     assignment::GuestAssignment,
+    copy::CopyPath,
     data::{SlotName, VolumeInstances},
     directory::HostPaths,
     file::{FileKind, FileName},
@@ -72,6 +74,7 @@ use crate::{
 pub use claim::{Claim, ClaimKey, Data, MoveLease};
 pub use cluster::{Cluster, KeyTurn, Rotation};
 pub use container::Container;
+pub use copy::CopiedFiles;
 pub use deploy::{Deploy, Deploys, Release};
 use derived::{Boundary, Changes, LazyVisible};
 pub use file::{File, FileVersion};
@@ -130,6 +133,9 @@ pub struct State {
     pub instances: Table<NodeId, Arc<VolumeInstances>>,
     #[serde(default, skip_serializing_if = "Rows::is_empty")]
     pub claims: Rows<Claim>,
+    /// A copy gets its row with its first deploy at level 8.
+    #[serde(rename = "copied_files", default, skip_serializing_if = "Table::is_empty")]
+    pub copies: Table<CopyPath, Arc<CopiedFiles>>,
     /// The last id that was given out, over all kinds.
     pub(crate) last_id: u64,
     /// Where the next VNI, IPv4 subnet and IPv6 subnet are searched from.

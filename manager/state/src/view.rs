@@ -178,6 +178,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             timeline: cluster.timelines.last(),
             cut_off: visible.cut_off.iter().copied().collect(),
             keeps_logs: state.log_hosts.services_on(node),
+            copies: state.copies_on(node),
             views: cluster.views.clone(),
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),

@@ -160,6 +160,9 @@ async fn every_call_to_a_host_reaches_only_the_containers_and_volumes_of_granted
             NodeContainersListVolumes: ListVolumesRequest { volumes: vec![name()] },
             NodeContainersCreateVolume: CreateVolumeRequest { name: name() },
             NodeContainersRemoveVolume: RemoveVolumeRequest { name: name() },
+            NodeContainersMergeFiles: MergeFilesRequest { volume: name() },
+            NodeContainersExamineVolume: ExamineVolumeRequest { volume: name() },
+            NodeContainersFileVersions: FileVersionsRequest { volume: name() },
             NodeDiskExportVolume: ExportVolumeRequest { name: name() },
             NodeDiskImportVolume: VolumeChunk { name: name() },
         ];

@@ -8,6 +8,7 @@
 
 mod assignment;
 mod container;
+mod copy;
 mod endpoints;
 mod field;
 mod file;
@@ -41,6 +42,7 @@ mod volume;
 mod writable;
 
 pub use assignment::{digest, managers};
+pub use copy::{sent, sent_message};
 pub use endpoints::network_endpoints;
 pub use field::{enumerated, enumerated_unless_unspecified};
 pub use guest::guest_spec;

@@ -8,13 +8,13 @@ const USUAL: &str = "x-usual: &usual {image: page, pull_policy: never, stop_grac
                      deploy: {update_config: {monitor: 0s}, placement: {constraints: [node.role==worker]}}}";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Project<'l> {
+pub(super) struct Project<'l> {
     lab: &'l Lab,
     dir: PathBuf,
 }
 
 impl<'l> Project<'l> {
-    fn new(lab: &'l Lab, file: &str) -> anyhow::Result<Self> {
+    pub(super) fn new(lab: &'l Lab, file: &str) -> anyhow::Result<Self> {
         lab.import("page")?;
         let dir = lab.dir("m1")?.join("shop");
         fs::create_dir_all(&dir)?;
@@ -22,11 +22,11 @@ impl<'l> Project<'l> {
         Ok(Self { lab, dir })
     }
 
-    fn run(&self, line: &str) -> anyhow::Result<Output> {
+    pub(super) fn run(&self, line: &str) -> anyhow::Result<Output> {
         self.lab.exec("m1", ["sh", "-ec", &format!("cd '{}'; {line}", self.dir.display())])
     }
 
-    fn says(&self, line: &str, expected: &str) -> anyhow::Result<()> {
+    pub(super) fn says(&self, line: &str, expected: &str) -> anyhow::Result<()> {
         let said = Vec::from_iter(self.run(line)?.success()?.split_whitespace().map(str::to_owned)).join(" ");
         ensure!(said == expected, "{line}: {said}");
         Ok(())

@@ -41,6 +41,7 @@ mod paths;
 mod pods;
 mod policy;
 mod preparation;
+mod project_files;
 mod purge;
 mod random;
 mod reboot;

@@ -47,6 +47,7 @@ pub(super) fn host() -> Assignment {
         barriers: Default::default(),
         cut_off: Default::default(),
         keeps_logs: Default::default(),
+        copies: Default::default(),
         timeline: None,
         given_up: Default::default(),
         views: Default::default(),

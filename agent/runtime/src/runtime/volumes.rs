@@ -212,17 +212,6 @@ impl Runtime {
         }
     }
 
-    /// Where the container's writable copies of sent files differ from its uploads. This reads files.
-    pub fn file_warnings(&self, id: &str) -> Vec<String> {
-        let Ok(record) = self.record(id) else { return Vec::new() };
-        let warning = |mount: &Mount| {
-            let MountSource::Volume(name) = &mount.source else { return None };
-            let (subpath, files) = (Path::new(&mount.volume.subpath), record.options.sent_files.get(&mount.target)?);
-            volumes::sent::warning(&self.volume_path(name), subpath, files, &mount.target)
-        };
-        record.options.mounts.iter().filter_map(warning).collect()
-    }
-
     /// The containers that run with this volume.
     pub fn running_with(&self, volume: &str) -> Vec<String> {
         users(&self.containers(), volume, |entry| !matches!(entry.state, ContainerState::Exited(_)))

@@ -110,8 +110,9 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
             create_part(record, dir, &volumes_dir.join(name), mount).map_err(os("create a directory in a volume"))?;
         }
         if let Some(files) = sent_files {
-            sent::merge(&volumes_dir.join(name), Path::new(part), files)
-                .map_err(os("copy sent files into a volume"))?;
+            let instance = volumes::about(volumes_dir, name).ok().and_then(|about| about.copy);
+            let copied = sent::Copied { path: &volumes_dir.join(name), instance };
+            copied.prepare(Path::new(part), files).map_err(os("copy sent files into a volume"))?;
         }
     }
     let own = dir.volumes();

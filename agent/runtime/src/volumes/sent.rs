@@ -1,157 +1,151 @@
 //! Merges sent files into a volume, for mounts with the label [`shoal_common::setting::SENT_FILES`].
 //!
-//! A record in the volume has what was last sent to each path. A file that still has that content follows the upload. Any other is a
-//! container's, and stays. The record lies beside the mounted directory, so it travels with snapshots and moves.
+//! [`rule`] decides about each path, and [`update`] carries that out. A record in the volume has what was last sent to each path, and
+//! [`aside`] what has been displaced. Both lie beside the mounted directory, so they travel with snapshots and moves.
 
+pub(crate) mod aside;
+pub(crate) mod databases;
+mod legacy;
+mod record;
+mod rule;
 mod tree;
+mod update;
 
-use data_encoding::HEXLOWER;
-use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ffi::OsString,
-    io,
-    os::unix::ffi::{OsStrExt as _, OsStringExt as _},
-    path::{Path, PathBuf},
-};
+use shoal_common::{copy::Merge, data::VolumeInstanceId};
+use std::{io, ops::ControlFlow, path::Path};
 
 use crate::SentFiles;
-use tree::{Content, Tree};
+pub use record::Listed;
+use record::{Directory, Name, Record, Summary};
+use tree::{Tree, Upload};
 
-/// How many services the record remembers for one directory. One that it has forgotten merges its upload again.
-const SERVICES_MAX: usize = 256;
-/// How many paths a warning names.
-const NAMED_MAX: usize = 5;
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct Record {
-    files: BTreeMap<Name, Content>,
-    /// By the subpaths of mounts.
-    directories: BTreeMap<PathBuf, Directory>,
+/// Whether a merge would do anything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Due {
+    No,
+    /// It has been done, but has withheld changes. Their causes may have gone since.
+    Retry,
+    Yes,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Directory {
-    /// The upload that was merged last.
-    upload: String,
-    /// The upload that each service has merged. A restart of a service that is behind must not take the others' files back.
-    services: BTreeMap<String, String>,
-    /// The paths at which both a container and the upload have something new.
-    conflicts: BTreeSet<Name>,
-    /// Whether the files have gone to the user who owns the directory.
-    is_handed_over: bool,
+/// Where a directory differs from what its user has sent. The paths are relative to it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MergeReport {
+    /// The change is withheld, because a task has written there.
+    pub edited: Listed,
+    /// The change is withheld, because the volume has a database there.
+    pub databases: Listed,
+    /// The upload no longer has them, and they stay.
+    pub kept: Listed,
+    pub set_aside: Listed,
 }
 
-/// A path in the volume. It need not be UTF-8.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-struct Name(PathBuf);
+/// A volume with a writable copy.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Copied<'a> {
+    pub(crate) path: &'a Path,
+    pub(crate) instance: Option<VolumeInstanceId>,
+}
 
-impl TryFrom<String> for Name {
-    type Error = data_encoding::DecodeError;
-
-    fn try_from(hex: String) -> Result<Self, Self::Error> {
-        HEXLOWER.decode(hex.as_bytes()).map(|bytes| Self(OsString::from_vec(bytes).into()))
+impl Copied<'_> {
+    pub(crate) fn due(self, merge: &Merge) -> io::Result<Due> {
+        let Summary { directories } = Tree::open(self.path)?.read_record()?;
+        Ok(directories.get(&merge.subpath).map_or(Due::Yes, |it| it.due(merge, self.instance)))
     }
-}
 
-impl From<Name> for String {
-    fn from(name: Name) -> Self {
-        HEXLOWER.encode(name.0.as_os_str().as_bytes())
-    }
-}
-
-/// Brings the directory `subpath` of the volume to the state of the upload, as far as no container has changed it.
-pub(crate) fn merge(volume: &Path, subpath: &Path, sent: &SentFiles) -> io::Result<()> {
-    let tree = Tree::open(volume)?;
-    tree.lock()?;
-    let mut record: Record = tree.read_record()?;
-    let before = record.directories.get(subpath).cloned().unwrap_or_default();
-    let mut directory = before.clone();
-    let is_behind = sent.service.as_ref().is_some_and(|service| before.services.get(service) == Some(&sent.upload));
-    let is_due = if before.upload == sent.upload { !before.conflicts.is_empty() } else { !is_behind };
-    if is_due {
-        directory.conflicts = update(&tree, &mut record.files, subpath, &sent.path)?;
-        directory.upload.clone_from(&sent.upload);
-        // The files of a one-off are no release, so the next start of any service brings its own back.
-        if sent.service.is_none() || directory.services.len() >= SERVICES_MAX {
-            directory.services.clear();
+    /// Merges the upload at `from`. Does nothing and returns false unless that `is_current` once no other merge runs.
+    pub(crate) fn merge(self, merge: &Merge, from: &Path, is_current: &dyn Fn() -> bool) -> io::Result<bool> {
+        let (upload, tree) = (Upload::list(from)?, Tree::open(self.path)?);
+        tree.lock()?;
+        if !is_current() {
+            return Ok(false);
         }
+        let mut record: Record = tree.read_record()?;
+        if record.directories.get(&merge.subpath).is_none_or(|it| it.due(merge, self.instance) != Due::No) {
+            update::run(&tree, &mut record, merge, &upload, self.instance)?;
+        }
+        Ok(true)
     }
-    directory.services.extend(sent.service.clone().map(|service| (service, sent.upload.clone())));
-    if !directory.is_handed_over {
+
+    /// Prepares the directory `subpath` for a container. If the log names its files, the daemon has merged them, unless the volume
+    /// is new.
+    pub(crate) fn prepare(self, subpath: &Path, sent: &SentFiles) -> io::Result<()> {
+        let tree = Tree::open(self.path)?;
+        tree.lock()?;
+        let mut record: Record = tree.read_record()?;
+        let is_filled = record.directories.iter().any(|(path, it)| subpath.starts_with(path) && !it.upload.is_empty());
+        match &sent.merge {
+            Some(_) if is_filled => {}
+            Some(merge) => update::run(&tree, &mut record, merge, &Upload::list(&sent.path)?, self.instance)?,
+            None => legacy::merge(&tree, &mut record, subpath, sent, self.instance)?,
+        }
         let paths = record.files.keys().map(|name| name.0.as_path()).filter(|path| path.starts_with(subpath));
-        directory.is_handed_over = tree.hand_over(subpath, paths)?;
-    }
-    if is_due || directory != before {
-        record.directories.insert(subpath.to_owned(), directory);
-        tree.write_record(&record)?;
-    }
-    Ok(())
-}
-
-/// Returns the conflicts. Their paths keep their old entries in `known`, so the next merge looks at them again.
-fn update(
-    tree: &Tree,
-    known: &mut BTreeMap<Name, Content>,
-    subpath: &Path,
-    upload: &Path,
-) -> io::Result<BTreeSet<Name>> {
-    let wanted = BTreeMap::from_iter(tree::list(upload)?.into_iter().map(|(path, it)| (Name(subpath.join(path)), it)));
-    let is_gone = |(name, was): &(&Name, &Content)| {
-        name.0.starts_with(subpath) && name.0 != subpath && wanted.get(*name).is_none_or(|now| !now.is_of_kind(was))
-    };
-    let gone = Vec::from_iter(known.iter().filter(is_gone).map(|(name, was)| (name.clone(), was.clone())));
-    let changed = Vec::from_iter(wanted.iter().filter(|(name, now)| known.get(*name) != Some(*now)));
-    let sources =
-        changed.iter().map(|(name, now)| (upload.join(name.0.strip_prefix(subpath).unwrap_or(&name.0)), *now));
-    let staged = tree.stage(&Vec::from_iter(sources))?;
-
-    let mut emptied = BTreeSet::new();
-    for (name, was) in gone.iter().rev() {
-        // Only one checkout may have an empty directory, which another container has mounted.
-        let may_go = *was != Content::Directory || emptied.contains(name.0.as_path()) || wanted.contains_key(name);
-        if may_go && tree.has(&name.0, was)? && tree.remove(&name.0, was)? {
-            emptied.extend(name.0.parent());
+        if !record.directories.get(subpath).is_some_and(|it| it.is_handed_over) && tree.hand_over(subpath, paths)? {
+            record.directories.entry(subpath.to_owned()).or_default().is_handed_over = true;
+            tree.write_record(&record)?;
         }
-        known.remove(name);
+        Ok(())
     }
-    let mut conflicts = BTreeSet::new();
-    for (number, (name, now)) in changed.into_iter().enumerate() {
-        let was = known.get(name);
-        let is_free = tree.is_missing(&name.0)? || was.map_or(Ok(false), |was| tree.has(&name.0, was))?;
-        let is_done = if is_free { tree.put(&name.0, now, was, (&staged, number))? } else { tree.has(&name.0, now)? };
-        if is_done {
-            known.insert(name.clone(), now.clone());
-        } else {
-            conflicts.insert(name.clone());
-        }
-    }
-    Ok(conflicts)
-}
 
-/// Says where the directory that a container has at `target` differs from its upload in a way that its user does not expect.
-pub(crate) fn warning(volume: &Path, subpath: &Path, sent: &SentFiles, target: &Path) -> Option<String> {
-    let record: Record = Tree::open(volume).and_then(|tree| tree.read_record()).ok()?;
-    let directory = record.directories.get(subpath)?;
-    if directory.upload != sent.upload {
-        return Some(format!(
-            "{} has the files that another service or a one-off command has brought; a restart of the project brings yours",
-            target.display()
-        ));
+    /// What was kept or set aside is reported once.
+    pub(crate) fn report(self, subpath: &Path) -> io::Result<MergeReport> {
+        let tree = Tree::open(self.path)?;
+        tree.lock()?;
+        let Summary { mut directories } = tree.read_record()?;
+        let Directory { conflicts, databases, kept, set_aside, .. } = directories.remove(subpath).unwrap_or_default();
+        let kept = Listed::of(subpath, kept.iter());
+        if kept.count + set_aside.count > 0 {
+            let mut record: Record = tree.read_record()?;
+            let directory = record.directories.entry(subpath.to_owned()).or_default();
+            (directory.kept, directory.set_aside) = Default::default();
+            // On a full disk, they are reported again.
+            let _ = tree.write_record(&record);
+        }
+        let edited = Listed::of(subpath, conflicts.difference(&databases));
+        Ok(MergeReport { edited, databases: Listed::of(subpath, databases.iter()), kept, set_aside })
     }
-    let shown = |name: &Name| format!("{:?}", target.join(name.0.strip_prefix(subpath).unwrap_or(&name.0)));
-    let named = Vec::from_iter(directory.conflicts.iter().take(NAMED_MAX).map(shown));
-    let more = match directory.conflicts.len() - named.len() {
-        0 => String::new(),
-        count => format!(" and {count} more"),
-    };
-    (!named.is_empty()).then(|| {
-        format!(
-            "a task has written {}{more}, so your version has not arrived; to get it, remove the task's and restart",
-            named.join(", ")
-        )
-    })
+
+    /// Whether the volume has the files of its uploads, and no others. Directories do not count.
+    pub(crate) fn is_as_sent(self) -> io::Result<bool> {
+        let tree = Tree::open(self.path)?;
+        tree.lock()?;
+        let record: Record = tree.read_record()?;
+        let is_settled = |it: &Directory| it.conflicts.is_empty();
+        if record.files.is_empty() || !record.pending.is_empty() || !record.directories.values().all(is_settled) {
+            return Ok(false);
+        }
+        let has_others = tree.walk(Path::new(shoal_common::upload::SENT_ENTRY), &mut |path, _| {
+            let name = Name(path.to_owned());
+            let is_sent = record.files.contains_key(&name) && !record.marks.get(&name).is_some_and(|it| it.is_kept);
+            Ok(if is_sent { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+        if has_others.is_break() {
+            return Ok(false);
+        }
+        record.files.iter().try_fold(true, |is_same, (name, content)| Ok(is_same && tree.has(&name.0, content)?))
+    }
+
+    /// Says where the directory that a container has at `target` differs from its upload, for clients that do not ask for a
+    /// [`MergeReport`].
+    pub(crate) fn warning(self, subpath: &Path, sent: &SentFiles, target: &Path) -> Option<String> {
+        let Summary { directories } = Tree::open(self.path).and_then(|tree| tree.read_record()).ok()?;
+        let directory = directories.get(subpath)?;
+        if let Some(warning) = legacy::warning(directory, sent, target) {
+            return Some(warning);
+        }
+        let Listed { first, count } = Listed::of(subpath, directory.conflicts.iter());
+        let named = Vec::from_iter(first.iter().map(|path| format!("{:?}", target.join(path))));
+        let more = match count - named.len() as u64 {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        (count > 0).then(|| {
+            format!(
+                "a task has written {}{more}, so your version has not arrived; to get it, remove the task's and restart",
+                named.join(", ")
+            )
+        })
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The `NodeContainers` service of a host: exec, attach, logs, signals and statistics of its containers.
 
+mod copies;
 mod describe;
 mod port;
 mod process;
@@ -254,6 +255,30 @@ impl node_containers_server::NodeContainers for Sessions {
         let pb::RemoveVolumeRequest { name, is_moved } = request.into_inner();
         volumes::remove(&self.host, &name, is_moved).await.map_err(refused)?;
         Ok(Response::new(pb::RemoveVolumeReply {}))
+    }
+
+    async fn merge_files(
+        &self,
+        request: Request<pb::MergeFilesRequest>,
+    ) -> Result<Response<pb::MergeFilesReply>, Status> {
+        self.check(&request)?;
+        copies::merge(&self.host, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn examine_volume(
+        &self,
+        request: Request<pb::ExamineVolumeRequest>,
+    ) -> Result<Response<pb::ExamineVolumeReply>, Status> {
+        self.check(&request)?;
+        copies::examine(&self.host, request.into_inner()).await.map(Response::new).map_err(refused)
+    }
+
+    async fn file_versions(
+        &self,
+        request: Request<pb::FileVersionsRequest>,
+    ) -> Result<Response<pb::FileVersionsReply>, Status> {
+        self.check(&request)?;
+        copies::versions(&self.host, request.into_inner()).await.map(Response::new).map_err(refused)
     }
 
     async fn inspect_image(

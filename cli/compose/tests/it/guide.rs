@@ -11,7 +11,7 @@ const OF_A_SERVICE: &str = "services.*.";
 const EXTENSION: &str = "x-shoal-";
 
 /// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
-const EXTENSIONS: [(&str, &str); 21] = [
+const EXTENSIONS: [(&str, &str); 22] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
     ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
@@ -29,6 +29,7 @@ const EXTENSIONS: [(&str, &str); 21] = [
     ("resolve-early", "[whether tasks have names before they are healthy](../services.md#clustered-applications)"),
     ("routes", "[the names under which every host serves it over HTTPS](../routes.md)"),
     ("schedule", "[when a job runs](../services.md#scheduled-jobs-cron)"),
+    ("send", "[which files of a relative path `up` sends](../up.md#writable-directories): `all` or `none`"),
     ("snapshots", "[snapshots of its volumes](../snapshots.md#take-snapshots)"),
     ("snapshots.before", "a command that runs in the task before each snapshot"),
     ("snapshots.every", "the time between two snapshots"),

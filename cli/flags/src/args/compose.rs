@@ -31,11 +31,11 @@ pub enum Verb {
     Run(Run),
     /// Copy files between a service and this machine
     Cp(Cp),
-    /// Give services new tasks, as an update would
+    /// Give services new tasks, as an update would; send the mounted files, secrets and configs that you have edited
     Restart(Services),
     /// End the tasks of services until 'start' or 'up'
     Stop(Services),
-    /// Start services that 'stop' has ended
+    /// Start services that 'stop' has ended; send the mounted files, secrets and configs that you have edited
     Start(Services),
     /// Show the merged file, as 'up' reads it
     Config(Config),

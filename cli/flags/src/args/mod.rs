@@ -3,6 +3,7 @@
 pub mod address;
 pub mod cluster;
 pub mod compose;
+pub mod compose_up;
 pub mod container;
 pub mod context;
 pub mod diagnosis;

@@ -249,6 +249,8 @@ pub struct Up {
     #[arg(long = "wait", hide = true)]
     pub waits: bool,
     #[command(flatten)]
+    pub of_compose: super::compose_up::UpFlags,
+    #[command(flatten)]
     pub wait: service::Wait,
     /// Deploy only these services of the file, and those that they depend on
     #[arg(value_name = "SERVICE")]

@@ -29,6 +29,8 @@ pub enum Volume {
     Claims(Claims),
     /// Let a task start without its data; deletes nothing
     Abandon(Abandon),
+    /// List, restore or delete the files that 'up' has replaced or removed in a writable directory, and set aside
+    Versions(Versions),
 }
 
 #[derive(Debug, Args)]
@@ -149,4 +151,27 @@ pub struct Abandon {
     pub task: String,
     /// A volume, or the path of a directory (default: all its data)
     pub volume: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Versions {
+    /// Put a version back, and set aside what is there; a directory stands for all below it, and without NUMBER the newest counts
+    #[arg(long, value_name = "PATH[@NUMBER]", group = "what")]
+    pub restore: Option<String>,
+    /// Delete a version for good; a directory stands for all below it, and without NUMBER all versions go
+    #[arg(long, value_name = "PATH[@NUMBER]", group = "what")]
+    pub delete: Option<String>,
+    /// Delete all versions in the volume for good
+    #[arg(long, group = "what")]
+    pub delete_all: bool,
+    /// The volume's host (default: the one on which a task has used it, or else this one)
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<String>,
+    #[command(flatten)]
+    pub listing: Listing,
+    /// A volume such as shop_copy-app
+    pub volume: String,
+    /// List only the versions of this file, or those below this directory
+    #[arg(group = "what")]
+    pub path: Option<String>,
 }

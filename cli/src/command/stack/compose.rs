@@ -61,7 +61,9 @@ pub(in crate::command) async fn run(
 }
 
 fn config(flags: &stack::Project, a: &Config) -> Result<(), Failure> {
-    let (loaded, _, draft) = find::project(flags)?.project()?;
+    let files = find::project(flags)?;
+    find::override_note(flags, &files).into_iter().for_each(out::note);
+    let (loaded, _, draft) = files.project(&mut |note| out::note(note.to_string()))?;
     match a {
         _ if !draft.wrong.is_empty() => Err(failed(draft.wrong)),
         Config { quiet: true, .. } => Ok(()),

@@ -32,11 +32,19 @@ pub(super) struct Accepted {
     patient: BTreeSet<String>,
 }
 
-/// Says what has changed, and waits until all services of the deploy run, also those that have not changed.
-pub(super) async fn converge(client: &Client, stack: &str, reply: pb::StackReply, wait: &Wait) -> Result<(), Failure> {
+/// Says what has changed, and waits until all services of the deploy run, also those that have not changed. Returns the
+/// specs of those that it has waited for.
+pub(super) async fn converge(
+    client: &Client,
+    stack: &str,
+    reply: pb::StackReply,
+    wait: &Wait,
+) -> Result<Vec<pb::ServiceSpec>, Failure> {
     let accepted = Accepted::announce(client, reply).await?;
     let (_, failures) = accepted.wait(client, [wait; 2], Remedy::OfStack(stack), &|_, _| false).await;
-    report_all(failures.into_iter().map(|(_, it)| it.failure).collect())
+    report_all(failures.into_iter().map(|(_, it)| it.failure).collect())?;
+    let specs = accepted.services.iter().filter_map(|(_, service)| service.spec.as_ref()).filter(|_| !wait.detach);
+    Ok(Vec::from_iter(specs.cloned()))
 }
 
 impl Accepted {

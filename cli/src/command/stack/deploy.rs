@@ -128,5 +128,5 @@ pub(super) async fn send(client: &Client, request: pb::DeployStackRequest) -> Re
 
 pub(super) async fn carry_out(client: &Client, request: pb::DeployStackRequest, wait: &Wait) -> Result<(), Failure> {
     let stack = request.name.clone();
-    converge(client, &stack, send(client, request).await?, wait).await
+    converge(client, &stack, send(client, request).await?, wait).await.map(drop)
 }

@@ -66,8 +66,15 @@ impl StackFiles {
             given => given.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
         };
         let (directory, profiles) = (directory.to_string_lossy().into_owned(), files.profile.clone());
-        let around =
-            Surroundings { directory, environment: environment(), env_files, profiles, services: Vec::new(), dialect };
+        let around = Surroundings {
+            directory,
+            environment: environment(),
+            env_files,
+            profiles,
+            services: Vec::new(),
+            checked: Vec::new(),
+            dialect,
+        };
         Ok(Self { sources, around, is_strict: files.strict })
     }
 
@@ -103,6 +110,16 @@ impl StackFiles {
         self.around.services.extend_from_slice(keys);
     }
 
+    /// See [`Surroundings::checked`].
+    pub(super) fn check_only(&mut self, keys: &[String]) {
+        self.around.checked.extend_from_slice(keys);
+    }
+
+    /// The paths of the Compose files.
+    pub(super) fn names(&self) -> Vec<PathBuf> {
+        self.sources.iter().map(|source| PathBuf::from(&source.name)).collect()
+    }
+
     /// Loads a project that has its own name, and prints no note.
     pub(super) fn named(&self) -> Result<(Loaded, Stack), Failure> {
         let loaded = shoal_compose::load(&self.sources, &self.around, &read).map_err(failed)?;
@@ -115,13 +132,13 @@ impl StackFiles {
 
     /// As in Compose, secrets and configs that no service has are left out. The draft may have refusals, which the caller shows
     /// together with its own.
-    pub(super) fn project(&self) -> Result<(Loaded, Stack, Draft), Failure> {
+    pub(super) fn project(&self, say: &mut dyn FnMut(&Diagnostic)) -> Result<(Loaded, Stack, Draft), Failure> {
         let (loaded, mut stack) = self.named()?;
         let shoal_compose::Project { services, secrets, configs, .. } = &mut stack.project;
         secrets.retain(|name, _| services.values().any(|service| service.uses_secret(name)));
         configs.retain(|name, _| services.values().any(|service| service.uses_config(name)));
         let draft = draft(&stack, &|file| file.read(&file.at, &loaded.variables, &read));
-        self.note(&[&loaded.notes[..], &stack.notes, &draft.notes].concat())?;
+        loaded.notes.iter().chain(&stack.notes).chain(&draft.notes).for_each(say);
         Ok((loaded, stack, draft))
     }
 

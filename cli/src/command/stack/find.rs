@@ -19,7 +19,7 @@ pub(super) fn project(a: &Project) -> Result<StackFiles, Failure> {
     let mut files =
         Files { compose_file: a.file.clone(), env_file: a.env_file.clone(), profile: a.profile.clone(), strict: false };
     if files.compose_file.is_empty() {
-        let here = Vec::from_iter(Some(PathBuf::from(DOT_ENV)).filter(|it| a.env_file.is_empty() && it.is_file()));
+        let here = dot_env(a);
         files.compose_file = match named(if here.is_empty() { &a.env_file } else { &here })? {
             Some(named) => {
                 // The file that has named the project's files still counts if they are in another directory.
@@ -47,12 +47,40 @@ fn nearest() -> Result<Vec<PathBuf>, Failure> {
         Failure::usage(format!("there is no {} in this directory or above it: name a file with -f", NAMES[0]))
     })?;
     let found: Vec<PathBuf> = found.iter().map(|file| file.strip_prefix(&here).unwrap_or(file).to_owned()).collect();
-    // An override often holds the settings of a developer's machine, and a file above may be another project's.
-    if found.len() > 1 || found[0].is_absolute() {
-        let shown: Vec<String> = found.iter().map(|file| file.display().to_string()).collect();
-        out::note(format!("reading {}; -f names other files", shown.join(" and ")));
+    // A file above may be another project's.
+    if found[0].is_absolute() {
+        out::note(reading(&found));
     }
     Ok(found)
+}
+
+/// A note if the defaults have added an override, which often holds the settings of a developer's machine.
+pub(super) fn override_note(a: &Project, files: &StackFiles) -> Option<String> {
+    let names = files.names();
+    (a.file.is_empty() && names.len() > 1 && names[0].is_relative() && !is_named_by_variable(a))
+        .then(|| reading(&names))
+}
+
+fn reading(files: &[PathBuf]) -> String {
+    format!(
+        "reading {}; -f names other files",
+        Vec::from_iter(files.iter().map(|it| it.display().to_string())).join(" and ")
+    )
+}
+
+/// The directory of the files that the defaults choose.
+pub(super) fn nearest_directory() -> Option<PathBuf> {
+    env::current_dir().ok()?.ancestors().find(|it| in_directory(it).is_some()).map(Path::to_owned)
+}
+
+/// Whether `COMPOSE_FILE` is set.
+pub(super) fn is_named_by_variable(a: &Project) -> bool {
+    let here = dot_env(a);
+    named(if here.is_empty() { &a.env_file } else { &here }).is_ok_and(|files| files.is_some())
+}
+
+fn dot_env(a: &Project) -> Vec<PathBuf> {
+    Vec::from_iter(Some(PathBuf::from(DOT_ENV)).filter(|it| a.env_file.is_empty() && it.is_file()))
 }
 
 fn in_directory(directory: &Path) -> Option<Vec<PathBuf>> {

@@ -11,7 +11,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use super::converge::converge;
+use super::{converge::converge, copies};
 use crate::{
     command::show,
     failure::{Exit, Failure},
@@ -74,5 +74,6 @@ pub(super) async fn roll_back(client: &Client, a: &Rollback) -> Result<(), Failu
     let request =
         pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id(), to: a.to.unwrap_or(0) };
     let reply = client.control().roll_back_stack(request).await?.into_inner();
-    converge(client, a.stack.as_str(), reply, &a.wait).await
+    let specs = converge(client, a.stack.as_str(), reply, &a.wait).await?;
+    copies::confirm(client, a.stack.as_str(), &Vec::from_iter(&specs)).await.map(|others| out::warnings(&others))
 }

@@ -67,7 +67,7 @@ fn write(root: &Path, stand_ins: &Path, is_sent: &dyn Fn(&Path) -> bool, to: imp
         (files, bytes) = (files + 1, bytes + if about.is_file() { about.len() } else { 0 });
         if files > MAX_FILES || bytes > MAX_BYTES {
             let limit = format!("it has more than the limit of {} MiB or {MAX_FILES} files", MAX_BYTES >> 20);
-            return Err(io::Error::other(format!("{limit}: put them into the image")));
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("{limit}: put them into the image")));
         }
         let mut add = || {
             let entry = entry(&path, name.clone(), &about)?;

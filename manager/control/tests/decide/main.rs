@@ -5,7 +5,9 @@
 mod addresses;
 mod availability;
 mod claims;
+mod copies;
 mod data;
+mod data_changes;
 mod fixed_addresses;
 mod global;
 mod health;

@@ -22,14 +22,14 @@ use crate::{
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A service as `up` deploys it.
-fn service(name: &str, replicas: u32, mounts: Vec<Mount>) -> ServiceSpec {
+pub(crate) fn service(name: &str, replicas: u32, mounts: Vec<Mount>) -> ServiceSpec {
     let mut spec = spec(name, replicas);
     spec.container.mounts = mounts;
     ONE_HOST.turn_on(&mut spec.labels);
     spec
 }
 
-fn deploy(services: &[&ServiceSpec], prune: bool) -> Command {
+pub(crate) fn deploy(services: &[&ServiceSpec], prune: bool) -> Command {
     let services = services.iter().map(|&spec| StackService {
         spec: spec.clone(),
         networks: vec![],
@@ -40,7 +40,7 @@ fn deploy(services: &[&ServiceSpec], prune: bool) -> Command {
     Command::DeployStack { name: "shop".parse().unwrap(), spec, prune, unnamed: None, commit: None }
 }
 
-fn rollback() -> Command {
+pub(crate) fn rollback() -> Command {
     Command::RollBackStack { name: "shop".parse().unwrap(), to: None }
 }
 
@@ -55,27 +55,27 @@ pub(crate) fn change(lab: &mut Lab, command: Command) -> Result<String, String> 
     Err(refusal.reason.clone())
 }
 
-fn up(lab: &mut Lab, services: &[&ServiceSpec]) -> String {
+pub(crate) fn up(lab: &mut Lab, services: &[&ServiceSpec]) -> String {
     let said = change(lab, deploy(services, true)).unwrap();
     lab.settle_in_time();
     said
 }
 
-fn id(lab: &Lab, name: &str) -> ServiceId {
+pub(crate) fn id(lab: &Lab, name: &str) -> ServiceId {
     lab.state.find_service(name).unwrap().id
 }
 
-fn hosts(lab: &Lab, name: &str) -> Vec<u64> {
+pub(crate) fn hosts(lab: &Lab, name: &str) -> Vec<u64> {
     lab.where_live(id(lab, name)).into_iter().map(|(_, node)| node).collect()
 }
 
-fn on(node: u64, mut spec: ServiceSpec) -> ServiceSpec {
+pub(crate) fn on(node: u64, mut spec: ServiceSpec) -> ServiceSpec {
     spec.placement.constraints = vec![format!("node.id==node-{node}").parse().unwrap()];
     spec
 }
 
 #[track_caller]
-fn has(text: &str, part: &str) {
+pub(crate) fn has(text: &str, part: &str) {
     assert!(text.contains(part), "expected {part:?} in {text:?}");
 }
 

@@ -183,7 +183,7 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>, now: Timestamp) -> Vec
         for (volume, instance) in instances.iter() {
             let old = state.snapshots.replaced.get(instance).filter(|_| is_replaced(volume.as_str(), *instance));
             if let Some(old) = old.filter(|_| rights.knows_of(Object::Volume(volume.as_str()))) {
-                let message = format!("it is what {} had in volume {} before a restore", old.of, old.volume);
+                let message = format!("it is what {} had in volume {} before a restore or 'up -V'", old.of, old.volume);
                 add(Code::DataReplaced, &state.hostname(*node), volume.as_str(), message);
             }
         }

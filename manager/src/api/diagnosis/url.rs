@@ -37,6 +37,7 @@ pub(super) async fn trace(
         let failed = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).find(|it| it.status >= status);
         failed.and_then(|it| it.task.as_deref()).unwrap_or_default()
     };
+    reply.status = answers.iter().filter_map(|(_, it)| Some(u32::from(it.as_ref().ok()?.status))).max().unwrap_or(0);
     reply.failed_task = Some(failed_from(500).to_owned());
     if reply.code == Code::RouteUnanswered.as_str()
         && let Some((task, port)) = routed.task(failed_from(502))

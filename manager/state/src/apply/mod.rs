@@ -47,6 +47,7 @@ impl State {
         } else {
             self.settle_reservations(&before);
             self.remove_leaving(entry);
+            self.settle_copies(&before, entry, &proposal.command);
             self.settle_route_ports(&before, entry);
             self.settle_owners(&before, proposal.by.map(|by| before.rights(by.principal)));
             self.keep_owners(&before, entry);

@@ -20,7 +20,7 @@ use super::{Entry, not_found};
 use crate::{
     command::{FileSpec, StackNetwork, StackService, StackSpec},
     reply::{Did, Outcome, Rejection, Reply, StackChange},
-    state::{Deploy, Node, Service, Stack, State, Task, UpdateStatus},
+    state::{Node, Service, Stack, State, Task, UpdateStatus},
 };
 use takeover::snapshot_policy;
 
@@ -65,6 +65,9 @@ impl State {
             stack.networks.insert(id);
             note("network", network.name.to_string(), did);
         }
+        for volume in self.deploy_copies(entry, name, spec, is_rollback) {
+            note("volume", volume, Did::Changed);
+        }
         let had = self.services.clone();
         let inheritances = match before.as_ref().zip(prune).filter(|_| self.level >= Level::TAKES_OVER) {
             Some((before, spared)) => self.make_way(entry, spec, &before.without(spared))?,
@@ -87,8 +90,12 @@ impl State {
                     wanted.spec.keep_stop_of(&present.spec);
                 }
             }
-            let (id, did) = self.deploy_service(entry, &wanted)?;
+            let is_recreated = spec.recreated.contains(&service.spec.name);
+            let (id, did) = self.deploy_service(entry, &wanted, is_recreated)?;
             inheritance.map_or(Ok(()), |from| self.inherit(id, from))?;
+            if is_recreated && spec.renewed.contains(&service.spec.name) {
+                self.renew_unnamed(entry, &service.spec.name);
+            }
             stack.services.insert(id);
             note("service", service.spec.name.to_string(), did);
         }
@@ -123,10 +130,9 @@ impl State {
             stack.created = before.created;
         }
         if spec.is_release() {
-            let spec = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
-            // Only a first deploy has retries, and the next one must count as equal.
-            let spec = StackSpec { retried: Default::default(), ..spec };
-            self.record_deploy(name, Deploy { spec, left, since: entry.at, completed: Default::default() }, has_failed);
+            let whole = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
+            let last = self.standing_deploy(name, has_failed);
+            self.record_deploy(name, self.to_record(entry, last, spec, whole, left), has_failed);
         }
         self.stacks.insert(name.clone(), Arc::new(stack));
         Ok(Reply::Stack(changes))
@@ -292,13 +298,18 @@ impl State {
         Ok(spec)
     }
 
-    fn deploy_service(&mut self, entry: Entry, wanted: &StackService) -> Result<(ServiceId, Did), Rejection> {
+    fn deploy_service(
+        &mut self,
+        entry: Entry,
+        wanted: &StackService,
+        is_recreated: bool,
+    ) -> Result<(ServiceId, Did), Rejection> {
         let spec = self.attached(wanted)?;
         let there = self.services.named(spec.name.as_str());
         let (done, did) = match there.map(|service| (service.id, service.version, service.spec.clone())) {
             None => (self.create_service(entry, &spec)?, Did::Created),
             Some((id, version, old)) => {
-                let spec = ServiceSpec { forced: old.forced, ..spec };
+                let spec = ServiceSpec { forced: old.forced + u64::from(is_recreated), ..spec };
                 // The slots of a paused update have returned to their last good version, so the same spec tries again.
                 let update = self.services.get(&id).and_then(|service| service.update.as_ref());
                 let resumes = self.level >= Level::KEEPS_VERSIONS && update.is_some_and(|it| it.state.is_paused());

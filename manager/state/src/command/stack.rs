@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
     Alias, Name, NetworkId,
+    copy::{CopyPath, Sent},
     file::{Content, FileKind, FileName},
     name::Labels,
     network::NetworkSpec,
     policy::PolicyMode,
+    project::Project,
     service::{FixedAddresses, Milestone, ServiceSpec},
 };
 
@@ -31,6 +33,17 @@ pub struct StackSpec {
     /// The jobs whose file does not forbid a restart. See [`crate::Service::retried_since`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retried: BTreeSet<Name>,
+    /// The files of writable copies. Each counts if one of the services mounts that upload there.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<CopyPath, Sent>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Project>,
+    /// The services that get new tasks, also if they are unchanged.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub recreated: BTreeSet<Name>,
+    /// Those of them whose slots get new volumes without a name. The present ones are renamed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub renewed: BTreeSet<Name>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -150,7 +150,20 @@ impl Rights<'_> {
 
     fn may_deploy(self, name: &str, spec: &StackSpec) -> Checked {
         // A policy is set only on a network of the stack.
-        let StackSpec { networks, files, services, policies: _, is_partial: _, is_for_one_off: _, retried: _ } = spec;
+        let StackSpec {
+            networks,
+            files,
+            services,
+            policies: _,
+            is_partial: _,
+            is_for_one_off: _,
+            project: _,
+            // These count only for the services above.
+            retried: _,
+            copies: _,
+            recreated: _,
+            renewed: _,
+        } = spec;
         self.may_change_stack(name)?;
         // A new object of the stack may have any name, except one that belongs to another stack.
         for FileSpec { kind, name, labels: _, content: _, template: _ } in files {

@@ -74,6 +74,7 @@ impl<'a> Rights<'a> {
             notifications,
             // These change only with a service, a container, a task, a network, a file or a stack.
             former_stacks: _,
+            copies: _,
             last_route_ports: _,
             preparations: _,
             preparations_by_node: _,

@@ -1,8 +1,15 @@
 //! The last deploys of a stack, for its rollback.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{Name, Timestamp};
-use std::{collections::BTreeSet, sync::Arc};
+use shoal_common::{
+    Name, Timestamp,
+    copy::{CopyPath, Sent},
+    project::Project,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::Stack;
 use crate::{command::StackSpec, reply::StackChange};
@@ -81,4 +88,9 @@ pub struct Deploy {
     /// Its jobs that had completed when they were changed or removed. Empty before level 7.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub completed: BTreeSet<Name>,
+    /// These two lie beside the spec, because a deploy that changes only them must not take the place of the one before.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<CopyPath, Sent>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Project>,
 }

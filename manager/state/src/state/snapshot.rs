@@ -222,7 +222,7 @@ impl Snapshots {
     pub(crate) const REPLACED_MAX: usize = 10_000;
 
     pub(crate) fn is_unused(&self) -> bool {
-        self.setup.is_none()
+        self.setup.is_none() && self.replaced.is_empty()
     }
 
     /// The setup, if the cluster may change its repositories.

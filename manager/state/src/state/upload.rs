@@ -97,7 +97,8 @@ impl State {
         let of_tasks = self.tasks.values().flat_map(|task| task.spec.containers());
         let containers = self.containers.values().map(|container| &container.spec.container);
         let all = specs.flat_map(|spec| spec.containers()).chain(of_tasks).chain(containers);
-        for image in all.flat_map(ContainerSpec::images).collect::<BTreeSet<_>>() {
+        let of_copies = self.copies.values().flat_map(|it| [&it.released.upload, it.upload()]);
+        for image in all.flat_map(ContainerSpec::images).chain(of_copies).collect::<BTreeSet<_>>() {
             if let Some((key, _)) = image.parse().ok().and_then(|image| self.find_upload(&image)) {
                 unused.remove(key);
             }

@@ -33,10 +33,7 @@ fn shop(content: &str) -> StackSpec {
         networks: vec![network("shop_default", &[])],
         files: vec![secret],
         services: vec![on_own(db)],
-        policies: [].into(),
-        is_partial: false,
-        is_for_one_off: false,
-        retried: [].into(),
+        ..StackSpec::default()
     }
 }
 

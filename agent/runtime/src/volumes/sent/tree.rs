@@ -4,19 +4,20 @@ use data_encoding::HEXLOWER;
 use rustix::{
     fs::{
         AtFlags, FileType, FlockOperation, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, chownat, fchmod, flock, fstat,
-        mkdirat, openat, openat2, readlinkat, renameat, symlinkat, syncfs, unlinkat,
+        linkat, mkdirat, openat, openat2, readlinkat, renameat, symlinkat, syncfs, unlinkat,
     },
     io::Errno,
     process::geteuid,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
+use shoal_image::Space;
 use std::{
     collections::BTreeMap,
-    ffi::OsStr,
+    ffi::{OsStr, OsString},
     fs::{self, File},
     io::{self, Read, Write as _},
-    mem::discriminant,
+    ops::ControlFlow,
     os::{
         fd::{AsRawFd as _, OwnedFd},
         unix::{ffi::OsStrExt as _, fs::PermissionsExt as _},
@@ -24,11 +25,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The directory with the versions that merges have displaced.
+pub(super) const ASIDE: &str = "aside";
 const RECORD: &str = "sent.json";
+const NEW_RECORD: &str = "sent.json.new";
 /// Where new files wait until they are complete and durable.
 const STAGING: &str = "sent.new";
-/// That is room for the 100,000 files of an upload, with long paths.
-const RECORD_MAX_BYTES: u64 = 128 << 20;
+/// That is room for the 100,000 files of an upload with long paths, also while they are announced.
+const RECORD_MAX_BYTES: u64 = 512 << 20;
 const EXECUTABLE: u32 = 0o111;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,10 +43,6 @@ pub(super) enum Content {
 }
 
 impl Content {
-    pub(super) fn is_of_kind(&self, other: &Self) -> bool {
-        discriminant(self) == discriminant(other)
-    }
-
     fn is_executable(&self) -> bool {
         matches!(self, Self::File { is_executable: true, .. })
     }
@@ -55,27 +55,35 @@ fn sha256(mut from: impl Read) -> io::Result<String> {
 }
 
 /// The directories, files and links of an upload, which nothing changes.
-pub(super) fn list(upload: &Path) -> io::Result<BTreeMap<PathBuf, Content>> {
-    let (mut all, mut waiting) = (BTreeMap::new(), vec![PathBuf::new()]);
-    while let Some(directory) = waiting.pop() {
-        for entry in fs::read_dir(upload.join(&directory))? {
-            let entry = entry?;
-            let (about, path) = (entry.metadata()?, directory.join(entry.file_name()));
-            let content = if about.is_dir() {
-                waiting.push(path.clone());
-                Content::Directory
-            } else if about.is_symlink() {
-                Content::Link { sha256: sha256(fs::read_link(entry.path())?.as_os_str().as_bytes())? }
-            } else if about.is_file() {
-                let is_executable = about.permissions().mode() & EXECUTABLE != 0;
-                Content::File { bytes: about.len(), sha256: sha256(File::open(entry.path())?)?, is_executable }
-            } else {
-                continue;
-            };
-            all.insert(path, content);
+#[derive(Debug)]
+pub(super) struct Upload {
+    pub(super) path: PathBuf,
+    pub(super) files: BTreeMap<PathBuf, Content>,
+}
+
+impl Upload {
+    pub(super) fn list(upload: &Path) -> io::Result<Self> {
+        let (mut files, mut waiting) = (BTreeMap::new(), vec![PathBuf::new()]);
+        while let Some(directory) = waiting.pop() {
+            for entry in fs::read_dir(upload.join(&directory))? {
+                let entry = entry?;
+                let (about, path) = (entry.metadata()?, directory.join(entry.file_name()));
+                let content = if about.is_dir() {
+                    waiting.push(path.clone());
+                    Content::Directory
+                } else if about.is_symlink() {
+                    Content::Link { sha256: sha256(fs::read_link(entry.path())?.as_os_str().as_bytes())? }
+                } else if about.is_file() {
+                    let is_executable = about.permissions().mode() & EXECUTABLE != 0;
+                    Content::File { bytes: about.len(), sha256: sha256(File::open(entry.path())?)?, is_executable }
+                } else {
+                    continue;
+                };
+                files.insert(path, content);
+            }
         }
+        Ok(Self { path: upload.to_owned(), files })
     }
-    Ok(all)
 }
 
 /// An entry of the volume, opened with `O_PATH`.
@@ -91,7 +99,7 @@ impl Found {
             (OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS);
         match openat2(directory, Path::new(".").join(path), flags, Mode::empty(), resolve) {
             Ok(fd) => Ok(Some(Self { about: fstat(&fd)?, fd })),
-            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => Ok(None),
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV | Errno::NAMETOOLONG) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -100,8 +108,12 @@ impl Found {
         FileType::from_raw_mode(self.about.st_mode) == kind
     }
 
+    fn path(&self) -> String {
+        format!("/proc/self/fd/{}", self.fd.as_raw_fd())
+    }
+
     fn open(&self) -> io::Result<File> {
-        File::open(format!("/proc/self/fd/{}", self.fd.as_raw_fd()))
+        File::open(self.path())
     }
 
     fn give_to_owner_of(&self, other: &Self) -> io::Result<()> {
@@ -135,20 +147,29 @@ impl Tree {
         Ok(serde_json::from_slice(&bytes).unwrap_or_default())
     }
 
-    /// The record reaches the disk only after the files that it describes.
+    /// The record reaches the disk only after the files that it describes, and after those that are staged.
     pub(super) fn write_record(&self, record: &impl Serialize) -> io::Result<()> {
-        let staging = self.new_staging()?;
-        create(&staging, RECORD)?.write_all(&serde_json::to_vec(record)?)?;
-        syncfs(&self.root)?;
-        renameat(&staging, RECORD, &self.root, RECORD)?;
-        unlinkat(&self.root, STAGING, AtFlags::REMOVEDIR)?;
+        self.remove_file(Path::new(NEW_RECORD))?;
+        create(&self.root, NEW_RECORD)?.write_all(&serde_json::to_vec(record)?)?;
+        self.sync()?;
+        renameat(&self.root, NEW_RECORD, &self.root, RECORD)?;
         self.root.sync_all()
     }
 
-    /// Copies files and links into the volume, each under its number. After a power cut, half a file would count as a
-    /// container's, so none gets its name before all are durable.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        Ok(syncfs(&self.root)?)
+    }
+
+    /// Copies files and links into the volume, each under its number. Fails first if that would use the disk's reserve. After a
+    /// power cut, half a file would count as a container's, so none may get its name before the record has been written.
     pub(super) fn stage(&self, sources: &[(PathBuf, &Content)]) -> io::Result<OwnedFd> {
-        let staging = self.new_staging()?;
+        self.remove_staging()?;
+        let size = |content: &Content| if let Content::File { bytes, .. } = content { *bytes } else { 0 };
+        if let bytes @ 1.. = sources.iter().map(|(_, content)| size(content)).sum() {
+            Space::of(&self.path)?.need(bytes, "the merge").map_err(io::Error::other)?;
+        }
+        mkdirat(&self.root, STAGING, Mode::RWXU)?;
+        let staging = self.directory(Path::new(STAGING))?.ok_or(Errno::NOENT)?.fd;
         for (number, (source, content)) in sources.iter().enumerate() {
             let name = number.to_string();
             match content {
@@ -157,8 +178,58 @@ impl Tree {
                 Content::Link { .. } => symlinkat(fs::read_link(source)?, &staging, &name)?,
             }
         }
-        syncfs(&self.root)?;
         Ok(staging)
+    }
+
+    pub(super) fn remove_staging(&self) -> io::Result<()> {
+        match fs::remove_dir_all(self.path.join(STAGING)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    pub(super) fn is_file_or_link(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.find(path)?.is_some_and(|it| it.is(FileType::RegularFile) || it.is(FileType::Symlink)))
+    }
+
+    pub(super) fn begins_with(&self, path: &Path, header: &[u8]) -> io::Result<bool> {
+        let mut first = Vec::new();
+        if let Some(found) = self.find(path)?.filter(|it| it.is(FileType::RegularFile)) {
+            found.open()?.take(header.len() as u64).read_to_end(&mut first)?;
+        }
+        Ok(first == header)
+    }
+
+    /// Nothing, if there is no such directory.
+    pub(super) fn names_in(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        let Some(found) = self.directory(directory)? else { return Ok(Vec::new()) };
+        fs::read_dir(found.path())?.map(|entry| Ok(entry?.file_name())).collect()
+    }
+
+    /// Visits all below a directory that is no directory itself, with its size.
+    pub(super) fn walk(
+        &self,
+        top: &Path,
+        visit: &mut dyn FnMut(&Path, u64) -> io::Result<ControlFlow<()>>,
+    ) -> io::Result<ControlFlow<()>> {
+        let mut waiting = vec![top.to_owned()];
+        while let Some(directory) = waiting.pop() {
+            let Some(found) = self.directory(&directory)? else { continue };
+            for entry in fs::read_dir(found.path())? {
+                let entry = entry?;
+                let path = directory.join(entry.file_name());
+                match entry.metadata() {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    Ok(about) if about.is_dir() => waiting.push(path),
+                    about => {
+                        if visit(&path, about?.len())?.is_break() {
+                            return Ok(ControlFlow::Break(()));
+                        }
+                    }
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     pub(super) fn is_missing(&self, path: &Path) -> io::Result<bool> {
@@ -181,14 +252,38 @@ impl Tree {
         })
     }
 
-    /// Returns false for a directory that still has files.
-    pub(super) fn remove(&self, path: &Path, content: &Content) -> io::Result<bool> {
+    pub(super) fn remove_file(&self, path: &Path) -> io::Result<()> {
+        let Some((parent, name)) = self.parent(path)? else { return Ok(()) };
+        match unlinkat(&parent.fd, name, AtFlags::empty()) {
+            Err(Errno::NOENT) => Ok(()),
+            removed => Ok(removed?),
+        }
+    }
+
+    /// Returns false if something else is there, or the directory still has files.
+    pub(super) fn remove_directory(&self, path: &Path) -> io::Result<bool> {
         let Some((parent, name)) = self.parent(path)? else { return Ok(false) };
-        let flags = if *content == Content::Directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-        match unlinkat(&parent.fd, name, flags) {
-            Err(Errno::NOTEMPTY | Errno::EXIST | Errno::NOENT) => Ok(false),
+        match unlinkat(&parent.fd, name, AtFlags::REMOVEDIR) {
+            Err(Errno::NOTEMPTY | Errno::EXIST | Errno::NOENT | Errno::NOTDIR) => Ok(false),
             removed => Ok(removed.map(|()| true)?),
         }
+    }
+
+    /// Gives a file or a link a second name, so that its first never lacks a file. Without hard links, it is moved there.
+    pub(super) fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.create_directories(to.parent().unwrap_or(to))?;
+        let ((old, old_name), (new, new_name)) = self.parent(from)?.zip(self.parent(to)?).ok_or(Errno::NOTDIR)?;
+        let linked = linkat(&old.fd, old_name, &new.fd, new_name, AtFlags::empty());
+        Ok(linked.or_else(|_| renameat(&old.fd, old_name, &new.fd, new_name))?)
+    }
+
+    /// Returns false if something else is in the way of a directory above `to`.
+    pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<bool> {
+        self.create_directories(to.parent().unwrap_or(to))?;
+        let Some(((old, old_name), (new, new_name))) = self.parent(from)?.zip(self.parent(to)?) else {
+            return Ok(false);
+        };
+        Ok(renameat(&old.fd, old_name, &new.fd, new_name).map(|()| true)?)
     }
 
     /// Creates a directory, or moves what was staged under this number into place. What it replaces passes on its owner and its
@@ -213,7 +308,8 @@ impl Tree {
         let old = self.find(path)?;
         new.give_to_owner_of(old.as_ref().unwrap_or(&parent))?;
         if new.is(FileType::RegularFile) {
-            let mode = old.as_ref().map_or(0o644, |old| old.about.st_mode & 0o777);
+            let mode =
+                old.as_ref().filter(|old| old.is(FileType::RegularFile)).map_or(0o644, |old| old.about.st_mode & 0o777);
             let mode = match (content.is_executable(), was.is_some_and(Content::is_executable)) {
                 (true, _) => mode | ((mode & 0o444) >> 2),
                 (false, true) => mode & !EXECUTABLE,
@@ -244,6 +340,8 @@ impl Tree {
     }
 
     fn parent<'p>(&self, path: &'p Path) -> io::Result<Option<(Found, &'p OsStr)>> {
+        #[cfg(test)]
+        interruption::count_step()?;
         let Some((parent, name)) = path.parent().zip(path.file_name()) else { return Ok(None) };
         Ok(self.directory(parent)?.map(|parent| (parent, name)))
     }
@@ -270,18 +368,25 @@ impl Tree {
         }
         Ok(self.directory(path)?.is_some())
     }
-
-    fn new_staging(&self) -> io::Result<OwnedFd> {
-        match fs::remove_dir_all(self.path.join(STAGING)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
-        mkdirat(&self.root, STAGING, Mode::RWXU)?;
-        Ok(self.directory(Path::new(STAGING))?.ok_or(Errno::NOENT)?.fd)
-    }
 }
 
-fn create(directory: &OwnedFd, name: &str) -> io::Result<File> {
+fn create(directory: impl std::os::fd::AsFd, name: &str) -> io::Result<File> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     Ok(openat(directory, name, flags, Mode::RUSR | Mode::WUSR)?.into())
+}
+
+/// Lets a test end a merge before any of its changes, as a crash would. Each change first looks up its directory.
+#[cfg(test)]
+pub(super) mod interruption {
+    use std::{cell::Cell, io};
+
+    thread_local! {
+        pub(in super::super) static STEPS_LEFT: Cell<Option<u32>> = const { Cell::new(None) };
+    }
+
+    pub(super) fn count_step() -> io::Result<()> {
+        let left = STEPS_LEFT.get().map(|left| left.checked_sub(1).ok_or(io::ErrorKind::Interrupted)).transpose()?;
+        STEPS_LEFT.set(left);
+        Ok(())
+    }
 }

@@ -13,10 +13,7 @@ use super::project::Project;
 use crate::{
     command::{
         report_all,
-        stack::{
-            remove,
-            up::edited::{Edited, warn_of_copies},
-        },
+        stack::{copies, remove, up::edited::Edited},
     },
     failure::{Exit, Failure},
     out,
@@ -165,7 +162,14 @@ pub(super) async fn start(project: &Project, keys: &[String], also: Also, files:
         await_jobs(project, spec, specs).await?;
         start_one(client, spec, also, edited, versions).await
     };
-    let failures = in_order(project, specs, false, start).await;
+    let mut failures = in_order(project, specs, false, start).await;
+    if failures.is_empty() && files == Files::Edited && !specs.is_empty() {
+        let now = services::named(client, &Vec::from_iter(specs.iter().map(|it| it.name.clone()))).await?;
+        let specs = Vec::from_iter(now.iter().filter_map(|it| it.spec.as_ref()));
+        // Without the project's file, a service that is behind starts with the newer files of the others.
+        let confirmed = copies::confirm(client, project.name.as_str(), &specs).await;
+        confirmed.map_or_else(|why| failures.push(why), |others| out::warnings(&others));
+    }
     report_all(failures.into_iter().chain(unsent).collect())
 }
 
@@ -236,7 +240,6 @@ async fn start_one(
     let (name, reply) = services::change(client, &spec.name, false, start).await?;
     if spec.job.is_none() {
         follow(client, &name, reply.id, reply.version, &Wait { quiet: true, ..Wait::default() }).await?;
-        warn_of_copies(client, spec).await;
     }
     let did = if also == Also::All && !projects::is_stopped(spec) { "restarted" } else { "started" };
     out::line(format!("service {name} {did}"))

@@ -2,6 +2,8 @@
 
 use nix::unistd::dup2_stdout;
 use shoal_client::one_off::OneOff;
+use shoal_common::setting::Defaults;
+use shoal_compose::CommandLine;
 use shoal_flags::args::{compose::Run, stack};
 use std::{
     io::{self, IsTerminal as _, stderr, stdin, stdout},
@@ -11,7 +13,11 @@ use std::{
 
 use super::{life, project::Project};
 use crate::{
-    command::{container::one_off::attend, interrupt::unless_interrupted, stack::up::one_off::provide},
+    command::{
+        container::one_off::attend,
+        interrupt::unless_interrupted,
+        stack::{recorded, up::one_off::provide},
+    },
     connection::Connection,
     failure::Failure,
     out,
@@ -20,8 +26,12 @@ use crate::{
 pub(super) async fn run(daemon: &Connection, project: stack::Project, a: &Run) -> Result<ExitCode, Failure> {
     let (key, command) = a.words.split_first().ok_or_else(|| Failure::usage("expected SERVICE [COMMAND]"))?;
     let env = shoal_flags::env::collect(&[], &a.env)?;
-    let split = |line| shlex::split(line).ok_or_else(|| Failure::usage("entrypoint: a quotation mark is not closed"));
-    let entrypoint = a.entrypoint.as_deref().map(split).transpose()?;
+    let entrypoint = a.entrypoint.as_deref().map(|line| CommandLine::split("--entrypoint", line)).transpose()?;
+    // Without a daemon, the errors of the file come first.
+    let project = match daemon.client().await {
+        Ok(client) => recorded::flags(&client, &project, Some(key)).await?,
+        Err(_) => project,
+    };
     let (services, resolve_image) = (vec![key.clone()], a.resolve_image.clone());
     let up = stack::Up { project, services, resolve_image, no_deps: a.no_deps, build: a.build, ..Default::default() };
     let start = async |names: &[String]| {
@@ -35,6 +45,13 @@ pub(super) async fn run(daemon: &Connection, project: stack::Project, a: &Run) -
         .await
     };
     let mut base = on_stderr(provide(daemon, &up, key, start)).await?;
+    let entrypoint = entrypoint.map(|line| match line.earlier_words {
+        Some(words) if Defaults::of(&base.labels) != Defaults::V0_4 => words,
+        Some(_) | None => {
+            line.note.iter().for_each(|(problem, advice)| out::note(format!("{problem}: {advice}")));
+            line.words
+        }
+    });
 
     let tty = !a.detach && !a.no_tty && stdin().is_terminal() && stdout().is_terminal();
     let container = base.container.get_or_insert_default();

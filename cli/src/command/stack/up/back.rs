@@ -4,10 +4,15 @@
 //! `stack rollback` therefore ends on the last good release too.
 
 use futures::future::join_all;
-use shoal_client::{Client, projects, services, slots, state::TaskExt as _, wait::tasks};
+use shoal_client::{
+    Client, projects, services, slots,
+    state::{ClaimExt as _, TaskExt as _},
+    volumes,
+    wait::tasks,
+};
 use shoal_common::{
     route::Route,
-    service::{ServiceSpec, UpdateState},
+    service::{Mount, MountSource, ServiceSpec, UpdateState},
     task::TaskState,
 };
 use shoal_flags::args::service::Wait;
@@ -16,7 +21,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::verify::{Answered, routes};
 use crate::{
-    command::stack::converge::Accepted,
+    command::stack::{converge::Accepted, copies},
     failure::{Exit, Failure},
     out,
     progress::follow::follow,
@@ -44,13 +49,23 @@ enum Step {
     Stay(&'static str),
 }
 
+/// What the project's file says about its services, by their names.
+#[derive(Debug)]
+pub(super) struct Choices {
+    /// A failed update of these pauses or continues.
+    pub(super) staying: BTreeSet<String>,
+    pub(super) built: BTreeSet<String>,
+    /// These get new volumes without a name.
+    pub(super) renewed: Vec<String>,
+}
+
 /// Says what it has done and left. `present` are the services before the deploy.
 pub(super) async fn go_back(
     client: &Client,
     stack: &str,
     accepted: &Accepted,
     present: &[pb::Service],
-    staying: &BTreeSet<String>,
+    Choices { staying, built, renewed }: &Choices,
     answered: &Answered,
     timeout: Option<Duration>,
 ) {
@@ -76,20 +91,37 @@ pub(super) async fn go_back(
         out::note(format!("warning: this deploy has removed {name}; 'shoal stack rollback {stack}' brings it back"));
     }
     let wait = &Wait { detach: false, quiet: true, timeout };
+    let routed = accepted.services.iter().filter_map(|(_, it)| it.spec.as_ref()).filter(|it| !it.routes.is_empty());
+    let of_sites = &BTreeSet::from_iter(routed.flat_map(copies::of).map(|(path, _)| path));
     let each = changed.into_iter().map(|(name, deployed)| async move {
         let outcome = match before(deployed) {
             None => Ok(Step::Stay("it has no other")),
             Some(_) if staying.contains(name) => Ok(Step::Stay("its failure_action says so")),
-            Some(before) => take_back(client, name, before, deployed, wait).await,
+            Some(before) => {
+                let is_site = is_site(before, deployed, built.contains(name), of_sites);
+                take_back(client, name, [before, deployed], is_site, wait).await
+            }
         };
         match outcome {
             Ok(Step::Nothing) => {}
+            Ok(Step::Follow | Step::Back(_)) if renewed.contains(name) => out::note(format!(
+                "warning: {name} has gone back to its previous version, but keeps the new volumes of -V; the old ones are in 'shoal volume ls'"
+            )),
             Ok(Step::Follow | Step::Back(_)) => out::note(format!("{name} has gone back to its previous version")),
             Ok(Step::Stay(why)) => out::note(format!("{name} keeps its new version, because {why}")),
             Err(failure) => out::note(format!("warning: {name} has not gone back: {}", failure.message)),
         }
     });
     join_all(Vec::from_iter(each)).await;
+    let had = accepted.services.iter().filter_map(|(_, deployed)| before(deployed)?.spec.as_ref());
+    match copies::confirm(client, stack, &Vec::from_iter(had)).await {
+        Ok(others) if others.is_empty() => {}
+        Ok(_) => out::note(format!(
+            "warning: writable directories keep the new files, because a service that mounts them keeps its new version; 'shoal \
+             stack rollback {stack}' takes all back"
+        )),
+        Err(failure) => out::note(format!("warning: {}", failure.message)),
+    }
     if accepted.services.iter().filter_map(|(_, deployed)| before(deployed)).any(is_unfinished) {
         out::note(
             "warning: the deploy before this one had not succeeded either, so some services may still run it; 'shoal stack rollback' brings back the last good release",
@@ -100,12 +132,13 @@ pub(super) async fn go_back(
 async fn take_back(
     client: &Client,
     name: &str,
-    before: &pb::Service,
-    deployed: &pb::Service,
+    [before, deployed]: [&pb::Service; 2],
+    is_site: bool,
     wait: &Wait,
 ) -> Result<Step, Failure> {
     let now = &services::one(client, name).await?;
     let (tasks, has_data) = tokio::try_join!(tasks(client, name, ""), slots::may_convert_data(client, now, before))?;
+    let has_data = has_data && !(is_site && has_no_database(client, now).await);
     let step = decide(Facts { before, deployed, now, tasks: &tasks, has_data });
     let version = match step {
         Step::Nothing | Step::Stay(_) => return Ok(step),
@@ -126,6 +159,32 @@ async fn take_back(
         follow(client, name, now.id, version, wait).await?;
     }
     Ok(step)
+}
+
+/// Whether the service is the project's own site, or a worker that shares one of the copies `of_sites`. Uploads and logs are no reason
+/// to leave a site down.
+fn is_site(before: &pb::Service, deployed: &pb::Service, is_built: bool, of_sites: &BTreeSet<String>) -> bool {
+    let Some((before, spec)) = before.spec.as_ref().zip(deployed.spec.as_ref()) else { return false };
+    let [old_image, image] = [before, spec].map(|it| it.container.as_ref().map(|it| &it.image));
+    (is_built || old_image == image)
+        && (!spec.routes.is_empty() || copies::of(spec).any(|(path, _)| of_sites.contains(&path)))
+}
+
+/// Whether the hosts report on all that the service writes to, and find no database there.
+async fn has_no_database(client: &Client, service: &pb::Service) -> bool {
+    let Ok(spec) = ServiceSpec::<String>::try_from(service.spec.clone().unwrap_or_default()) else { return false };
+    let Ok(claims) = volumes::claims(client, "").await else { return false };
+    let own = Vec::from_iter(claims.iter().filter(|it| it.used && it.service() == spec.name.as_str()));
+    // No host reports on a directory, or on a network file system.
+    let is_reported = |mount: &Mount| match &mount.source {
+        _ if mount.read_only => true,
+        MountSource::Volume(name) => own.iter().any(|claim| claim.volume == name.as_str()),
+        MountSource::Template(_) => mount.kept_source().is_some(),
+        MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Anonymous(_) | MountSource::Sent(_) => {
+            mount.directory().is_none()
+        }
+    };
+    spec.mounts().all(is_reported) && volumes::have_no_database(client, &own).await
 }
 
 fn decide(Facts { before, deployed, now, tasks, has_data }: Facts<'_>) -> Step {

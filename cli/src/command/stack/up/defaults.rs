@@ -10,7 +10,7 @@ use shoal_common::{
     service::RestartCondition,
     setting::{self, Defaults, REPLACE_UNHEALTHY, RESOLVE_SELF},
 };
-use shoal_compose::Stack;
+use shoal_compose::{Loaded, Stack};
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
 use std::collections::BTreeMap;
@@ -43,6 +43,15 @@ pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, foll
         };
         if replaces_unhealthy {
             REPLACE_UNHEALTHY.turn_on_by_default(&mut spec.labels);
+        }
+    }
+}
+
+/// Releases up to 0.3 split a command as a shell does, and their services keep those words.
+pub(super) fn keep_words(specs: &mut [Spec], loaded: &Loaded, deployed: &Deployed) {
+    for spec in specs.iter_mut().filter(|it| defaults_of(it, deployed) != Defaults::V0_4) {
+        if let Some(words) = loaded.earlier_words.get(spec.name.as_str()) {
+            words.put_into(&mut spec.container);
         }
     }
 }

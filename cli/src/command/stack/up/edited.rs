@@ -1,7 +1,7 @@
 //! Under Compose, a container sees the present content of its mounted files when it starts again. So `restart` and `start` send
 //! what was edited, and nothing else of the project's file.
 
-use shoal_client::{Client, services, state::Outcome, volumes, wait::tasks};
+use shoal_client::{Client, services, state::Outcome, volumes};
 use shoal_common::{
     Level,
     service::MountSource,
@@ -17,13 +17,13 @@ use std::{
 
 use super::{
     hosts::Hosts,
-    layout::{Deployed, is_same},
+    layout::{Deployed, Scope, is_same},
     mounts,
     names::Names,
     send_mounts,
 };
 use crate::{
-    command::stack::{converge::said, deploy, files::failed, find},
+    command::stack::{converge::said, deploy, files::failed, find, history, recorded},
     failure::Failure,
     out,
 };
@@ -67,14 +67,17 @@ impl Edited {
     ) -> Result<Self, Failure> {
         let (hosts, present, claims) =
             tokio::join!(Hosts::list(client), services::list(client, &[]), volumes::claims(client, ""));
-        let (may_send, deployed) = (hosts?.all_know(Level::FOLLOWS_COMPOSE), Deployed::of(&present?, claims?));
-        let mut files = find::project(flags)?;
+        let (scope, present) =
+            (Scope { level: hosts?.level(), services: services.iter().map(|it| (*it).to_owned()).collect() }, present?);
+        let (may_send, deployed) = (scope.level >= Level::FOLLOWS_COMPOSE, Deployed::of(&present, claims?));
+        let mut files = find::project(&recorded::flags(client, flags, None).await?)?;
         files.activate(keys);
         let (loaded, mut stack, mut draft) = files.mounted(services)?;
-        let names = Names::new(&stack.name, files.directory(), files.home());
+        let (names, directory) =
+            (Names::new(&stack.name, files.directory(), files.home()), files.directory().to_owned());
         super::absolute::keep_deployed(&draft.specs, &mut stack, &deployed);
         let given = draft.specs.clone();
-        let (mut packed, _) = mounts::settle(&mut draft.specs, &stack, &names, &deployed, may_send).await?;
+        let (mut packed, _) = mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), None).await?;
 
         let (mut edited, mut wanted_files) = (Self::default(), BTreeSet::new());
         for (given, new) in given.iter().zip(&draft.specs).filter(|(it, _)| services.contains(&it.name.as_str())) {
@@ -105,11 +108,34 @@ impl Edited {
                 }
             }
         }
-        let mut files = draft.checked(&loaded, &stack).map_err(failed)?.files;
+        draft.specs.retain(|spec| scope.has(spec));
+        let pb::DeployStackRequest { mut files, mut dependencies, .. } =
+            draft.checked(&loaded, &stack).map_err(failed)?;
+        dependencies.retain(|it| services.contains(&it.on.as_str()));
         files.retain(|it| wanted_files.contains(&(it.kind.clone(), it.name.clone())));
+        let copies = packed.iter().filter_map(|it| it.copy.clone()).collect();
         packed.retain(|it| edited.0.values().any(|upload| *upload == it.upload));
         send_mounts(client, &packed, false).await?;
-        renew_files(client, stack.name, files).await?;
+        let (name, revision) = (stack.name, shoal_proto::SPEC_REVISION);
+        let mut request = pb::DeployStackRequest {
+            name,
+            files,
+            copies,
+            dependencies,
+            revision,
+            is_partial: true,
+            ..Default::default()
+        };
+        // With its services, the deploy is a release, which a rollback undoes.
+        let specs = present.into_iter().filter_map(|it| it.spec).filter(|it| scope.services.contains(&it.name));
+        for mut spec in specs.filter(|_| scope.level >= Level::NAMES_COPIES) {
+            edited.put_into(&mut spec);
+            let own = spec.container.iter_mut().flat_map(|it| &mut it.files);
+            own.filter(|it| wanted_files.contains(&(it.kind.clone(), it.name.clone()))).for_each(|it| it.version = 0);
+            request.services.push(spec);
+        }
+        request.commit = history::commit(&directory);
+        deploy_changes(client, request).await?;
         Ok(edited)
     }
 
@@ -125,27 +151,24 @@ impl Edited {
     }
 }
 
-async fn renew_files(client: &Client, name: String, files: Vec<pb::StackFile>) -> Result<(), Failure> {
-    if files.is_empty() {
+/// Deploys the request if that changes anything.
+async fn deploy_changes(client: &Client, request: pb::DeployStackRequest) -> Result<(), Failure> {
+    if request.files.is_empty() && request.services.is_empty() {
         return Ok(());
     }
-    let revision = shoal_proto::SPEC_REVISION;
-    let request = pb::DeployStackRequest { name, files, revision, is_partial: true, ..Default::default() };
     let trial = pb::DeployStackRequest { dry_run: true, ..request.clone() };
     let is_changed = |it: &pb::StackChange| Outcome::of(it) == Some(Outcome::Changed);
-    if client.control().deploy_stack(trial).await?.into_inner().changes.iter().any(is_changed) {
-        said(&Vec::from_iter(deploy::send(client, request).await?.changes.into_iter().filter(is_changed)))?;
+    if !client.control().deploy_stack(trial).await?.into_inner().changes.iter().any(is_changed) {
+        return Ok(());
+    }
+    let (stack, is_release) = (request.name.clone(), !request.services.is_empty());
+    let changes = Vec::from_iter(deploy::send(client, request).await?.changes.into_iter().filter(is_changed));
+    said(&changes)?;
+    for secret in changes.iter().filter(|it| it.kind == "secret" && is_release) {
+        out::note(format!(
+            "warning: the secret {} now has the content of your file; 'shoal stack rollback {stack}' undoes that",
+            secret.name
+        ));
     }
     Ok(())
-}
-
-/// Prints where the writable copies of a service's tasks are not what was sent. A host that cannot be asked says nothing.
-pub(in crate::command::stack) async fn warn_of_copies(client: &Client, spec: &pb::ServiceSpec) {
-    if !spec.container.iter().flat_map(|it| &it.mounts).any(|it| SENT_FILES.is_set(&it.volume_labels)) {
-        return;
-    }
-    let tasks = tasks(client, &spec.name, "").await.unwrap_or_default();
-    for warning in shoal_client::containers::file_warnings(client, &tasks).await {
-        out::note(format!("warning: {}: {warning}", spec.name));
-    }
 }

@@ -1,65 +1,95 @@
 //! Looks at a path of this machine that a project mounts.
 
+use shoal_common::database::{has_known_name, has_sqlite_name};
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
 };
 
-use super::layout::Found;
+use super::git::Listing;
 
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
-/// The files by which PostgreSQL, MariaDB and MySQL, MongoDB, Redis, LevelDB and RocksDB, and MinIO are known.
-const DATA_NAMES: [&str; 8] =
-    ["PG_VERSION", "ibdata1", "WiredTiger", "dump.rdb", "appendonlydir", "appendonly.aof", "CURRENT", ".minio.sys"];
-const SQLITE_EXTENSIONS: [&str; 3] = ["db", "sqlite", "sqlite3"];
-const LMDB_EXTENSION: &str = "mdb";
-/// How many levels of a directory are searched for these files.
+/// How many levels of a directory are searched for databases.
 const DATA_DEPTH: usize = 3;
 /// The files by which a program's sources are known. A run on this machine leaves an SQLite database among them.
 const SOURCE_NAMES: [&str; 7] =
     ["Dockerfile", "Containerfile", "manage.py", "pyproject.toml", "requirements.txt", "Gemfile", "composer.json"];
 
-pub(super) fn find(path: &Path) -> io::Result<Found> {
-    match fs::metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Found::Nothing),
-        Err(error) => Err(error),
-        Ok(about) if !about.is_dir() => Ok(Found::File),
-        Ok(_) if is_empty(path)? => Ok(Found::EmptyDirectory),
-        Ok(_) => Ok(if has_data(path) || is_ignored(path) { Found::Data } else { Found::Directory }),
-    }
+/// What this machine has at a path.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Found {
+    #[default]
+    Nothing,
+    /// It may have further directories, but no files.
+    EmptyDirectory,
+    Directory,
+    /// A directory whose files look like the data of a program.
+    Data,
+    File,
 }
 
-/// Whether the tree has no files. Git keeps no empty directory, so projects put a placeholder there.
-fn is_empty(directory: &Path) -> io::Result<bool> {
-    let counts_as_empty = |entry: &fs::DirEntry| match entry.file_type().is_ok_and(|it| it.is_dir()) {
-        true => is_empty(&entry.path()).unwrap_or(false),
-        false => PLACEHOLDERS.iter().any(|it| entry.file_name() == *it),
+/// What is known of a path. The files in it are named relative to it, and none is a placeholder.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Contents {
+    pub(super) found: Found,
+    /// The file for which it counts as [`Found::Data`].
+    pub(super) evidence: Option<PathBuf>,
+    /// A file that Git tracks.
+    pub(super) tracked: Option<PathBuf>,
+    /// A file that Git does not ignore. Without a repository, that is any.
+    pub(super) unignored: Option<PathBuf>,
+    /// Those of its databases that lie near the top.
+    pub(super) databases: Vec<PathBuf>,
+    /// Whether it has the sources of a program.
+    pub(super) has_sources: bool,
+    pub(super) git: Option<Listing>,
+}
+
+pub(super) fn find(path: &Path) -> io::Result<Contents> {
+    let plain = |found| Ok(Contents { found, ..Contents::default() });
+    let first = match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return plain(Found::Nothing),
+        Err(error) => return Err(error),
+        Ok(about) if !about.is_dir() => return plain(Found::File),
+        Ok(_) => first_file(path)?,
     };
-    Ok(fs::read_dir(directory)?.all(|entry| entry.as_ref().is_ok_and(counts_as_empty)))
+    let relative = |it: PathBuf| it.strip_prefix(path).unwrap_or(&it).to_owned();
+    let Some(first) = first.map(relative) else { return plain(Found::EmptyDirectory) };
+    let (git, databases) = (Listing::of(path), Vec::from_iter(databases(path, DATA_DEPTH).into_iter().map(relative)));
+    let listed = |is_wanted: fn(bool) -> bool| {
+        let mut files = git.iter().flat_map(Listing::files);
+        files.find(|(it, is_tracked)| is_wanted(*is_tracked) && !is_placeholder(it)).map(|(it, _)| it.to_owned())
+    };
+    let (tracked, unignored) =
+        (listed(|is_tracked| is_tracked), if git.is_some() { listed(|_| true) } else { Some(first.clone()) });
+    let has_sources = SOURCE_NAMES.iter().any(|name| path.join(name).is_file());
+    let database = databases.iter().find(|it| !(has_sources && has_sqlite_name(it))).cloned();
+    let evidence = database.or(unignored.is_none().then_some(first));
+    let found = if evidence.is_some() { Found::Data } else { Found::Directory };
+    Ok(Contents { found, evidence, tracked, unignored, databases, has_sources, git })
 }
 
-fn has_data(directory: &Path) -> bool {
-    let has_sources = has_sources(directory);
-    databases(directory, DATA_DEPTH).iter().any(|it| !(has_sources && is_sqlite(it)))
+/// Git keeps no empty directory, so projects put a placeholder there.
+fn is_placeholder(path: &Path) -> bool {
+    PLACEHOLDERS.iter().any(|it| path.ends_with(it))
 }
 
-fn has_sources(directory: &Path) -> bool {
-    SOURCE_NAMES.iter().any(|name| directory.join(name).is_file())
-}
-
-fn is_sqlite(path: &Path) -> bool {
-    path.extension().is_some_and(|found| SQLITE_EXTENSIONS.iter().any(|it| found == *it))
+/// A directory that cannot be read counts as a file.
+fn first_file(directory: &Path) -> io::Result<Option<PathBuf>> {
+    Ok(fs::read_dir(directory)?.find_map(|entry| {
+        let Ok(entry) = entry else { return Some(directory.to_owned()) };
+        match entry.file_type().is_ok_and(|it| it.is_dir()) {
+            true => first_file(&entry.path()).unwrap_or_else(|_| Some(entry.path())),
+            false => Some(entry.path()).filter(|it| !is_placeholder(it)),
+        }
+    }))
 }
 
 fn databases(directory: &Path, depth: usize) -> Vec<PathBuf> {
     let mut all = Vec::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
-        if DATA_NAMES.iter().any(|it| path.ends_with(it))
-            || is_sqlite(&path)
-            || path.extension().is_some_and(|it| it == LMDB_EXTENSION)
-        {
+        if has_known_name(&path) {
             all.push(path);
         } else if depth > 1 && entry.file_type().is_ok_and(|it| it.is_dir()) {
             all.extend(databases(&path, depth - 1));
@@ -69,36 +99,10 @@ fn databases(directory: &Path, depth: usize) -> Vec<PathBuf> {
     all
 }
 
-/// The databases that lie among the sources in this directory.
-pub(super) fn local_databases(directory: &Path) -> Vec<PathBuf> {
-    let all = if has_sources(directory) { databases(directory, DATA_DEPTH) } else { Vec::new() };
-    all.into_iter().filter(|it| is_sqlite(it)).collect()
-}
-
-/// Whether a writable copy gets this path. Tasks write their own bytecode, so that of this machine would always conflict. And a journal
-/// of this machine would damage the tasks' database.
-pub(super) fn is_copied(path: &Path, local_databases: &[PathBuf]) -> bool {
-    let belongs_to = |database: &PathBuf| {
-        let suffix = path.as_os_str().as_encoded_bytes().strip_prefix(database.as_os_str().as_encoded_bytes());
-        matches!(suffix, Some(b"" | b"-wal" | b"-shm" | b"-journal"))
-    };
-    !path.ends_with("__pycache__") && !local_databases.iter().any(belongs_to)
-}
-
-/// Whether the directory is in a repository, and Git ignores all of its files but placeholders.
-fn is_ignored(directory: &Path) -> bool {
-    let mut git = Command::new("git");
-    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(directory);
-    let listed = git.stdin(Stdio::null()).output().ok().filter(|it| it.status.success());
-    listed.is_some_and(|listed| {
-        let names = String::from_utf8_lossy(&listed.stdout);
-        names.split_terminator('\0').all(|name| PLACEHOLDERS.iter().any(|it| Path::new(name).ends_with(it)))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::process::Command;
 
     #[test]
     fn a_directory_is_data_if_it_has_a_database_or_git_ignores_its_files() {
@@ -116,7 +120,8 @@ mod tests {
             let path = project.path().join(file);
             fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, text)).unwrap();
         }
-        let found = ["scripts", "pg", "app", "uploads", "new"].map(|name| find(&project.path().join(name)).unwrap());
+        let found =
+            ["scripts", "pg", "app", "uploads", "new"].map(|name| find(&project.path().join(name)).unwrap().found);
         assert_eq!(found, [Found::Directory, Found::Data, Found::Data, Found::Data, Found::EmptyDirectory]);
     }
 }

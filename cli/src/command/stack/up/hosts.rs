@@ -24,8 +24,13 @@ impl Hosts {
         Ok(Self(nodes.into_iter().filter_map(|mut node| node.description.take().map(|it| (node, it))).collect()))
     }
 
+    /// The lowest level that a host knows.
+    pub(super) fn level(&self) -> Level {
+        self.0.iter().map(|(_, host)| Level(host.level)).min().unwrap_or(Level::KNOWN)
+    }
+
     pub(super) fn all_know(&self, level: Level) -> bool {
-        self.0.iter().all(|(_, host)| host.level >= level.0)
+        self.level() >= level
     }
 
     /// The platforms of the hosts that may run the service. If there is no such host yet, those of all hosts.

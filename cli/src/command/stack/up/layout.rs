@@ -4,93 +4,80 @@
 //! A path inside another that is a volume becomes a subpath of that volume. If the inner path has a volume of its own,
 //! or the outer one is sent, each container with the outer path gets the inner volume mounted there too.
 //!
-//! A writable directory with files becomes a *copy*: a volume into which its host merges the sent files before each start.
+//! A writable directory with files becomes a *copy*: a volume into which its host merges the sent files.
 
+mod deployed;
+mod notes;
 mod refusals;
 
 use shoal_common::{
-    Invalid,
+    Invalid, Level,
     service::{Mode, Mount, MountSource},
     setting::CREATE_SUBPATH,
     upload::SENT_ENTRY,
 };
-use shoal_compose::NAMESPACE_LABEL;
+use shoal_compose::{NAMESPACE_LABEL, SentPart};
 use shoal_flags::service::Spec;
-use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
-use super::names::{Names, is_name_of_file};
+use super::{
+    found::{Contents, Found},
+    names::{Names, is_name_of_file},
+};
+pub(super) use deployed::Deployed;
 
-const LOOKS_LIKE_DATA: &str = "is a writable directory that looks like a program's data: name a volume and fill it with \
-                               'shoal volume import', or add :ro to send the files";
+/// The key with which a user decides that a path is code.
+pub(super) const SEND_ALL: &str = "'bind: {x-shoal-send: all}' on its mount";
 
-/// What the cluster has before the deploy.
-#[derive(Debug, Default)]
-pub(super) struct Deployed {
-    pub(super) specs: Vec<Spec>,
-    /// They outlast services, so they also know the volumes of a stack that was removed.
-    pub(super) claims: Vec<pb::Claim>,
-    /// The names of the services that `stack deploy` has deployed last, since release 0.3.
-    pub(super) of_stack_deploy: BTreeSet<String>,
+/// What a command deploys, and what the hosts can do.
+#[derive(Debug)]
+pub(super) struct Scope {
+    /// The lowest level that a host knows.
+    pub(super) level: Level,
+    /// The names of the services that are deployed. The others only count for the layout, and nothing of theirs is refused.
+    pub(super) services: BTreeSet<String>,
 }
 
-impl Deployed {
-    pub(super) fn of(services: &[pb::Service], claims: Vec<pb::Claim>) -> Self {
-        let discarding = services.iter().filter(|it| it.discards_unnamed);
-        Self {
-            specs: services.iter().filter_map(|it| it.spec.clone()?.try_into().ok()).collect(),
-            claims,
-            of_stack_deploy: discarding.filter_map(|it| Some(it.spec.as_ref()?.name.clone())).collect(),
-        }
+impl Scope {
+    pub(super) fn has(&self, spec: &Spec) -> bool {
+        self.services.contains(spec.name.as_str())
     }
-
-    pub(super) fn service(&self, spec: &Spec) -> Option<&Spec> {
-        self.specs.iter().find(|it| it.name == spec.name)
-    }
-
-    /// What the deployed service mounts at this path.
-    pub(super) fn mount_at(&self, spec: &Spec, target: &str) -> Option<&Mount> {
-        self.service(spec)?.mounts().find(|mount| mount.target == target)
-    }
-
-    fn mounts_of(&self, volume: &str) -> impl Iterator<Item = &Mount> {
-        self.specs.iter().flat_map(Spec::mounts).filter(move |mount| mount.kept_source() == Some(volume))
-    }
-
-    fn is_mounted(&self, volume: &str) -> bool {
-        self.mounts_of(volume).next().is_some()
-    }
-
-    fn volumes(&self) -> BTreeSet<&str> {
-        let mounted = self.specs.iter().flat_map(Spec::mounts).filter_map(Mount::kept_source);
-        mounted.chain(self.claims.iter().map(|claim| claim.volume.as_str())).collect()
-    }
-}
-
-/// What this machine has at a path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
-    Nothing,
-    /// It may have further directories, but no files.
-    EmptyDirectory,
-    Directory,
-    /// A directory whose files look like the data of a program.
-    Data,
-    File,
 }
 
 /// A path of this machine that the project mounts.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Local {
-    pub(super) found: Found,
+    pub(super) contents: Contents,
+    /// `x-shoal-send`.
+    pub(super) send: Option<SentPart>,
     /// Whether the file writes it with `~`.
     pub(super) is_home: bool,
     pub(super) is_written: bool,
+    /// Whether a service of the [`Scope`] mounts it.
+    pub(super) is_chosen: bool,
     /// Its mounts, each as the index of the service and the path in the container.
     pub(super) users: BTreeSet<(usize, String)>,
+}
+
+impl Local {
+    pub(super) fn found(&self) -> Found {
+        self.contents.found
+    }
+
+    fn has_files(&self) -> bool {
+        matches!(self.found(), Found::Directory | Found::Data)
+    }
+
+    /// Whether it has only what a run on this machine has left, or its user has said to send nothing.
+    fn is_unsent(&self) -> bool {
+        match self.send {
+            Some(part) => part == SentPart::Nothing,
+            None => self.found() == Found::Data && self.is_written && self.contents.unignored.is_none(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,7 +87,7 @@ pub(super) enum Place {
 }
 
 impl Place {
-    fn volume(&self) -> Option<&str> {
+    pub(super) fn volume(&self) -> Option<&str> {
         match self {
             Self::Sent => None,
             Self::Volume { name, .. } => Some(name),
@@ -114,8 +101,7 @@ pub(super) struct Layout<'a> {
     names: &'a Names,
     deployed: &'a Deployed,
     pub(super) places: BTreeMap<&'a Path, Place>,
-    /// Whether all hosts can merge sent files into a volume.
-    may_copy: bool,
+    scope: &'a Scope,
     pub(super) notes: Vec<String>,
 }
 
@@ -125,32 +111,31 @@ impl<'a> Layout<'a> {
         locals: &'a BTreeMap<PathBuf, Local>,
         names: &'a Names,
         deployed: &'a Deployed,
-        may_copy: bool,
+        scope: &'a Scope,
     ) -> Result<Self, Vec<String>> {
-        let mut layout = Self { locals, names, deployed, may_copy, places: BTreeMap::new(), notes: Vec::new() };
+        let mut layout = Self { locals, names, deployed, scope, places: BTreeMap::new(), notes: Vec::new() };
         let (mut wrong, mut taken) = (Vec::new(), BTreeMap::new());
         // Outer paths come first.
         for (path, local) in locals {
             let shown = layout.shown(path);
             match layout.place(path, local) {
-                // A later upload would replace some files of a database, and leave others.
-                Ok(place) if layout.is_copy(&place) && local.found == Found::Data && local.is_written => {
-                    wrong.push(format!("{shown} {LOOKS_LIKE_DATA}"));
-                }
                 Ok(place) => {
                     if let Place::Volume { name, subpath } = &place
                         && let Some(other) = taken.insert((name.clone(), subpath.clone()), shown.clone())
                     {
                         wrong.push(format!("{other} and {shown} would both be the volume {name}: rename one"));
                     }
-                    layout.notes.extend(layout.note(path, local, &place));
+                    layout.notes.extend(layout.note(path, local, &place).filter(|_| local.is_chosen));
                     layout.places.insert(path, place);
                 }
-                Err(why) => wrong.push(format!("{shown} {why}")),
+                Err(why) => wrong.extend(local.is_chosen.then(|| format!("{shown} {why}"))),
             }
         }
         for (path, _) in layout.places.iter().filter(|(_, place)| **place == Place::Sent) {
-            if locals[*path].found == Found::Nothing && layout.volumes_inside(path).next().is_none() {
+            if locals[*path].found() == Found::Nothing
+                && locals[*path].is_chosen
+                && layout.volumes_inside(path).next().is_none()
+            {
                 let shown = layout.shown(path);
                 if is_name_of_file(path) {
                     wrong.push(format!(
@@ -169,12 +154,42 @@ impl<'a> Layout<'a> {
 
     /// Whether the files of this machine go to the path's place.
     pub(super) fn sends(&self, path: &Path) -> bool {
-        match (&self.places[path], self.locals[path].found) {
+        let local = &self.locals[path];
+        match (&self.places[path], local.found()) {
             (Place::Sent, _) => true,
+            _ if local.is_unsent() => false,
             (place, Found::Directory | Found::Data) => self.is_copy(place),
-            (place, Found::EmptyDirectory) => Some(place) == self.existing_copy(path, &self.locals[path]).as_ref(),
+            (place, Found::EmptyDirectory) => Some(place) == self.existing_copy(path, local).as_ref(),
             (_, Found::Nothing | Found::File) => false,
         }
+    }
+
+    /// The paths inside this one that send nothing, relative to it.
+    pub(super) fn unsent_inside(&self, outer: &Path) -> Vec<PathBuf> {
+        let is_unsent = |path: &Path, place: &Place| {
+            let local = &self.locals[path];
+            local.is_unsent() && (local.send.is_some() || self.is_copy(place))
+        };
+        let inside = self.places.iter().filter(|(path, place)| **path != outer && is_unsent(path, place));
+        inside.filter_map(|(path, _)| Some(path.strip_prefix(outer).ok()?.to_owned())).collect()
+    }
+
+    /// The deployed copies to which no task will write any more: their paths are read-only, or the project no longer has them.
+    pub(super) fn unwritten_copies(&self, specs: &[Spec]) -> BTreeSet<String> {
+        let is_unwritten = |volume: &&str| {
+            let has_it = |spec: &&Spec| spec.mounts().any(|it| it.kept_source() == Some(volume));
+            let mut paths = self
+                .places
+                .iter()
+                .filter(|(_, place)| place.volume() == Some(volume))
+                .map(|(path, _)| &self.locals[*path]);
+            self.names.of_copy(volume).is_some()
+                && self.deployed.specs.iter().filter(has_it).all(|spec| self.scope.has(spec))
+                && !specs.iter().any(|spec| has_it(&spec))
+                && paths.all(|local| local.has_files() && !local.is_written && local.send.is_none())
+        };
+        let mounted = self.deployed.specs.iter().flat_map(Spec::mounts).filter_map(Mount::kept_source);
+        mounted.filter(|_| self.scope.level >= Level::NAMES_COPIES).filter(is_unwritten).map(str::to_owned).collect()
     }
 
     fn is_copy(&self, place: &Place) -> bool {
@@ -191,35 +206,59 @@ impl<'a> Layout<'a> {
 
     /// The error follows the name of the path.
     fn place(&self, path: &Path, local: &Local) -> Result<Place, String> {
+        let place = self.choose_place(path, local)?;
+        // Hosts before level 8 would replace some files of a database, and leave others.
+        let may_be_code = self.scope.level >= Level::NAMES_COPIES
+            && (local.send.is_some()
+                || local.contents.tracked.is_some()
+                || place.volume().is_some_and(|name| self.deployed.volumes().contains(name)));
+        let is_data = local.found() == Found::Data && local.is_written;
+        match is_data && !may_be_code && (self.is_copy(&place) || place == Place::Sent) {
+            true => Err(self.looks_like_data(path, local)),
+            false => Ok(place),
+        }
+    }
+
+    fn choose_place(&self, path: &Path, local: &Local) -> Result<Place, String> {
         let whole = |name| Place::Volume { name, subpath: PathBuf::new() };
-        let (own, outer) = (self.existing(path, local)?, self.in_outer_volumes(path, local));
+        let (mut own, mut outer) = (self.existing(path, local)?.map(whole), self.in_outer_volumes(path, local));
         let is_deployed = |place: &&Place| match place {
             Place::Volume { name, subpath } => {
                 self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath)
             }
             Place::Sent => false,
         };
-        let (own, copy) = (own.map(whole), self.existing_copy(path, local).filter(|_| local.found != Found::File));
+        let (found, is_written) = match (local.found(), local.send) {
+            (Found::File, _) | (_, None) => (local.found(), local.is_written),
+            (_, Some(SentPart::Nothing)) => (Found::Nothing, true),
+            (_, Some(SentPart::All)) => {
+                outer.retain(|place| self.is_copy(place));
+                own = None;
+                (Found::Directory, true)
+            }
+        };
+        // A volume may stand for a file that was forgotten in an earlier deploy.
+        own = own.filter(|_| found != Found::File);
+        let copy = self.existing_copy(path, local).filter(|_| found != Found::File);
+        outer.retain(|_| found != Found::File);
         if let Some(place) = own.iter().chain(&copy).chain(&outer).find(is_deployed) {
             return Ok(place.clone());
         }
-        let has_files = matches!(local.found, Found::Directory | Found::Data);
-        if let Some(copy) = copy.filter(|_| local.is_written || !has_files || !outer.is_empty()) {
+        let has_files = matches!(found, Found::Directory | Found::Data);
+        if let Some(copy) = copy.filter(|_| is_written || !has_files || !outer.is_empty()) {
             return Ok(copy);
         }
         if let Some(inside) = outer.first().filter(|it| has_files && (self.is_copy(it) || !self.is_sent_already(local)))
         {
             return Ok(inside.clone());
         }
-        match (local.found, local.is_written) {
-            (Found::Data, true) => Err(LOOKS_LIKE_DATA.to_owned()),
-            (Found::Directory, true) if own.is_some() => {
-                Err("has files here, and a volume in the cluster: empty it to use the volume, or add :ro to send them"
-                    .to_owned())
+        match (found, is_written, own) {
+            (Found::Directory | Found::Data, true, Some(own)) => Ok(own),
+            (Found::Directory | Found::Data, true, None) if self.scope.level >= Level::FOLLOWS_COMPOSE => {
+                Ok(self.copy(path, local))
             }
-            (Found::Directory, true) if self.may_copy => Ok(self.copy(path, local)),
-            (Found::File | Found::Directory | Found::Data, _) => Ok(Place::Sent),
-            (Found::Nothing | Found::EmptyDirectory, is_written) => {
+            (Found::File | Found::Directory | Found::Data, ..) => Ok(Place::Sent),
+            (Found::Nothing | Found::EmptyDirectory, is_written, own) => {
                 let new = is_written.then(|| whole(self.names.volume(path, local.is_home)));
                 Ok(own.or(outer.into_iter().next()).or(new).unwrap_or(Place::Sent))
             }
@@ -279,45 +318,6 @@ impl<'a> Layout<'a> {
         path.ancestors().skip(1).filter_map(within).collect()
     }
 
-    fn note(&self, path: &Path, local: &Local, place: &Place) -> Option<String> {
-        let shown = self.shown(path);
-        let Place::Volume { name, subpath } = place else {
-            let outer = self.in_outer_volumes(path, local).into_iter().next().filter(|it| !self.is_copy(it));
-            if let Some(Place::Volume { name, .. }) = outer.or_else(|| self.existing_copy(path, local)) {
-                return Some(format!(
-                    "warning: {shown} is sent from here, and is not what the volume {name} has there"
-                ));
-            }
-            return local.is_written.then(|| {
-                format!("{shown} is sent, and so is read-only: add :ro to say so, or name a volume to keep data")
-            });
-        };
-        let is_new = !self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath);
-        if *place == self.copy(path, local) {
-            return match local.found {
-                Found::Nothing => Some(format!("warning: {shown} does not exist, so the volume {name} keeps its files")),
-                Found::EmptyDirectory | Found::Directory | Found::Data | Found::File => is_new.then(|| {
-                    format!(
-                        "{shown} is writable, so it is copied into the volume {name}, which ties its tasks to one host; add \
-                         :ro if they only read it"
-                    )
-                }),
-            };
-        }
-        let is_whole = subpath.as_os_str().is_empty();
-        let what = match is_whole {
-            true => format!("the volume {name}"),
-            false => format!("the directory {} of the volume {name}", subpath.display()),
-        };
-        if is_whole && *name != self.names.volume(path, local.is_home) {
-            Some(format!("warning: {shown} stays {what}, although a new one would not be named after a checkout"))
-        } else if matches!(local.found, Found::Directory | Found::Data | Found::File) && !self.is_copy(place) {
-            Some(format!("{shown} is {what} in the cluster, so its files here are not sent"))
-        } else {
-            is_new.then(|| format!("{shown} becomes {what}, on the host of its task"))
-        }
-    }
-
     /// The paths inside this one that are volumes, and that a mount of the next path above them does not show.
     fn volumes_inside(&self, outer: &Path) -> impl Iterator<Item = (&'a Path, &Place)> {
         let inside = self.places.iter().filter(move |(path, _)| **path != outer && path.starts_with(outer));
@@ -330,7 +330,7 @@ impl<'a> Layout<'a> {
     /// Rewrites the mounts that become volumes, and adds those of inner volumes. Mounts that are sent stay bind mounts.
     pub(super) fn apply(&mut self, specs: &mut [Spec]) -> Result<(), Invalid> {
         let given = specs.to_vec();
-        for (path, local) in self.locals {
+        for (path, local) in self.locals.iter().filter(|(path, _)| self.places.contains_key(path.as_path())) {
             for (index, target) in &local.users {
                 let (spec, place) = (&given[*index], &self.places[path.as_path()]);
                 let Some(at) = spec.container.mounts.iter().position(|it| it.target == *target) else { continue };
@@ -338,8 +338,11 @@ impl<'a> Layout<'a> {
                 let (mut inner, notes) = self.inner_mounts(path, spec, target, read_only)?;
                 inner.extend(self.earlier_inner_mounts(path, (spec, target), &inner, read_only));
                 inner.sort_by(|a, b| Path::new(&a.target).cmp(Path::new(&b.target)));
-                self.refuse_hidden_volumes(path, (spec, target), (&given, &inner))?;
-                self.refuse_replacement(path, spec, target)?;
+                if self.scope.has(spec) {
+                    self.refuse_hidden_volumes(path, (spec, target), (&given, &inner))?;
+                    self.refuse_replacement(path, spec, target)?;
+                    self.notes.extend(notes);
+                }
                 let mounts = &mut specs[*index].container.mounts;
                 if let Place::Volume { name, subpath } = place {
                     let mut mount = self.mount(name, subpath, target, read_only)?;
@@ -353,7 +356,6 @@ impl<'a> Layout<'a> {
                     mounts[at] = mount;
                 }
                 mounts.extend(inner);
-                self.notes.extend(notes);
             }
         }
         Ok(())

@@ -2,39 +2,51 @@
 
 use futures::future::join_all;
 use shoal_client::{Client, state::TaskExt as _, wait::tasks};
+use shoal_common::service::Milestone;
 use shoal_proto::pb;
-use std::collections::BTreeMap;
-
-use super::ended::force;
-use crate::{command::stack::converge::Accepted, failure::Failure, out};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many hosts of one service are asked.
 const HOSTS_ASKED: usize = 16;
 
-/// Replaces the tasks of each service whose image has been loaded again since they were created. `present` are the
-/// services before the deploy.
-pub(super) async fn renew(client: &Client, accepted: &mut Accepted, present: &[pb::Service]) -> Result<(), Failure> {
-    let each = accepted.services.iter().map(|(name, service)| async move {
-        let has_same_tasks = present.iter().any(|was| (was.id, was.spec_version) == (service.id, service.spec_version));
-        let spec = service.spec.as_ref().filter(|spec| has_same_tasks && spec.job.is_none());
-        match spec.and_then(|spec| spec.container.as_ref()).filter(|it| !it.image.contains('@')) {
-            Some(container) => is_outdated(client, name, &container.image).await,
-            None => false,
-        }
-    });
-    let outdated = join_all(Vec::from_iter(each)).await;
-    for ((name, service), _) in accepted.services.iter_mut().zip(outdated).filter(|(_, is_outdated)| *is_outdated) {
-        out::note(format!("the image of {name} has been loaded again, so its tasks are replaced"));
-        *service = force(client, name).await?;
-        accepted.changed.insert(name.clone());
-    }
-    Ok(())
+/// The services of the request whose images have been loaded again since their tasks were created, and the jobs with these images
+/// for whose completion a service waits. `present` are the cluster's services.
+pub(super) async fn outdated(
+    client: &Client,
+    request: &pb::DeployStackRequest,
+    present: &[pb::Service],
+) -> Vec<String> {
+    let is_awaited = |name: &str| {
+        request.dependencies.iter().any(|it| it.on == name && it.until.parse() == Ok(Milestone::Completed))
+    };
+    let may_be_outdated = |spec: &'_ pb::ServiceSpec| {
+        let image = spec.container.as_ref().map(|it| it.image.clone()).filter(|it| !it.contains('@'))?;
+        let mut had = present
+            .iter()
+            .filter_map(|it| it.spec.as_ref())
+            .filter(|it| it.name == spec.name)
+            .flat_map(|it| &it.container);
+        let counts = spec.job.as_ref().is_none_or(|job| job.schedule.is_empty() && is_awaited(&spec.name));
+        (counts && had.any(|it| it.image == image)).then(|| (spec.name.clone(), image, spec.job.is_some()))
+    };
+    let all = Vec::from_iter(request.services.iter().filter_map(may_be_outdated));
+    let found =
+        join_all(Vec::from_iter(all.iter().map(|(name, image, is_job)| is_outdated(client, name, image, *is_job))))
+            .await;
+    let images = BTreeSet::from_iter(all.iter().zip(&found).filter(|(_, is)| **is).map(|((_, image, _), _)| image));
+    let outdated =
+        all.iter().zip(&found).filter(|((_, image, is_job), is)| **is || (*is_job && images.contains(image)));
+    outdated.map(|((name, ..), _)| name.clone()).collect()
 }
 
 /// A host that cannot be asked counts as up to date.
-async fn is_outdated(client: &Client, service: &str, image: &str) -> bool {
+async fn is_outdated(client: &Client, service: &str, image: &str, is_job: bool) -> bool {
     let mut hosts: BTreeMap<u64, Vec<pb::Asked>> = BTreeMap::new();
-    for task in tasks(client, service, "").await.unwrap_or_default().iter().filter(|it| it.is_up() && !it.is_unknown) {
+    let all = tasks(client, service, "").await.unwrap_or_default();
+    // The container of a job's last task stays for some minutes after its end.
+    let last = all.iter().map(|it| it.id).max().filter(|_| is_job);
+    for task in all.iter().filter(|it| !it.is_unknown && last.map_or(it.is_up(), |last| it.id == last && it.node != 0))
+    {
         hosts.entry(task.node).or_default().push(pb::Asked { container: task.id, ..Default::default() });
     }
     let each = hosts.into_iter().take(HOSTS_ASKED).map(|(node, containers)| async move {

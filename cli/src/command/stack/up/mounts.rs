@@ -1,13 +1,20 @@
 //! Replaces the mounts that a file gives with relative paths. They never become paths of a host, which does not have the
 //! user's directory. [`Layout`] decides what they become.
 
-use shoal_client::uploads::{LocalImage, MountPoint, MountPoints, Target, pack_files};
+use shoal_client::{
+    Client,
+    uploads::{LocalImage, MountPoint, MountPoints, Target},
+    volumes,
+};
 use shoal_common::{
+    Level,
+    copy::{CopyPath, Sent},
     service::{Mount, MountSource},
     setting::SENT_FILES,
 };
-use shoal_compose::Stack;
+use shoal_compose::{SentPart, Stack};
 use shoal_flags::service::Spec;
+use shoal_proto::{convert::sent_message, pb};
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     io,
@@ -15,9 +22,10 @@ use std::{
 };
 
 use super::{
-    found::{find, is_copied, local_databases},
-    layout::{Deployed, Found, Layout, Local, Place},
+    found::{Contents, Found, find},
+    layout::{Deployed, Layout, Local, Place, SEND_ALL, Scope},
     names::Names,
+    pack::{Source, Upload, withheld_databases},
 };
 use crate::{command::builder::blocking, failure::Failure};
 
@@ -29,70 +37,124 @@ pub(super) struct Packed {
     pub(super) upload: String,
     pub(super) target: Target,
     pub(super) image: LocalImage,
+    /// For a writable copy: what the deploy says about it.
+    pub(super) copy: Option<pb::SentFiles>,
 }
 
-/// Turns each such mount into a volume or a sent mount. Also returns notes for the user.
+/// Turns each such mount into a volume or a sent mount. Also returns notes for the user. With a `client`, a copy that nobody has
+/// written to may be left behind.
 pub(super) async fn settle(
     specs: &mut [Spec],
     stack: &Stack,
     names: &Names,
-    deployed: &Deployed,
-    may_copy: bool,
+    (deployed, scope): (&Deployed, &Scope),
+    client: Option<&Client>,
 ) -> Result<(Vec<Packed>, Vec<String>), Failure> {
-    let locals = locals(specs, stack, names, &find)?;
-    let mut layout =
-        Layout::plan(&locals, names, deployed, may_copy).map_err(|wrong| Failure::usage(wrong.join("\n")))?;
-    layout.apply(specs).map_err(|why| Failure::usage(why.to_string()))?;
-    let (mut points, mut packed, mut notes) = (mount_points(specs), Vec::new(), std::mem::take(&mut layout.notes));
-    for (path, local) in locals.iter().filter(|(path, _)| layout.sends(path)) {
-        let place = &layout.places[path.as_path()];
-        let (shown, points) = (layout.shown(path), points.remove(path).unwrap_or_default());
-        let (path, is_missing) = (path.clone(), local.found == Found::Nothing);
-        let is_empty = is_missing && points.is_empty();
-        let is_copy = *place != Place::Sent;
-        let databases = if is_copy { local_databases(&path) } else { Vec::new() };
-        notes.extend(databases.iter().map(|it| {
-            let shown = names.shown(it, local.is_home);
-            format!(
-                "warning: {shown} looks like a database, so it is not sent; 'shoal compose cp' gives it to the tasks"
-            )
-        }));
-        let pack = move || {
-            let is_sent = |it: &Path| !is_copy || is_copied(it, &databases);
-            if is_missing {
-                pack_files(tempfile::tempdir()?.path(), &points, &is_sent)
-            } else {
-                pack_files(&path, &points, &is_sent)
-            }
-        };
-        let (digest, image) =
-            blocking(pack).await.map_err(|why| Failure::usage(format!("cannot send {shown}: {}", why.message)))?;
-        let target = Target { name: format!("{}_files", stack.name), is_unnamed: true, stack: String::new() };
-        let upload = format!("{}@{digest}", target.name);
-        packed.push(Packed { shown: shown.clone(), upload: upload.clone(), target, image });
-        if let Place::Volume { name, subpath } = place {
-            // This includes the mounts that a container has got because it has a directory above this one.
-            let shows_it = |it: &&mut Mount| it.kept_source() == Some(name) && Path::new(&it.volume.subpath) == subpath;
-            for mount in specs.iter_mut().flat_map(|spec| &mut spec.container.mounts).filter(shows_it) {
-                SENT_FILES.set(&mut mount.volume.labels, upload.clone());
-            }
-            continue;
-        }
-        let source = MountSource::Sent(upload);
-        for (index, at) in &local.users {
-            let had = deployed.mount_at(&specs[*index], at);
-            if is_empty && had.is_some_and(|had| had.source != source) {
-                let name = &specs[*index].name;
-                return Err(Failure::usage(format!(
-                    "{shown} does not exist, so {name} would lose its files at {at}: create it, or correct the path"
-                )));
-            }
-            for mount in specs[*index].container.mounts.iter_mut().filter(|mount| mount.target == *at) {
-                *mount = Mount { read_only: true, ..Mount::new(source.clone(), at) };
-            }
+    let locals = locals(specs, stack, names, scope, &find)?;
+    let plan =
+        |deployed| Layout::plan(&locals, names, deployed, scope).map_err(|wrong| Failure::usage(wrong.join("\n")));
+    let (mut layout, mut without) = (plan(deployed)?, None);
+    for (volume, client) in layout.unwritten_copies(specs).into_iter().filter_map(|it| Some((it, client?))) {
+        if volumes::are_as_sent(client, &Vec::from_iter(deployed.claims.iter().filter(|it| it.volume == volume))).await
+        {
+            without.get_or_insert_with(|| deployed.clone()).as_sent.insert(volume);
         }
     }
+    if let Some(deployed) = &without {
+        layout = plan(deployed)?;
+    }
+    layout.apply(specs).map_err(|why| Failure::usage(why.to_string()))?;
+    let (mut points, mut packed, mut notes) = (mount_points(specs), Vec::new(), std::mem::take(&mut layout.notes));
+    for (path, place) in layout.places.iter().filter(|(path, _)| layout.sends(path)) {
+        let local = &locals[*path];
+        // This includes the mounts that a container has got because it has a directory above this one.
+        let shows_it = |it: &Mount| matches!(place, Place::Volume { name, subpath } if it.kept_source() == Some(name) && Path::new(&it.volume.subpath) == subpath);
+        if !local.is_chosen && !specs.iter().any(|spec| scope.has(spec) && spec.mounts().any(shows_it)) {
+            continue;
+        }
+        let (shown, is_copy, overwrites) =
+            (layout.shown(path), *place != Place::Sent, local.send == Some(SentPart::All));
+        let source = Source {
+            path: path.to_path_buf(),
+            contents: local.contents.clone(),
+            points: points.remove(*path).unwrap_or_default(),
+            is_copy,
+            databases: if is_copy && !overwrites {
+                withheld_databases(&local.contents, local.is_written)
+            } else {
+                Vec::new()
+            },
+            unsent: if is_copy { layout.unsent_inside(path) } else { Vec::new() },
+            hidden: hidden(specs, local, place),
+        };
+        notes.extend(source.databases.iter().map(|it| {
+            // Only what Git tracks is a part of the release.
+            let warning = if local.contents.git.as_ref().is_some_and(|git| git.tracks(it)) { "warning: " } else { "" };
+            format!(
+                "{warning}{} looks like a database, so it is not sent; 'shoal compose cp' gives it to the tasks, and so does \
+                 {SEND_ALL} if they have none",
+                names.shown(&path.join(it), local.is_home)
+            )
+        }));
+        let is_empty = local.found() == Found::Nothing && source.points.is_empty();
+        let Upload { digest, image, statuses } = blocking(move || source.pack())
+            .await
+            .map_err(|why| Failure::usage(format!("cannot send {shown}: {}", why.message)))?;
+        let target = Target { name: format!("{}_files", stack.name), is_unnamed: true, stack: String::new() };
+        let upload = format!("{}@{digest}", target.name);
+        let copy = match place {
+            Place::Volume { name, subpath } => {
+                for mount in specs.iter_mut().flat_map(|spec| &mut spec.container.mounts).filter(|it| shows_it(it)) {
+                    SENT_FILES.set(&mut mount.volume.labels, upload.clone());
+                }
+                let at = CopyPath { volume: name.parse()?, subpath: subpath.to_string_lossy().into_owned() };
+                Some(sent_message(&at, Sent { upload: upload.clone(), statuses, overwrites }))
+            }
+            Place::Sent => {
+                mount_sent(specs, local, &upload, is_empty.then_some((deployed, scope, &shown)))?;
+                None
+            }
+        };
+        packed.push(Packed { shown, upload, target, image, copy });
+    }
     Ok((packed, notes))
+}
+
+/// If the path `is_missing`, a deployed service must not have had other files there.
+fn mount_sent(
+    specs: &mut [Spec],
+    local: &Local,
+    upload: &str,
+    is_missing: Option<(&Deployed, &Scope, &String)>,
+) -> Result<(), Failure> {
+    let source = MountSource::Sent(upload.to_owned());
+    for (index, at) in &local.users {
+        let spec = &mut specs[*index];
+        if let Some((deployed, scope, shown)) = is_missing
+            && scope.has(spec)
+            && deployed.mount_at(spec, at).is_some_and(|had| had.source != source)
+        {
+            let name = &spec.name;
+            return Err(Failure::usage(format!(
+                "{shown} does not exist, so {name} would lose its files at {at}: create it, or correct the path"
+            )));
+        }
+        for mount in spec.container.mounts.iter_mut().filter(|mount| mount.target == *at) {
+            *mount = Mount { read_only: true, ..Mount::new(source.clone(), at) };
+        }
+    }
+    Ok(())
+}
+
+/// The paths inside a local one over which each container that has it mounts something else.
+fn hidden(specs: &[Spec], local: &Local, place: &Place) -> Vec<PathBuf> {
+    let covered = |(index, target): &(usize, String)| {
+        let others = specs[*index]
+            .mounts()
+            .filter(|it| it.target != *target && (place.volume().is_none() || it.kept_source() != place.volume()));
+        BTreeSet::from_iter(others.filter_map(|it| Some(Path::new(&it.target).strip_prefix(target).ok()?.to_owned())))
+    };
+    local.users.iter().map(covered).reduce(|a, b| &a & &b).into_iter().flatten().collect()
 }
 
 /// The paths of this machine that the services mount.
@@ -100,24 +162,45 @@ pub(super) fn locals(
     specs: &[Spec],
     stack: &Stack,
     names: &Names,
-    find: &dyn Fn(&Path) -> io::Result<Found>,
+    scope: &Scope,
+    find: &dyn Fn(&Path) -> io::Result<Contents>,
 ) -> Result<BTreeMap<PathBuf, Local>, Failure> {
-    let mut locals = BTreeMap::new();
-    for (index, spec) in specs.iter().enumerate() {
+    let mut locals: BTreeMap<PathBuf, Local> = BTreeMap::new();
+    // The paths of the other services only count for the layout, so they need not be readable.
+    let (chosen, others): (Vec<_>, Vec<_>) = specs.iter().enumerate().partition(|(_, spec)| scope.has(spec));
+    for (index, spec) in chosen.into_iter().chain(others) {
         let service = &stack.project.services[spec.name.as_str()];
         for mount in spec.container.mounts.iter().filter(|mount| service.local_targets.contains(&mount.target)) {
             let MountSource::Bind(path) = &mount.source else { continue };
             let is_home = service.home_targets.contains(&mount.target);
+            let shown = || names.shown(Path::new(path), is_home);
             let local = match locals.entry(PathBuf::from(path)) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    let unreadable = |error| format!("cannot read {}: {error}", names.shown(new.key(), is_home));
-                    let found = find(new.key()).map_err(|error| Failure::usage(unreadable(error)))?;
-                    new.insert(Local { found, is_home, is_written: false, users: BTreeSet::new() })
-                }
+                Entry::Vacant(new) => match find(new.key()) {
+                    Ok(contents) => new.insert(Local { contents, ..Local::default() }),
+                    Err(error) if scope.has(spec) => {
+                        return Err(Failure::usage(format!("cannot read {}: {error}", shown())));
+                    }
+                    Err(_) => continue,
+                },
             };
+            let send = service.volumes.iter().find_map(|it| match &it.source {
+                shoal_compose::MountSource::Bind { options, .. } if it.target.value == mount.target => options.send,
+                _ => None,
+            });
+            let refusal = match (send, local.send) {
+                (Some(_), _) if scope.level < Level::NAMES_COPIES => "needs this version of Shoal on all hosts",
+                (Some(SentPart::Nothing), _) if local.found() == Found::File => "cannot be none for a file",
+                (Some(own), Some(other)) if own != other => "is all for one mount, and none for another",
+                _ => "",
+            };
+            if !refusal.is_empty() {
+                return Err(Failure::usage(format!("x-shoal-send of {} {refusal}", shown())));
+            }
+            local.send = local.send.or(send);
             local.is_home |= is_home;
             local.is_written |= !mount.read_only;
+            local.is_chosen |= scope.has(spec);
             local.users.insert((index, mount.target.clone()));
         }
     }

@@ -6,7 +6,7 @@ use shoal_compose::service_name;
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 
-use super::{Prepared, prepare, ship};
+use super::{Prepared, Purpose, prepare, ship};
 use crate::{
     command::stack::{converge::converge, deploy},
     connection::Connection,
@@ -23,7 +23,7 @@ pub(in crate::command::stack) async fn provide(
     start: impl AsyncFnOnce(&[String]) -> Result<(), Failure>,
 ) -> Result<pb::ServiceSpec, Failure> {
     let Prepared { client, hosts, mut request, mut builds, packed, present, selection, .. } =
-        prepare(daemon, a).await?;
+        prepare(daemon, a, Purpose::OneOff).await?;
     if !hosts.all_know(shoal_common::Level::RUNS_ONE_OFFS) {
         return Err(Failure::new(Exit::Conflict, "one-off containers need this version of Shoal on all hosts"));
     }
@@ -41,7 +41,7 @@ pub(in crate::command::stack) async fn provide(
         let reply = pb::StackReply { changes: needed.iter().map(kept).collect(), ..Default::default() };
         let ready = async {
             start(&needed).await?;
-            converge(&client, &stack, reply, &Wait { quiet: true, ..a.wait }).await
+            converge(&client, &stack, reply, &Wait { quiet: true, ..a.wait }).await.map(drop)
         };
         ready
             .await
@@ -71,6 +71,7 @@ pub(in crate::command::stack) async fn provide(
     keep_versions(&mut base, &present);
     keep_missing(&client, &mut request).await?;
     request.is_for_one_off = true;
+    request.copies.retain(|copy| present.iter().flat_map(|it| &it.spec).all(|spec| !has_copy(spec, copy)));
     // Without anything to deploy, the call still checks the external volumes.
     request.dry_run = request.services.is_empty() && request.networks.is_empty() && request.files.is_empty();
     if request.dry_run {
@@ -81,6 +82,10 @@ pub(in crate::command::stack) async fn provide(
         converge(&client, &stack, reply, &a.wait).await?;
     }
     Ok(base)
+}
+
+fn has_copy(spec: &pb::ServiceSpec, copy: &pb::SentFiles) -> bool {
+    spec.container.iter().flat_map(|it| &it.mounts).any(|it| format!("{}/{}", it.source, it.subpath) == copy.path)
 }
 
 /// The newest version of a secret or config may be that of a failed release, so the one that a service has counts.

@@ -6,11 +6,17 @@ use shoal_client::{
     Client,
     convergence::{LaterFailure, later_failure, why_ended},
     findings::last_words,
-    slots,
+    services, slots,
 };
-use shoal_common::{finding::Code, route::Route};
+use shoal_common::{
+    finding::Code,
+    route::{Check, Route},
+};
 use shoal_proto::pb;
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -26,12 +32,13 @@ const ERRORS_MAX: Duration = Duration::from_secs(20);
 const CANARY_REQUESTS: u32 = 8;
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// The URLs that had a good answer before the deploy.
+/// The URLs that had a good answer before the deploy, each with its status.
 #[derive(Debug, Default)]
-pub(super) struct Answered(BTreeSet<String>);
+pub(super) struct Answered(BTreeMap<String, u32>);
 
 enum Answer {
-    Good,
+    /// A status below 500, or 0 from managers before 0.4.
+    Good(u32),
     Error(String),
     None(String),
     /// The managers could not ask.
@@ -43,22 +50,23 @@ impl Answered {
     pub(super) async fn now(client: &Client, request: &pb::DeployStackRequest) -> Self {
         let urls = BTreeSet::from_iter(request.services.iter().flat_map(urls));
         let answers = join_all(Vec::from_iter(urls.iter().map(|url| ask(client, url)))).await;
-        Self(urls.into_iter().zip(answers).filter(|(_, it)| matches!(it, Answer::Good)).map(|(url, _)| url).collect())
+        let good = |(url, answer)| if let Answer::Good(status) = answer { Some((url, status)) } else { None };
+        Self(urls.into_iter().zip(answers).filter_map(good).collect())
     }
 
     /// Whether one of the routes of this service had an answer.
     pub(super) fn had(&self, all: &[pb::Service], name: &str) -> bool {
         let specs = all.iter().filter_map(|it| it.spec.as_ref()).filter(|spec| spec.name == name);
-        specs.flat_map(urls).any(|url| self.0.contains(&url))
+        specs.flat_map(urls).any(|url| self.0.contains_key(&url))
     }
 
     pub(super) fn has(&self, route: &Route) -> bool {
-        url(route).is_some_and(|url| self.0.contains(&url))
+        url(route).is_some_and(|url| self.0.contains_key(&url))
     }
 
     /// Asks for a canary's URL until it has probably had a request, and judges only its own answers.
     async fn canary_fault(&self, client: &Client, service: &str, route: Route) -> Option<String> {
-        let url = url(&route).filter(|url| self.0.contains(url))?;
+        let url = url(&route).filter(|url| self.0.contains_key(url))?;
         let requests = CANARY_REQUESTS * 100 / route.weight.map(u32::from).filter(|weight| *weight > 0)?;
         let end = Instant::now() + ERRORS_MAX;
         loop {
@@ -82,12 +90,24 @@ impl Answered {
     }
 
     /// An answer with an error is only a warning if there was no good one before, because some APIs always have one at their root.
-    async fn fault(&self, client: &Client, url: String) -> Option<String> {
-        let end = Instant::now() + ERRORS_MAX;
+    async fn fault(&self, client: &Client, route: &Route) -> Option<String> {
+        let (url, end) = (url(route)?, Instant::now() + ERRORS_MAX);
+        let was_found = self.0.get(&url).is_some_and(|status| (1..400).contains(status));
         loop {
-            match ask(client, &url).await {
-                Answer::Good | Answer::Unknown => return None,
-                Answer::Error(why) if !self.0.contains(&url) => {
+            let answer = match ask(client, &url).await {
+                // A wrong list of hosts, or an empty document root, looks like this.
+                Answer::Good(status @ (400 | 404)) if was_found && matches!(route.check, Check::Path(_)) => {
+                    Answer::Error(format!("it answers with {status}"))
+                }
+                answer => answer,
+            };
+            match answer {
+                Answer::Good(status @ 400..) if was_found => {
+                    out::note(format!("warning: {url} answered before this deploy, and now answers with {status}"));
+                    return None;
+                }
+                Answer::Good(_) | Answer::Unknown => return None,
+                Answer::Error(why) if !self.0.contains_key(&url) => {
                     out::note(format!(
                         "warning: {url} fails: {why}; if it should, give its route check=PATH or check=none"
                     ));
@@ -130,13 +150,13 @@ fn has_failed_at(reply: &pb::TraceReply, service: &str) -> bool {
     }
 }
 
-fn answer(pb::TraceReply { code, message, .. }: pb::TraceReply) -> Answer {
+fn answer(pb::TraceReply { code, message, status, .. }: pb::TraceReply) -> Answer {
     match code.parse() {
         Ok(Code::RouteUnanswered | Code::NothingListens | Code::ListensOnLoopback) => Answer::None(message),
         Ok(Code::RouteFailing) => Answer::Error(message),
         // The request comes before the certificate.
-        Ok(Code::CertificateMissing) => Answer::Good,
-        _ if code.is_empty() => Answer::Good,
+        Ok(Code::CertificateMissing) => Answer::Good(status),
+        _ if code.is_empty() => Answer::Good(status),
         _ => Answer::Unknown,
     }
 }
@@ -162,7 +182,7 @@ pub(super) async fn faults(
         } else {
             let asked = routes(spec).map(|route| async move {
                 match route.weight {
-                    None => answered.fault(client, url(&route)?).await,
+                    None => answered.fault(client, &route).await,
                     Some(_) if accepted.changed.contains(name) => answered.canary_fault(client, name, route).await,
                     Some(_) => None,
                 }
@@ -172,6 +192,22 @@ pub(super) async fn faults(
         Some((name.clone(), Unconverged { failure: Failure::new(Exit::NotConverged, why), is_of_service }))
     });
     join_all(Vec::from_iter(each)).await.into_iter().flatten().collect()
+}
+
+/// A line for each address of these services that is left without a task.
+pub(super) async fn down(client: &Client, names: &[String]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for service in
+        services::list(client, &[]).await.unwrap_or_default().iter().filter(|it| it.wanted > 0 && it.running == 0)
+    {
+        let Some(spec) = service.spec.as_ref().filter(|spec| names.contains(&spec.name)) else { continue };
+        let needs_task = |it: &Route| {
+            it.weight.is_none() && it.options.redirect.is_none() && !service.pending_routes.contains(&it.address())
+        };
+        let down = routes(spec).filter(needs_task);
+        lines.extend(down.map(|route| format!("https://{} is down: no task of {} runs", route.address(), spec.name)));
+    }
+    lines
 }
 
 /// Describes a new task that had converged, and goes on failing since.

@@ -400,7 +400,7 @@ impl Snapshots {
         }
     }
 
-    fn note_replaced(&mut self, instance: VolumeInstanceId, replaced: Replaced) {
+    pub(super) fn note_replaced(&mut self, instance: VolumeInstanceId, replaced: Replaced) {
         if self.replaced.len() >= Self::REPLACED_MAX
             && let Some(oldest) = self.replaced.iter().min_by_key(|(_, it)| it.at).map(|(id, _)| *id)
         {

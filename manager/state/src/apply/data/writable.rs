@@ -1,7 +1,7 @@
 //! Records the writable mounts of tasks, and what their slots have to find again.
 
 use shoal_common::{
-    Level, NodeId, ServiceId, TaskId,
+    Level, Name, NodeId, ServiceId, TaskId,
     data::Storage,
     unnamed::UnnamedVolumes,
     writable::{Fate, HostMounts, MountKind},
@@ -9,9 +9,10 @@ use shoal_common::{
 use std::sync::Arc;
 
 use crate::{
+    apply::Entry,
     command::StackSpec,
     reply::{Did, Reply},
-    state::{Data, State},
+    state::{Data, Replaced, State},
 };
 
 impl State {
@@ -37,7 +38,10 @@ impl State {
             let claimed = self.claim_for(&of, &source).and_then(|claim| Some((claim.id, claim.data.as_ref()?)));
             match (task.fate(mount), claimed, &mount.volume) {
                 (Fate::InSnapshots, None, Some(volume)) if mount.behind == MountKind::Unnamed => {
-                    let Some(instance) = self.instance_on(node, volume) else { continue };
+                    // The task's volume has been renewed, and it runs with the old one until it is replaced.
+                    let is_renewed =
+                        |it: &_| self.level >= Level::NAMES_COPIES && self.snapshots.replaced.contains_key(it);
+                    let Some(instance) = self.instance_on(node, volume).filter(|it| !is_renewed(it)) else { continue };
                     let (storage, host) = (Storage::Volume(volume.clone()), self.hostname(node));
                     let data = Data { storage, instance: Some(instance), node, host, lease: None, disk: None };
                     self.set_claim(&of, &source, Some(data));
@@ -66,6 +70,19 @@ impl State {
         let data = self.slot_data(&task, node);
         if data != task.data {
             self.change_task(id, |task| task.data = data);
+        }
+    }
+
+    /// Ends the claims of a service on its volumes without a name. Their hosts rename them like those that a restore has replaced.
+    pub(in crate::apply) fn renew_unnamed(&mut self, entry: Entry, service: &Name) {
+        for claim in Vec::from_iter(self.claims_of_service(service).filter(|it| it.is_unnamed()).cloned()) {
+            let Some(data) = claim.data else { continue };
+            let Some((volume, instance)) = data.storage.volume().cloned().zip(data.instance) else { continue };
+            // Another service may mount it by its name.
+            if self.claims_of_instance(instance).all(|it| it.id == claim.id) {
+                self.claims.remove(&claim.id);
+                self.snapshots.note_replaced(instance, Replaced { volume, of: claim.of, at: entry.at, by: None });
+            }
         }
     }
 

@@ -13,7 +13,9 @@ use crate::{
 impl State {
     pub(in crate::apply) fn roll_back_stack(&mut self, entry: Entry, name: &Name, to: Option<u64>) -> Outcome {
         let before = Arc::clone(self.deploy_before(name, to)?);
-        let reply = self.deploy(entry, name, &self.stack_with_guards(name, &before.spec), Some(&before.left), true)?;
+        let (copies, project) = (before.copies.clone(), before.project.clone());
+        let spec = StackSpec { copies, project, ..self.stack_with_guards(name, &before.spec) };
+        let reply = self.deploy(entry, name, &spec, Some(&before.left), true)?;
         let services = before.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
         for id in services.filter(|it| it.spec_version == entry.index).map(|it| it.id).collect::<Vec<_>>() {
             self.keep_completion(id, before.completed.contains(&self.services[&id].spec.name));
@@ -139,6 +141,12 @@ impl State {
         own.is_some_and(|own| has_same_tasks(&bare(&own.spec), &bare(spec))) && spec.files().all(has_content)
     }
 
+    /// The present deploy, or the last good one if that has failed.
+    pub fn standing_deploy(&self, name: &Name, present_has_failed: bool) -> Option<&Deploy> {
+        let deploys = self.deploys.get(name)?;
+        Some(deploys.before.as_ref().filter(|_| present_has_failed).unwrap_or(&deploys.present))
+    }
+
     /// Adds to a partial spec what the stack still has of its last good deploy, so that a rollback to it brings all of that back.
     pub(in crate::apply) fn completed(
         &self,
@@ -147,9 +155,7 @@ impl State {
         stack: &Stack,
         present_has_failed: bool,
     ) -> StackSpec {
-        let last =
-            self.deploys.get(name).map(|it| it.before.as_ref().filter(|_| present_has_failed).unwrap_or(&it.present));
-        let mut whole = last.map(|it| it.spec.clone()).unwrap_or_default();
+        let mut whole = self.standing_deploy(name, present_has_failed).map(|it| it.spec.clone()).unwrap_or_default();
         let is_kept =
             |name: &Name| self.services.named(name.as_str()).is_some_and(|it| stack.services.contains(&it.id));
         whole.services.retain(|it| is_kept(&it.spec.name));
@@ -159,6 +165,35 @@ impl State {
         overlay(&mut whole.files, &part.files, |a, b| (a.kind, &a.name) == (b.kind, &b.name));
         whole.policies.extend(part.policies.clone());
         whole
+    }
+
+    /// What a rollback needs to bring this deploy back. `whole` is its spec, with what a partial one omits.
+    pub(in crate::apply) fn to_record(
+        &self,
+        entry: Entry,
+        last: Option<&Deploy>,
+        asked: &StackSpec,
+        whole: StackSpec,
+        left: Stack,
+    ) -> Deploy {
+        // The fields that are left out concern only this deploy, and the next one must count as equal.
+        let StackSpec { networks, files, mut services, policies, is_partial, is_for_one_off, .. } = whole;
+        // A restart gives its services as the cluster has them: perhaps stopped, with versions of files that will be gone, and with
+        // only the dependencies among them.
+        let last = last.filter(|_| asked.is_partial && asked.project.is_none() && self.level >= Level::NAMES_COPIES);
+        for (own, last) in services.iter_mut().filter_map(|own| Some((own, last?))) {
+            own.spec.start();
+            own.spec.files_mut().for_each(|file| file.version = 0);
+            let had = last.spec.services.iter().find(|it| it.spec.name == own.spec.name);
+            let omitted =
+                had.into_iter().flat_map(|had| &had.after).filter(|it| own.after.iter().all(|own| own.0 != it.0));
+            own.after.extend(Vec::from_iter(omitted.cloned()));
+        }
+        let spec =
+            StackSpec { networks, files, services, policies, is_partial, is_for_one_off, ..StackSpec::default() };
+        let earlier = last.and_then(|it| it.project.clone());
+        let (copies, project) = (self.copies_of(&spec), asked.project.clone().or(earlier));
+        Deploy { spec, left, since: entry.at, completed: Default::default(), copies, project }
     }
 
     /// Records a deploy. If `replaced_has_failed`, no rollback returns to the deploy that this one replaces.

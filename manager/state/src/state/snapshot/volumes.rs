@@ -162,7 +162,7 @@ impl State {
 
     pub(crate) fn snapshot_assignment(&self, node: NodeId) -> SnapshotAssignment {
         let mut assigned = SnapshotAssignment::default();
-        if self.snapshots.setup.is_none() {
+        if self.snapshots.is_unused() {
             return assigned;
         }
         assigned.orders = self.snapshots.orders_on(node).map(|order| order.assigned.clone()).collect();
@@ -170,7 +170,7 @@ impl State {
             let wanted = self.snapshots.replaced.get(instance).map(|it| replaced_name(&it.volume, *instance));
             assigned.names.extend(wanted.filter(|wanted| wanted != name).map(|wanted| (*instance, wanted)));
         }
-        for (claim, data) in self.claims_on(node) {
+        for (claim, data) in self.claims_on(node).filter(|_| self.snapshots.setup.is_some()) {
             let Some((instance, volume)) = data.instance.zip(data.storage.volume()) else { continue };
             match self.is_present(data) {
                 // A task has started with a replaced instance before its host had reported it. Its data stays in place.

@@ -27,7 +27,7 @@ impl Layout<'_> {
                 Place::Sent => is_new && self.deployed.is_mounted(volume),
                 Place::Volume { .. } => is_new || before.iter().any(was_below),
             };
-            local.found != Found::File
+            local.found() != Found::File
                 && self.names.may_be_inside(volume, outer, local.is_home)
                 && matters
                 && self.places.values().all(|place| place.volume() != Some(volume))
@@ -50,8 +50,17 @@ impl Layout<'_> {
         let had = self.deployed.mount_at(spec, target);
         let is_new = self.places[path].volume().is_some_and(|name| !self.deployed.volumes().contains(name));
         let Some(had) = had.filter(|_| is_new) else { return Ok(()) };
-        let is_left =
-            |name: &&str| self.names.is_of_path(name) && self.places.values().all(|it| it.volume() != Some(name));
+        let local = &self.locals[path];
+        // With the key, the user has asked for another volume for the same path.
+        let is_given_up = |name: &str| {
+            self.deployed.as_sent.contains(name)
+                || (local.send.is_some() && self.existing(path, local).is_ok_and(|it| it.as_deref() == Some(name)))
+        };
+        let is_left = |name: &&str| {
+            self.names.is_of_path(name)
+                && !is_given_up(name)
+                && self.places.values().all(|it| it.volume() != Some(name))
+        };
         let why = match had.kept_source().filter(is_left) {
             Some(volume) => format!(
                 "{} would be a new volume, and its data at {target} is in {volume}. To keep that, write the path as before, or \
@@ -59,7 +68,7 @@ impl Layout<'_> {
                 self.shown(path),
                 spec.name
             ),
-            None if had.sent().is_some() && self.locals[path].found == Found::Nothing => format!(
+            None if had.sent().is_some() && self.locals[path].found() == Found::Nothing => format!(
                 "{} does not exist, so it would lose its files at {target}: create it, or correct the path",
                 self.shown(path)
             ),

@@ -1,5 +1,6 @@
 use shoal_common::setting::ONE_HOST;
 use shoal_compose::{Dialect, Source, Surroundings};
+use shoal_proto::pb;
 
 use super::{
     super::{absolute, mounts::locals, together},
@@ -12,13 +13,21 @@ struct Project {
     directory: &'static str,
     /// What the checkout has, by the end of the path.
     has: Vec<(&'static str, Found)>,
+    /// Whether Git tracks the files of its directories.
+    is_tracked: bool,
     cluster: Deployed,
     notes: String,
 }
 
 impl Project {
     fn new() -> Self {
-        Self { directory: "/home/ana/shop", has: Vec::new(), cluster: Deployed::default(), notes: String::new() }
+        Self {
+            directory: "/home/ana/shop",
+            has: Vec::new(),
+            is_tracked: false,
+            cluster: Deployed::default(),
+            notes: String::new(),
+        }
     }
 
     /// Deploys services, each given as its name and its keys. Returns the mounts as `SERVICE TARGET=SOURCE/SUBPATH`.
@@ -37,10 +46,18 @@ impl Project {
         let mut stack = loaded.project.clone().in_stack("shop").unwrap();
         let mut draft = draft(&stack, &|_| Ok(Vec::new()));
         let names = Names::new("shop", Path::new(self.directory), Some(Path::new("/home/ana")));
-        let find = |path: &Path| Ok(self.has.iter().find(|it| path.ends_with(it.0)).map_or(Found::Nothing, |it| it.1));
+        let find = |path: &Path| {
+            let found = self.has.iter().find(|it| path.ends_with(it.0)).map_or(Found::Nothing, |it| it.1);
+            let file = matches!(found, Found::Directory | Found::Data).then(|| PathBuf::from("file"));
+            let tracked = file.clone().filter(|_| self.is_tracked);
+            Ok(Contents { found, tracked, unignored: file.clone(), evidence: file, ..Contents::default() })
+        };
+        let services =
+            draft.specs.iter().map(|it| it.name.to_string()).filter(|it| !it.ends_with("unchosen")).collect();
+        let scope = Scope { level: Level::KNOWN, services };
         absolute::keep_deployed(&draft.specs, &mut stack, &self.cluster);
-        let locals = locals(&draft.specs, &stack, &names, &find).unwrap();
-        let mut layout = Layout::plan(&locals, &names, &self.cluster, true).map_err(|wrong| wrong.join("\n"))?;
+        let locals = locals(&draft.specs, &stack, &names, &scope, &find).unwrap();
+        let mut layout = Layout::plan(&locals, &names, &self.cluster, &scope).map_err(|wrong| wrong.join("\n"))?;
         layout.apply(&mut draft.specs).map_err(|why| why.reason)?;
         self.notes = layout.notes.join("\n");
         absolute::create_missing(&mut draft.specs, &stack, &self.cluster);
@@ -50,6 +67,7 @@ impl Project {
         };
         together::label(&mut draft.specs, &self.cluster, &has_host);
         let specs = draft.specs.clone();
+        draft.specs.retain(|it| scope.has(it));
         draft.checked(&loaded, &stack).map_err(|wrong| wrong[0].to_string())?;
         let shown = |spec: &Spec, mount: &Mount| {
             let source = Path::new(mount.kept_source().unwrap_or("sent")).join(&mount.volume.subpath);
@@ -107,7 +125,10 @@ fn no_data_is_replaced_by_files_and_no_files_are_hidden_by_a_volume() {
             assert_eq!(is_copied, found == Found::Directory && is_written);
             project.cluster.specs.retain(|_| !is_copied);
             project.deployed_earlier("other", "dir-data", 1);
-            assert_eq!(project.up(&[service]).unwrap(), ["copy /d=dir-data"]);
+            assert_eq!(
+                project.up(&[service]).unwrap(),
+                [if found == Found::File { "copy /d=sent" } else { "copy /d=dir-data" }]
+            );
             project.remove_services();
             let is_sent = project.up(&[service]) == Ok(vec!["copy /d=sent".to_owned()]);
             assert_eq!(is_sent, found == Found::File || (has_files && !is_written), "{found:?}");
@@ -323,7 +344,9 @@ fn a_writable_directory_with_files_is_one_copy_for_all_paths_in_it_and_is_found_
     assert_eq!(project.up(&file[..1]).unwrap(), expected[..1]);
     assert_eq!(project.up(&file).unwrap(), expected);
     project.has.push(("db", Found::Data));
-    assert!(project.up(&file).unwrap_err().contains("./data/db is a writable directory that looks like"));
+    assert_eq!(project.up(&file).unwrap(), expected, "leftovers of this machine do not stop a deployed path");
+    let refusal = Project { has: project.has.clone(), ..Project::new() }.up(&file).unwrap_err();
+    assert!(refusal.contains("./data/db is a writable directory that looks like"));
 }
 
 #[test]
@@ -381,5 +404,63 @@ fn an_explicit_placement_wins_over_a_guessed_sharing_unless_tasks_are_deployed_t
             project.up(services).unwrap();
         }
         assert_eq!(project.labelled().len(), tied, "{before:?} {now:?}");
+    }
+}
+
+#[test]
+fn the_key_decides_instead_of_a_guess() {
+    let with = |part| format!("volumes: [{{type: bind, source: ./data, target: /d, bind: {{x-shoal-send: {part}}}}}]");
+    for found in [Found::Nothing, Found::EmptyDirectory, Found::Directory, Found::Data] {
+        let mut project = Project { has: vec![("data", found)], ..Project::new() };
+        assert_eq!(project.up(&[("copy", &with("none"))]).unwrap(), ["copy /d=dir-data"]);
+        assert!(!project.notes.contains("warning"), "{}", project.notes);
+        assert_eq!(project.up(&[("copy", &with("all"))]).unwrap(), ["copy /d=copy-data/content"]);
+        assert!(project.notes.contains("stays in the volume shop_dir-data"), "{}", project.notes);
+        for service in [("copy", with("none").as_str()), COPY] {
+            assert_eq!(project.up(&[service]).unwrap(), ["copy /d=copy-data/content"]);
+        }
+    }
+}
+
+#[test]
+fn leftovers_refuse_only_a_new_path_without_tracked_files() {
+    let mut project = Project { has: vec![("data", Found::Data)], ..Project::new() };
+    let refusal = project.up(&[COPY]).unwrap_err();
+    assert!(refusal.contains("./data/file") && refusal.contains("x-shoal-send"), "{refusal}");
+    assert!(project.up(&[("unchosen", COPY.1), ("web", "tty: true")]).is_ok());
+    for (first, is_tracked, expected) in [(Found::Data, true, "copy-data/content"), (Found::Nothing, false, "dir-data")]
+    {
+        let mut project = Project { has: vec![("data", first)], is_tracked, ..Project::new() };
+        project.up(&[COPY]).unwrap();
+        project.remove_services();
+        (project.has, project.is_tracked) = (vec![("data", Found::Data)], false);
+        assert_eq!(project.up(&[COPY]).unwrap(), [format!("copy /d={expected}")]);
+    }
+}
+
+#[test]
+fn a_volume_that_takes_no_files_names_one_that_has_not_arrived() {
+    let mut project = Project::new();
+    project.up(&[COPY]).unwrap();
+    project.has = vec![("data", Found::Directory)];
+    project.up(&[COPY]).unwrap();
+    assert!(
+        project.notes.starts_with("warning: ./data/file has not arrived") && project.notes.contains("x-shoal-send")
+    );
+}
+
+#[test]
+fn only_a_copy_that_has_just_its_upload_may_be_left() {
+    for (is_as_sent, service, expected) in [
+        (false, READER, Some("copy /d=copy-data/content")),
+        (true, READER, Some("copy /d=sent")),
+        (false, ("copy", "volumes: ['./moved:/d']"), None),
+        (true, ("copy", "volumes: ['./moved:/d']"), Some("copy /d=copy-moved/content")),
+    ] {
+        let mut project =
+            Project { has: vec![("data", Found::Directory), ("moved", Found::Directory)], ..Project::new() };
+        project.up(&[COPY]).unwrap();
+        project.cluster.as_sent.extend(is_as_sent.then(|| "shop_copy-data".to_owned()));
+        assert_eq!(project.up(&[service]).ok().map(|it| it.concat()).as_deref(), expected);
     }
 }

@@ -1,0 +1,116 @@
+//! The record of a copy: what was last sent to each path. Release 0.3 reads it too, and ignores the fields that it lacks.
+
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use shoal_common::{copy::Merge, data::VolumeInstanceId};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
+    os::unix::ffi::{OsStrExt as _, OsStringExt as _},
+    path::{Path, PathBuf},
+};
+
+use super::{Due, rule::Mark, tree::Content};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) files: BTreeMap<Name, Content>,
+    /// By the subpaths of mounts.
+    pub(super) directories: BTreeMap<PathBuf, Directory>,
+    /// By the names in `files`. Release 0.3 has left none.
+    #[serde(default)]
+    pub(super) marks: BTreeMap<Name, Mark>,
+    /// The files that had stayed without an upload until one replaced them, each with the number of its version. No earlier upload
+    /// has them, so a rollback takes them from there.
+    #[serde(default)]
+    pub(super) replaced: BTreeMap<Name, (Content, u64)>,
+    /// What a merge that is under way, or was interrupted, may have made of these paths. `None` is a removal.
+    #[serde(default)]
+    pub(super) pending: BTreeMap<Name, Option<(Content, Mark)>>,
+}
+
+/// The small part of a [`Record`].
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Summary {
+    pub(super) directories: BTreeMap<PathBuf, Directory>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Directory {
+    /// The upload that was merged last. It is empty while a merge is incomplete.
+    pub(super) upload: String,
+    /// Only for [`super::legacy`]: the upload that each service has merged.
+    pub(super) services: BTreeMap<String, String>,
+    /// The paths whose changes are withheld.
+    pub(super) conflicts: BTreeSet<Name>,
+    /// Whether the files have gone to the user who owns the directory.
+    pub(super) is_handed_over: bool,
+    /// Of the last complete merge.
+    pub(super) digest: Option<String>,
+    /// The instance of the volume at that merge. A restore creates another one.
+    pub(super) instance: Option<VolumeInstanceId>,
+    /// Those of the conflicts that are due to a database.
+    pub(super) databases: BTreeSet<Name>,
+    /// What merges have done since their user was last told.
+    pub(super) kept: BTreeSet<Name>,
+    pub(super) set_aside: Listed,
+}
+
+impl Directory {
+    pub(super) fn due(&self, merge: &Merge, instance: Option<VolumeInstanceId>) -> Due {
+        match (self.digest == Some(digest(merge)) && self.instance == instance, self.conflicts.is_empty()) {
+            (false, _) => Due::Yes,
+            (true, false) => Due::Retry,
+            (true, true) => Due::No,
+        }
+    }
+}
+
+pub(super) fn digest(merge: &Merge) -> String {
+    HEXLOWER.encode(&Sha256::digest(serde_json::to_vec(merge).unwrap_or_default()))
+}
+
+/// Some paths, and how many there are.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    pub first: Vec<String>,
+    pub count: u64,
+}
+
+impl Listed {
+    const NAMED_MAX: usize = 5;
+
+    pub(super) fn of<'n>(subpath: &Path, names: impl Iterator<Item = &'n Name>) -> Self {
+        let mut listed = Self::default();
+        names.for_each(|name| listed.add(subpath, name));
+        listed
+    }
+
+    pub(super) fn add(&mut self, subpath: &Path, name: &Name) {
+        self.count += 1;
+        if self.first.len() < Self::NAMED_MAX {
+            self.first.push(name.0.strip_prefix(subpath).unwrap_or(&name.0).to_string_lossy().into_owned());
+        }
+    }
+}
+
+/// A path in the volume. It need not be UTF-8.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(super) struct Name(pub(super) PathBuf);
+
+impl TryFrom<String> for Name {
+    type Error = data_encoding::DecodeError;
+
+    fn try_from(hex: String) -> Result<Self, Self::Error> {
+        HEXLOWER.decode(hex.as_bytes()).map(|bytes| Self(OsString::from_vec(bytes).into()))
+    }
+}
+
+impl From<Name> for String {
+    fn from(name: Name) -> Self {
+        HEXLOWER.encode(name.0.as_os_str().as_bytes())
+    }
+}

@@ -1,0 +1,192 @@
+//! Turns a project into the request that deploys it. It builds and sends nothing.
+
+use shoal_client::{Client, projects, services, uploads};
+use shoal_common::{Level, Reference, service::FailureAction, setting::NEVER_PULLS};
+use shoal_flags::args::stack::Up;
+use shoal_proto::pb;
+use std::collections::BTreeSet;
+
+use super::{
+    absolute,
+    back::Choices,
+    build::Build,
+    defaults::{self, Unmarked},
+    edited, executable,
+    hosts::Hosts,
+    ipv6,
+    layout::{Deployed, Scope},
+    mounts::{self, Packed},
+    names::Names,
+    owner, recreate,
+    selection::Selection,
+    together,
+};
+use crate::{
+    command::{
+        network::need_level,
+        stack::{
+            deploy::{Resolve, pin},
+            files::failed,
+            find, history,
+            recorded::{self, Notes},
+        },
+    },
+    connection::Connection,
+    failure::Failure,
+    out,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Release,
+    /// Like a release, and it repeats all notes.
+    DryRun,
+    OneOff,
+}
+
+/// All that is known before anything is built.
+pub(super) struct Prepared {
+    pub(super) client: Client,
+    pub(super) hosts: Hosts,
+    pub(super) request: pb::DeployStackRequest,
+    pub(super) builds: Vec<Build>,
+    pub(super) packed: Vec<Packed>,
+    /// The cluster's services before the deploy.
+    pub(super) present: Vec<pb::Service>,
+    pub(super) choices: Choices,
+    pub(super) selection: Selection,
+    pub(super) unmarked: Unmarked,
+}
+
+pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Result<Prepared, Failure> {
+    let mut files = find::project(&a.project)?;
+    files.activate(&a.services);
+    // Where the whole file loads, the other services count with all their keys, so that `up SERVICE` gives the specs of `up`.
+    let checks_all =
+        a.services.is_empty() || files.project(&mut |_| {}).is_ok_and(|(.., draft)| draft.wrong.is_empty());
+    if !checks_all {
+        files.check_only(&a.services);
+    }
+    let (loaded, stack) = files.named()?;
+    let selection = Selection::of(&loaded, &stack, a)?;
+    let client = match daemon.client().await {
+        Ok(client) => client,
+        Err(unreached) => {
+            let (_, _, draft) = files.project(&mut |note| out::note(note.to_string()))?;
+            return Err(if draft.wrong.is_empty() { unreached } else { failed(draft.wrong) });
+        }
+    };
+    let (hosts, present, claims, uploaded, last) = tokio::join!(
+        Hosts::list(&client),
+        services::list(&client, &[]),
+        shoal_client::volumes::claims(&client, ""),
+        uploads::list(&client, ""),
+        projects::stack(&client, &stack.name)
+    );
+    let (hosts, present, claims) = (hosts?, present?, claims?);
+    // A caller who may not see the stack is refused by the deploy.
+    let last = last.ok().flatten().and_then(|it| it.project).unwrap_or_default();
+    let mut notes = if purpose == Purpose::DryRun { Notes::default() } else { Notes::after(&last) };
+    find::override_note(&a.project, &files).iter().for_each(|note| notes.once(note));
+    let project = (purpose != Purpose::OneOff).then(|| recorded::next(&a.project, &files, &last));
+    if a.prune {
+        // The request must have what these services use, or it would be pruned.
+        let exists = |key: &&String| {
+            present
+                .iter()
+                .flat_map(|it| &it.spec)
+                .any(|spec| spec.name == shoal_compose::service_name(&stack.name, key))
+        };
+        files.activate(&Vec::from_iter(loaded.inactive.iter().filter(exists).cloned()));
+        let keys = loaded.project.services.keys().chain(&loaded.inactive).filter(|_| !checks_all);
+        files.check_only(&Vec::from_iter(keys.filter(exists).cloned()));
+    }
+    let (loaded, mut stack, mut draft) = files.project(&mut |note| notes.of_file(note))?;
+    let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
+    absolute::keep_deployed(&draft.specs, &mut stack, &deployed).iter().for_each(|note| notes.once(note));
+    let follows_compose = hosts.all_know(Level::FOLLOWS_COMPOSE);
+    let unmarked = Unmarked::of(&draft.specs, &deployed);
+    defaults::keep_words(&mut draft.specs, &loaded, &deployed);
+    recreate::scale(&mut draft.specs, &stack, a)?;
+    defaults::apply(&mut draft.specs, &stack, &deployed, follows_compose);
+    if follows_compose {
+        edited::label(&mut draft.specs, &stack, &names);
+    }
+    let scope = Scope { level: hosts.level(), services: selection.deployed.clone() };
+    let examiner = (purpose != Purpose::OneOff).then_some(&client);
+    let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner).await {
+        Ok((packed, said)) => {
+            said.iter().for_each(|it| if it.starts_with("warning:") { out::note(it) } else { notes.once(it) });
+            packed
+        }
+        Err(of_mounts) => {
+            // Some settings are refused only because their mounts are still paths.
+            draft.specs.retain(|spec| scope.has(spec));
+            draft.specs.iter_mut().for_each(|spec| spec.snapshots = Default::default());
+            let others = draft.checked(&loaded, &stack).err().map(|wrong| failed(wrong).message);
+            let message = Vec::from_iter(others.into_iter().chain([of_mounts.message])).join("\n");
+            return Err(Failure { message, ..of_mounts });
+        }
+    };
+    if hosts.all_know(Level::TAKES_OVER) {
+        owner::label(&mut draft.specs, &stack, &deployed);
+    }
+    if follows_compose {
+        absolute::create_missing(&mut draft.specs, &stack, &deployed);
+        for spec in &mut draft.specs {
+            if stack.project.services[spec.name.as_str()].up.never_pulls {
+                NEVER_PULLS.turn_on(&mut spec.labels);
+            }
+        }
+    }
+    let mut warnings = hosts.partial_views(&draft.specs);
+    executable::mark(&mut draft.specs, &stack, &deployed);
+    warnings.extend(together::label(&mut draft.specs, &deployed, &|specs| hosts.have_one_for(specs)));
+    warnings.extend(together::copies(&draft.specs, &deployed));
+    warnings.iter().for_each(|warning| notes.once(&format!("warning: {warning}")));
+    draft.specs.retain(|spec| scope.has(spec));
+    let needed_volumes = mounts::external(draft.specs.iter(), &stack);
+    let request = draft.checked(&loaded, &stack).map_err(failed)?;
+    let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
+    request.is_partial = !a.services.is_empty() && !a.prune;
+    request.retried_jobs = defaults::retried_jobs(&request, &stack);
+    request.commit = history::commit(files.directory());
+    request.copies = packed.iter().filter_map(|it| it.copy.clone()).collect();
+    recreate::by_flags(&mut request, a, &deployed.claims, scope.level)?;
+    selection.restrict(&mut request, &stack, &present);
+    let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+    let networks = Vec::from_iter(networks.into_iter().filter_map(|it| it.spec));
+    hosts.encrypt(&networks, &mut request);
+    let mut without_ipv4 = hosts.without_ipv4();
+    if without_ipv4.is_some() && need_level(&client, Level::HAS_OUTGOING_IPV6, "IPv6 for egress").await.is_err() {
+        without_ipv4 = None;
+    }
+    ipv6::choose(&stack, &networks, without_ipv4, &mut request).iter().for_each(|note| notes.once(note));
+    request.project = project.map(|it| pb::Project { notes: notes.digests(!a.services.is_empty()), ..it });
+    let builds = Build::all(&stack, &loaded, (&request, &selection.deployed), &hosts)?;
+    let of_flag = if a.of_compose.pull == Some(true) { Resolve::Always } else { Resolve::of_flag(&a.resolve_image) };
+    if of_flag != Resolve::Never {
+        // The managers pin an upload to its newest digest.
+        let uploaded = uploaded?.into_iter().flat_map(|upload| upload.names);
+        let own: BTreeSet<Reference> =
+            uploaded.chain(builds.iter().flat_map(|it| it.names.clone())).flat_map(|it| it.parse()).collect();
+        let resolve = |spec: &pb::ServiceSpec| {
+            let is_own = spec.container.iter().flat_map(|it| it.image.parse()).any(|image| own.contains(&image));
+            match &stack.project.services[&spec.name].up {
+                _ if is_own || !selection.deployed.contains(&spec.name) => Resolve::Never,
+                choices if choices.always_pulls => Resolve::Always,
+                choices if choices.never_pulls => Resolve::Keep,
+                _ => of_flag,
+            }
+        };
+        pin(&client, &mut request, &present, &resolve).await?;
+    }
+    let staying = stack.project.services.iter().filter(|(_, it)| {
+        let action = it.deploy.update_config.as_ref().map(|config| config.failure_action);
+        it.up.has_failure_action && action != Some(FailureAction::Rollback)
+    });
+    let staying = staying.map(|(name, _)| name.clone()).collect();
+    let built = stack.project.services.iter().filter(|(_, it)| it.build.is_some()).map(|(name, _)| name.clone());
+    let choices = Choices { staying, built: built.collect(), renewed: request.renewed.clone() };
+    Ok(Prepared { client, hosts, request, builds, packed, present, choices, selection, unmarked })
+}
