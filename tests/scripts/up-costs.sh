@@ -36,6 +36,12 @@ for count in 1 8 32; do
     cost "unchanged, $count services" "shoal up -f s$count.yaml"
     cost "unchanged, $count services, at 50 ms" "shoal -H /run/far.sock up -f s$count.yaml"
 done
+mkdir code && cd code && git init -q || exit 1
+for n in $(seq 2000); do mkdir -p "d$((n % 50))" && head -c 4000 /dev/urandom >"d$((n % 50))/$n"; done
+echo 'services: {web: {image: demo, pull_policy: never, command: sleep 9999, stop_signal: SIGKILL, volumes: [".:/code"]}}' >compose.yaml
+git add . && git -c user.name=a -c user.email=a@a.test -c gc.auto=0 commit -qm 1 && git gc -q && cd .. || exit 1
+with 'shoal up -f code/compose.yaml' >said 2>&1 || cat said
+for _ in 1 2 3 4 5; do cost 'unchanged, with a copy of 2,000 files' 'shoal up -f code/compose.yaml'; done
 cost 'the builder alone' 'buildah build --layers --format=docker --tag s8_app app'
 echo 2 >app/page
 cost 'an edit, without the wait' 'shoal up --detach -f s8.yaml'
