@@ -107,6 +107,12 @@ missing_for_test() {
     have shellcheck || echo shellcheck
 }
 
+# For tests/scripts/project-releases.sh and project-files.sh.
+missing_for_projects() {
+    /usr/bin/python3 -c 'import django' 2>/dev/null || echo python3-django
+    [ -x /usr/bin/sqlite3 ] || echo sqlite3
+}
+
 # The common beginning of the names of libFuzzer's archives. LLVM's own build of them links with any stable Rust.
 libfuzzer() {
     compgen -G '/usr/lib/llvm-*/lib/clang/*/lib/linux/libclang_rt.fuzzer_no_main-*.a' | sed -n '$s/_no_main-.*//p'
@@ -209,8 +215,8 @@ install_rust() {
     rust_is_new_enough
 }
 
-# deps [build] [lab] [short] [test] [fuzz]: installs what these groups lack; by default, all but the last. If it cannot, prints why
-# and fails.
+# deps [build] [lab] [short] [test] [fuzz] [projects]: installs what these groups lack; by default, all but the last two. If it cannot,
+# prints why and fails.
 deps() {
     [ $# -gt 0 ] || set -- build lab test
     local group packages

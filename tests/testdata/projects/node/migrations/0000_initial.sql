@@ -1,0 +1,1 @@
+create table shop_upload (name primary key, digest);
