@@ -79,8 +79,8 @@ struct Release {
 struct Known {
     /// The release whose merge has been completed last.
     last: Option<Release>,
-    /// The content that was last sent to each path, also if later releases lack the path.
-    sent: Files,
+    /// The content that has last arrived at each path, also if later releases lack the path.
+    arrived: Files,
     rows: [u32; 2],
     /// The tracked paths that a task has made or removed, for which Git has other rules.
     unjudged: BTreeSet<String>,
@@ -223,6 +223,13 @@ impl History {
         STEPS_LEFT.set(None);
         let (after, aside) =
             (read(&self.at("volume/content")), BTreeSet::from_iter(read(&self.at("volume/aside")).into_values()));
+        let has_arrived = |(path, content): &(String, Vec<u8>)| {
+            before.get(path) != Some(content) || (merged.is_ok() && release.files.get(path) == Some(content))
+        };
+        self.known.arrived.extend(after.clone().into_iter().filter(has_arrived));
+        self.known
+            .arrived
+            .retain(|path, _| after.contains_key(path) || release.files.contains_key(path) || merged.is_err());
         for (path, content) in before.into_iter().filter(|(path, content)| after.get(path) != Some(content)) {
             assert!(aside.contains(&content) || self.committed.contains(&content), "{path} is lost");
             assert!(DATABASES.iter().all(|it| !path.starts_with(it)), "the database {path} is displaced");
@@ -238,21 +245,23 @@ impl History {
     }
 
     fn deploy(&mut self, release: &Release) {
-        let uploads = read(&self.at("volume/content"));
+        let (uploads, arrived) = (read(&self.at("volume/content")), self.known.arrived.clone());
         self.merge(release, false).unwrap();
         let report = self.report();
         let (now, last) = (read(&self.at("volume/content")), self.known.last.replace(release.clone()));
         let had = last.as_ref().map(|it| it.files.clone()).unwrap_or_default();
         let is_changed = |path: &&String| match release.files.get(*path) {
-            Some(content) => had.get(*path) != Some(content) && self.known.sent.get(*path) != Some(content),
-            None => true,
+            Some(content) => arrived.get(*path) != Some(content),
+            None => arrived.get(*path) == had.get(*path),
         };
         for path in had.keys().chain(release.files.keys()).filter(is_changed) {
-            let lists = [&report.edited, &report.databases, &report.kept];
+            // A rollback gives a file that had stayed its earlier version.
+            let is_taken_back = !release.files.contains_key(path) && now.get(path) != uploads.get(path);
+            let lists =
+                [&report.edited, &report.databases, if is_taken_back { &report.set_aside } else { &report.kept }];
             let is_named = lists.iter().any(|it| it.first.contains(path) || it.count > it.first.len() as u64);
             assert!(now.get(path) == release.files.get(path) || is_named, "{path} has not arrived, and is not named");
         }
-        self.known.sent.extend(release.files.clone());
         let was_ignored = |path: &&str| {
             last.iter()
                 .flat_map(|it| &it.sent.statuses)
