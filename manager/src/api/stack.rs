@@ -172,10 +172,7 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
         secrets: files(FileKind::Secret),
         configs: files(FileKind::Config),
         releases: Vec::new(),
-        project: state
-            .standing_deploy(name, state.deploy_has_failed(name))
-            .and_then(|it| it.project.clone())
-            .map(Into::into),
+        project: state.standing_deploy(name).and_then(|it| it.project.clone()).map(Into::into),
         copies: Vec::new(),
     }
 }

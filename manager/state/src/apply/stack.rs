@@ -40,7 +40,7 @@ impl State {
         prune: Option<&Stack>,
         is_rollback: bool,
     ) -> Outcome {
-        let has_failed = self.deploy_has_failed(name);
+        let (has_failed, standing) = (self.deploy_has_failed(name), self.standing_deploy(name).cloned());
         let before = self.stacks.get(name).map(|stack| Stack::clone(stack));
         if self.level >= Level::HAS_OWNERS {
             self.check_owner(name, before.as_ref().unwrap_or(&Stack::default()), spec)?;
@@ -131,8 +131,7 @@ impl State {
         }
         if spec.is_release() {
             let whole = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
-            let last = self.standing_deploy(name, has_failed);
-            self.record_deploy(name, self.to_record(entry, last, spec, whole, left), has_failed);
+            self.record_deploy(name, self.to_record(entry, standing.as_deref(), spec, whole, left), has_failed);
         }
         self.stacks.insert(name.clone(), Arc::new(stack));
         Ok(Reply::Stack(changes))

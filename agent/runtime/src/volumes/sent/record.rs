@@ -89,9 +89,10 @@ impl Listed {
     }
 
     pub(super) fn add(&mut self, subpath: &Path, name: &Name) {
-        self.count += 1;
-        if self.first.len() < Self::NAMED_MAX {
-            self.first.push(name.0.strip_prefix(subpath).unwrap_or(&name.0).to_string_lossy().into_owned());
+        let path = name.0.strip_prefix(subpath).unwrap_or(&name.0).to_string_lossy().into_owned();
+        if !self.first.contains(&path) {
+            self.count += 1;
+            self.first.extend(Some(path).filter(|_| self.count <= Self::NAMED_MAX as u64));
         }
     }
 }

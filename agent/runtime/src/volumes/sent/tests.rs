@@ -180,10 +180,10 @@ fn a_release_that_goes_back_sets_aside_the_hotfix_that_it_had_fetched() {
 #[test]
 fn neither_a_release_that_goes_back_nor_a_one_off_command_costs_a_file_that_the_good_release_lacks() {
     let (project, ignored) =
-        (Project::new("echo production >.env; mkdir lib; echo 1 >lib/a"), [(".env", FileStatus::Ignored)]);
+        (Project::new("echo production >.env; mkdir lib; echo 1 | tee lib/a old"), [(".env", FileStatus::Ignored)]);
     project.send("server", "true");
     project.send("clone", "rm -r .env lib/a");
-    project.send("laptop", "echo laptop >.env");
+    project.send("laptop", "echo laptop >.env; rm old");
     project.release("server", &ignored, false, 1);
     project.release("clone", &[("lib", FileStatus::Omitted)], false, 1);
     let sent = |upload: &str, statuses| Sent { upload: upload.to_owned(), statuses, overwrites: false };
@@ -194,7 +194,7 @@ fn neither_a_release_that_goes_back_nor_a_one_off_command_costs_a_file_that_the_
         assert_eq!(project.files(), ".env:laptop lib/a:1");
         let statuses = Statuses::of_files([("lib".into(), FileStatus::Omitted)]);
         project.merge(sent("clone", Some(statuses)), 1, |it| it.is_rollback = true);
-        assert_eq!(project.files(), ".env:production lib/a:1");
+        assert_eq!(project.files(), ".env:production lib/a:1 old:1");
     }
 }
 

@@ -22,6 +22,8 @@ use super::{
 /// Above this many entries, the record forgets the files that no upload has any more. They then count as a task's.
 const ENTRIES_MAX: usize = 200_000;
 
+type Changed = Vec<(Name, Content)>;
+
 /// The caller holds the lock of the tree.
 pub(super) fn run(
     tree: &Tree,
@@ -42,7 +44,7 @@ pub(super) fn run(
     let directory = Directory { conflicts: BTreeSet::new(), databases: BTreeSet::new(), ..before };
     let mut it =
         Update { tree, record, merge, directory, is_restored, aside: Aside::new(tree), databases: BTreeSet::new() };
-    let (gone, changed) = it.changes(upload);
+    let (gone, changed) = it.changes(upload)?;
     // The merge may itself bring a database, and its journal after it.
     let mut databases = Databases::of(tree);
     let of_gone = gone.iter().map(|name| (name, it.mark(name).status));
@@ -105,16 +107,24 @@ struct Update<'a> {
 
 impl Update<'_> {
     /// The paths that the user has removed, and those that the user has added or edited. The others only get their new marks.
-    fn changes(&mut self, upload: &Upload) -> (Vec<Name>, Vec<(Name, Content)>) {
+    fn changes(&mut self, upload: &Upload) -> io::Result<(Vec<Name>, Changed)> {
         let (subpath, mut changed) = (&self.merge.subpath, Vec::new());
         let is_own = |name: &Name| self.merge.spared.iter().all(|inner| !name.0.starts_with(inner) || name.0 == *inner);
-        // The next release could not undo that a one-off command has replaced what no release has, or has removed what one omits.
+        // The next release could not undo that a one-off command has replaced what no release has, or has removed what one omits,
+        // such as a submodule.
         let is_one_off = self.merge.is_one_off;
+        let has_files = |directory: &Path| {
+            let mut after = upload.files.range(directory.to_owned()..).filter(|(path, _)| *path != directory);
+            after.next().is_some_and(|(path, _)| path.starts_with(directory))
+        };
         for (name, now) in upload.files.iter().map(|(path, now)| (Name(subpath.join(path)), now)) {
             if !is_own(&name) || (is_one_off && self.mark(&name).is_kept) {
                 continue;
             }
-            if self.record.files.get(&name) == Some(now) {
+            // A file that had stayed without an upload, and has been deleted since, is new.
+            if self.record.files.get(&name) == Some(now)
+                && !(self.mark(&name).is_kept && self.tree.is_missing(&name.0)?)
+            {
                 let mark = self.mark(&name).sent(self.status(&name), false);
                 self.record.marks.insert(name, mark);
             } else {
@@ -126,12 +136,12 @@ impl Update<'_> {
             let now = upload.files.get(path);
             now.is_none_or(|now| **was == Content::Directory && *now != Content::Directory)
                 && is_own(name)
-                && !is_one_off
+                && (!is_one_off || has_files(path.parent().unwrap_or(path)))
                 && !self.merge.spared.contains(&name.0)
                 && !self.mark(name).is_kept
                 && self.status(name) != Some(FileStatus::Omitted)
         };
-        (self.record.files.iter().filter(is_gone).map(|(name, _)| name.clone()).collect(), changed)
+        Ok((self.record.files.iter().filter(is_gone).map(|(name, _)| name.clone()).collect(), changed))
     }
 
     fn announce(&mut self, gone: &[Name], changed: &[(Name, Content)]) -> io::Result<()> {
@@ -171,12 +181,14 @@ impl Update<'_> {
             }
             Step::Keep => {
                 let earlier = self.record.replaced.get(name).cloned();
+                if earlier.is_some() {
+                    self.directory.set_aside.add(&self.merge.subpath, name);
+                }
                 if let Some((content, number)) =
                     earlier.filter(|_| self.merge.is_rollback && case.present == Present::Sent)
                     && self.aside.exchange(&name.0, &content, number)?
                 {
                     self.record.files.insert(name.clone(), content);
-                    self.directory.set_aside.add(&self.merge.subpath, name);
                 } else {
                     self.directory.kept.insert(name.clone());
                 }
@@ -192,8 +204,8 @@ impl Update<'_> {
 
     /// A path whose change is withheld keeps its entry, so the next merge looks at it again.
     fn bring(&mut self, name: &Name, now: &Content, staged: (&OwnedFd, usize)) -> io::Result<()> {
-        // An empty directory may have stood for a file that was forgotten.
-        if *now != Content::Directory && !self.databases.contains(name) {
+        // An empty directory may have stood for a file that was forgotten. At a link, it may be a mount point of running tasks.
+        if matches!(now, Content::File { .. }) && !self.databases.contains(name) {
             self.tree.remove_directory(&name.0)?;
         }
         let (case, was) = (self.case(name, Some(now))?, self.record.files.get(name).cloned());

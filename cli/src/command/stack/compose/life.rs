@@ -153,7 +153,7 @@ pub(super) async fn start(project: &Project, keys: &[String], also: Also, files:
     let versions = services::list(client, &[]).await?.into_iter().map(|it| (it.id, it.spec_version));
     let versions = &BTreeMap::from_iter(versions);
     // A restart may be urgent, so it goes on without files that cannot be sent.
-    let (edited, unsent) = match send_edited(project, keys, specs, files).await {
+    let (edited, unsent) = match send_edited(project, keys, specs, also, files).await {
         Ok(edited) => (edited, None),
         Err(why) => (Edited::default(), Some(Failure { message: format!("edited files were not sent: {why}"), ..why })),
     };
@@ -204,6 +204,7 @@ async fn send_edited(
     project: &Project,
     keys: &[String],
     specs: &[pb::ServiceSpec],
+    also: Also,
     files: Files,
 ) -> Result<Edited, Failure> {
     let is_sent = |mount: &pb::Mount| mount.r#type == "sent" || SENT_FILES.is_set(&mount.volume_labels);
@@ -211,7 +212,9 @@ async fn send_edited(
     let names = specs.iter().filter(|spec| files == Files::Edited && spec.container.iter().any(has_files));
     let names = Vec::from_iter(names.map(|spec| spec.name.as_str()));
     if project.file.is_some() && !names.is_empty() {
-        return Edited::send(&project.client, &project.flags, keys, &names).await;
+        let restarted = specs.iter().filter(|it| also == Also::All && it.job.is_none() && !projects::is_stopped(it));
+        let restarted = Vec::from_iter(restarted.map(|spec| spec.name.as_str()));
+        return Edited::send(&project.client, &project.flags, keys, &names, &restarted).await;
     }
     for name in names {
         out::note(format!(

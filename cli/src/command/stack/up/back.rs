@@ -91,8 +91,7 @@ pub(super) async fn go_back(
         out::note(format!("warning: this deploy has removed {name}; 'shoal stack rollback {stack}' brings it back"));
     }
     let wait = &Wait { detach: false, quiet: true, timeout };
-    let routed = accepted.services.iter().filter_map(|(_, it)| it.spec.as_ref()).filter(|it| !it.routes.is_empty());
-    let of_sites = &BTreeSet::from_iter(routed.flat_map(copies::of).map(|(path, _)| path));
+    let of_sites = &copies_of_sites(client, accepted, staying).await;
     let each = changed.into_iter().map(|(name, deployed)| async move {
         let outcome = match before(deployed) {
             None => Ok(Step::Stay("it has no other")),
@@ -159,6 +158,19 @@ async fn take_back(
         follow(client, name, now.id, version, wait).await?;
     }
     Ok(step)
+}
+
+/// The copies of the routed services that nothing keeps from going back.
+async fn copies_of_sites(client: &Client, accepted: &Accepted, staying: &BTreeSet<String>) -> BTreeSet<String> {
+    let mut all = BTreeSet::new();
+    for (_, service) in accepted.services.iter().filter(|(name, _)| !staying.contains(name)) {
+        let own =
+            Vec::from_iter(service.spec.iter().filter(|it| !it.routes.is_empty()).flat_map(copies::of).map(|it| it.0));
+        if !own.is_empty() && has_no_database(client, service).await {
+            all.extend(own);
+        }
+    }
+    all
 }
 
 /// Whether the service is the project's own site, or a worker that shares one of the copies `of_sites`. Uploads and logs are no reason

@@ -58,12 +58,14 @@ fn sources(spec: &Spec, stack: &Stack, names: &Names) -> BTreeMap<String, String
 pub(in crate::command::stack) struct Edited(BTreeMap<(String, String), String>);
 
 impl Edited {
-    /// Sends the files of these deployed services. A changed secret or config reaches all services that have it at once.
+    /// Sends the files of these deployed services. A changed secret or config reaches all services that have it at once. If
+    /// anything is edited, the same deploy gives the `restarted` services new tasks, so that it keeps the order of all.
     pub(in crate::command::stack) async fn send(
         client: &Client,
         flags: &Project,
         keys: &[String],
         services: &[&str],
+        restarted: &[&str],
     ) -> Result<Self, Failure> {
         let (hosts, present, claims) =
             tokio::join!(Hosts::list(client), services::list(client, &[]), volumes::claims(client, ""));
@@ -111,7 +113,7 @@ impl Edited {
         draft.specs.retain(|spec| scope.has(spec));
         let pb::DeployStackRequest { mut files, mut dependencies, .. } =
             draft.checked(&loaded, &stack).map_err(failed)?;
-        dependencies.retain(|it| services.contains(&it.on.as_str()));
+        dependencies.retain(|it| services.iter().chain(restarted).any(|name| *name == it.on));
         files.retain(|it| wanted_files.contains(&(it.kind.clone(), it.name.clone())));
         let copies = packed.iter().filter_map(|it| it.copy.clone()).collect();
         packed.retain(|it| edited.0.values().any(|upload| *upload == it.upload));
@@ -127,7 +129,10 @@ impl Edited {
             ..Default::default()
         };
         // With its services, the deploy is a release, which a rollback undoes.
-        let specs = present.into_iter().filter_map(|it| it.spec).filter(|it| scope.services.contains(&it.name));
+        let specs = present
+            .into_iter()
+            .filter_map(|it| it.spec)
+            .filter(|it| scope.services.contains(&it.name) || restarted.contains(&it.name.as_str()));
         for mut spec in specs.filter(|_| scope.level >= Level::NAMES_COPIES) {
             edited.put_into(&mut spec);
             let own = spec.container.iter_mut().flat_map(|it| &mut it.files);
@@ -135,7 +140,7 @@ impl Edited {
             request.services.push(spec);
         }
         request.commit = history::commit(&directory);
-        deploy_changes(client, request).await?;
+        deploy_changes(client, request, restarted).await?;
         Ok(edited)
     }
 
@@ -152,7 +157,11 @@ impl Edited {
 }
 
 /// Deploys the request if that changes anything.
-async fn deploy_changes(client: &Client, request: pb::DeployStackRequest) -> Result<(), Failure> {
+async fn deploy_changes(
+    client: &Client,
+    mut request: pb::DeployStackRequest,
+    restarted: &[&str],
+) -> Result<(), Failure> {
     if request.files.is_empty() && request.services.is_empty() {
         return Ok(());
     }
@@ -161,6 +170,7 @@ async fn deploy_changes(client: &Client, request: pb::DeployStackRequest) -> Res
     if !client.control().deploy_stack(trial).await?.into_inner().changes.iter().any(is_changed) {
         return Ok(());
     }
+    request.recreated.extend(restarted.iter().map(|name| (*name).to_owned()));
     let (stack, is_release) = (request.name.clone(), !request.services.is_empty());
     let changes = Vec::from_iter(deploy::send(client, request).await?.changes.into_iter().filter(is_changed));
     said(&changes)?;

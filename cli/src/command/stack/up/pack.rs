@@ -42,6 +42,9 @@ pub(super) struct Upload {
     pub(super) statuses: Option<Statuses>,
 }
 
+/// Each path that packing has met, and whether it is sent.
+type Met = Vec<(PathBuf, bool)>;
+
 /// The databases of this machine that a copy does not get, unless its user wants all files.
 pub(super) fn withheld_databases(contents: &Contents, is_written: bool) -> Vec<PathBuf> {
     let is_data = contents.found == Found::Data && is_written;
@@ -75,8 +78,7 @@ impl Source {
         })
     }
 
-    /// Also returns each path that it has met, and whether that is sent.
-    fn pack_without(&self, hidden: &[PathBuf]) -> io::Result<(Digest, LocalImage, Vec<(PathBuf, bool)>)> {
+    fn pack_without(&self, hidden: &[PathBuf]) -> io::Result<(Digest, LocalImage, Met)> {
         let files = RefCell::new(Vec::new());
         let is_sent = |path: &Path| {
             let path = path.strip_prefix(&self.path).unwrap_or(path);

@@ -141,10 +141,11 @@ impl State {
         own.is_some_and(|own| has_same_tasks(&bare(&own.spec), &bare(spec))) && spec.files().all(has_content)
     }
 
-    /// The present deploy, or the last good one if that has failed.
-    pub fn standing_deploy(&self, name: &Name, present_has_failed: bool) -> Option<&Deploy> {
-        let deploys = self.deploys.get(name)?;
-        Some(deploys.before.as_ref().filter(|_| present_has_failed).unwrap_or(&deploys.present))
+    /// The present deploy, or the last good one if services have gone back from it. A service that is merely down changes nothing.
+    pub fn standing_deploy(&self, name: &Name) -> Option<&Arc<Deploy>> {
+        let Deploys { present, before, has_gone_back, .. } = self.deploys.get(name)?;
+        let mut services = present.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
+        Some(before.as_ref().filter(|_| *has_gone_back || services.any(|it| went_back(it, present))).unwrap_or(present))
     }
 
     /// Adds to a partial spec what the stack still has of its last good deploy, so that a rollback to it brings all of that back.
@@ -155,7 +156,9 @@ impl State {
         stack: &Stack,
         present_has_failed: bool,
     ) -> StackSpec {
-        let mut whole = self.standing_deploy(name, present_has_failed).map(|it| it.spec.clone()).unwrap_or_default();
+        let last =
+            self.deploys.get(name).map(|it| it.before.as_ref().filter(|_| present_has_failed).unwrap_or(&it.present));
+        let mut whole = last.map(|it| it.spec.clone()).unwrap_or_default();
         let is_kept =
             |name: &Name| self.services.named(name.as_str()).is_some_and(|it| stack.services.contains(&it.id));
         whole.services.retain(|it| is_kept(&it.spec.name));
