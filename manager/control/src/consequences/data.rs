@@ -48,8 +48,10 @@ pub(super) fn changes(old: Option<&Service>, new: &Service, before: &State, afte
 fn replaced(spec: &ServiceSpec, mount: &Mount, has_had_it: bool, data: &Data) -> String {
     let (source, age) =
         (mount.claimed_source().unwrap_or_default(), if has_had_it { ", as it has left that earlier" } else { "" });
+    let is_spared = data.storage.volume().is_none_or(|it| path_volume::is_of_path(it.as_str()));
+    let risk = if is_spared { "" } else { ", and 'volume prune --all' would delete it after the next update" };
     format!(
-        "{} gets {source} at {}{age}, and not its last data; that stays in {} on {}",
+        "{} gets {source} at {}{age}, and not its last data; that stays in {} on {}{risk}",
         spec.name,
         mount.target,
         data.storage.described(),

@@ -121,9 +121,9 @@ impl Update<'_> {
             if !is_own(&name) || (is_one_off && self.mark(&name).is_kept) {
                 continue;
             }
-            // A file that had stayed without an upload, and has been deleted since, is new.
+            // A file that had stayed without an upload, and has been changed or deleted since, is new.
             if self.record.files.get(&name) == Some(now)
-                && !(self.mark(&name).is_kept && self.tree.is_missing(&name.0)?)
+                && (!self.mark(&name).is_kept || self.tree.has(&name.0, now)?)
             {
                 let mark = self.mark(&name).sent(self.status(&name), false);
                 self.record.marks.insert(name, mark);
@@ -180,7 +180,7 @@ impl Update<'_> {
                 self.forget(name);
             }
             Step::Keep => {
-                let earlier = self.record.replaced.get(name).cloned();
+                let earlier = self.record.replaced.get(name).filter(|(content, _)| *content != was).cloned();
                 if earlier.is_some() {
                     self.directory.set_aside.add(&self.merge.subpath, name);
                 }
