@@ -38,7 +38,7 @@ pub(super) fn run(
     // An inner directory that this merge covers no longer has its own upload.
     let is_covered =
         |path: &Path| path.starts_with(&merge.subpath) && merge.spared.iter().all(|it| !path.starts_with(it));
-    for (_, inner) in record.directories.iter_mut().filter(|(path, _)| is_covered(path)) {
+    for (_, inner) in record.directories.iter_mut().filter(|(path, _)| **path != merge.subpath && is_covered(path)) {
         (inner.digest, inner.conflicts, inner.databases) = Default::default();
     }
     let directory = Directory { conflicts: BTreeSet::new(), databases: BTreeSet::new(), ..before };
@@ -131,6 +131,8 @@ impl Update<'_> {
                 changed.push((name, now.clone()));
             }
         }
+        let was_withheld =
+            |name: &Name| self.record.directories.get(subpath).is_some_and(|it| it.conflicts.contains(name));
         let is_gone = |(name, was): &(&Name, &Content)| {
             let Some(path) = name.0.strip_prefix(subpath).ok().filter(|_| name.0 != *subpath) else { return false };
             let now = upload.files.get(path);
@@ -138,7 +140,7 @@ impl Update<'_> {
                 && is_own(name)
                 && (!is_one_off || has_files(path.parent().unwrap_or(path)))
                 && !self.merge.spared.contains(&name.0)
-                && !self.mark(name).is_kept
+                && (!self.mark(name).is_kept || was_withheld(name))
                 && self.status(name) != Some(FileStatus::Omitted)
         };
         Ok((self.record.files.iter().filter(is_gone).map(|(name, _)| name.clone()).collect(), changed))
