@@ -339,10 +339,12 @@ impl History {
     fn interrupt(&mut self, release: &Release) {
         let before = read(&self.at("volume/content"));
         drop(self.merge(release, false));
-        // A path that a task had edited, and to which the release has come, is no longer as on the server.
+        // The server has not had this release. A path that a task had edited differs from there once the release has come to it. With
+        // `all`, so does one that the release has removed, because the next one adds it.
         let after = read(&self.at("volume/content"));
         let is_tasks = |path: &&String| {
-            before.get(*path).is_some_and(|it| it.starts_with(b"task")) && after.get(*path) != before.get(*path)
+            before.get(*path).is_some_and(|it| it.starts_with(b"task"))
+                && (after.get(*path) != before.get(*path) || (self.overwrites && !release.files.contains_key(*path)))
         };
         self.known.unjudged.extend(before.keys().filter(is_tasks).cloned());
     }
