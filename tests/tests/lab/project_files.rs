@@ -1,10 +1,12 @@
 //! `up` costs no file, and its status 0 means that this version runs. The judges are requests, and the files that tasks see.
 
 use anyhow::ensure;
-use shoal_tests::{Shape, in_lab};
+use shoal_tests::{Shape, eventually, in_lab};
+use std::time::Duration;
 
 use super::compose_days::Project;
 
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const FILES: &str = r#"
 name: shop
 services:
@@ -43,6 +45,8 @@ fn releases_from_two_clones_keep_the_uploads_and_serve_the_version_that_they_nam
         );
         said(&first, &["`domainname`"])?;
         project.says("shoal compose run --no-deps -T web sh -c 'echo $STAGE' </dev/null", "staging")?;
+
+        eventually("the host reports the write", SETTLE_TIMEOUT, || said("shoal volume claims", &["venv"]))?;
 
         // A fresh clone lacks the uploads, and its user forgets the flag.
         let fresh = "git clean -qfdx; echo 2 >version; git add .; SITE=ro shoal up -V web site";
