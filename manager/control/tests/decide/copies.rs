@@ -1,4 +1,4 @@
-//! Which upload the host of a writable copy is told to have.
+//! Which upload the assignment names for a writable copy.
 
 use shoal_common::{
     Level, NodeId,

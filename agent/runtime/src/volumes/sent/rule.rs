@@ -84,7 +84,7 @@ pub(super) enum Step {
     Nothing,
     /// The user's change is carried out. Before that, what is there may be set aside.
     Apply(Option<Origin>),
-    /// The file stays although the user has removed it, and the user is told once.
+    /// The file stays although the user has removed it. The next report names it.
     Keep,
     /// The change is tried again by each merge, and the user is warned each time.
     Withhold,
