@@ -4,7 +4,6 @@ use shoal_common::{
     Generation, NodeId, WorkloadId,
     assignment::{Assignment, NodeAssignment},
     condition::Condition,
-    directory::HostPaths,
     machine::{Introduction, Machine},
     node::NodeDescription,
 };
@@ -22,7 +21,9 @@ use tonic::{Code, Status};
 use crate::{
     Guests, Host,
     api::listing,
-    containers, failover,
+    containers,
+    corrections::{Corrections, Peers},
+    failover,
     files::{self, Files},
     guests::GuestNames,
     health::HealthReport,
@@ -30,9 +31,8 @@ use crate::{
         progress::{Converged, LinkFacts},
         reconcile::Reconciler,
     },
-    offline::{Corrections, Peers},
     paths,
-    probes::health_report,
+    probes::{self, health_report},
     proxy, registries, routes,
     session::{Session, SessionState, departures::Departures, managers::Managers, report::Reports},
     snapshots,
@@ -142,9 +142,10 @@ impl Agent {
                 control_port: membership.description.control_addr.port(),
             },
             session_state: session_state_rx.clone(),
-            converged: converged_rx.clone(),
         };
         forever(owner, "agent: corrections", corrections.run());
+        let probes = probes::backends::run(host.clone(), converged_rx.clone(), session_state_rx.clone());
+        forever(owner, "agent: probes of backends", probes);
         let (manager, manager_rx) = watch::channel(None);
         host.runtime().images().use_registries(registries::of(manager_rx.clone()));
         host.runtime().images().use_uploads(uploads::of(manager_rx.clone(), membership.credentials.clone()));
@@ -163,7 +164,7 @@ impl Agent {
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);
         let (store, volumes) = (host.store().clone(), host.runtime().known_volumes());
         let (removed_instances, mounts) = (host.runtime().removed_instances(), tasks.mounts());
-        let (checked, paths) = watch::channel(HostPaths::new());
+        let (checked, paths) = (host.paths().clone(), host.paths().subscribe());
         forever(owner, "agent: paths", paths::run(assignment_rx.clone(), host.runtime().changes(), checked));
         forever(owner, "agent: kept logs", host.kept_logs().clone().run(assignment_rx.clone()));
         forever(owner, "agent: preparations", tasks.prepare());

@@ -62,11 +62,11 @@ pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
     }
 }
 
-/// Whether the task has ended and should run again, while the managers still record it as running. Either a shutdown or a
+/// Whether the task has ended and should run again, while the managers have no record of its end. Either a shutdown or a
 /// crash of the host has ended it, or its restart policy follows its exit.
 pub(crate) fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
     let restarts = |exit: &Exit| task.restart.is_some_and(|it| exit.code != 0 || it.condition == RestartCondition::Any);
-    matches!(container, ContainerState::Exited(exit) if exit.is_by_host() || restarts(exit)) && task.should_serve()
+    matches!(container, ContainerState::Exited(exit) if exit.is_by_host() || restarts(exit)) && task.should_run()
 }
 
 /// Whether an ended task keeps its network, to resume without a manager. It does only if nobody else can have its addresses.

@@ -32,6 +32,7 @@ pub(crate) fn task(id: u64) -> TaskAssignment {
         lease_term: Default::default(),
         may_recover: false,
         never_pulls: false,
+        is_restart: false,
         start_checks: Default::default(),
         directories: Default::default(),
         data: Default::default(),

@@ -5,10 +5,14 @@ use shoal_common::{
     NodeId, Vtep, chain,
     condition::{Condition, Effect},
     finding::Code,
-    node::NodeDescription,
+    node::{NodeDescription, Transport},
 };
 use shoal_image::Space;
-use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -30,6 +34,7 @@ pub(crate) struct Surroundings {
     pub(crate) floating: Vec<IpAddr>,
     pub(crate) conditions: Vec<Condition>,
     pub(crate) unreached: BTreeSet<NodeId>,
+    pub(crate) unreached_only: BTreeMap<NodeId, Transport>,
 }
 
 impl Surroundings {
@@ -37,7 +42,16 @@ impl Surroundings {
     pub(crate) fn first(host: &Host, description: &NodeDescription) -> Self {
         let conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &[]);
         let NodeDescription { underlay, unplugged, routes, own, floating, .. } = description.clone();
-        Self { underlay, unplugged, routes, own, floating, conditions, unreached: BTreeSet::new() }
+        Self {
+            underlay,
+            unplugged,
+            routes,
+            own,
+            floating,
+            conditions,
+            unreached: BTreeSet::new(),
+            unreached_only: BTreeMap::new(),
+        }
     }
 }
 
@@ -71,7 +85,10 @@ pub(crate) async fn follow(
         now.conditions.extend(frozen(&host));
         now.conditions.extend(converged.borrow().conditions.iter().cloned());
         now.conditions.extend(host.health_report().borrow().host_conditions());
-        now.unreached.clone_from(&host.health_report().borrow().unreached);
+        (now.unreached, now.unreached_only) = {
+            let report = host.health_report().borrow();
+            (report.unreached.clone(), report.unreached_only.clone())
+        };
         known.send_if_modified(|known| {
             now.floating.clone_from(&known.floating);
             std::mem::replace(known, now) != *known

@@ -35,7 +35,7 @@ use crate::{
     mesh::{MeshConfig, MeshPeer},
     name::Labels,
     network::{BridgeOptions, MacvlanMode},
-    node::Role,
+    node::{Role, Transport},
     owner::Owner,
     policy::{Allowed, PolicyMode},
     port::{ExposedPort, NamedPort, PublishedPort},
@@ -209,6 +209,16 @@ pub enum NetworkKind {
     },
 }
 
+impl NetworkKind {
+    /// `None` for a network that does not span hosts by itself.
+    pub fn transport(&self) -> Option<Transport> {
+        match self {
+            Self::Overlay { encrypted, .. } => Some(Transport::of(*encrypted)),
+            Self::Bridge(_) | Self::Macvlan { .. } => None,
+        }
+    }
+}
+
 /// Where a host's WireGuard links are, and their keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -343,6 +353,9 @@ pub struct TaskAssignment {
     /// See [`crate::setting::NEVER_PULLS`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_pulls: bool,
+    /// Whether the task follows one of its slot that has served with the same version. It then needs no manager to get clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restart: bool,
 }
 
 /// Whether a task's lease binds. The managers rely on it only while it is `Enforced`.
@@ -368,9 +381,9 @@ impl TaskAssignment {
         if self.may_recover { TaskState::Running } else { self.known }
     }
 
-    /// Whether the task has served, and is meant to go on.
-    pub fn should_serve(&self) -> bool {
-        (self.desired, self.stage()) == (DesiredState::Running, TaskState::Running)
+    /// Whether the managers have neither ended the task nor recorded it as unhealthy for good.
+    pub fn should_run(&self) -> bool {
+        self.desired == DesiredState::Running && self.stage() <= TaskState::Running
     }
 
     /// Whether the managers lead clients to the task.

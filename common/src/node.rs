@@ -154,6 +154,23 @@ pub struct NodeDescription {
     /// The hosts from which no overlay packet comes back, up to [`NodeDescription::MAX_UNREACHED`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unreached: BTreeSet<NodeId>,
+    /// Those of `unreached` to which only the probes of one transport fail.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreached_only: BTreeMap<NodeId, Transport>,
+}
+
+/// How the packets of an overlay or of the routing mesh cross the hosts' network. Each has its own UDP ports, so a firewall may
+/// break one alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Transport {
+    Vxlan,
+    WireGuard,
+}
+
+impl Transport {
+    pub fn of(is_encrypted: bool) -> Self {
+        if is_encrypted { Self::WireGuard } else { Self::Vxlan }
+    }
 }
 
 impl NodeDescription {
@@ -177,6 +194,9 @@ impl NodeDescription {
         }
         if level < Level::JUDGES_HOSTS {
             self.unreached.clear();
+        }
+        if level < Level::NAMES_TRANSPORTS {
+            self.unreached_only.clear();
         }
         self
     }

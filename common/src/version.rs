@@ -146,6 +146,8 @@ impl Level {
     pub const HAS_BARRIERS: Self = Self(8);
     pub const HAS_OUTGOING_IPV6: Self = Self(8);
     pub const NAMES_COPIES: Self = Self(8);
+    pub const MARKS_RESTARTS: Self = Self(8);
+    pub const NAMES_TRANSPORTS: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

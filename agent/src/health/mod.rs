@@ -1,5 +1,6 @@
 //! What a host has found out about its own health. [`crate::probes`] keeps it up to date.
 
+mod backends;
 mod drops;
 mod paths;
 mod ports;
@@ -7,25 +8,35 @@ mod quality;
 mod requests;
 mod sizes;
 
-use shoal_common::{NodeId, WorkloadId, condition::Condition, finding::Code};
+use shoal_common::{NodeId, WorkloadId, condition::Condition, finding::Code, node::Transport};
 use shoal_plan::Publisher;
 use shoal_proto::pb;
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
+pub(crate) use backends::Backends;
 pub(crate) use drops::Drops;
-pub(crate) use paths::{Opening, Paths, sources, way};
+pub(crate) use paths::{Opening, Paths};
+use paths::{sources, way};
 pub(crate) use ports::Ports;
 pub(crate) use quality::BURST;
 pub(crate) use requests::Requests;
 pub(crate) use sizes::{Sizes, Target};
+
+/// A port at which nothing listens, so that the kernel answers and no program notices.
+pub(crate) const CLOSED_PORT: u16 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct HealthReport {
     pub(crate) paths: Paths,
     /// See [`shoal_common::node::NodeDescription::unreached`].
     pub(crate) unreached: BTreeSet<NodeId>,
-    /// See [`shoal_common::assignment::backends::Observed::dark`].
-    pub(crate) dark: BTreeSet<(shoal_common::ServiceId, NodeId)>,
+    /// See [`shoal_common::node::NodeDescription::unreached_only`].
+    pub(crate) unreached_only: BTreeMap<NodeId, Transport>,
+    /// The hosts where a probe of the last round has got no answer at all.
+    pub(crate) unanswered: BTreeSet<NodeId>,
     /// The servers of resolv.conf, if none of them answers.
     pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
     pub(crate) conditions: Vec<WorkloadCondition>,

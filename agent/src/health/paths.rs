@@ -2,10 +2,10 @@
 
 use shoal_common::{
     NetworkId, NodeId, Vtep, WorkloadId,
-    assignment::{Assignment, EndpointAssignment, NetworkKind},
+    assignment::{Assignment, EndpointAssignment, backends::Observed},
     condition::Condition,
     finding::Code,
-    node::NodeDescription,
+    node::{NodeDescription, Transport},
     policy::PolicyMode,
     port::Protocol,
 };
@@ -40,6 +40,7 @@ pub(crate) struct Path {
     pub(crate) to: IpAddr,
     pub(crate) opening: Opening,
     vtep: Vtep,
+    transport: Transport,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +48,8 @@ struct Watched {
     path: Path,
     failures: u32,
     has_passed: bool,
+    /// Whether the last handshake got an answer.
+    has_tcp: bool,
     quality: Quality,
     /// The code, the largest size that passed, and the MTU. The sizes are those of the first failure, so that the
     /// condition does not change with each round.
@@ -80,7 +83,7 @@ pub(crate) enum Opening {
 }
 
 /// The first of `sources` from which a probe can reach `to`, and how. `None` if the policy lets none through.
-pub(crate) fn way(
+pub(super) fn way(
     assignment: &Assignment,
     sources: &[WorkloadId],
     to: &EndpointAssignment,
@@ -103,23 +106,33 @@ pub(crate) fn way(
 
 /// For each overlay, the workloads of this host from which probes can leave: the oldest of each service. `is_wired` says
 /// whether a workload's network is set up.
-pub(crate) fn sources(
+pub(super) fn sources(
     assignment: &Assignment,
     is_wired: impl Fn(WorkloadId) -> bool,
 ) -> BTreeMap<NetworkId, Vec<WorkloadId>> {
+    sources_among(assignment, &|id, row| is_wired(id) && answers(row))
+}
+
+/// Like [`sources`], among the endpoints that `fits` accepts.
+pub(super) fn sources_among(
+    assignment: &Assignment,
+    fits: &dyn Fn(WorkloadId, &EndpointAssignment) -> bool,
+) -> BTreeMap<NetworkId, Vec<WorkloadId>> {
     let (mut sources, mut services) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
-    let local = BTreeSet::from_iter(assignment.tasks.keys().chain(assignment.containers.keys()).copied());
-    for id in local.into_iter().filter(|id| is_wired(*id)) {
+    for id in BTreeSet::from_iter(assignment.tasks.keys().chain(assignment.containers.keys()).copied()) {
         for network in assignment.local_endpoints(id).iter().map(|endpoint| endpoint.network) {
-            let is_overlay =
-                assignment.networks.get(&network).is_some_and(|it| matches!(it.kind, NetworkKind::Overlay { .. }));
+            let is_overlay = transport(assignment, network).is_some();
             let row = assignment.endpoints.get(&network).and_then(|rows| rows.get(&id));
-            if row.is_some_and(|row| is_overlay && answers(row) && services.insert((network, row.service))) {
+            if row.is_some_and(|row| is_overlay && fits(id, row) && services.insert((network, row.service))) {
                 sources.entry(network).or_default().push(id);
             }
         }
     }
     sources
+}
+
+pub(super) fn transport(assignment: &Assignment, network: NetworkId) -> Option<Transport> {
+    assignment.networks.get(&network)?.kind.transport()
 }
 
 impl Paths {
@@ -137,6 +150,7 @@ impl Paths {
 
     fn on(&self, assignment: &Assignment, network: NetworkId, sources: &[WorkloadId], peers: usize) -> Vec<Path> {
         let Some((rows, &from)) = assignment.endpoints.get(&network).zip(sources.first()) else { return Vec::new() };
+        let Some(transport) = transport(assignment, network) else { return Vec::new() };
         let own = rows.get(&from).map(|row| row.node);
         let failing =
             self.watched.range((network, NodeId(0))..=(network, NodeId(u64::MAX))).filter(|(_, it)| it.failures > 0);
@@ -148,7 +162,7 @@ impl Paths {
         for (id, row) in candidates.filter(|(_, row)| answers(row) && Some(row.node) != own) {
             let Some(to) = row.endpoint.addresses().next() else { continue };
             let Some((from, opening)) = way(assignment, sources, row) else { continue };
-            let path = Path { key: (network, row.node), from, endpoint: *id, to, opening, vtep: row.vtep };
+            let path = Path { key: (network, row.node), from, endpoint: *id, to, opening, vtep: row.vtep, transport };
             match chosen.iter().position(|earlier| earlier.key == path.key) {
                 Some(at) if failing.contains(&chosen[at].endpoint) => chosen[at] = path,
                 None if chosen.len() < peers => chosen.push(path),
@@ -175,11 +189,13 @@ impl Paths {
                 path,
                 failures: 0,
                 has_passed: false,
+                has_tcp: false,
                 quality: Quality::default(),
                 fault: None,
             });
             it.path = path;
             let has_tcp = matches!(result.outcome(), Outcome::Answered | Outcome::Refused);
+            it.has_tcp = has_tcp;
             it.quality.note(answered, u32::try_from(result.micros).ok().filter(|_| has_tcp));
             let code = match (has_tcp, result.largest_bytes) {
                 // Chance decides which probes pass a lossy path.
@@ -209,9 +225,42 @@ impl Paths {
         self.watched.iter().filter(|(_, it)| it.is_broken()).map(|((_, peer), _)| *peer).collect()
     }
 
+    /// Those of `unreached` to which only one transport fails, on these paths and at the backends that were `observed`.
+    pub(crate) fn unreached_only(
+        &self,
+        unreached: &BTreeSet<NodeId>,
+        assignment: &Assignment,
+        observed: &Observed,
+    ) -> BTreeMap<NodeId, Transport> {
+        let broken =
+            self.watched.iter().filter(|(_, it)| it.failures > 0).map(|((_, peer), it)| (*peer, it.path.transport));
+        let silent = observed.silent.iter().filter_map(|(network, id)| {
+            let row = assignment.endpoints.get(network)?.get(id).filter(|row| row.serving)?;
+            Some((row.node, transport(assignment, *network)?))
+        });
+        let dark = observed.dark.iter();
+        let dark =
+            dark.filter_map(|(service, node)| Some((*node, Transport::of(assignment.ingress.get(service)?.encrypted))));
+        let failing = BTreeSet::from_iter(broken.chain(silent).chain(dark));
+        let only = |node: &NodeId| {
+            let mut all = failing.iter().filter(|(peer, _)| peer == node);
+            all.next().copied().filter(|_| all.next().is_none())
+        };
+        unreached.iter().filter_map(only).collect()
+    }
+
+    /// The hosts to which the last handshake got no answer.
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = NodeId> {
+        self.watched.iter().filter(|(_, it)| !it.has_tcp).map(|((_, peer), _)| *peer)
+    }
+
     /// Whether the last round has tried sizes on this path.
     pub(super) fn tries_sizes(&self, network: NetworkId, node: NodeId) -> bool {
         self.watched.get(&(network, node)).is_some_and(|it| it.path.opening == Opening::All)
+    }
+
+    pub(super) fn watches(&self, network: NetworkId, node: NodeId) -> bool {
+        self.watched.contains_key(&(network, node))
     }
 
     pub(super) fn has_narrow(&self) -> bool {
@@ -344,6 +393,18 @@ pub(super) mod tests {
         round(paths, &with_peers(2), Outcome::Silent, 0);
         paths.note([]);
         assert_eq!(paths.unreached(), [].into());
+    }
+
+    #[test]
+    fn a_host_names_the_transport_if_all_failing_probes_have_the_same() {
+        let (paths, mut assignment, peer) = (&mut Paths::default(), with_peers(1), NodeId(100));
+        (0..FAILURES).for_each(|_| drop(round(paths, &assignment, Outcome::Silent, 0)));
+        let dark = Observed { dark: [(fixture::SERVICE, peer)].into(), ..Observed::default() };
+        for (encrypted, only) in [(false, Some(Transport::Vxlan)), (true, None)] {
+            let row = shoal_common::assignment::IngressAssignment { encrypted, ..Default::default() };
+            assignment.ingress.insert(fixture::SERVICE, row.into());
+            assert_eq!(paths.unreached_only(&paths.unreached(), &assignment, &dark).get(&peer).copied(), only);
+        }
     }
 
     #[test]

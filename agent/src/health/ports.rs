@@ -90,9 +90,9 @@ impl Ports {
         dark.map(|(way, _)| way.node)
     }
 
-    /// The services with a dark port, each with the host to which it leads.
-    pub(crate) fn dark(&self) -> impl Iterator<Item = (ServiceId, NodeId)> {
-        self.failing.iter().filter(|(_, failures)| **failures >= FAILURES).map(|(way, _)| (way.service, way.node))
+    /// The hosts to which the last probe of a way has failed.
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = NodeId> {
+        self.failing.keys().map(|way| way.node)
     }
 
     /// The dark ports, except towards hosts for which `is_explained` holds.

@@ -1,11 +1,12 @@
 //! Chooses the paths on which a host tries packets of full size now and then: those of the routing mesh, and those of overlays
 //! that [`Paths`] leaves out. It does no I/O.
 //!
-//! The results reach only `doctor`. The managers judge hosts by the reports of [`Paths`], which all hosts make alike. Reports in
-//! turn would blame whichever host is probed first, and move its tasks although every path is narrow.
+//! Narrow paths reach only `doctor`. The managers judge hosts by the reports of [`Paths`], which all hosts make alike. Reports in
+//! turn would blame whichever host is probed first, and move its tasks although every path is narrow. A path that passes
+//! nothing has its host's [backends](super::Backends) probed.
 
 use shoal_common::{
-    Mtu, NetworkId, NodeId, Vtep, WorkloadId,
+    Mtu, NetworkId, NodeId, ServiceId, Vtep, WorkloadId,
     assignment::{Assignment, NetworkKind},
     condition::Condition,
     finding::Code,
@@ -37,6 +38,8 @@ pub(crate) struct Path {
 pub(crate) enum Target {
     /// An endpoint that answers the pings of a workload of this host.
     Endpoint { from: WorkloadId, to: IpAddr },
+    /// The one port that a policy leaves open. It shows only whether a handshake passes.
+    Opening { from: WorkloadId, to: SocketAddr },
     /// A TCP port inside the mesh, and the largest packet that should get there whole.
     Port { to: SocketAddr, room_bytes: u32 },
 }
@@ -55,28 +58,49 @@ pub(crate) struct Sizes {
     /// The path after which the rotation goes on.
     last: Option<Path>,
     failing: BTreeMap<Path, Failing>,
+    /// The hosts to which a path of the last round has passed nothing.
+    pub(crate) unanswered: Vec<NodeId>,
 }
 
-/// One serving port for each other host that this one reaches through the mesh, for a published port or for a route.
-fn of_mesh(assignment: &Assignment) -> BTreeMap<Path, Target> {
-    let mut all = BTreeMap::new();
-    let Some((own, mesh)) = assignment.node.as_ref().and_then(|node| Some((node, node.mesh?))) else { return all };
-    let encrypts = assignment.ingress.values().any(|row| row.encrypted);
-    for row in assignment.ingress.values() {
+/// A port inside the routing mesh at which a service's tasks on another host answer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MeshTarget {
+    pub(super) service: ServiceId,
+    pub(super) node: NodeId,
+    pub(super) to: SocketAddr,
+    is_encrypted: bool,
+    vtep: Vtep,
+}
+
+/// One target for each service and each other host to which this one forwards, for a published port or for a route.
+pub(super) fn mesh_targets(assignment: &Assignment) -> impl Iterator<Item = MeshTarget> {
+    let own = assignment.node.as_ref().and_then(|node| Some((node, node.mesh?)));
+    let rows = own.into_iter().flat_map(|own| assignment.ingress.iter().map(move |row| (own, row)));
+    rows.flat_map(|((own, mesh), (service, row))| {
         // During an update, the tasks of a host may have other ports.
         let port = row.ports.iter().find(|port| port.protocol == Protocol::Tcp).filter(|_| row.former.is_empty());
         let serving = row.hosts.iter().filter(|(_, host)| host.tasks > 0);
         let published = serving.filter_map(|(node, _)| Some((*node, mesh_port(port?))));
         let routes = row.routes.iter().filter(|_| own.proxy.is_some()).flat_map(|it| &it.routes);
         let routed = routes.flat_map(|(_, backends)| backends).filter(|it| it.serves).map(|it| (it.node, it.port));
-        for (node, port) in published.chain(routed).filter(|(node, _)| *node != own.id) {
-            let Some(peer) = row.hosts.get(&node).and_then(|host| host.mesh).filter(|it| it.has_v4) else { continue };
-            let (is_encrypted, vtep) = (row.encrypted, peer.to.vtep);
-            let to = Side { index: mesh.index, encrypted: is_encrypted }.to(Ip::V4, peer.to.index);
-            let target =
-                Target::Port { to: (to, port).into(), room_bytes: mesh.underlay.room_in_overlay(vtep, encrypts) };
-            all.entry(Path { node, network: None, is_encrypted, vtep }).or_insert(target);
-        }
+        let ports = BTreeMap::from_iter(routed.chain(published).filter(|(node, _)| *node != own.id));
+        ports.into_iter().filter_map(move |(node, port)| {
+            let peer = row.hosts.get(&node)?.mesh.filter(|it| it.has_v4 || it.has_v6)?;
+            let side = Side { index: mesh.index, encrypted: row.encrypted };
+            let to = (side.to(if peer.has_v4 { Ip::V4 } else { Ip::V6 }, peer.to.index), port).into();
+            Some(MeshTarget { service: *service, node, to, is_encrypted: row.encrypted, vtep: peer.to.vtep })
+        })
+    })
+}
+
+/// One serving port for each other host that this one reaches through the mesh.
+fn of_mesh(assignment: &Assignment) -> BTreeMap<Path, Target> {
+    let mut all = BTreeMap::new();
+    let Some(mesh) = assignment.node.as_ref().and_then(|node| node.mesh) else { return all };
+    let encrypts = assignment.ingress.values().any(|row| row.encrypted);
+    for MeshTarget { node, to, is_encrypted, vtep, .. } in mesh_targets(assignment).filter(|it| it.to.is_ipv4()) {
+        let target = Target::Port { to, room_bytes: mesh.underlay.room_in_overlay(vtep, encrypts) };
+        all.entry(Path { node, network: None, is_encrypted, vtep }).or_insert(target);
     }
     all
 }
@@ -93,14 +117,23 @@ fn of_overlays(
         let is_encrypted = matches!(kind, Some(NetworkKind::Overlay { encrypted: true, .. }));
         for row in assignment.endpoints.get(&network).into_iter().flat_map(|rows| rows.values()) {
             let path = Path { node: row.node, network: Some(network), is_encrypted, vtep: row.vtep };
-            if Some(row.node) == own || !answers(row) || all.contains_key(&path) || paths.tries_sizes(network, row.node)
+            if Some(row.node) == own
+                || !answers(row)
+                || matches!(all.get(&path), Some(Target::Endpoint { .. }))
+                || paths.tries_sizes(network, row.node)
             {
                 continue;
             }
-            if let (Some((from, Opening::All)), Some(to)) =
-                (way(assignment, &sources, row), row.endpoint.addresses().next())
-            {
-                all.insert(path, Target::Endpoint { from, to });
+            let Some(((from, opening), to)) = way(assignment, &sources, row).zip(row.endpoint.addresses().next())
+            else {
+                continue;
+            };
+            let target = match opening {
+                Opening::All => Target::Endpoint { from, to },
+                Opening::Tcp(port) => Target::Opening { from, to: (to, port).into() },
+            };
+            if opening == Opening::All || !paths.watches(network, row.node) {
+                all.insert(path, target);
             }
         }
     }
@@ -141,6 +174,8 @@ impl Sizes {
     /// Records the paths of one round, each with its MTU and the largest size that passed, and forgets all others. A path
     /// that passes nothing is not narrow.
     pub(crate) fn note(&mut self, round: impl IntoIterator<Item = (Path, (u16, u16))>) {
+        let round = Vec::from_iter(round);
+        self.unanswered = round.iter().filter(|(_, (_, largest))| *largest == 0).map(|(path, _)| path.node).collect();
         let narrow = round.into_iter().filter(|(_, (mtu, largest))| (1..*mtu).contains(largest));
         let count = |(path, (mtu, largest)): (Path, (u16, u16))| {
             let first = Failing { rounds: 0, mtu_bytes: mtu.into(), largest_bytes: largest.into() };

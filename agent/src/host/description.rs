@@ -51,6 +51,7 @@ impl Host {
             conditions: Vec::new(),
             supports_mesh: self.0.kernel.rewrites().await.is_ok(),
             unreached: BTreeSet::new(),
+            unreached_only: Default::default(),
             own: facts.own,
             floating: self.0.kernel.floating().await.unwrap_or_default(),
             hostname,

@@ -10,6 +10,7 @@ use shoal_common::{
         Assignment, GuestAssignment,
         backends::{Observed, Serving},
     },
+    directory::HostPaths,
     guest::{GuestKey, Wiring},
     lan::LanAddresses,
     task::TaskState,
@@ -153,8 +154,12 @@ struct Inner {
     /// The addresses that managers have announced since this host last got a whole assignment or a change.
     announced: watch::Sender<BTreeMap<NodeId, SocketAddr>>,
     learned_keys: watch::Sender<LearnedKeys>,
-    /// What this host knows about backends while no manager answers.
+    /// What this host knows about the backends on other hosts.
     observed: watch::Sender<Observed>,
+    /// The tasks whose present process runs and passes its checks. `None` until the agent has looked.
+    working: watch::Sender<Option<BTreeSet<WorkloadId>>>,
+    /// What this host has found at the paths that services mount.
+    paths: watch::Sender<HostPaths>,
     /// The public keys that this host's tunnels have now.
     own_keys: watch::Sender<Keys>,
     /// The assignment of the running agent. It is empty if no agent runs.
@@ -232,6 +237,8 @@ impl Host {
             answered: watch::Sender::default(),
             learned_keys: watch::Sender::default(),
             observed: watch::Sender::default(),
+            working: watch::Sender::default(),
+            paths: watch::Sender::default(),
             own_keys: watch::Sender::default(),
             announced: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
@@ -321,7 +328,15 @@ impl Host {
         &self.0.observed
     }
 
-    /// Records what a host says about its own tasks.
+    pub(crate) fn working(&self) -> &watch::Sender<Option<BTreeSet<WorkloadId>>> {
+        &self.0.working
+    }
+
+    pub(crate) fn paths(&self) -> &watch::Sender<HostPaths> {
+        &self.0.paths
+    }
+
+    /// Records what another host says about its own tasks.
     pub(crate) fn learn_serving(&self, node: NodeId, serving: Serving) {
         self.0.observed.send_if_modified(|observed| match serving.is_empty() {
             true => observed.serving.remove(&node).is_some(),

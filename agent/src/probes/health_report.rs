@@ -27,11 +27,13 @@ use tokio::{
 
 use super::{
     listening, namespace, packet,
-    send::{Probe, burst, knock, knock_from, sizes, sizes_at_port},
+    send::{Probe, SMALL_BYTES, burst, knock, knock_from, sizes, sizes_at_port},
 };
 use crate::{
     Host, containers,
-    health::{BURST, Drops, HealthReport, Opening, Paths, Ports, Requests, Sizes, Target, WorkloadCondition},
+    health::{
+        BURST, CLOSED_PORT, Drops, HealthReport, Opening, Paths, Ports, Requests, Sizes, Target, WorkloadCondition,
+    },
     network::progress::Converged,
 };
 
@@ -40,8 +42,6 @@ const ROUND: Duration = Duration::from_secs(4);
 const CONTAINERS_EVERY: u32 = 3;
 /// How long a program may take after its start to listen at its ports.
 const START: Duration = Duration::from_secs(10);
-/// A port at which nothing listens, so that the kernel answers and no program notices.
-pub(crate) const CLOSED_PORT: u16 = 1;
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this many rounds in a row without an answer, the upstream name servers count as down.
 const UPSTREAM_FAILURES: u32 = 3;
@@ -111,15 +111,14 @@ pub(crate) async fn run(
         let mut notes = Vec::from_iter(converged.borrow().notes.iter().cloned().map(WorkloadCondition::of_host));
         notes.extend(sizes.of_mesh(&paths));
         notes.extend(of_versions.clone().map(WorkloadCondition::of_host));
+        let unreached = paths.unreached().into_iter().chain(ports.unreached());
+        let unreached = unreached.take(NodeDescription::MAX_UNREACHED).collect();
+        let unreached_only = paths.unreached_only(&unreached, &assignment, &host.observed().borrow());
         host.health_report().send_replace(HealthReport {
             paths: paths.clone(),
-            unreached: paths
-                .unreached()
-                .into_iter()
-                .chain(ports.unreached())
-                .take(NodeDescription::MAX_UNREACHED)
-                .collect(),
-            dark: ports.dark().collect(),
+            unreached,
+            unreached_only,
+            unanswered: paths.unanswered().chain(ports.unanswered()).chain(sizes.unanswered.iter().copied()).collect(),
             silent_upstream,
             conditions,
             notes,
@@ -179,6 +178,10 @@ async fn is_dark(to: SocketAddr) -> bool {
 async fn try_sizes(host: &Host, target: Target) -> Option<(u16, u16)> {
     match target {
         Target::Endpoint { from, to } => sizes(&namespace(host, Some(from)).ok()?, to).await.ok(),
+        Target::Opening { from, to } => {
+            let is_answered = knock_from(&namespace(host, Some(from)).ok()?, to).await.ok()?;
+            Some((SMALL_BYTES, if is_answered { SMALL_BYTES } else { 0 }))
+        }
         Target::Port { to, room_bytes } => sizes_at_port(&namespace(host, None).ok()?, to, room_bytes).await.ok(),
     }
 }

@@ -4,6 +4,7 @@
 //! same path as real traffic, and needs no program in the image and no daemon on the other host. Probes use only
 //! sockets, so they leave nothing behind when this process ends.
 
+pub(crate) mod backends;
 pub(crate) mod capture;
 pub(crate) mod command;
 pub(crate) mod health_report;

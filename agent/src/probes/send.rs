@@ -27,7 +27,7 @@ const PING_TIMEOUT: [Duration; 2] = [Duration::from_millis(400), Duration::from_
 const BURST_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Long enough for one lost packet to be sent again.
 const KNOCK_TIMEOUT: Duration = Duration::from_secs(2);
-const SMALL_BYTES: u16 = 84;
+pub(super) const SMALL_BYTES: u16 = 84;
 /// The largest ping that is sent. The MTU of loopback is larger than an IP packet can be.
 const MAX_BYTES: u16 = 65_000;
 /// How many packets are read at a time. A socket for pings also gets the container's own ICMP traffic from the probed address.

@@ -30,7 +30,7 @@ impl Session {
         stall: &mut Stall,
     ) -> End {
         let LinkFacts { underlay_mtu, keys } = self.found.borrow().clone();
-        let Surroundings { underlay, unplugged, routes, own, floating, mut conditions, unreached } =
+        let Surroundings { underlay, unplugged, routes, own, floating, mut conditions, unreached, unreached_only } =
             self.surroundings.borrow().clone();
         conditions.extend(stall.condition());
         let description = NodeDescription {
@@ -43,6 +43,7 @@ impl Session {
             floating,
             conditions,
             unreached,
+            unreached_only,
             ..self.description.clone()
         };
         let held = pb::Assignment::from(Assignment::clone(&self.assignment.borrow().clone()));

@@ -29,6 +29,7 @@ mod vanished;
 mod volumes;
 mod wait;
 mod work;
+mod working;
 
 use shoal_common::{
     WorkloadId,
@@ -185,6 +186,7 @@ impl Tasks {
         let mut containers = self.host.runtime().changes();
         let mut resolver_ended = self.names.ended.clone();
         let mut confirmations = self.departures.confirmations();
+        let mut paths = self.host.paths().subscribe();
         self.assignment.mark_changed();
         loop {
             let wake = self.wake_at();
@@ -210,13 +212,19 @@ impl Tasks {
                 changed = resolver_ended.changed() => if changed.is_err() { return },
                 changed = confirmations.changed() => if changed.is_err() { return },
                 () = rested => {}
-                () = tick(vanished::PERIOD) => if !(self.find_vanished() | self.find_abandoned()) { continue },
+                _ = paths.changed() => {}
+                () = tick(vanished::PERIOD) => if !(self.find_vanished() | self.find_abandoned()) {
+                    // A supervisor freezes a task without a word.
+                    self.note_working();
+                    continue;
+                },
             }
             // Collect all finished steps, so that one pass handles them together.
             while let Some(done) = self.work.try_join_next() {
                 self.note(done);
             }
             self.pass();
+            self.note_working();
             self.reports.mark_complete();
         }
     }
@@ -315,6 +323,9 @@ impl Tasks {
         let (Some(&ContainerState::Running { started_at_ms, .. }), Some(known)) = (container, wanted) else {
             if let Some(checks) = &mut life.health {
                 checks.watch = None;
+            } else if matches!(container, Some(ContainerState::Exited(_))) {
+                // The managers' record is of the process that has ended, so the next one has to pass its own checks.
+                life.health = Some(Checks { started_at_ms: 0, watch: None });
             }
             return;
         };

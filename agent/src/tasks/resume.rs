@@ -3,6 +3,7 @@
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, TaskAssignment, offline},
+    directory::HostPaths,
     service::{ContainerSpec, RestartPolicy},
     task::HOST_NOTE,
 };
@@ -41,7 +42,8 @@ impl Tasks {
             let Some(exit) = exit.filter(|_| is_alone) else { continue };
             let (ended_at, policy) = (*life.ended_at.get_or_insert(now), task.restart.filter(|_| !exit.is_by_host()));
             let sidecars = sharing.get(id).into_iter().flatten().filter_map(|id| assignment.containers.get(id));
-            let mut why = obstacle(assignment, *id, task, sidecars.map(|sidecar| &sidecar.spec.container), &volumes);
+            let sidecars = sidecars.map(|sidecar| &sidecar.spec.container);
+            let mut why = obstacle(assignment, *id, task, sidecars, &volumes, &self.host.paths().borrow());
             let lacks_files =
                 |(id, spec): (WorkloadId, &ContainerSpec)| !spec.files.is_empty() && !self.files.are_held(id);
             if why.is_none() && containers_of(*id, sharing, assignment).any(lacks_files) {
@@ -106,6 +108,7 @@ fn obstacle<'a>(
     task: &TaskAssignment,
     sidecars: impl Iterator<Item = &'a ContainerSpec>,
     volumes: &Volumes,
+    paths: &HostPaths,
 ) -> Option<String> {
     let filled = match template::filled(id, task, assignment.node.as_ref()?) {
         Ok(filled) => filled,
@@ -115,7 +118,7 @@ fn obstacle<'a>(
     for sidecar in sidecars {
         mounts.extend(sidecar.mounts.iter().zip(&sidecar.mounts));
     }
-    offline::obstacle(assignment, task, mounts.into_iter(), &|name| volumes.get(name)?.backing.clone())
+    offline::obstacle(assignment, task, mounts.into_iter(), &|name| volumes.get(name)?.backing.clone(), paths)
 }
 
 #[cfg(test)]
@@ -124,6 +127,7 @@ mod tests {
     use crate::fixture;
     use shoal_common::{
         assignment::{ContainerAssignment, NetworkKind},
+        directory::{DataKind, HostPath},
         network::MacvlanMode,
         service::{Backing, Mount, MountSource},
     };
@@ -138,7 +142,9 @@ mod tests {
         change(&mut assignment, &mut task);
         let nfs = Backing { kind: "nfs".to_owned(), device: ":/a".to_owned(), options: String::new() };
         let volumes = [("remote".to_owned(), AboutVolume { backing: Some(nfs), ..Default::default() })].into();
-        obstacle(&assignment, TASK, &task, std::iter::empty(), &volumes).unwrap_or_default()
+        let found = [("/srv/app.conf", DataKind::None), ("/srv/nfs", DataKind::Local)];
+        let paths = found.map(|(path, kind)| (path.to_owned(), HostPath { exists: true, kind })).into();
+        obstacle(&assignment, TASK, &task, std::iter::empty(), &volumes, &paths).unwrap_or_default()
     }
 
     fn with_mount(source: MountSource, read_only: bool) -> String {
@@ -159,6 +165,23 @@ mod tests {
         {
             let policy = RestartPolicy { max_attempts, window: minute * window, ..RestartPolicy::default() };
             assert_eq!(is_exhausted(&policy, &restarted, start + minute * 2), expected, "{policy:?}");
+        }
+    }
+
+    #[test]
+    fn a_writable_mount_without_data_is_no_obstacle_and_one_of_unknown_kind_is() {
+        for (path, data, resumes) in [
+            ("/etc/localtime", None, true),
+            ("/srv/app.conf", None, true),
+            ("/srv/cache", Some(DataKind::None), true),
+            ("/srv/cache", None, false),
+            ("/srv/nfs", None, false),
+            ("/srv/app.conf", Some(DataKind::Shared), false),
+        ] {
+            let mut mount = Mount::new(MountSource::Bind(path.to_owned()), "/d");
+            mount.bind.data = data;
+            let why = why(|_, task| Arc::make_mut(&mut task.container).mounts.push(mount));
+            assert_eq!(why.is_empty(), resumes, "{path} {data:?}: {why}");
         }
     }
 

@@ -18,7 +18,7 @@ use crate::{
 #[serde(deny_unknown_fields)]
 pub struct IngressAssignment {
     pub ports: Vec<IngressPort>,
-    /// The hosts with tasks that serve, or that are finishing existing connections.
+    /// The hosts with tasks that serve, that are finishing existing connections, or that are being restarted.
     pub hosts: BTreeMap<NodeId, IngressHost>,
     /// All addresses of the `hosts` that take part in the routing mesh. Connections from these addresses cannot be
     /// answered through another host.

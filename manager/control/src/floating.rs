@@ -124,7 +124,7 @@ fn is_unreached(state: &State, node: &Node) -> bool {
                     .tasks_of_node(node.id)
                     .any(|task| task.is_serving() && state.publishing().any(|it| it.id == task.service))
         }
-        DataPath::Broken => true,
+        DataPath::Broken | DataPath::BrokenFor(_) => true,
     }
 }
 

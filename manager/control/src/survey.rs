@@ -17,7 +17,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{
-    Command, DataPath, Service, State, Task, TaskChange,
+    Command, Service, State, Task, TaskChange,
     table::{key, sides},
 };
 
@@ -260,7 +260,7 @@ impl Survey {
         }
         self.known_by_all = state.known_by_all();
         for id in &changed {
-            put(&mut self.unreached, *id, state.nodes.get(id).is_some_and(|node| node.data_path == DataPath::Broken));
+            put(&mut self.unreached, *id, state.nodes.get(id).is_some_and(|node| node.data_path.is_broken()));
             put(
                 &mut self.drained,
                 *id,

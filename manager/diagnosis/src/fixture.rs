@@ -96,6 +96,7 @@ fn description(hostname: &str) -> NodeDescription {
         own: Default::default(),
         supports_mesh: false,
         unreached: Default::default(),
+        unreached_only: Default::default(),
     }
 }
 

@@ -102,6 +102,7 @@ mod tests {
             own: Default::default(),
             supports_mesh: false,
             unreached: Default::default(),
+            unreached_only: Default::default(),
         }
     }
 

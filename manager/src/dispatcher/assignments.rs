@@ -196,6 +196,7 @@ mod tests {
             own: Default::default(),
             supports_mesh: false,
             unreached: Default::default(),
+            unreached_only: Default::default(),
         })
     }
 

@@ -179,6 +179,7 @@ mod tests {
             own: Default::default(),
             supports_mesh: false,
             unreached: Default::default(),
+            unreached_only: Default::default(),
         };
         let mut state = State::default();
         let command = Command::InitCluster { cluster: Box::new(settings), node };

@@ -317,6 +317,7 @@ pub(crate) mod tests {
             own: Default::default(),
             supports_mesh: false,
             unreached: Default::default(),
+            unreached_only: Default::default(),
         };
         Founding {
             encryption: Default::default(),

@@ -317,7 +317,7 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
         }
         // Check the task's own networks too: it may belong to an earlier version of the service, which had other networks.
         row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
-        if let Some(backend) = host.mesh.as_mut().filter(|_| serves || task.may_recover) {
+        if let Some(backend) = host.mesh.as_mut().filter(|_| serves || task.may_recover || task.is_restart) {
             let way = |has_family: fn(&Endpoint) -> bool| {
                 state.port_way(task.endpoints.iter().filter(|it| has_family(it)).map(|it| it.network))
             };
@@ -428,6 +428,7 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         lease_term: task.lease_term,
         may_recover: task.may_recover,
         never_pulls: task.never_pulls,
+        is_restart: task.is_restart,
         start_checks: task.start_checks.clone(),
     }
 }

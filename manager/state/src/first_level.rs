@@ -96,6 +96,7 @@ impl From<FirstState> for State {
                 lease_term: Default::default(),
                 may_recover: false,
                 never_pulls: false,
+                is_restart: false,
                 start_checks: Default::default(),
                 id: old.id,
                 service: old.service,

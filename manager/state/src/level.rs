@@ -225,6 +225,7 @@ fn of_description(description: &NodeDescription) -> Level {
         boot_id,
         unplugged,
         unreached,
+        unreached_only,
         // Every release that has levels knows these.
         hostname: _,
         control_addr: _,
@@ -246,6 +247,7 @@ fn of_description(description: &NodeDescription) -> Level {
         (*supports_mesh || !own.is_empty() || !floating.is_empty(), Level::ROUTING_MESH),
         (boot_id.is_some() || !unplugged.is_empty(), Level::KNOWS_SILENCE),
         (!unreached.is_empty(), Level::JUDGES_HOSTS),
+        (!unreached_only.is_empty(), Level::NAMES_TRANSPORTS),
     ])
 }
 

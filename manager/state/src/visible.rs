@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use crate::{
     assign,
     state::{
-        DataPath, Node, State,
+        Node, State,
         derived::{NetworkHost, OnNetwork, Visible},
     },
     table::{Index, Table},
@@ -178,7 +178,7 @@ impl Visible {
 
     /// Updates whether a host is cut off. Returns whether hosts see a difference.
     pub(crate) fn update_cut_off(&mut self, state: &State, node: NodeId) -> bool {
-        match state.nodes.get(&node).is_some_and(|node| node.data_path == DataPath::Broken) {
+        match state.nodes.get(&node).is_some_and(|node| node.data_path.is_broken()) {
             true => self.cut_off.insert(node).is_none(),
             false => self.cut_off.remove(&node).is_some(),
         }

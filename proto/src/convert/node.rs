@@ -4,7 +4,7 @@ use crate::pb;
 use shoal_common::{
     Invalid, Level, Mtu, NodeId,
     condition::{Condition, Effect},
-    node::{Availability, DefaultBridge, Liveness, NodeDescription, Role, hostname},
+    node::{Availability, DefaultBridge, Liveness, NodeDescription, Role, Transport, hostname},
     service::Amount,
 };
 
@@ -40,6 +40,7 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             ("addresses", d.addresses.len(), ADDRESSES),
             ("conditions", d.conditions.len(), Condition::MAX),
             ("unreached", d.unreached.len(), Self::MAX_UNREACHED),
+            ("unreached_only", d.unreached_only.len(), d.unreached.len()),
             ("own", d.own.len(), Self::MAX_LOCAL),
             ("unplugged", d.unplugged.len(), d.underlay.len()),
             ("floating", d.floating.len(), shoal_common::floating::MAX),
@@ -79,6 +80,7 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             conditions: each("conditions", d.conditions, |field, condition| condition.try_into().inside(field))?,
             supports_mesh: d.relays,
             unreached: d.unreached.into_iter().map(NodeId).collect(),
+            unreached_only: d.unreached_only.into_iter().map(|(node, it)| (NodeId(node), Transport::of(it))).collect(),
             own: addresses("own", &d.own)?,
             floating: addresses("floating", &d.floating)?,
             boot_id: d.boot_id,
@@ -143,6 +145,7 @@ impl From<NodeDescription> for pb::NodeDescription {
             conditions: d.conditions.into_iter().map(Into::into).collect(),
             relays: d.supports_mesh,
             unreached: d.unreached.iter().map(|node| node.0).collect(),
+            unreached_only: d.unreached_only.iter().map(|(node, it)| (node.0, *it == Transport::WireGuard)).collect(),
             own: texts(d.own),
             floating: texts(d.floating),
             boot_id: d.boot_id,

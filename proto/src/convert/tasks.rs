@@ -57,6 +57,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         directories: t.directories.into_iter().collect(),
         may_recover: t.may_recover,
         never_pulls: t.never_pulls,
+        is_restart: t.is_restart,
         lease_term: match (t.lease_waived, t.lease_offer) {
             (true, _) => LeaseTerm::Waived,
             (false, 0) => LeaseTerm::Enforced,
@@ -106,6 +107,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         data: (!t.data.is_empty()).then(|| (&t.data).into()),
         may_recover: t.may_recover,
         never_pulls: t.never_pulls,
+        is_restart: t.is_restart,
         lease_waived: t.lease_term == LeaseTerm::Waived,
         lease_offer: if let LeaseTerm::Offered(offer) = t.lease_term { offer.0 } else { 0 },
         restart: t.restart.map(Into::into),

@@ -82,5 +82,6 @@ fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
         own: Default::default(),
         supports_mesh: false,
         unreached: Default::default(),
+        unreached_only: Default::default(),
     }
 }

@@ -176,6 +176,9 @@ fn clients_avoid_a_global_task_that_they_cannot_reach() -> anyhow::Result<()> {
         sh(lab, "m1", "shoal network create -d overlay blue")?;
         sh(lab, "m1", &format!("shoal service create --name web --mode global --network blue {WEB}"))?;
         sh(lab, "m1", &format!("{CREATE} --name client --constraint node.hostname==w2 page idle"))?;
+        // The managers cannot tell which end of one broken path is at fault, and the client's host need not know.
+        drop_input(lab, "w2", "ip saddr 172.31.0.101 udp dport 4789")?;
+        is_answered(lab, ("w2", &task_on(lab, "client", "w2")?), 1)?;
         drop_input(lab, "w2", "udp dport 4789")?;
         for address in ["172.31.0.11", "172.31.0.102"] {
             serves(lab, address, "one")?;
@@ -217,6 +220,23 @@ fn without_a_manager_clients_follow_the_health_of_replicas_on_other_hosts() -> a
         answer(3, [2, 1])?;
         sh(lab, "w1", "touch /run/host/away")?;
         answer(1, [1, 1])
+    })
+}
+
+#[test]
+fn after_an_orderly_reboot_without_a_manager_a_task_gets_its_clients() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", &format!("shoal service create --name web --constraint node.hostname==w1 {WEB}"))?;
+        // It ignores its stop signal, so the manager has the time to replace the task.
+        sh(lab, "w1", "shoal run -d --stop-timeout 4 page sleep 999")?;
+        let daemon = std::fs::read_to_string(format!("/proc/{}/cmdline", lab.daemon("w1")?))?;
+        let shutdown = ["shoal"].into_iter().chain(daemon.split_terminator('\0').skip(1)).chain(["--shutdown"]);
+        lab.exec("w1", shutdown)?.success()?;
+        for step in [["power-off", "w1"], ["power-off", "m1"], ["start", "w1"]] {
+            lab.lab(step)?.success()?;
+        }
+        ["172.31.0.101", "172.31.0.102"].into_iter().try_for_each(|address| serves(lab, address, "one"))
     })
 }
 

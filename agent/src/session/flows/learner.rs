@@ -17,7 +17,7 @@ use std::{
     net::IpAddr,
 };
 
-use crate::probes::health_report::CLOSED_PORT;
+use crate::health::CLOSED_PORT;
 
 /// The start of Linux's range of ephemeral ports.
 const FIRST_CLIENT_PORT: u16 = 32_768;

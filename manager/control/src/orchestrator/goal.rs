@@ -12,7 +12,7 @@ use shoal_common::{
     service::{Constraint, Mode, Placement, ServiceSpec},
     task::Slot,
 };
-use shoal_state::{Data, DataPath, Node, Service, State, Task};
+use shoal_state::{Data, Node, Service, State, Task};
 
 use crate::{board::TaskView, drain::neighbours, scheduler::filter, slot_data::is_tied};
 
@@ -84,8 +84,7 @@ impl<'a> Goal<'a> {
     }
 
     pub(super) fn is_unreached(&self, view: &TaskView<'_>) -> bool {
-        view.node.is_some_and(|node| node.data_path == DataPath::Broken)
-            && self.state.needs_data_path(view.task.service, &view.task.networks)
+        view.node.is_some_and(|node| self.state.is_unreachable_on(node, view.task.service, &view.task.networks))
     }
 }
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{NodeId, node::Availability, service::Amount, task::Slot};
-use shoal_state::{DataPath, Node, Service, TriedHosts};
+use shoal_state::{Node, Service, TriedHosts};
 
 use super::{
     branch::{self, Branch},
@@ -145,7 +145,7 @@ impl<'s> Spread<'s> {
     /// The node for a slot whose last task has failed, because its host may have been the cause.
     fn after_failure(&mut self, board: &Board<'_>, wish: Wish<'_>) -> Option<NodeId> {
         // A task on a host with broken overlays is no success, so the search for a host goes on after it.
-        let is_broken = |node: NodeId| board.state.nodes.get(&node).is_some_and(|it| it.data_path == DataPath::Broken);
+        let is_broken = |node: NodeId| board.state.nodes.get(&node).is_some_and(|it| it.data_path.is_broken());
         let is_last = |it: &&TriedHosts| {
             !it.failed.is_empty()
                 && wish.old.is_none_or(|old| old.task.id < it.task || old.task.node.is_some_and(is_broken))

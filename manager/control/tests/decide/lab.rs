@@ -457,6 +457,7 @@ pub fn description(n: u64) -> NodeDescription {
         own: Default::default(),
         supports_mesh: false,
         unreached: Default::default(),
+        unreached_only: Default::default(),
     }
 }
 

@@ -6,7 +6,7 @@ use shoal_common::{
     NodeId, ServiceId, Timestamp,
     condition::Condition,
     finding::Code,
-    node::{Availability, Liveness},
+    node::{Availability, Liveness, Transport},
     policy::PolicyMode,
     service::{FailureAction, Job, Mode, RestartCondition, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
@@ -282,6 +282,29 @@ fn no_task_goes_to_a_host_that_its_peers_do_not_reach_and_stateless_ones_leave_i
     });
     live(&mut lab, 30, |_| false);
     assert!(avoids_it(&lab, "second"), "the old tasks stay if only that host fits");
+}
+
+#[test]
+fn blame_moves_a_task_only_if_its_own_transport_is_broken() {
+    use Transport::{Vxlan, WireGuard};
+    for (only, moves) in
+        [([Some(WireGuard); 3], false), ([Some(Vxlan); 3], true), ([Some(WireGuard), None, Some(WireGuard)], true)]
+    {
+        let mut lab = Lab::new(3);
+        let plain = lab.network("plain", "10.1.0.0/24");
+        let site = lab.create("site", 1, |spec| spec.networks = vec![plain]);
+        live(&mut lab, 10, |_| false);
+        let own = serving(&lab, site)[0].0;
+        for (node, only) in (1..=3).zip(only) {
+            let unreached = (1..=3).filter(|other| (*other == own) != (node == own)).map(NodeId);
+            lab.describe(node, |it| {
+                it.unreached = unreached.collect();
+                it.unreached_only = it.unreached.iter().filter_map(|node| Some((*node, only?))).collect();
+            });
+        }
+        live(&mut lab, 20, |_| false);
+        assert_eq!(serving(&lab, site)[0].0 != own, moves, "{only:?}");
+    }
 }
 
 #[test]

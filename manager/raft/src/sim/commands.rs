@@ -65,6 +65,7 @@ pub(super) fn description(nth: u64, level: Level) -> NodeDescription {
         generic: Default::default(),
         supports_mesh: false,
         unreached: Default::default(),
+        unreached_only: Default::default(),
         own: Vec::new(),
         floating: Vec::new(),
         routes: Vec::new(),

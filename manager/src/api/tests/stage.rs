@@ -210,6 +210,7 @@ pub(super) fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
         own: Default::default(),
         supports_mesh: false,
         unreached: Default::default(),
+        unreached_only: Default::default(),
     }
 }
 

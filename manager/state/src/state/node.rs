@@ -7,7 +7,7 @@ use shoal_common::{
     machine::{Introduction, Machine},
     mesh::NodeIndex,
     name::Labels,
-    node::{Availability, Liveness, NodeDescription, Role},
+    node::{Availability, Liveness, NodeDescription, Role, Transport},
 };
 use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
@@ -58,11 +58,25 @@ pub enum DataPath {
     /// The host reports broken paths, and two others that have fewer of them do not reach it. Or its firewall refuses the
     /// routing mesh.
     Broken,
+    /// Like `Broken`, but all reports from and about the host name only this transport.
+    BrokenFor(Transport),
 }
 
 impl DataPath {
     pub fn is_whole(&self) -> bool {
         *self == Self::Whole
+    }
+
+    pub fn is_broken(&self) -> bool {
+        self.breaks(Transport::Vxlan) || self.breaks(Transport::WireGuard)
+    }
+
+    pub fn breaks(&self, transport: Transport) -> bool {
+        match self {
+            Self::Whole | Self::Suspect => false,
+            Self::Broken => true,
+            Self::BrokenFor(broken) => *broken == transport,
+        }
     }
 }
 

@@ -8,7 +8,7 @@
 use shoal_common::{
     Level, NodeId, ServiceId, TaskId, Timestamp,
     data::SlotName,
-    node::{Availability, Liveness},
+    node::{Availability, Liveness, Transport},
     service::{Mount, NetworkAttachment, ReplaceAfter, ServiceSpec, UpdateOrder},
     task::Slot,
 };
@@ -85,14 +85,15 @@ impl State {
             && is_allowed
     }
 
-    /// Whether tasks with these networks need the paths between hosts.
-    pub fn has_overlay(&self, networks: &[NetworkAttachment]) -> bool {
-        networks.iter().any(|it| self.networks.get(&it.network).is_some_and(|network| network.vni.is_some()))
-    }
-
-    /// Whether other hosts send packets to a task of the service with these networks: on an overlay, or through the routing mesh.
-    pub fn needs_data_path(&self, service: ServiceId, networks: &[NetworkAttachment]) -> bool {
-        self.publishing.contains(&service) || self.has_overlay(networks)
+    /// Whether a task of the service with these networks would miss packets of other hosts on this node: those of an overlay, or
+    /// those of the routing mesh.
+    pub fn is_unreachable_on(&self, node: &Node, service: ServiceId, networks: &[NetworkAttachment]) -> bool {
+        let overlays = networks.iter().filter_map(|it| self.networks.get(&it.network)).filter(|it| it.vni.is_some());
+        let mut encryptions = overlays.map(|network| network.spec.is_encrypted());
+        // The mesh encrypts if one of the overlays does.
+        let mesh = self.publishing.contains(&service).then(|| encryptions.clone().any(|is_encrypted| is_encrypted));
+        let is_broken = |is_encrypted| node.data_path.breaks(Transport::of(is_encrypted));
+        encryptions.any(is_broken) || mesh.is_some_and(is_broken)
     }
 
     /// The lease that the task would get on this node. A task that cannot run on another host gets no successor there,

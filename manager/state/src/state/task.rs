@@ -111,6 +111,9 @@ pub struct Task {
     /// Whether the task has sidecars, and `failed_sidecars` has covered them from its start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub records_sidecars: bool,
+    /// See [`shoal_common::assignment::TaskAssignment::is_restart`]. Unset before level 8.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restart: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,9 +186,10 @@ impl Task {
     }
 
     /// The host that gets connections to the task's published ports, and whether it gets new ones. A task that is
-    /// shutting down only finishes its open connections. `None` if the task has not started, has ended or is unknown.
+    /// shutting down only finishes its open connections. A restart is listed before it runs, because its host may have to
+    /// announce it without a manager. `None` if another task has not started, or if the task has ended or is unknown.
     pub(crate) fn ingress_backend(&self) -> Option<(NodeId, bool)> {
-        let is_up = self.status.state >= TaskState::Running && !self.status.state.is_terminal();
+        let is_up = (self.status.state >= TaskState::Running || self.is_restart) && !self.status.state.is_terminal();
         self.node.filter(|_| is_up && self.contact != Contact::Unknown).map(|node| (node, self.gets_traffic()))
     }
 }

@@ -152,6 +152,7 @@ pub(crate) fn description(hostname: &str) -> NodeDescription {
         own: Default::default(),
         supports_mesh: false,
         unreached: Default::default(),
+        unreached_only: Default::default(),
     }
 }
 

@@ -185,6 +185,7 @@ pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescripti
         own: Default::default(),
         supports_mesh: false,
         unreached: Default::default(),
+        unreached_only: Default::default(),
     }
 }
 

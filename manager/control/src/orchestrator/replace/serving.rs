@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_common::{Level, NodeId, data::SlotName, preparation::PreparationStatus, service::UpdateState};
-use shoal_state::{Data, DataPath, TaskChange};
+use shoal_state::{Data, TaskChange};
 
 use super::{Replacer, Standing, stays};
 use crate::{
@@ -93,11 +93,14 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
 
     /// The hosts on which the next task would be of no use, although they fit.
     fn unreached(&self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> BTreeSet<NodeId> {
-        let matters = self.state.needs_data_path(self.service.id, &self.hosts.at(goal.version).spec.networks)
-            && goal.node.is_none()
-            && (matches!(cause, Cause::Unreached(_)) || !goal.is_unreached(&old));
+        let networks = &self.hosts.at(goal.version).spec.networks;
+        let matters = goal.node.is_none() && (matches!(cause, Cause::Unreached(_)) || !goal.is_unreached(&old));
         let nodes = matters.then(|| self.state.nodes.values()).into_iter().flatten();
-        nodes.filter(|node| node.data_path == DataPath::Broken).map(|node| node.id).collect()
+        let broken = nodes.filter(|node| node.data_path.is_broken());
+        broken
+            .filter(|node| self.state.is_unreachable_on(node, self.service.id, networks))
+            .map(|node| node.id)
+            .collect()
     }
 
     /// The next host to try after a failed preparation: first that of the old task, then any other. Before level 6, the

@@ -97,6 +97,7 @@ impl State {
         let has_booted = node.description.boot_id.zip(description.boot_id).is_some_and(|(before, now)| before != now);
         let (index, booted) = (self.index_for(id, description), if has_booted { Some(entry.at) } else { node.booted });
         let has_other_paths = node.description.unreached != description.unreached
+            || node.description.unreached_only != description.unreached_only
             || node.description.refuses_mesh() != description.refuses_mesh();
         // A host describes itself a moment before it counts as ready again. Its tasks must not be replaced in between.
         let restarts = node.restarts.filter(|_| self.level >= Level::JUDGES_HOSTS && node.liveness == Liveness::Down);

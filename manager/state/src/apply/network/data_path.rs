@@ -1,7 +1,10 @@
 //! Finds the hosts that broken paths have in common. Both ends of a path report it, so one report does not say which is at
 //! fault. And one host's word is never enough to take another out of use.
 
-use shoal_common::{Level, NodeId, node::Liveness};
+use shoal_common::{
+    Level, NodeId,
+    node::{Liveness, Transport},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::{DataPath, Node, State};
@@ -11,7 +14,20 @@ impl State {
     pub(in crate::apply) fn judge_data_paths(&mut self) {
         let is_ready = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.liveness == Liveness::Ready);
         let reports = self.nodes.values().flat_map(|node| node.description.unreached.iter().map(|to| (node.id, *to)));
-        let verdicts = verdicts(&reports.filter(|(from, to)| from != to && is_ready(from) && is_ready(to)).collect());
+        let reports = BTreeSet::from_iter(reports.filter(|(from, to)| from != to && is_ready(from) && is_ready(to)));
+        let mut verdicts = verdicts(&reports);
+        let mut transports: BTreeMap<NodeId, BTreeSet<Option<Transport>>> = BTreeMap::new();
+        for (from, to) in &reports {
+            let only = self.nodes[from].description.unreached_only.get(to).copied();
+            for end in [from, to] {
+                transports.entry(*end).or_default().insert(only);
+            }
+        }
+        for (node, verdict) in verdicts.iter_mut().filter(|(_, verdict)| verdict.is_broken()) {
+            if let [Some(only)] = Vec::from_iter(&transports[node])[..] {
+                *verdict = DataPath::BrokenFor(*only);
+            }
+        }
         let changed = |node: &Node| {
             let data_path = match self.level >= Level::JUDGES_HOSTS && node.description.refuses_mesh() {
                 true => DataPath::Broken,

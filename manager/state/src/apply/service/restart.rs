@@ -1,13 +1,13 @@
 //! What the state records for restarts: how often and where the tasks of a slot fail, and which tasks their hosts may resume.
 
 use shoal_common::{
-    Level, ServiceId, TaskId,
+    Level, NodeId, ServiceId, TaskId,
     service::{RestartCondition, RestartPolicy, ServiceSpec},
     task::{DesiredState, Slot, TaskState},
 };
 use std::time::Duration;
 
-use crate::state::{State, TriedHosts, slots_of};
+use crate::state::{State, Task, TriedHosts, slots_of};
 
 /// If a task fails after it has run for this long, the count of failures in its slot starts again.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
@@ -80,6 +80,15 @@ impl State {
     pub(in crate::apply) fn resumes(&self, spec: &ServiceSpec) -> bool {
         let stays = spec.job.is_none() && spec.snapshots.recover_after.is_none();
         self.level >= Level::RESUMES_TASKS && stays && spec.restart.condition != RestartCondition::None
+    }
+
+    /// Whether the slot has served with the task's version: on this node, or where its last end was recorded.
+    pub(in crate::apply) fn is_restart(&self, task: &Task, node: NodeId) -> bool {
+        let last = self.tried.get(&(task.service, task.slot)).and_then(|tried| self.tasks.get(&tried.task));
+        let role = |task: &Task| (task.service, task.slot, task.spec_version);
+        let mut earlier = last.map(AsRef::as_ref).into_iter().chain(self.tasks_of_node(node));
+        self.level >= Level::MARKS_RESTARTS
+            && earlier.any(|other| role(other) == role(task) && (other.started.is_some() || other.is_restart))
     }
 
     pub(in crate::apply) fn restart_in_place(&self, spec: &ServiceSpec) -> Option<RestartPolicy> {

@@ -206,6 +206,7 @@ impl State {
             lease_term: Default::default(),
             may_recover: false,
             never_pulls: self.never_pulls(service),
+            is_restart: false,
             given: Default::default(),
             hostname: None,
             instances: VolumeInstances::new(),
@@ -280,6 +281,7 @@ impl State {
                 task.data = self.slot_data(task, node);
                 (task.lease, task.directories) = (self.lease_for(task, node), self.claimed_directories(task));
                 task.may_waive_lease = task.lease.is_some() && self.level >= Level::JUDGES_HOSTS;
+                task.is_restart = self.is_restart(task, node);
                 task.node = Some(node);
                 task.status.state = TaskState::Assigned;
                 task.status.since = entry.at;

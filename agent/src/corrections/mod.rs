@@ -1,24 +1,20 @@
-//! Corrects the last assignment by what this host knows better, which is little while a manager answers. The reconciler, the
-//! resolver and the proxy follow the corrected one.
+//! Corrects the last assignment by what this host sees of its own processes and paths, and by what other hosts tell it. The
+//! reconciler, the resolver and the proxy follow the corrected one.
 //!
 //! Corrections are only in memory, and the stored assignment stays the managers' own.
 
-mod backends;
 mod keys;
 mod peers;
+mod serving;
 
 use shoal_common::assignment::{
     Assignment,
-    backends::{Observed, correct, correct_own_tasks},
+    backends::{correct, correct_own_tasks},
 };
 use std::sync::Arc;
 use tokio::sync::watch;
 
-use crate::{
-    Host,
-    network::progress::{Converged, LinkFacts},
-    session::SessionState,
-};
+use crate::{Host, network::progress::LinkFacts, session::SessionState};
 pub(crate) use peers::Peers;
 
 pub(crate) struct Corrections {
@@ -28,7 +24,6 @@ pub(crate) struct Corrections {
     pub(crate) for_tasks: watch::Sender<Arc<Assignment>>,
     pub(crate) for_network: watch::Sender<Arc<Assignment>>,
     pub(crate) session_state: watch::Receiver<SessionState>,
-    pub(crate) converged: watch::Receiver<Converged>,
     pub(crate) found: watch::Receiver<LinkFacts>,
     pub(crate) peers: Peers,
 }
@@ -39,7 +34,7 @@ impl Corrections {
         let Self { host, peers, session_state, .. } = &self;
         tokio::join!(
             self.publish(),
-            backends::observe(host, peers, session_state.clone(), &self.converged),
+            serving::spread(host, peers, session_state.clone()),
             keys::exchange(host, peers, session_state.clone(), self.found.clone()),
         );
     }
@@ -47,16 +42,21 @@ impl Corrections {
     async fn publish(&self) {
         let (mut assigned, mut keys) = (self.assigned.clone(), self.host.learned_keys().subscribe());
         let (mut observed, mut session_state) = (self.host.observed().subscribe(), self.session_state.clone());
+        let mut working = self.host.working().subscribe();
         let send = |to: &watch::Sender<Arc<Assignment>>, next: Arc<Assignment>| {
             to.send_if_modified(|last| !Arc::ptr_eq(&std::mem::replace(last, next), last))
         };
         loop {
             let mut next = assigned.borrow_and_update().clone();
-            let mut known = observed.borrow_and_update().clone();
-            if session_state.borrow_and_update().connected && !session_state.borrow().is_alone {
-                self.host.observed().send_if_modified(|it| std::mem::take(it) != Observed::default());
-                known = Observed::default();
+            let state = *session_state.borrow_and_update();
+            if state.connected && !state.is_alone {
+                // Other hosts no longer correct their reports, and the log has the same news.
+                self.host.observed().send_if_modified(|it| !std::mem::take(&mut it.serving).is_empty());
             }
+            let mut known = observed.borrow_and_update().clone();
+            working.mark_unchanged();
+            let own = serving::own(&self.host, &next);
+            known.serving.extend((!own.is_empty()).then(|| (self.peers.own(), own)));
             correct(&mut next, &known);
             keys.borrow_and_update().apply(&mut next);
             send(&self.for_tasks, Arc::clone(&next));
@@ -66,6 +66,7 @@ impl Corrections {
                 Ok(()) = assigned.changed() => {}
                 Ok(()) = session_state.changed() => {}
                 _ = observed.changed() => {}
+                _ = working.changed() => {}
                 _ = keys.changed() => {}
             }
         }
