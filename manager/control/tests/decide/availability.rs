@@ -1,6 +1,7 @@
 //! The laws of availability, in a deterministic simulation of the real state and leader with modelled hosts.
 //!
-//! A history mixes the commands of an operator with faults, one second at a time. `laws`, `clients`, `alone` and `overlay` have what must hold.
+//! A history mixes the commands of an operator with faults, one second at a time. `laws`, `clients`, `alone`, `overlay` and
+//! `milder` have what must hold.
 //! `SHOAL_TEST_HISTORIES` sets the number of histories, and `SHOAL_TEST_FIRST_SEED` the first one.
 
 mod address;
@@ -8,8 +9,10 @@ mod alone;
 mod clients;
 mod host;
 mod laws;
+mod milder;
 mod operator;
 mod overlay;
+mod ways;
 
 use std::{
     collections::BTreeSet,
@@ -62,6 +65,9 @@ enum Planted {
     AssignmentsAllowNoRestart,
     HostsKeepDeadBackends,
     AddressesPassWithoutConfirmation,
+    HostsProbeOnlyAlone,
+    HostsTrustOnlyTheLog,
+    StuckLeaderCountsAsManager,
 }
 
 struct World {
@@ -72,6 +78,10 @@ struct World {
     clock: u64,
     /// There is no leader before this second.
     elected_at: u64,
+    /// The leader cannot write to its log before this second. It still renews leases.
+    writes_at: u64,
+    /// The pairs of hosts, by number, between which no overlay packet passes.
+    broken_paths: BTreeSet<[u64; 2]>,
     /// The health checks of the stateless services fail before this second.
     dependency_back_at: u64,
     overlay: NetworkAttachment,
@@ -100,6 +110,8 @@ impl World {
             random,
             clock: 0,
             elected_at: 0,
+            writes_at: 0,
+            broken_paths: BTreeSet::new(),
             liveness: Liveness::new(Timestamp(0), TIMEOUT),
             leases: Leases::default(),
             deadlines: Deadlines::default(),
@@ -108,6 +120,24 @@ impl World {
             given_up: BTreeSet::new(),
             planted,
             steps: is_logged.then(Vec::new),
+        }
+    }
+
+    /// A copy with a future of its own. Its leader surveys the state again.
+    fn fork(&self) -> Self {
+        Self {
+            lab: Lab { state: self.lab.state.clone(), survey: Default::default(), ..self.lab },
+            hosts: self.hosts.clone(),
+            random: self.random.clone(),
+            broken_paths: self.broken_paths.clone(),
+            overlay: self.overlay.clone(),
+            liveness: self.liveness.clone(),
+            leases: self.leases.clone(),
+            deadlines: self.deadlines.clone(),
+            ledger: self.ledger.clone(),
+            given_up: self.given_up.clone(),
+            steps: self.steps.as_ref().map(|_| Vec::new()),
+            ..*self
         }
     }
 
@@ -135,6 +165,7 @@ impl World {
         self.lead_on()?;
         laws::each_slot_is_at_its_goal_or_says_why(&self.lab.state, self.lab.now)?;
         self.await_answers()?;
+        self.compare_with_total_failures()?;
         if self.random.below(4) == 0 {
             self.lose_the_quorum()?;
         }
@@ -171,7 +202,7 @@ impl World {
     }
 
     fn has_leader(&self) -> bool {
-        self.clock >= self.elected_at
+        self.clock >= self.elected_at.max(self.writes_at)
     }
 
     fn is_dependency_away(&self) -> bool {
@@ -296,6 +327,12 @@ impl World {
         self.lab.pass(Duration::from_secs([0, 0, 1, 30][self.random.below(4)]));
     }
 
+    /// The leader logs nothing for this long. Afterwards it judges hosts as a new leader does.
+    fn stall_log(&mut self, seconds: u64) {
+        self.writes_at = self.clock + seconds;
+        self.liveness = Liveness::new(Timestamp(self.writes_at.max(self.elected_at) * 1000), TIMEOUT);
+    }
+
     /// Ends all faults, and makes each host fit for every task.
     fn repair(&mut self) {
         self.note(|| "everything is repaired".to_owned());
@@ -350,6 +387,9 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law G", Planted::AssignmentsAllowNoRestart, 6),
         ("law G", Planted::HostsKeepDeadBackends, 16),
         ("law H", Planted::AddressesPassWithoutConfirmation, 3),
+        ("law I", Planted::HostsProbeOnlyAlone, 0),
+        ("law I", Planted::HostsTrustOnlyTheLog, 0),
+        ("law I", Planted::StuckLeaderCountsAsManager, 0),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
         let seed = (first_seed..first_seed + 2_000).find(|seed| is_caught(*seed));

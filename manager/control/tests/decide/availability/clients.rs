@@ -1,30 +1,27 @@
 //! **Law F.** The operator has stopped, and the faults stay. If some host could serve a slot, then within
 //! [`BOUND_SECONDS`] a process of that slot runs, and the last assignment of each sound host leads clients to it: by name and
-//! VIP, by published port and by route. None leads to a process that has ended, or to a host that is known to be
-//! cut off. A sound host has the floating address, and
+//! VIP, by published port and by route. None leads to a process that has ended. No host leads a client down a broken path while
+//! it reaches a task that serves. A sound host has the floating address, and
 //! runs the scheduled job. [`is_excepted`] has the exceptions.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use shoal_common::{
     NodeId, TaskId,
-    assignment::{
-        Assignment,
-        backends::{Observed, correct},
-    },
+    assignment::Assignment,
     data::SlotName,
     node::Availability,
     service::{Mode, ReplaceAfter, ServiceSpec},
     task::{DesiredState, Slot, TaskState},
 };
 use shoal_control::meets_constraints;
-use shoal_state::{DataPath, Service, State, Task};
+use shoal_state::{Service, State, Task};
 
 use super::{
     World,
     address::ADDRESS,
-    alone::backends,
     host::{Host, Phase},
+    ways::by_name,
 };
 
 /// Time for a slot to try each of five hosts, with the longest restart delay.
@@ -35,8 +32,13 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
     if world.is_dependency_away() {
         return Err("no host could serve yet".to_owned());
     }
-    // A broken path has two ends, so it takes two hosts with whole paths to tell which is at fault.
-    let witnesses = hosts.iter().filter(|it| it.has_data_path && it.is_connected() && world.is_on_overlay(it)).count();
+    hosts
+        .iter()
+        .filter(|host| host.is_connected() && !host.is_hung)
+        .try_for_each(|host| avoids_broken_paths(world, host))?;
+    // A broken path has two ends, so it takes two hosts with whole paths to tell from which one tasks and addresses should move.
+    let is_whole = |host: &Host| host.has_data_path && !world.broken_paths.iter().any(|ends| ends[0] == host.number);
+    let witnesses = hosts.iter().filter(|it| is_whole(it) && it.is_connected() && world.is_on_overlay(it)).count();
     let is_cut_off = |host: &Host| !host.has_data_path && witnesses >= 2;
     let is_sound = |host: &&Host| host.is_connected() && !host.is_hung && !is_cut_off(host) && host.node.is_some();
     let entries = Vec::from_iter(hosts.iter().filter(is_sound).filter_map(|host| Some((host, host.assignment()?))));
@@ -67,21 +69,9 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
             return Err(format!("law F: {way} leads to a task that has ended"));
         }
         let gets_clients = |task: &Task| match service.spec.networks.is_empty() {
-            true => task.gets_traffic(),
+            true => (task.desired, task.status.state) == (DesiredState::Running, TaskState::Running),
             false => ways.iter().all(|(_, to)| to.contains(&task.id)),
         };
-        let is_broken = |id: &TaskId| {
-            let node = state.tasks.get(id).and_then(|task| state.nodes.get(&task.node?));
-            node.is_some_and(|node| node.data_path == DataPath::Broken)
-        };
-        for (host, assigned) in entries.iter().filter(|(host, _)| host.has_data_path) {
-            let mut corrected = Arc::new(assigned.clone());
-            correct(&mut corrected, &Observed::default());
-            let is_wrong = |(_, to): &(String, Vec<TaskId>)| to.iter().any(is_broken) && !to.iter().all(is_broken);
-            if let Some((way, _)) = self::ways(world, service, host, &corrected).into_iter().find(is_wrong) {
-                return Err(format!("law F: {way} leads to a host that is cut off"));
-            }
-        }
         let is_reached = |host: &&Host| service.spec.networks.is_empty() || !is_cut_off(host);
         let works = hosts.iter().filter(is_reached).flat_map(|host| host.processes.values());
         let works =
@@ -111,7 +101,26 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// The ways in which a host leads clients to a service, each with the tasks at its end.
+fn avoids_broken_paths(world: &World, host: &Host) -> Result<(), String> {
+    if world.hosts.iter().all(|other| world.has_path(host, other)) {
+        return Ok(());
+    }
+    let is_web =
+        |task: &&Task| task.service_name.as_str() == "web" && world.lab.state.services.contains_key(&task.service);
+    let is_logged = |task: &&Task| (task.desired, task.status.state) == (DesiredState::Running, TaskState::Running);
+    let is_heard = |task: &&Task| world.host_of(task.id).is_some_and(|it| it.is_connected() && !it.is_hung);
+    let tasks = world.lab.state.tasks.values().map(AsRef::as_ref).filter(is_web).filter(is_logged);
+    let Some(sound) = tasks.filter(is_heard).find(|task| world.answers(host, task.id)) else { return Ok(()) };
+    let is_apart = |id: &TaskId| world.host_of(*id).is_some_and(|other| !world.has_path(host, other));
+    match world.ways(host).into_iter().find(|(_, tasks)| tasks.iter().any(is_apart)) {
+        Some((way, _)) => {
+            Err(format!("law F: {way:?} on host {} takes a broken path, beside {}", host.number, sound.id))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The ways in which the managers tell a host to lead clients to a service, each with the tasks at its end.
 fn ways(world: &World, service: &Service, host: &Host, assigned: &Assignment) -> Vec<(String, Vec<TaskId>)> {
     if service.spec.networks.is_empty() {
         return Vec::new();
@@ -133,8 +142,8 @@ fn ways(world: &World, service: &Service, host: &Host, assigned: &Assignment) ->
         .filter(|it| it.serves)
         .flat_map(|it| tasks_on(it.node, &|task| task.route_ports.values().any(|port| *port == it.port)))
         .collect();
-    let by_name = assigned.networks.contains_key(&world.overlay.network).then(|| ("the name", backends(assigned)));
-    let all = [("the port", by_port), ("the route", by_route)].into_iter().chain(by_name);
+    let named = assigned.networks.contains_key(&world.overlay.network).then(|| ("the name", by_name(assigned)));
+    let all = [("the port", by_port), ("the route", by_route)].into_iter().chain(named);
     all.map(|(way, tasks)| (format!("{way} of {} on host {}", service.spec.name, host.number), tasks)).collect()
 }
 

@@ -26,13 +26,15 @@ pub(super) const DIRECTORY: &str = "/srv/data";
 pub(super) const SHARED: &str = "/mnt/data";
 const STALLED_AFTER_SECONDS: u64 = 10;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Host {
     /// `None` after `node rm`.
     pub(super) node: Option<NodeId>,
     /// The number in its hostname.
     pub(super) number: u64,
     pub(super) has_power: bool,
+    /// The second at which an orderly shutdown has ended the containers that the model does not know.
+    pub(super) off_at: Option<u64>,
     pub(super) has_daemon: bool,
     pub(super) has_link: bool,
     pub(super) has_registry: bool,
@@ -70,7 +72,7 @@ pub(super) struct Host {
     pub(super) has_news: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Process {
     pub(super) task: Arc<Task>,
     pub(super) phase: Phase,
@@ -87,6 +89,7 @@ pub(super) struct Process {
     /// Whether it fails its health checks until it is restarted.
     pub(super) is_deadlocked: bool,
     pub(super) is_end_reported: bool,
+    pub(super) has_container: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +111,7 @@ impl Process {
     }
 
     pub(super) fn start_again(&mut self, clock: u64, is_doomed: bool) {
-        (self.phase, self.since, self.is_doomed, self.is_deadlocked) = (Phase::Running, clock, is_doomed, false);
+        (self.phase, self.since, self.is_doomed, self.is_deadlocked) = (Phase::Starting, clock, is_doomed, false);
     }
 
     /// Whether its health check asks the dependency that all replicas share.
@@ -145,6 +148,7 @@ impl Host {
             node: Some(node),
             number,
             has_power: true,
+            off_at: None,
             has_daemon: true,
             has_link: true,
             has_registry: true,
@@ -177,6 +181,13 @@ impl Host {
         shoal_state::assignment(&self.seen, self.node?)
     }
 
+    pub(super) fn paths(&self, planted: Option<Planted>) -> HostPaths {
+        let kind = if planted == Some(Planted::DirectoriesHoldNoData) { DataKind::None } else { DataKind::Local };
+        let (own, shared) =
+            (HostPath { exists: self.directory.is_some(), kind }, HostPath { exists: true, kind: DataKind::Shared });
+        HostPaths::from([(DIRECTORY.to_owned(), own), (SHARED.to_owned(), shared)])
+    }
+
     pub(super) fn crash(&mut self) {
         let running = self.processes.values_mut().filter(|process| process.phase == Phase::Running);
         running.take(1).for_each(|process| process.phase = Phase::Ended(TaskState::Failed));
@@ -190,9 +201,19 @@ impl Host {
 
     pub(super) fn power_off(&mut self) {
         (self.has_power, self.has_session, self.has_news) = (false, false, true);
-        self.boots += 1;
+        (self.boots, self.off_at) = (self.boots + 1, None);
         for process in self.processes.values_mut().filter(|process| !matches!(process.phase, Phase::Ended(_))) {
             process.phase = Phase::Ended(TaskState::Shutdown);
+        }
+    }
+
+    /// Begins an orderly shutdown, which takes at least this long.
+    pub(super) fn shut_down(&mut self, clock: u64, seconds: u64) {
+        self.off_at = self.has_power.then_some(clock + seconds);
+        for process in self.processes.values_mut().filter(|process| !matches!(process.phase, Phase::Ended(_))) {
+            // A frozen task is killed.
+            let phase = if process.is_frozen(clock) { Phase::Ended(TaskState::Shutdown) } else { Phase::Stopping };
+            (process.phase, process.since, self.has_news) = (phase, clock, true);
         }
     }
 
@@ -228,6 +249,9 @@ impl World {
     pub(super) fn work(&mut self, index: usize) -> Result<(), String> {
         let (clock, has_leader, is_dependency_away) = (self.clock, self.has_leader(), self.is_dependency_away());
         let host = &mut self.hosts[index];
+        if host.off_at.is_some_and(|at| at <= clock) && !host.processes.values().any(|process| process.runs(clock)) {
+            host.power_off();
+        }
         for process in host.processes.values_mut().filter(|process| process.runs(clock)) {
             let next = match process.phase {
                 Phase::Starting if is_dependency_away && process.is_checked() => Phase::Ended(TaskState::Failed),
@@ -238,8 +262,10 @@ impl World {
             }
         }
         let Some(node) = host.node.filter(|_| host.is_connected() && has_leader) else {
-            self.work_alone(index);
-            return Ok(());
+            if host.is_connected() && clock >= self.elected_at {
+                self.follow_stuck_leader(index);
+            }
+            return self.work_alone(index);
         };
         host.heard_at = clock;
         if !std::mem::replace(&mut host.has_session, true) {
@@ -255,19 +281,33 @@ impl World {
         if !is_hung && has_ends(&self.lab.state) {
             self.lab.confirm_ends(node);
         }
+        self.report_surroundings(index, node);
         self.report(index, node);
         if self.planted == Some(Planted::AddressesPassWithoutConfirmation) {
             self.lab.confirm_ends(node);
         }
-        self.report_surroundings(index, node);
         if self.clock.is_multiple_of(4) {
             self.probe(index, node);
         }
-        if !is_hung {
+        if !is_hung && self.hosts[index].off_at.is_none() {
             self.prepare(index, node);
         }
         self.liveness.heard(node, None, self.steady());
         Ok(())
+    }
+
+    /// A leader that cannot write renews the leases that its log allows.
+    fn follow_stuck_leader(&mut self, index: usize) {
+        let (clock, state, host) = (self.clock, &self.lab.state, &mut self.hosts[index]);
+        let Some(node) = host.node else { return };
+        if self.planted == Some(Planted::StuckLeaderCountsAsManager) {
+            host.heard_at = clock;
+        }
+        let is_ready = state.nodes[&node].liveness == Liveness::Ready && !host.is_hung;
+        for (id, process) in host.processes.iter_mut().filter(|(_, it)| is_ready && it.deadline.is_some()) {
+            let task = state.tasks.get(id).filter(|task| !task.status.state.is_terminal());
+            process.deadline = task.and_then(|task| task.lease).map(|it| clock + it.as_secs()).or(process.deadline);
+        }
     }
 
     fn follow_assignment(&mut self, index: usize, node: NodeId) -> Result<(), String> {
@@ -300,11 +340,22 @@ impl World {
             // A task with a lease that the managers have given up is killed.
             task.is_some() || (process.runs(clock) && process.deadline.is_none())
         });
+        if !accepted.is_empty() {
+            self.lab.propose(Command::Orchestrate { changes: accepted }).unwrap();
+        }
+        self.start_tasks(index, is_ready)
+    }
+
+    /// Starts the assigned tasks that the host has not started yet.
+    pub(super) fn start_tasks(&mut self, index: usize, gets_leases: bool) -> Result<(), String> {
+        let (clock, host) = (self.clock, &mut self.hosts[index]);
+        let freezes = self.planted != Some(Planted::SupervisorsDoNotFreeze);
+        let deadline = |task: &Task| task.lease.filter(|_| freezes).map(|lease| clock + lease.as_secs());
         let new = host.assigned.values().filter(|task| !host.processes.contains_key(&task.id));
-        for task in new.filter(|task| is_ready || task.lease.is_none()).cloned().collect::<Vec<_>>() {
+        for task in new.filter(|task| gets_leases || task.lease.is_none()).cloned().collect::<Vec<_>>() {
             let (phase, data) = match task.desired {
                 DesiredState::Shutdown => (Phase::Ended(TaskState::Shutdown), None),
-                DesiredState::Running if host.is_busy(&task) => continue,
+                DesiredState::Running if host.is_busy(&task) || host.off_at.is_some() => continue,
                 DesiredState::Running if !host.fetch(&task.spec.container.image) => {
                     (Phase::Ended(TaskState::Rejected), None)
                 }
@@ -330,12 +381,10 @@ impl World {
                 is_doomed,
                 is_deadlocked,
                 is_end_reported,
+                has_container: phase == Phase::Starting,
             };
             host.processes.insert(process.task.id, process);
             host.has_news = true;
-        }
-        if !accepted.is_empty() {
-            self.lab.propose(Command::Orchestrate { changes: accepted }).unwrap();
         }
         Ok(())
     }
@@ -352,7 +401,7 @@ impl World {
     fn probe(&mut self, index: usize, node: NodeId) {
         let own = &self.hosts[index];
         let peers = self.hosts.iter().filter(|it| it.node != own.node && self.is_on_overlay(it));
-        let is_reached = |peer: &&Host| peer.has_data_path && own.has_data_path;
+        let is_reached = |peer: &&Host| self.has_path(own, peer);
         let reports = self.is_on_overlay(own) || !peers.clone().any(|it| is_reached(&it));
         let unreached = BTreeSet::from_iter(peers.filter(|it| reports && !is_reached(it)).filter_map(|it| it.node));
         let known = &self.lab.state.nodes[&node].description.unreached;
@@ -367,7 +416,8 @@ impl World {
         let (host, known) = (&self.hosts[index], &self.lab.state.nodes[&node].description);
         let is_stalled = host.is_hung && self.clock >= host.hung_since + STALLED_AFTER_SECONDS;
         let is_low = host.is_full && (self.clock.is_multiple_of(5) || known.is_avoided());
-        let codes = [is_stalled.then_some(Code::Stalled), is_low.then_some(Code::DiskLow)].into_iter().flatten();
+        let codes = [(is_stalled, Code::Stalled), (is_low, Code::DiskLow), (host.off_at.is_some(), Code::ShuttingDown)];
+        let codes = codes.into_iter().filter_map(|(holds, code)| holds.then_some(code));
         let conditions = Vec::from_iter(codes.map(|code| Condition::of(code, "", Effect::Avoid)));
         let floating = Vec::from_iter(host.has_address.then_some(ADDRESS));
         if (&known.conditions, &known.floating) != (&conditions, &floating) {
@@ -389,10 +439,7 @@ impl World {
         if let Some(report) = self.lab.state.volumes_report(node, inventory) {
             self.lab.propose(Command::ReportContainers { reports: vec![], volumes: vec![report] }).unwrap();
         }
-        let kind = if self.planted == Some(Planted::DirectoriesHoldNoData) { DataKind::None } else { DataKind::Local };
-        let (own, shared) =
-            (HostPath { exists: host.directory.is_some(), kind }, HostPath { exists: true, kind: DataKind::Shared });
-        let paths = HostPaths::from([(DIRECTORY.to_owned(), own), (SHARED.to_owned(), shared)]);
+        let paths = host.paths(self.planted);
         if self.lab.state.paths.get(&node).is_none_or(|known| **known != paths) {
             self.lab.propose(Command::ReportPaths { reports: vec![PathsReport { node, paths }] }).unwrap();
         }

@@ -25,7 +25,7 @@ use shoal_state::{Service, State, Task};
 use super::host::Host;
 
 /// What the laws remember of a history.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Ledger {
     /// The services that had a working version when their unfinished update began.
     have_worked: BTreeSet<ServiceId>,

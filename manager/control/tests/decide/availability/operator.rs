@@ -219,6 +219,10 @@ impl World {
             "dependency",
             "path",
             "full",
+            "one path",
+            "shutdown",
+            "shutdown",
+            "log",
         ]);
         let node = self.hosts[index].node;
         self.note(|| format!("{node:?} fails: {what}"));
@@ -238,6 +242,18 @@ impl World {
             "hung" => {}
             "full" => host.is_full = true,
             "path" => host.has_data_path = false,
+            "one path" => {
+                let ends = [index, self.random.below(self.hosts.len())].map(|at| self.hosts[at].number);
+                self.broken_paths.extend([ends, [ends[1], ends[0]]]);
+            }
+            "shutdown" => {
+                let seconds = self.pick(&[1, 3, 30]);
+                self.hosts[index].shut_down(self.clock, seconds);
+            }
+            "log" => {
+                let seconds = self.pick(&[3, 30]);
+                self.stall_log(seconds);
+            }
             "dependency" => self.dependency_back_at = self.clock + self.pick(&[3, 50]),
             "deadlock" => {
                 let running = host.processes.values_mut().filter(|process| process.phase == Phase::Running);
@@ -267,6 +283,10 @@ impl World {
             self.plug_in(node);
         }
         let host = &mut self.hosts[index];
+        if host.off_at.is_some() {
+            host.power_off();
+        }
+        self.broken_paths.retain(|ends| !ends.contains(&host.number));
         (host.has_power, host.has_daemon, host.has_link, host.has_registry, host.has_news) =
             (true, true, true, true, true);
         (host.is_bad, host.is_hung, host.is_full, host.has_data_path) = (false, false, false, true);
