@@ -15,17 +15,23 @@ use crate::{
     turns::Turns,
 };
 
-/// The timeouts of a channel.
+/// The limits of a channel.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     connect: Duration,
     /// An idle connection whose other end vanished is noticed after twice this time.
     keepalive: Duration,
+    /// How much the kernel may hold that it has not sent yet. `None` leaves that to the kernel.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has managers"))]
+    unsent_bytes: Option<u32>,
 }
 
 /// The timeout of TCP alone, which the other kernel answers however busy its daemon is. TCP would pause for longer and longer.
 pub const REACH_TIMEOUT: Duration = Duration::from_secs(3);
-const USUAL: Limits = Limits { connect: Duration::from_secs(3), keepalive: Duration::from_secs(2) };
+const USUAL: Limits = Limits { connect: Duration::from_secs(3), keepalive: Duration::from_secs(2), unsent_bytes: None };
+/// Raft's heartbeats and the keepalive share their connection with entries. Behind a full socket buffer on a slow link, they
+/// would wait for seconds, and fail.
+const RAFT: Limits = Limits { unsent_bytes: Some(32 << 10), ..USUAL };
 /// The keepalive of a session is long, because its heartbeats already detect a lost manager (see [`crate::Tempo`]).
 /// Frequent pings of 10,000 hosts would cost the managers more than all heartbeats.
 pub const SESSION_KEEPALIVE: Duration = Duration::from_secs(30);
@@ -62,13 +68,13 @@ pub async fn connect_session(
     manager: NodeId,
     credentials: &Credentials,
 ) -> Result<Channel, Error> {
-    let limits = Limits { connect: SESSION_KEEPALIVE, keepalive: SESSION_KEEPALIVE };
+    let limits = Limits { connect: SESSION_KEEPALIVE, keepalive: SESSION_KEEPALIVE, ..USUAL };
     connect_for(purpose, limits, addr, Expect::Node(manager), credentials).await
 }
 
 /// A channel to another member of the Raft group.
 pub async fn connect_raft(addr: SocketAddr, manager: NodeId, credentials: &Credentials) -> Result<Channel, Error> {
-    connect_for(Purpose::Raft, USUAL, addr, Expect::Node(manager), credentials).await
+    connect_for(Purpose::Raft, RAFT, addr, Expect::Node(manager), credentials).await
 }
 
 async fn connect_for(
@@ -129,6 +135,10 @@ where
             let tls = TlsConnector::from(config().map_err(io::Error::other)?);
             let stream = timeout(REACH_TIMEOUT, TcpStream::connect(addr)).await??;
             stream.set_nodelay(true)?;
+            #[cfg(target_os = "linux")]
+            if let Some(bytes) = limits.unsent_bytes {
+                socket2::SockRef::from(&stream).set_tcp_notsent_lowat(bytes)?;
+            }
             let stream = tls.connect(name, stream).await?;
             if turn.is_some() {
                 // The server finishes its TLS handshake after this client does. Wait for its first data, which shows that it has.
