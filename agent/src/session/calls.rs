@@ -105,12 +105,16 @@ impl Session {
                     sent_lan = lan;
                 }
                 // A manager refuses reports during an election, for example. The stream of assignments may go on meanwhile.
-                Err(status) if failures + 1 < REPORT_ATTEMPTS && Removed::in_status(&status).is_none() => {
+                Err(status)
+                    if status.code() == Code::Aborted
+                        || (failures + 1 < REPORT_ATTEMPTS && Removed::in_status(&status).is_none()) =>
+                {
                     tracing::debug!(error = status.message(), "a manager did not accept a report");
                     if has_paths {
                         paths.mark_changed();
                     }
-                    failures += 1;
+                    // `Aborted`: the leader cannot log, so another manager would refuse too.
+                    failures += usize::from(status.code() != Code::Aborted);
                     sleep(backoff.delay()).await;
                 }
                 Err(status) => return End::of(self.own(), "it did not accept a report", &status),

@@ -20,7 +20,7 @@ impl Session {
         arrivals: &watch::Sender<Arrivals>,
         tempo: &mut Tempo,
     ) -> End {
-        let mut sent = LastHealthReport::default();
+        let (mut sent, mut was_stalled) = (LastHealthReport::default(), false);
         loop {
             let begun = Instant::now();
             let health_report = sent.next(&self.host, self.credentials.current().expires);
@@ -38,7 +38,16 @@ impl Session {
             // periods).
             match deadline(tempo.period() * 2, client.send(request)).await {
                 Ok(reply) => {
-                    self.heard.notify_one();
+                    // A leader that cannot log replaces no task, so it counts as no manager. The session still brings
+                    // removals, and renews leases.
+                    if !reply.is_stalled {
+                        self.heard.notify_one();
+                    } else if !was_stalled {
+                        tracing::warn!(
+                            "the leader cannot log its decisions; if that lasts, this host restarts its own tasks"
+                        );
+                    }
+                    was_stalled = reply.is_stalled;
                     if let Some(empty) = empty_snapshots {
                         self.host.snapshot_contents().acknowledge(empty);
                     }

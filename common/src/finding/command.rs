@@ -11,6 +11,7 @@ const DISK: &str = "shoal system df --node HOST";
 /// Where the command needs more than a host and a name, the finding's author writes it.
 const COMMANDS: &[(Code, &str)] = &[
     (Code::NoQuorum, "shoal status"),
+    (Code::LogUnwritable, DAEMON_LOG),
     (Code::ManagerMissing, DAEMON_LOG),
     (Code::HostDown, "shoal node ps HOST"),
     (Code::DaemonStopped, "ssh HOST sudo systemctl restart shoal"),

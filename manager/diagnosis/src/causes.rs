@@ -33,6 +33,7 @@ const RULES: &[(Code, Scope, &[Code])] = &[
     (Code::HistoryLost, Scope::Host, &[Code::TaskStuck, Code::TaskBlocked]),
     (Code::HostDown, Scope::Host, OF_SILENCE.split_at(1).1),
     (Code::MostHostsSilent, Scope::Cluster, &[Code::HostDown]),
+    (Code::LogUnwritable, Scope::Host, &[Code::ManagerMissing, Code::Stalled]),
     (Code::NoQuorum, Scope::Cluster, &[Code::ManagerMissing]),
     (Code::FirewallBlocks, Scope::Host, OF_PATHS),
     (Code::FirewallBlocks, Scope::Host, &[Code::PortDark]),

@@ -39,6 +39,7 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// These stand first among the findings of their severity: they concern the whole cluster, or cost requests now.
 const URGENT: &[Code] = &[
+    Code::LogUnwritable,
     Code::NoQuorum,
     Code::ClusterSplit,
     Code::HistoryLost,
@@ -192,8 +193,9 @@ impl Findings<'_> {
             self.add(Code::NoQuorum, None, "", message);
         }
         let margin = voters.iter().filter(|node| !missing.contains_key(node)).count().checked_sub(voters.len() / 2 + 1);
+        let stall = if self.it.is_stalled { "; the leader cannot log, so hosts restart their own tasks" } else { "" };
         let margin = match margin {
-            None => String::new(),
+            None => stall.to_owned(),
             Some(0) => "; if one more manager fails, the quorum is lost".to_owned(),
             Some(more) => format!("; {more} more may fail without a loss of the quorum"),
         };
@@ -214,8 +216,8 @@ impl Findings<'_> {
             let worker = state.nodes.values().find(is_fit).map(|node| node.id.to_string());
             self.amend(|it| it.command = worker.map(|id| format!("shoal node promote {id}")).unwrap_or_default());
         }
-        if self.it.is_log_full {
-            self.add(Code::DiskLow, Some(self.it.here), "", "the disk of the managers' log is full".to_owned());
+        for (node, why) in &self.it.log_faults {
+            self.add(Code::LogUnwritable, Some(*node), "", format!("{why}{stall}"));
         }
     }
 

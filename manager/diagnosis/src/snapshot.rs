@@ -47,8 +47,10 @@ pub struct ClusterSnapshot {
     pub without_session: BTreeMap<NodeId, String>,
     /// The hosts that have joined in a history which the managers have lost.
     pub lost_hosts: Vec<std::net::IpAddr>,
-    /// Whether the disk with this manager's log is full.
-    pub is_log_full: bool,
+    /// The managers that cannot write their Raft log, each with the reason.
+    pub log_faults: BTreeMap<NodeId, String>,
+    /// Whether the leader cannot log its decisions.
+    pub is_stalled: bool,
     /// When the next run of each scheduled job is due, or was due.
     pub runs_due: BTreeMap<ServiceId, Timestamp>,
 }

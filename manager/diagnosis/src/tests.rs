@@ -34,7 +34,8 @@ fn snapshot(state: State, report: pb::Checkup) -> ClusterSnapshot {
         has_quorum: true,
         missing: Default::default(),
         health_reports: [(NodeId(2), heard)].into(),
-        is_log_full: false,
+        log_faults: Default::default(),
+        is_stalled: false,
         runs_due: Default::default(),
         apart: Default::default(),
         without_session: Default::default(),
@@ -72,6 +73,17 @@ fn each_figure_of_a_host_has_its_finding() {
     ] {
         assert_eq!(codes(&snapshot(cluster(), report)), Vec::from_iter(expected));
     }
+}
+
+#[test]
+fn a_disk_that_stops_the_log_is_the_first_finding() {
+    let mut it = snapshot(cluster(), healthy());
+    it.log_faults.insert(NodeId(1), "the disk of its Raft log is full".to_owned());
+    it.missing.insert(NodeId(1), "it stays behind".to_owned());
+    (it.is_stalled, it.has_quorum) = (true, false);
+    assert_eq!(codes(&it), ["LogUnwritable m1", "NoQuorum ", "ManagerMissing m1"]);
+    let all = findings(&it, it.state.rights(Principal::Root));
+    assert!(all[0].message.ends_with("hosts restart their own tasks") && all[2].cause == all[0].id, "{all:?}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use shoal_state::State;
 
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
-/// openraft's request, and one more field that earlier releases ignore.
+/// openraft's request, and further fields that earlier releases ignore.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Append {
     pub(crate) vote: Vote,
@@ -20,6 +20,9 @@ pub(crate) struct Append {
     leader_commit: Option<LogId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<Committed>,
+    /// See [`crate::Consensus::is_stalled`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_stalled: bool,
 }
 
 /// Which history a member has applied, and how far.
@@ -39,9 +42,9 @@ impl Committed {
 }
 
 impl Append {
-    pub(crate) fn new(request: AppendEntriesRequest<TypeConfig>, history: Option<Committed>) -> Self {
+    pub(crate) fn new(request: AppendEntriesRequest<TypeConfig>, history: Option<Committed>, is_stalled: bool) -> Self {
         let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
-        Self { vote, prev_log_id, entries, leader_commit, history }
+        Self { vote, prev_log_id, entries, leader_commit, history, is_stalled }
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -54,7 +57,7 @@ impl Append {
     }
 
     pub(crate) fn into_request(self) -> AppendEntriesRequest<TypeConfig> {
-        let Self { vote, prev_log_id, entries, leader_commit, history: _ } = self;
+        let Self { vote, prev_log_id, entries, leader_commit, history: _, is_stalled: _ } = self;
         AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }
     }
 }
@@ -101,9 +104,9 @@ mod tests {
     fn earlier_releases_read_a_request_with_a_history_and_send_one_without() {
         let plain =
             AppendEntriesRequest { vote: Vote::new(2, 1), prev_log_id: None, entries: vec![], leader_commit: None };
-        let sent = codec::encode(&Append::new(plain.clone(), Some(Committed::of(&State::default())))).unwrap();
+        let sent = codec::encode(&Append::new(plain.clone(), Some(Committed::of(&State::default())), true)).unwrap();
         assert_eq!(codec::decode::<AppendEntriesRequest<TypeConfig>>(&sent).unwrap().vote, plain.vote);
-        assert_eq!(codec::encode(&plain).unwrap(), codec::encode(&Append::new(plain, None)).unwrap());
+        assert_eq!(codec::encode(&plain).unwrap(), codec::encode(&Append::new(plain, None, false)).unwrap());
     }
 
     #[test]

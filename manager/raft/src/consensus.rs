@@ -1,6 +1,7 @@
 //! One member of the Raft group, as the rest of the manager uses it.
 
 mod config;
+mod faults;
 mod history;
 mod tries;
 
@@ -19,7 +20,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
@@ -40,7 +41,7 @@ use crate::{
     space,
     store::{self, disk::Disk, snapshot::Snapshots},
     transport::{Connections, Kind, Transport},
-    types::{LogId, Logged, Metrics},
+    types::{Logged, Metrics},
 };
 use config::config;
 
@@ -122,7 +123,12 @@ impl Consensus {
             .map_err(|e| OpenError::of_raft(&e))?;
         peers.follow(raft.metrics());
         let defect = Failure::default();
-        let leadership = follow(&raft, &settings, &defect);
+        let (progress, is_full) = (peers.progress().clone(), log.short_of_space());
+        // Until a leader says otherwise: this member may be the next one.
+        progress.set_stalled(is_full.load(Ordering::Relaxed));
+        let observe =
+            move |metrics: &Metrics| progress.observe(metrics, is_full.load(Ordering::Relaxed), rt::Instant::now());
+        let leadership = follow(&raft, &settings, &defect, observe);
         defect.own("candidature", stand(raft.clone(), settings.stands_from));
         let space = space::watch(raft.clone(), opened.disk.clone(), log.short_of_space(), &defect);
         Ok(Self(Arc::new(Inner {
@@ -281,46 +287,6 @@ impl Consensus {
         self.0.leadership.clone()
     }
 
-    /// The failing members, each with the reason. The leader reports what it sees itself. Any other member repeats what
-    /// the leader reported at the last [`Self::read`].
-    pub fn faults(&self) -> BTreeMap<NodeId, String> {
-        let leadership = self.0.leadership.borrow().clone();
-        let mut faults = if leadership.is_self {
-            self.0.peers.health().faults()
-        } else {
-            self.leader_report().faults.iter().map(|(node, why)| (NodeId(*node), why.clone())).collect()
-        };
-        faults.retain(|node, _| leadership.voters.contains(node) || leadership.learners.contains(node));
-        faults
-    }
-
-    /// The members that had lost acknowledged entries when this one last led, each with the reason. They answer, and yet count in
-    /// no quorum of this leader.
-    pub fn reverted(&self) -> BTreeMap<NodeId, String> {
-        self.0.peers.health().lost()
-    }
-
-    /// The last log index that each member has. The leader knows it. Any other member repeats what the leader reported
-    /// at the last [`Self::read`].
-    pub fn held(&self) -> BTreeMap<NodeId, LogIndex> {
-        match self.metrics().replication {
-            Some(members) => {
-                let index = |held: Option<LogId>| LogIndex(held.map_or(0, |id| id.index));
-                members.into_iter().map(|(node, held)| (NodeId(node), index(held))).collect()
-            }
-            None => self.leader_report().held.iter().map(|(node, index)| (NodeId(*node), LogIndex(*index))).collect(),
-        }
-    }
-
-    fn leader_report(&self) -> MutexGuard<'_, ReadIndexReply> {
-        self.0.leader_report.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// How much space there is for the log.
-    pub fn space(&self) -> space::Level {
-        *self.0.space.borrow()
-    }
-
     /// Takes the next step, if one is needed, towards a group of exactly these members. Only the leader can do this.
     /// Returns whether the membership is now as wanted.
     ///
@@ -329,7 +295,8 @@ impl Consensus {
         for (node, addr) in wanted {
             self.0.peers.locate(*node, &addr.to_string());
         }
-        let Some((change, last)) = next_step(&self.0.raft, wanted, self.0.settings.election().1 * 2).await else {
+        let (behind, timeout) = (self.0.peers.progress().behind(), self.0.settings.election().1 * 2);
+        let Some((change, last)) = next_step(&self.0.raft, wanted, &behind, timeout).await else {
             return Ok(is_settled(&self.metrics(), wanted));
         };
         tracing::info!(%change, "the managers' membership changes");
@@ -373,7 +340,7 @@ impl Consensus {
     /// Whether this member ended because its disk is full. No sync has failed, so it can be opened again once there is
     /// space.
     pub fn ended_for_space(&self, why: &str) -> bool {
-        self.0.disk.is_sound() && (self.0.log.short_of_space().load(Ordering::Relaxed) || why.contains(NO_SPACE))
+        self.0.disk.is_sound() && (self.is_full() || why.contains(NO_SPACE))
     }
 
     pub async fn shutdown(&self) {
@@ -409,9 +376,10 @@ impl Consensus {
     }
 
     /// Notes a message (entries or a heartbeat) from this node. It counts only if the node is the current leader.
-    pub(crate) fn heard(&self, from: NodeId) {
+    pub(crate) fn heard(&self, from: NodeId, is_stalled: bool) {
         if self.0.raft.metrics().borrow_watched().current_leader == Some(from.0) {
             *self.0.led.lock().unwrap_or_else(PoisonError::into_inner) = Some((from, rt::Instant::now()));
+            self.0.peers.progress().set_stalled(is_stalled);
         }
     }
 
@@ -445,8 +413,7 @@ impl Consensus {
         if leads && !self.is_answered().await {
             return Err(LeaderError::Unsure("no majority of the managers has answered lately".to_owned()));
         }
-        if self.space() == space::Level::Full && !logged.0.command.helps_to_free_space() {
-            let why = "the leader's disk is full: free some space there; services, stacks and containers can still be removed";
+        if let Some(why) = self.why_not_logged(&logged.0.command) {
             return Err(LeaderError::Unsure(why.to_owned()));
         }
         let write = async {

@@ -7,8 +7,7 @@ use tonic::Code;
 
 use crate::{transport::SendError, types::TypeConfig};
 
-/// Size limit of one log entry. An entry must reach every manager within a second, in addition to the heartbeats, and
-/// each manager keeps it in memory.
+/// Size limit of one log entry. Later entries wait while it is sent, and each manager keeps it in memory.
 pub const MAX_ENTRY_BYTES: usize = shoal_common::limits::CHANGE_MAX_BYTES;
 
 /// Why there is no answer. `NotInitialised`, `Unread`, `TooLarge` and `AboveLevel` mean that nothing was changed. After

@@ -39,14 +39,20 @@ impl Leadership {
     }
 }
 
-/// Reports every change of the leadership.
-pub(crate) fn follow(raft: &Raft, settings: &Settings, defect: &Failure) -> watch::Receiver<Leadership> {
+/// Reports every change of the leadership. It also gives Raft's metrics to `observe`, at least once in [`QUORUM_CHECK`].
+pub(crate) fn follow(
+    raft: &Raft,
+    settings: &Settings,
+    defect: &Failure,
+    observe: impl Fn(&Metrics) + Send + 'static,
+) -> watch::Receiver<Leadership> {
     let (mut roles, mut metrics) = (raft.server_metrics(), raft.metrics());
     let (tx, rx) = watch::channel(leadership(&roles.borrow_watched(), &metrics.borrow_watched(), settings));
     let settings = settings.clone();
     defect.own("leadership", async move {
         loop {
             let now = leadership(&roles.borrow_and_update(), &metrics.borrow_and_update(), &settings);
+            observe(&metrics.borrow_watched());
             // Raft's metrics change with each write, so watch them only while a new leader waits for its first answers
             // from a majority.
             let is_new = now.leader == Some(settings.node()) && !now.is_self;

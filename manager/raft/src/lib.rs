@@ -43,6 +43,7 @@ mod machine;
 mod membership;
 pub mod open;
 mod peers;
+mod progress;
 mod recover;
 mod refusal;
 mod rt;

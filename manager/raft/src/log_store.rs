@@ -10,6 +10,7 @@ use std::{
     io,
     ops::{Bound, RangeBounds},
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
+    time::Duration,
 };
 
 use crate::{
@@ -29,8 +30,9 @@ const CACHED_BYTES: usize = 2 << 20;
 
 /// Limits of one message to a follower that is far behind. They are far below the size that a message may have.
 const ENTRIES_AT_ONCE: u64 = 512;
-/// A test without optimisation would take minutes to encrypt the real amount.
-const BYTES_AT_ONCE: usize = if cfg!(test) { 256 << 10 } else { 8 << 20 };
+/// A broken connection loses the whole message, so even a slow link should carry it in seconds. A test without
+/// optimisation would take long to encrypt the real amount.
+const BYTES_AT_ONCE: usize = if cfg!(test) { 256 << 10 } else { 1 << 20 };
 
 /// Clones share the log.
 #[derive(Debug, Clone)]
@@ -151,6 +153,11 @@ impl LogStore {
         self.writes.short_of_space()
     }
 
+    /// For how long the disk has not finished the present write.
+    pub(crate) fn busy_for(&self) -> Duration {
+        self.writes.busy_for()
+    }
+
     /// Returns once nothing writes to the files any more. Then they may be opened again.
     pub(crate) async fn close(&self) {
         // An error means that the writer has ended before.
@@ -223,7 +230,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let found = self.read(start..end.min(start + ENTRIES_AT_ONCE)).await?;
+        // Do not read hundreds of large entries from the files to send a few.
+        let end = self.positions.end_within(start, end.min(start + ENTRIES_AT_ONCE), BYTES_AT_ONCE);
+        let found = self.read(start..end).await?;
         let mut budget = Some(BYTES_AT_ONCE);
         // Always send at least one entry, even if it exceeds the limit.
         let fits = found.into_iter().take_while(|(_, bytes)| {

@@ -18,7 +18,7 @@ use crate::{
     types::Metrics,
 };
 
-/// A learner becomes a voter when it lacks at most this many entries.
+/// A learner becomes a voter when it lacks at most this many entries, and is not behind: few entries may be large.
 const CAUGHT_UP: u64 = 100;
 
 /// A change, and whether it is the last.
@@ -27,13 +27,18 @@ type Step = (ChangeMembers<u64, BasicNode>, bool);
 /// Returns the next step, once the members that it relies on have answered a message that was sent after this call. A
 /// member that answered a moment ago may have lost power since, and the group could not leave the joint configuration
 /// without it. `timeout` is how long an answer may take.
-pub(crate) async fn next_step(raft: &Raft, wanted: &BTreeMap<NodeId, SocketAddr>, timeout: Duration) -> Option<Step> {
+pub(crate) async fn next_step(
+    raft: &Raft,
+    wanted: &BTreeMap<NodeId, SocketAddr>,
+    behind: &BTreeSet<NodeId>,
+    timeout: Duration,
+) -> Option<Step> {
     let (asked, mut metrics) = (Instant::now(), raft.metrics());
-    let likely = next_change(&metrics.borrow_watched(), wanted, |at| at.elapsed() < timeout)?;
+    let likely = next_change(&metrics.borrow_watched(), wanted, behind, |at| at.elapsed() < timeout)?;
     raft.trigger().heartbeat().await.ok()?;
     let confirmed = async {
         loop {
-            let sure = next_change(&metrics.borrow_and_update(), wanted, |at| at >= asked);
+            let sure = next_change(&metrics.borrow_and_update(), wanted, behind, |at| at >= asked);
             if sure.as_ref() == Some(&likely) {
                 return sure;
             }
@@ -57,6 +62,7 @@ pub(crate) fn is_settled(metrics: &Metrics, wanted: &BTreeMap<NodeId, SocketAddr
 fn next_change(
     metrics: &Metrics,
     wanted: &BTreeMap<NodeId, SocketAddr>,
+    behind: &BTreeSet<NodeId>,
     is_recent: impl Fn(Instant) -> bool,
 ) -> Option<Step> {
     let membership = &metrics.membership_config;
@@ -88,7 +94,7 @@ fn next_change(
     let last = metrics.last_log_index.unwrap_or(0);
     let caught_up = |id: &u64| {
         let matched = metrics.replication.as_ref().and_then(|r| r.get(id).cloned().flatten());
-        matched.is_some_and(|at| at.index + CAUGHT_UP >= last)
+        matched.is_some_and(|at| at.index + CAUGHT_UP >= last) && !behind.contains(&NodeId(*id))
     };
     let answers = |id: &u64| {
         let heard = metrics.heartbeat.as_ref().and_then(|h| h.get(id).copied().flatten());

@@ -31,21 +31,21 @@ use crate::{
     appended::{Append, Appended, Committed},
     codec,
     health::Health,
+    progress::Progress,
     rt::{self, watch},
     store::{
         disk::Disk,
-        snapshot::{Data, Snapshot},
+        snapshot::{Data, PIECE_BYTES, Snapshot},
     },
     transport::{Kind, Pieces, SendError, Transport},
     types::{Announced, LogId, Metrics, TypeConfig, Vote},
 };
 
-/// How long a snapshot transfer may make no progress. There is no limit for the whole transfer, because a large
-/// snapshot over a slow link would never arrive.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
+/// A transfer of entries or of a snapshot makes no progress if [`PIECE_BYTES`] take longer than this. A fixed limit for the
+/// whole would need a fast link. The keepalive of the connection notices a lost member much sooner.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long entries and votes may take, which may wait for a busy disk. Heartbeats have their own, much shorter
-/// deadline.
+/// How long votes, heartbeats and a few small entries may take. openraft leaves all deadlines to its transport.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All other members.
@@ -63,6 +63,7 @@ pub(crate) struct Peers {
 #[derive(Clone)]
 struct Own {
     state: watch::Receiver<Arc<State>>,
+    progress: Progress,
     /// Set as soon as Raft runs.
     metrics: Arc<OnceLock<WatchReceiverOf<TypeConfig, Metrics>>>,
 }
@@ -86,7 +87,7 @@ pub(crate) struct Peer {
 impl Peers {
     /// `disk` reads snapshots while they are sent.
     pub(crate) fn new(transport: Arc<dyn Transport>, disk: Disk, state: watch::Receiver<Arc<State>>) -> Self {
-        let own = Own { state, metrics: Arc::default() };
+        let own = Own { state, progress: Progress::default(), metrics: Arc::default() };
         Self { addresses: Arc::default(), transport, disk, health: Health::default(), own }
     }
 
@@ -96,6 +97,10 @@ impl Peers {
 
     pub(crate) fn health(&self) -> &Health {
         &self.health
+    }
+
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.own.progress
     }
 
     /// From now on, this member is reached at `addr`.
@@ -171,7 +176,8 @@ impl Peer {
         option: &RPCOption,
     ) -> Result<A, RPCError<TypeConfig>> {
         let payload = codec::encode(question).map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))?;
-        let answer = self.ask(option.soft_ttl().max(TIMEOUT), kind, payload).await;
+        let transfer = PROGRESS_TIMEOUT.mul_f64(payload.len() as f64 / PIECE_BYTES as f64);
+        let answer = self.ask(option.soft_ttl().max(TIMEOUT).max(transfer), kind, payload).await;
         if let (Err(error), Kind::AppendEntries) = (&answer, kind) {
             self.health.fails(self.node, error.reason());
         }
@@ -197,7 +203,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let has_answered = std::mem::take(&mut self.has_answered);
         let history = (rpc.entries.is_empty() || !has_answered).then(|| Committed::of(&self.own.state.borrow()));
-        let rpc = Append::new(rpc, history);
+        let rpc = Append::new(rpc, history, self.own.progress.is_stalled());
         let (last, answer) = (rpc.last(), self.exchange::<_, Appended>(Kind::AppendEntries, &rpc, &option).await?);
         self.has_answered = true;
         let result = answer.into_result(rpc.prev_log_id, last);
@@ -257,7 +263,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         match rt::select3(cancel, sending, stuck(&taken)).await {
             Select3::First(closed) => Err(closed.into()),
             Select3::Second(answer) => answer.and_then(|payload| self.decode(&payload)).map_err(|e| unreachable(&e)),
-            Select3::Third(()) => Err(unreachable(&SendError::Timeout { node: self.node, limit: SNAPSHOT_TIMEOUT })),
+            Select3::Third(()) => Err(unreachable(&SendError::Timeout { node: self.node, limit: PROGRESS_TIMEOUT })),
         }
     }
 
@@ -296,7 +302,7 @@ async fn stuck(taken: &AtomicU64) {
         if before.replace(now) == Some(now) {
             return;
         }
-        rt::sleep(SNAPSHOT_TIMEOUT).await;
+        rt::sleep(PROGRESS_TIMEOUT).await;
     }
 }
 

@@ -116,9 +116,9 @@ pub(crate) async fn answer(member: &Consensus, from: NodeId, kind: Kind, payload
             hear_raft(member, from)?.may_claim(&append.vote, member.term())?;
             member.compare_entries(&append).await;
             member.check_history()?;
-            let last = append.last();
+            let (last, is_stalled) = (append.last(), append.is_stalled);
             let result = raft.append_entries(append.into_request()).await.map_err(|e| failed(&e))?;
-            member.heard(from);
+            member.heard(from, is_stalled);
             encode(&Appended::of(result, last))
         }
         Kind::Vote | Kind::PreVote => {

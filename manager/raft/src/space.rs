@@ -6,6 +6,7 @@
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
 use shoal_common::finding::Code;
 use std::{
+    cmp::Reverse,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -89,7 +90,8 @@ pub(crate) fn watch(raft: Raft, disk: Disk, short: Arc<AtomicBool>, defect: &Fai
     rx
 }
 
-/// Hands leadership to the voter with the longest log. Returns whether it tried.
+/// Hands leadership to the voter with the longest log. Among equals it takes the next id after its own, so that two
+/// members with full disks do not pass it back and forth. Returns whether it tried.
 async fn hand_over(raft: &Raft) -> bool {
     let metrics = raft.metrics().borrow_watched().clone();
     if metrics.state != ServerState::Leader {
@@ -97,7 +99,7 @@ async fn hand_over(raft: &Raft) -> bool {
     }
     let voters = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
     let matched = |id: &u64| metrics.replication.as_ref().and_then(|r| r.get(id).cloned().flatten());
-    let Some(to) = voters.max_by_key(matched) else { return false };
+    let Some(to) = voters.max_by_key(|id| (matched(id), Reverse(id.wrapping_sub(metrics.id)))) else { return false };
     tracing::warn!(to, "this manager's disk is full: it hands leadership over");
     if let Err(error) = raft.trigger().transfer_leader(to).await {
         tracing::warn!(%error, "leadership was not handed over");

@@ -84,6 +84,23 @@ async fn members_far_apart_work_with_a_longer_heartbeat() {
     }
 }
 
+/// One of these entries alone takes longer than a vote may. `tests/scripts/catch-up.sh` has the long form.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_catches_up_over_a_slow_link_while_the_others_keep_their_leader() {
+    let mut group = Group::with_slow_link(3);
+    group.bootstrap(1).await;
+    group.grow(&[1, 2, 3]).await;
+    group.stop(3).await;
+    for bytes in [1_000_000, 300_000, 300_000, 300_000] {
+        group.member(1).propose(describe(1, &"h".repeat(bytes))).await.unwrap().1.unwrap();
+    }
+    let last = group.member(1).propose(network("blue")).await.unwrap().0;
+    let before = group.member(group.leader().await).leadership().borrow().clone();
+    group.restart(3).await;
+    eventually("it has the last entry", async || group.member(3).state().borrow().applied >= last).await;
+    assert_eq!(*group.member(group.leader().await).leadership().borrow(), before);
+}
+
 /// Otherwise the server of a host that leaves would wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_stream_of_entries_ends_with_its_member() {
@@ -136,7 +153,7 @@ async fn five_members_take_proposals_anywhere_and_survive_two_losses() {
     .await;
 }
 
-/// An entry of 40 MiB deposed the leader: it cannot be replicated within the second that a message may take.
+/// An entry of 40 MiB deposed the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_entry_that_is_too_large_is_refused_by_any_member_and_deposes_no_leader() {
     let mut group = Group::new();

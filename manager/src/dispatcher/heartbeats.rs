@@ -54,6 +54,7 @@ impl Heartbeats {
             sent_generation: sent.map_or(0, |index| index.0),
             has_no_stream: sent.is_none(),
             copies,
+            is_stalled: manager.consensus.is_stalled(),
         })
     }
 
@@ -78,6 +79,10 @@ impl Heartbeats {
 
     pub(super) fn alive(&self, manager: &Manager, node: NodeId) -> Result<(), Status> {
         self.heard.tell(node);
+        // The host would get old assignments here, and no leases.
+        if manager.consensus.stays_behind() {
+            return Err(Status::unavailable("this manager stays behind the leader"));
+        }
         let nodes = manager.consensus.state().borrow().nodes.len();
         if !self.heard.is_stuck(nodes) {
             return Ok(());

@@ -65,6 +65,15 @@ impl Rows {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+
+    /// Drops the rows that a leader with a full disk refuses, so that the others are logged. Returns whether there were any.
+    pub(super) fn keep_for_full_log(&mut self, state: &State) -> bool {
+        let Self { tasks, containers: _, volumes: _, preparations, paths, lans } = self;
+        let before = tasks.len() + preparations.len() + paths.len() + lans.len();
+        tasks.retain(|report| !report.needs_decision(state));
+        (*preparations, *paths, *lans) = Default::default();
+        tasks.len() < before
+    }
 }
 
 impl Intake {
@@ -200,7 +209,31 @@ fn repeats(report: &convert::TaskReport, known: &TaskStatus) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture;
+    use shoal_common::{
+        service::Mode,
+        task::{Slot, TaskState},
+    };
+    use shoal_state::Command;
     use tokio::time::Instant;
+
+    #[test]
+    fn a_full_log_takes_the_end_of_a_task_only_if_its_service_was_removed() {
+        let mut state = fixture::cluster();
+        let service = fixture::create(&mut state, fixture::spec(Mode::Global));
+        let task = fixture::start(&mut state, service, Slot::Node(NodeId(2)), 2);
+        let is_taken = |state: &State, new| {
+            let report = TaskReport { node: NodeId(2), task, state: new, message: String::new(), exit_code: None };
+            let mut rows = Rows { tasks: vec![report.clone()], ..Rows::default() };
+            let is_taken = !rows.keep_for_full_log(state);
+            assert_eq!(rows.is_empty(), !is_taken);
+            assert_eq!(Command::ReportStatus { reports: vec![report] }.helps_to_free_space(state), is_taken);
+            is_taken
+        };
+        assert!(is_taken(&state, TaskState::Unhealthy) && !is_taken(&state, TaskState::Failed));
+        fixture::apply(&mut state, Command::RemoveService { service });
+        assert!(is_taken(&state, TaskState::Shutdown));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_node_reports_one_message_at_a_time_and_not_too_often() {

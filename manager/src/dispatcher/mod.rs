@@ -50,7 +50,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
     Manager, ManagerHandle,
@@ -75,6 +75,10 @@ pub use heard::Heard;
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a stream checks the feature level. It polls, because thousands of streams must not wake at each log entry.
 const LEVEL_CHECK: Duration = Duration::from_secs(5);
+/// How long a call rests when the leader cannot log what it brings. A host before 0.4 ends its session after four refused reports.
+const STALL_PAUSE: Duration = Duration::from_secs(2);
+/// How long the renewal of leases waits for the log. The host waits 5 s for the whole call.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct Dispatch {
@@ -138,7 +142,13 @@ impl Dispatcher for Dispatch {
             )));
         }
         let machine = assignments::StreamMachine::new(&description);
-        describe(&manager, node, from, description.clone()).await?;
+        while let Err(status) = describe(&manager, node, from, description.clone()).await {
+            // An error would end the session, and with it the host's heartbeats and the renewal of its leases.
+            if status.code() != Code::Unavailable || !manager.consensus.is_stalled() {
+                return Err(status);
+            }
+            sleep(STALL_PAUSE).await;
+        }
         // The call counts as a heartbeat even if it is refused below, so the host's tasks keep running while it
         // retries.
         self.heartbeats.alive(&manager, node)?;
@@ -193,9 +203,13 @@ impl Dispatcher for Dispatch {
         &self,
         _: Request<pb::ListCheckupsRequest>,
     ) -> Result<Response<pb::ListCheckupsReply>, Status> {
-        self.handle.manager()?;
+        let log_fault = self.handle.manager()?.consensus.log_fault().unwrap_or_default().to_owned();
         let unreached = self.handle.unreached().borrow().iter().map(|(node, why)| (node.0, why.clone())).collect();
-        Ok(Response::new(pb::ListCheckupsReply { checkups: self.handle.health_reports().recent(), unreached }))
+        Ok(Response::new(pb::ListCheckupsReply {
+            checkups: self.handle.health_reports().recent(),
+            unreached,
+            log_fault,
+        }))
     }
 
     async fn report_status(
@@ -206,10 +220,16 @@ impl Dispatcher for Dispatch {
         let node = peer::node(&request)?.node;
         let _turn = self.intake.begin(node).await?;
         let state = manager.consensus.state().borrow().clone();
-        let rows = intake::rows(&state, node, request.into_inner())?;
-        if !rows.is_empty() {
-            self.reports.submit(rows).await?;
+        let mut rows = intake::rows(&state, node, request.into_inner())?;
+        let has_dropped = manager.consensus.is_stalled() && rows.keep_for_full_log(&state);
+        let logged = if rows.is_empty() { Ok(()) } else { self.reports.submit(rows).await };
+        if has_dropped || (logged.is_err() && manager.consensus.is_stalled()) {
+            // The first heartbeat of a daemon waits for this report.
+            self.heard.tell(node);
+            sleep(STALL_PAUSE).await;
+            return Err(Status::aborted("the leader cannot log its decisions"));
         }
+        logged?;
         Ok(Response::new(pb::ReportStatusReply {}))
     }
 
@@ -362,7 +382,7 @@ impl Dispatcher for Dispatch {
         let changes = leases::accepted(&state, node, request.get_ref());
         if !changes.is_empty() {
             // After a failure, the host's next request says the same. The renewals must not fail with it.
-            drop(propose(&manager, Command::Orchestrate { changes }).await);
+            drop(timeout(ACCEPT_TIMEOUT, propose(&manager, Command::Orchestrate { changes })).await);
         }
         Ok(Response::new(leases::renew(&state, node, request.get_ref())))
     }

@@ -4,7 +4,7 @@ use futures::future::try_join_all;
 use shoal_common::preparation::PreparationStatus;
 use shoal_proto::convert::path_bytes;
 use shoal_rt::Tasks;
-use shoal_state::Command;
+use shoal_state::{Command, State, TaskReport};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -86,6 +86,12 @@ fn bytes(rows: &Rows) -> usize {
     tasks.chain(lans).chain(containers).chain(volumes).chain(mounts).chain(paths).chain(preparations).sum()
 }
 
+/// Whether a task has ended that was meant to run, and that its host may restart.
+fn has_crash(state: &State, reports: &[TaskReport]) -> bool {
+    let mut ends = reports.iter().filter(|report| report.state.is_terminal());
+    ends.any(|report| state.tasks.get(&report.task).is_some_and(|task| task.is_live() && task.resumes))
+}
+
 async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
     let manager = handle.manager()?;
     // Paths and volumes are logged before the tasks that created them, so that the replacement of a task finds its data.
@@ -94,6 +100,11 @@ async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
     }
     if !(rows.containers.is_empty() && rows.volumes.is_empty()) {
         propose(&manager, Command::ReportContainers { reports: rows.containers, volumes: rows.volumes }).await?;
+    }
+    // A disk that has hung since the last write would keep a crash in its queue, and log it after the host has restarted the
+    // task. So an empty report tries the log first.
+    if has_crash(&manager.consensus.state().borrow(), &rows.tasks) {
+        propose(&manager, Command::ReportStatus { reports: Vec::new() }).await?;
     }
     if !rows.tasks.is_empty() {
         propose(&manager, Command::ReportStatus { reports: rows.tasks }).await?;

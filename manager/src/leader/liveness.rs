@@ -46,8 +46,8 @@ pub(super) async fn enforce_deadlines(manager: Manager, heard: Heard) {
     let (mut now, mut deadlines) = (Timestamp(0), Deadlines::default());
     loop {
         shoal_rt::clock::tick(deadlines::PERIOD).await;
-        // The reports of hosts may be waiting at a manager, so this time does not count.
-        if heard.is_behind() {
+        // The reports of hosts may be waiting at a manager, or be refused, so this time does not count.
+        if heard.is_behind() || manager.consensus.is_stalled() {
             continue;
         }
         now = now + deadlines::PERIOD;

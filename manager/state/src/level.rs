@@ -24,10 +24,19 @@ use shoal_common::{
 };
 
 use crate::{
-    command::{Command, StackService, StackSpec, TaskChange, VolumesReport},
+    command::{Command, StackService, StackSpec, TaskChange, TaskReport, VolumesReport},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
+
+impl TaskReport {
+    /// Whether it reports an end after which the leader must decide on a successor. A host does not restart a task whose end
+    /// the managers have taken, so a leader that cannot log that decision must not take the report.
+    pub fn needs_decision(&self, state: &State) -> bool {
+        let has_service = state.tasks.get(&self.task).is_some_and(|task| state.services.contains_key(&task.service));
+        self.state.is_terminal() && has_service
+    }
+}
 
 impl Command {
     /// The lowest level at which all managers understand this command: the highest level of its parts. Each command has one
@@ -121,7 +130,10 @@ impl Command {
 
     /// Whether the command may use the reserve of a full log. These end workloads, or are needed to carry that out, and
     /// none of them starts one.
-    pub fn helps_to_free_space(&self) -> bool {
+    pub fn helps_to_free_space(&self, state: &State) -> bool {
+        if let Command::ReportStatus { reports } = self {
+            return !reports.iter().any(|report| report.needs_decision(state));
+        }
         matches!(
             self,
             Command::RemoveService { .. }
@@ -130,7 +142,6 @@ impl Command {
                 | Command::RemoveContainer { .. }
                 | Command::DescribeNode { .. }
                 | Command::SetLiveness { .. }
-                | Command::ReportStatus { .. }
                 | Command::ReportContainers { .. }
         )
     }

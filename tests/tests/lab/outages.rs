@@ -357,15 +357,90 @@ fn a_host_whose_connection_for_assignments_is_lost_opens_another() -> anyhow::Re
     })
 }
 
+/// Moves the host's data directory to a file system that can be frozen, and returns its path.
+fn mount_own_disk(lab: &Lab, host: &str) -> anyhow::Result<String> {
+    let (data, disk) = (lab.data(host)?.display().to_string(), lab.dir(host)?.join("disk"));
+    let disk = disk.display();
+    lab.lab(["stop", host])?.success()?;
+    sh(lab, host, &format!("truncate -s 2G {disk} && mkfs.ext4 -q {disk} && cp -a {data} /run/copy"))?;
+    sh(lab, host, &format!("mount -o loop {disk} {data} && cp -a /run/copy/. {data}"))?;
+    lab.lab(["start", host])?.success()?;
+    Ok(data)
+}
+
+fn doctor_names_the_log_first(lab: &Lab) -> anyhow::Result<()> {
+    eventually("doctor names the disk", SETTLE_TIMEOUT, || {
+        let said = lab.shoal("m1", ["doctor"])?.stdout;
+        ensure!(said.lines().nth(1).is_some_and(|first| first.contains("LogUnwritable")), "{said}");
+        Ok(())
+    })
+}
+
+#[test]
+fn slow_a_host_restarts_its_task_while_the_disk_of_the_only_manager_hangs() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        let data = mount_own_disk(lab, "m1")?;
+        prepare(lab)?;
+        eventually("the manager leads", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal node ls | grep Ready"))?;
+        sh(lab, "m1", &format!("shoal service create --name web --constraint node.role==worker {WEB}"))?;
+        let task = task_on(lab, "web", "w1")?;
+        let crashed = lab.first_process("w1", &task)?;
+
+        sh(lab, "m1", &format!("fsfreeze --freeze {data}"))?;
+        let restarted = kill(crashed).and_then(|()| {
+            serves(lab, "172.31.0.101", "one")?;
+            doctor_names_the_log_first(lab)?;
+            lab.first_process("w1", &task)
+        });
+        sh(lab, "m1", &format!("fsfreeze --unfreeze {data}"))?;
+        let restarted = restarted?;
+
+        // Once the second port answers, the host has followed all that the managers have logged since the fault.
+        let publish =
+            "shoal service create --name late --no-resolve-image --update-monitor 0s --publish 8081:80 page serve";
+        eventually("the manager writes", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal node update --label-add a=b w1"))?;
+        sh(lab, "m1", publish)?;
+        eventually("the second port answers", SETTLE_TIMEOUT, || {
+            lab.at_switch(["curl", "-fsS", "-m", "2", "http://172.31.0.101:8081/"])?.success()
+        })?;
+        ensure!(lab.first_process("w1", &task)? == restarted, "the crash was logged late, and has ended the task");
+        serves(lab, "172.31.0.11", "one")
+    })
+}
+
+#[test]
+fn a_single_host_with_a_full_log_starts_its_task_again_and_still_removes_it() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        prepare(lab)?;
+        sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;
+        let task = task_on(lab, "web", "m1")?;
+        let process = lab.first_process("m1", &task)?;
+
+        lab.lab(["stop", "m1"])?.success()?;
+        kill(process)?;
+        let dir = lab.data("m1")?.join("raft").display().to_string();
+        sh(
+            lab,
+            "m1",
+            &format!("cp -a {dir} /run/copy && mount -t tmpfs -o size=16m tmpfs {dir} && cp -a /run/copy/. {dir}"),
+        )?;
+        sh(lab, "m1", &format!("rm {dir}/*.new && ! dd if=/dev/zero of={dir}/fill bs=64k"))?;
+        lab.lab(["start", "m1"])?.success()?;
+        serves(lab, "172.31.0.11", "one")?;
+        doctor_names_the_log_first(lab)?;
+
+        sh(lab, "m1", "shoal service rm web")?;
+        eventually("the task has ended", SETTLE_TIMEOUT, || {
+            ensure!(lab.first_process("m1", &task).is_err(), "it still runs");
+            Ok(())
+        })
+    })
+}
+
 #[test]
 fn slow_a_task_without_a_health_check_is_replaced_after_a_crash_on_a_disk_that_hangs() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        let (data, disk) = (lab.data("w1")?.display(), lab.dir("w1")?.join("disk"));
-        let disk = disk.display();
-        lab.lab(["stop", "w1"])?.success()?;
-        sh(lab, "w1", &format!("truncate -s 2G {disk} && mkfs.ext4 -q {disk} && cp -a {data} /run/copy"))?;
-        sh(lab, "w1", &format!("mount -o loop {disk} {data} && cp -a /run/copy/. {data}"))?;
-        lab.lab(["start", "w1"])?.success()?;
+        let data = mount_own_disk(lab, "w1")?;
         prepare(lab)?;
         sh(lab, "m1", "shoal node update --availability pause m1")?;
         sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;

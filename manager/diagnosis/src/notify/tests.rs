@@ -65,7 +65,8 @@ impl Leader {
             apart: Default::default(),
             without_session: Default::default(),
             lost_hosts: Vec::new(),
-            is_log_full: false,
+            log_faults: Default::default(),
+            is_stalled: false,
             runs_due: Default::default(),
         };
         Self { it, watch: Watch::default(), now: Duration::ZERO }

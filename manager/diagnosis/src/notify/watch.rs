@@ -73,6 +73,7 @@ const WITH_MESSAGE: &[Code] = &[
     Code::HostOutdated,
     Code::DiskFilling,
     Code::DiskLow,
+    Code::LogUnwritable,
     Code::ClockSkew,
     Code::CertificateExpiring,
     Code::AddressesLow,

@@ -73,6 +73,17 @@ impl EntryIndex {
         positions.into_iter().map(|(index, position)| Ok((index, position.read(index)?))).collect()
     }
 
+    /// The first of the entries `from..to` that begins more than `bytes` after `from`, or else `to`.
+    pub(crate) fn end_within(&self, from: u64, to: u64, bytes: usize) -> u64 {
+        let mut before = 0;
+        let is_beyond = |(_, position): &(&u64, &EntryPosition)| {
+            let start = before;
+            before += position.bytes;
+            start > bytes
+        };
+        self.lock().range(from..to.max(from)).find(is_beyond).map_or(to, |(index, _)| *index)
+    }
+
     /// Whether the entry is in a file. It may not be durable yet.
     pub(crate) fn has(&self, index: u64) -> bool {
         self.lock().contains_key(&index)

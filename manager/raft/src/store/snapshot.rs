@@ -33,7 +33,7 @@ const MAGIC: [u8; 8] = *b"SHOALSNP";
 const FORMAT: u32 = 1;
 const PREFIX: &str = "snapshot-";
 /// How much is read or written at once.
-const PIECE_BYTES: usize = 256 << 10;
+pub(crate) const PIECE_BYTES: usize = 256 << 10;
 /// Sync after this many bytes, so that the log's own syncs never wait for all pages of a snapshot.
 const SYNC_BYTES: u64 = 4 << 20;
 /// Limit for a snapshot from another manager. A state of 5,000 hosts and 50,000 tasks takes about 50 MiB.

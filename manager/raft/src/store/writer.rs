@@ -95,7 +95,11 @@ pub(crate) struct Writes {
     /// The committed index bypasses the queue, and is stored with the next write.
     committed: Arc<Mutex<Option<LogId>>>,
     short_of_space: Arc<AtomicBool>,
+    busy_since: BusySince,
 }
+
+/// When the work on the disk began that is under way.
+type BusySince = Arc<Mutex<Option<Instant>>>;
 
 impl std::fmt::Debug for Asked {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -119,6 +123,10 @@ impl Writes {
         Arc::clone(&self.short_of_space)
     }
 
+    pub(crate) fn busy_for(&self) -> Duration {
+        self.busy_since.lock().unwrap_or_else(PoisonError::into_inner).map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     /// Records the committed index lazily. If it is lost, the member starts from an older value and learns the newer
     /// one from the leader.
     pub(crate) fn committed(&self, committed: Option<LogId>) {
@@ -139,11 +147,12 @@ pub(crate) struct Writer {
     /// The next segment could not be prepared, most likely because the disk is full. The current one still has room,
     /// which is the reserve: enough to hand leadership over.
     short_of_space: Arc<AtomicBool>,
+    busy_since: BusySince,
 }
 
 impl Writer {
     pub(super) fn new(mark: MarkFile, log: Segments, is_short_of_space: bool) -> Self {
-        Self { mark, log, purge: false, short_of_space: Arc::new(is_short_of_space.into()) }
+        Self { mark, log, purge: false, short_of_space: Arc::new(is_short_of_space.into()), busy_since: Arc::default() }
     }
 
     pub(crate) fn mark(&self) -> &Mark {
@@ -158,8 +167,8 @@ impl Writer {
     pub(crate) fn start(self, disk: Disk) -> io::Result<Writes> {
         let (queue, asked) = mpsc::channel(WAITING_WRITES);
         let committed = Arc::default();
-        let writes =
-            Writes { queue, committed: Arc::clone(&committed), short_of_space: Arc::clone(&self.short_of_space) };
+        let (short_of_space, busy_since) = (Arc::clone(&self.short_of_space), Arc::clone(&self.busy_since));
+        let writes = Writes { queue, committed: Arc::clone(&committed), short_of_space, busy_since };
         // The task ends with the queue, and so with the log store. Waiting callers then get an error.
         rt::spawn_apart("log", run(self, disk, asked, committed))?;
         Ok(writes)
@@ -298,7 +307,9 @@ async fn work(
     f: impl FnOnce(&mut Writer) -> io::Result<()> + Send + 'static,
 ) -> (Option<Writer>, io::Result<()>) {
     let done = disk.blocking(move || {
+        *writer.busy_since.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         let done = f(&mut writer);
+        *writer.busy_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
         Ok((writer, done))
     });
     match done.await {

@@ -57,6 +57,8 @@ pub(crate) struct Group(BTreeMap<u64, Host>, Option<Far>);
 
 #[derive(Clone, Copy)]
 struct Far {
+    only: Option<NodeId>,
+    time_per_byte: Duration,
     round_trip: Duration,
     heartbeat: Heartbeat,
 }
@@ -67,7 +69,14 @@ impl Group {
     }
 
     pub(crate) fn far_apart(round_trip: Duration, heartbeat: Heartbeat) -> Self {
-        Self(BTreeMap::new(), Some(Far { round_trip, heartbeat }))
+        Self(BTreeMap::new(), Some(Far { only: None, time_per_byte: Duration::ZERO, round_trip, heartbeat }))
+    }
+
+    /// The way to this member carries 5 Mbit/s, with a round trip of 100 ms.
+    pub(crate) fn with_slow_link(to: u64) -> Self {
+        let (time_per_byte, round_trip) = (Duration::from_nanos(1600), Duration::from_millis(100));
+        let far = Far { only: Some(NodeId(to)), time_per_byte, round_trip, heartbeat: Heartbeat::default() };
+        Self(BTreeMap::new(), Some(far))
     }
 
     pub(crate) async fn open(&mut self, id: u64) {
@@ -96,9 +105,9 @@ impl Group {
         settings.deadline = DEADLINE;
         settings.stands_from = host.stands_from;
         let mut connector: Arc<dyn Connector> = Arc::new(Plain(id));
-        if let Some(Far { round_trip, heartbeat }) = self.1 {
+        if let Some(Far { only, time_per_byte, round_trip, heartbeat }) = self.1 {
             settings.heartbeat = heartbeat;
-            connector = Arc::new(distance::Delayed { connector, round_trip });
+            connector = Arc::new(distance::Delayed { connector, only, round_trip, time_per_byte });
         }
         *host.member.lock().unwrap() = Some(Consensus::open(settings, connector).await.unwrap());
         host.serving = CancellationToken::new();

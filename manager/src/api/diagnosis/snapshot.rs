@@ -11,7 +11,6 @@ use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{self, dispatcher_client::DispatcherClient},
 };
-use shoal_raft::space::Level;
 use shoal_state::{Node, State};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -59,7 +58,9 @@ pub(super) async fn take(
     for down in state.managers().filter(|other| is_confirmed && other.liveness == Liveness::Down) {
         missing.entry(down.id).or_insert_with(|| "it is down".to_owned());
     }
-    let asked = state.managers().filter(|other| other.id != manager.node && !missing.contains_key(&other.id));
+    // A missing manager may know the reason: its disk.
+    let may_answer = |other: &&Node| !is_confirmed || other.liveness != Liveness::Down;
+    let asked = state.managers().filter(|other| other.id != manager.node).filter(may_answer);
     let call = |to: DispatcherClient<_>| async move {
         match to.max_decoding_message_size(MAX_MESSAGE_BYTES).list_checkups(pb::ListCheckupsRequest {}).await {
             // That manager runs an earlier version, which has no health reports.
@@ -72,14 +73,16 @@ pub(super) async fn take(
     let mut heard = handle.health_reports().recent();
     let mut apart =
         BTreeMap::from_iter(handle.unreached().borrow().clone().into_iter().map(|(to, why)| ((manager.node, to), why)));
+    let mut log_faults = BTreeMap::from_iter(manager.consensus.log_fault().map(|why| (manager.node, why.to_owned())));
     for (node, answer) in join_all(asked.collect::<Vec<_>>()).await {
         match answer {
-            Ok(pb::ListCheckupsReply { checkups, unreached }) => {
+            Ok(pb::ListCheckupsReply { checkups, unreached, log_fault }) => {
+                log_faults.extend((!log_fault.is_empty()).then(|| (node, text::cut(log_fault, REASON_MAX_BYTES))));
                 heard.extend(checkups);
                 apart.extend(unreached.into_iter().map(|(to, why)| ((node, NodeId(to)), why)));
             }
             // With a quorum, the leader's report counts, so one failed call does not make a manager missing.
-            Err(why) => missing.extend((!is_confirmed).then_some((node, why))),
+            Err(why) => missing.extend((!is_confirmed && !missing.contains_key(&node)).then_some((node, why))),
         }
     }
     // A host that has switched managers has a report at both. The newer report wins.
@@ -112,7 +115,8 @@ pub(super) async fn take(
         apart,
         without_session,
         lost_hosts: handle.lost_hosts().addresses(),
-        is_log_full: manager.consensus.space() == Level::Full,
+        log_faults,
+        is_stalled: manager.consensus.is_stalled(),
         state,
     }
 }
