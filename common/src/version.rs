@@ -82,7 +82,8 @@ impl Level {
     /// of a first deploy is retried while its dependency starts, a service with an inherited health check can complete, slots keep
     /// their addresses, services have fixed ones, networks change in place, subnets avoid the hosts' surroundings, a sidecar can
     /// fail an update, routes keep subnets with host access off the default route, a network can have IPv6 for egress alone, the log
-    /// names the files of writable copies, a release has its project, and a deploy can recreate services.
+    /// names the files of writable copies, a release has its project, a deploy can recreate services, and a drain records the tasks
+    /// that it has listed.
     pub const KNOWN: Self = Self(8 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
@@ -148,6 +149,7 @@ impl Level {
     pub const NAMES_COPIES: Self = Self(8);
     pub const MARKS_RESTARTS: Self = Self(8);
     pub const NAMES_TRANSPORTS: Self = Self(8);
+    pub const RECORDS_DRAINS: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -151,6 +151,7 @@ fn text_bytes(change: &TaskChange) -> usize {
         | TaskChange::Rebalanced { .. }
         | TaskChange::EndRun { .. }
         | TaskChange::Assign { .. }
+        | TaskChange::EndWithDrain { .. }
         | TaskChange::Orphan { .. }
         | TaskChange::GiveUp { .. }
         | TaskChange::AcceptLease { .. }

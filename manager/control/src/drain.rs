@@ -1,7 +1,8 @@
 //! Which tasks a drain stops although no other host can take them.
 //!
 //! The user's command names them first, and ends most of them. A task that others may need for their move, such as their database,
-//! is left to the orchestrator, which ends it when those have gone.
+//! is left to the orchestrator, which ends it when those have gone. The log records which these are: a task that only a later
+//! change ties to the node stays, because nobody was told that it would stop.
 
 use shoal_common::{Level, NodeId, task::Slot};
 use shoal_state::{Command, Node, State, Task, TaskChange};
@@ -22,19 +23,27 @@ pub struct Stopped<'a> {
 pub fn stopped<'a>(state: &'a State, node: &Node, force: bool) -> Vec<Stopped<'a>> {
     let live = state.tasks_of_node(node.id).filter(|task| task.is_live());
     let why = |task| tie(state, node, task).or_else(|| force.then(|| "the drain is forced".to_owned()));
-    let is_last = |task| !force && may_end_last(state, node, task) && is_needed(state, node, task);
+    let is_last = |task| !force && may_wait(state, node, task) && is_needed(state, node, task);
     live.filter_map(|task| Some(Stopped { task, why: why(task)?, is_last: is_last(task) })).collect()
 }
 
-/// The commands that end these tasks. They follow the entry that drains the node.
-pub fn commands(node: &Node, stopped: &[Stopped<'_>]) -> Vec<Command> {
+/// The commands that end these tasks, now or later. They follow the entry that drains the node.
+pub fn commands(state: &State, node: &Node, stopped: &[Stopped<'_>]) -> Vec<Command> {
     let why = format!("{} is drained", node.description.hostname);
-    let end = |stopped: &Stopped<'_>| TaskChange::Shutdown { task: stopped.task.id, why: why.clone() };
-    entries(stopped.iter().filter(|it| !it.is_last).map(end))
+    entries(stopped.iter().filter_map(|it| match it.is_last {
+        true => (state.level >= Level::RECORDS_DRAINS).then_some(TaskChange::EndWithDrain { task: it.task.id }),
+        false => Some(TaskChange::Shutdown { task: it.task.id, why: why.clone() }),
+    }))
 }
 
-/// Whether the orchestrator ends this task of a drained node without a successor, once it is not [needed](is_needed).
+/// Whether the orchestrator ends this task of a drained node without a successor, once it is not [needed](is_needed). Before
+/// level 8, the log cannot say which tasks the drain has listed.
 pub(crate) fn may_end_last(state: &State, node: &Node, task: &Task) -> bool {
+    (task.ends_with_drain || state.level < Level::RECORDS_DRAINS) && may_wait(state, node, task)
+}
+
+/// Whether this is a tied task whose end may wait for others.
+fn may_wait(state: &State, node: &Node, task: &Task) -> bool {
     state.level >= Level::FOLLOWS_COMPOSE && is_lasting_replica(state, task) && tie(state, node, task).is_some()
 }
 

@@ -93,6 +93,7 @@ impl From<FirstState> for State {
                 may_waive_lease: false,
                 failed_sidecars: Default::default(),
                 records_sidecars: false,
+                ends_with_drain: false,
                 lease_term: Default::default(),
                 may_recover: false,
                 never_pulls: false,

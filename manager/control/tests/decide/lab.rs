@@ -103,7 +103,7 @@ impl Lab {
     pub fn drain(&mut self, node: u64, force: bool) {
         self.update_node(node, Some(Availability::Drain), Labels::new(), vec![]);
         let node = &self.state.nodes[&NodeId(node)];
-        for command in drain::commands(node, &drain::stopped(&self.state, node, force)) {
+        for command in drain::commands(&self.state, node, &drain::stopped(&self.state, node, force)) {
             self.propose(command).unwrap();
         }
     }

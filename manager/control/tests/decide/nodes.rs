@@ -163,6 +163,46 @@ fn a_drain_stops_a_database_only_after_the_tasks_beside_it_have_moved() {
     }
 }
 
+#[test]
+fn a_drain_ends_no_task_that_a_later_change_ties_to_its_host() {
+    let mut lab = Lab::new(2);
+    [1, 2].into_iter().for_each(|node| lab.label(node, "disk", "ssd"));
+    lab.availability(2, Availability::Pause);
+    let web = lab.create("web", 3, |spec| spec.placement.constraints = vec!["node.labels.disk==ssd".parse().unwrap()]);
+    lab.settle_in_time();
+    lab.drain(1, false);
+    lab.settle_in_time();
+    lab.unlabel(2, "disk");
+    lab.settle_in_time();
+    assert_eq!(lab.running(web).len(), 3);
+    assert!(lab.reasons(web)[0].starts_with("stays although host-1 is drained: no node fits"));
+    // The command lists them when it is repeated.
+    lab.drain(1, false);
+    lab.settle_in_time();
+    assert_eq!(lab.running(web).len(), 0);
+}
+
+#[test]
+fn the_list_of_a_drain_does_not_count_for_the_next_one() {
+    let mut lab = Lab::new(2);
+    let back = lab.network("back", "10.0.1.0/24");
+    lab.label(1, "disk", "ssd");
+    lab.availability(2, Availability::Pause);
+    let db = lab.create("db", 1, |spec| {
+        (spec.networks, spec.placement.constraints) = (vec![back.clone()], vec!["node.labels.disk==ssd".parse().unwrap()]);
+    });
+    let web = lab.create("web", 1, |spec| spec.networks = vec![back.clone()]);
+    lab.settle_in_time();
+    lab.drain(1, false);
+    lab.availability(1, Availability::Active);
+    lab.label(2, "disk", "ssd");
+    lab.drain(1, false);
+    lab.unlabel(2, "disk");
+    lab.availability(2, Availability::Active);
+    lab.settle_in_time();
+    assert_eq!([db, web].map(|it| lab.where_live(it)[0].1), [1, 2]);
+}
+
 /// How many tasks each node has.
 fn counts(lab: &Lab, service: ServiceId) -> Vec<usize> {
     let live = lab.where_live(service);

@@ -271,6 +271,7 @@ fn check_decision(lab: &Lab) {
                 | TaskChange::Rebalanced { .. }
                 | TaskChange::Pend { .. }
                 | TaskChange::Shutdown { .. }
+                | TaskChange::EndWithDrain { .. }
                 | TaskChange::Orphan { .. }
                 | TaskChange::Forget { .. } => continue,
             };

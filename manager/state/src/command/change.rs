@@ -89,6 +89,9 @@ pub enum TaskChange {
     Pend { task: TaskId, why: String },
     /// Ends the task: it was replaced, scaled away or drained. A task without a node ends at once.
     Shutdown { task: TaskId, why: String },
+    /// A drain has told its user that it stops this task, and leaves that to the orchestrator. Skipped unless the task is live
+    /// and its node is drained.
+    EndWithDrain { task: TaskId },
     /// Gives up a task whose node is down, and frees its addresses. Skipped while it
     /// [may still write](crate::State::may_still_write).
     Orphan { task: TaskId },
@@ -121,6 +124,7 @@ impl TaskChange {
             | Self::WaiveLease { .. }
             | Self::OfferLease { .. }
             | Self::AcceptLease { .. } => Level::JUDGES_HOSTS,
+            Self::EndWithDrain { .. } => Level::RECORDS_DRAINS,
             Self::SetContact { .. } => Level::KNOWS_SILENCE,
             Self::Prepare { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
             Self::Claim { .. } | Self::EndMoveLease { .. } => Level::KEEPS_DATA,

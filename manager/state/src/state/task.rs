@@ -114,6 +114,9 @@ pub struct Task {
     /// See [`shoal_common::assignment::TaskAssignment::is_restart`]. Unset before level 8.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restart: bool,
+    /// Whether the present drain of its node has listed it among the tasks that it stops. Never before level 8.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_with_drain: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -152,6 +152,12 @@ impl State {
         if node.is_schedulable() {
             self.spread_again();
         }
+        if node.availability != Availability::Drain {
+            let listed = Vec::from_iter(self.tasks_of_node(id).filter(|task| task.ends_with_drain).map(|task| task.id));
+            for task in listed {
+                self.change_task(task, |task| task.ends_with_drain = false);
+            }
+        }
         self.nodes.insert(id, node);
         Ok(Reply::Done)
     }

@@ -73,6 +73,7 @@ impl State {
                     && self.change_task(*task, |t| t.status.message.clone_from(why))
             }
             TaskChange::Shutdown { task, why } => self.shut_down(entry, *task, why),
+            TaskChange::EndWithDrain { task } => self.end_with_drain(*task),
             TaskChange::Orphan { task } => self.orphan_task(entry, *task),
             TaskChange::GiveUp { task, state } => self.give_up_overdue(entry, *task, *state),
             TaskChange::EndUnhealthy { task } => self.end_unhealthy(entry, *task),
@@ -203,6 +204,7 @@ impl State {
             may_waive_lease: false,
             failed_sidecars: Default::default(),
             records_sidecars: self.level >= Level::WATCHES_SIDECARS && !spec.sidecars.is_empty(),
+            ends_with_drain: false,
             lease_term: Default::default(),
             may_recover: false,
             never_pulls: self.never_pulls(service),
@@ -310,6 +312,13 @@ impl State {
                 task.status.since = entry.at;
             }
         })
+    }
+
+    fn end_with_drain(&mut self, id: TaskId) -> bool {
+        let task = self.tasks.get(&id).filter(|task| task.is_live() && !task.ends_with_drain);
+        let node = task.and_then(|task| self.nodes.get(&task.node?));
+        node.is_some_and(|node| node.availability == Availability::Drain)
+            && self.change_task(id, |task| task.ends_with_drain = true)
     }
 
     pub(in crate::apply) fn orphan_task(&mut self, entry: Entry, id: TaskId) -> bool {
