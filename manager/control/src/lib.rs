@@ -32,6 +32,7 @@ pub mod one_off;
 mod orchestrator;
 mod reaper;
 pub mod release;
+mod restart;
 mod scheduler;
 mod slot_data;
 mod slot_state;

@@ -16,11 +16,12 @@ use shoal_common::{
 };
 use shoal_state::{Service, State};
 
-use super::{goal::Goal, restart::has_completed};
+use super::goal::Goal;
 use crate::{
     draft::{Draft, due},
     history::SlotHistory,
     release::time_to_prove,
+    restart::has_completed,
     slot_data::is_tied,
 };
 

@@ -9,11 +9,13 @@ use std::time::Duration;
 use shoal_common::{Timestamp, setting::REPLACE_UNHEALTHY};
 use shoal_state::{Service, TaskChange};
 
-use super::{
-    budget::is_spare,
+use super::budget::is_spare;
+use crate::{
+    board::TaskView,
+    draft::Draft,
+    history::SlotHistory,
     restart::{has_completed, may_be_repeated},
 };
-use crate::{board::TaskView, draft::Draft, history::SlotHistory};
 
 /// How long a slot that does not come back holds up the next restart. It may have a fault of its own.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -3,8 +3,13 @@
 use shoal_common::{Level, Timestamp, service::Mode, task::Slot};
 use shoal_state::{Service, State, TaskChange};
 
-use super::restart::{CRASHES_FREE, Replace, when_to_replace};
-use crate::{board::TaskView, draft::Draft, history::SlotHistory, scheduler::filter};
+use crate::{
+    board::TaskView,
+    draft::Draft,
+    history::SlotHistory,
+    restart::{CRASHES_FREE, Replace, when_to_replace},
+    scheduler::filter,
+};
 
 /// How many more tasks the service may have now. Only a job has a limit.
 pub(super) fn free_concurrency(service: &Service, tasks: &[TaskView<'_>]) -> usize {

@@ -16,7 +16,6 @@ pub(crate) mod preparation;
 mod rebalance;
 mod replace;
 mod replicated;
-mod restart;
 mod sidecar;
 pub(crate) mod silence;
 mod update;

@@ -24,7 +24,6 @@ use super::{
     budget::Budget,
     goal::{Cause, Goal},
     hosts::Hosts,
-    restart::{self, Replace},
     silence,
 };
 use crate::{
@@ -32,6 +31,7 @@ use crate::{
     draft::Draft,
     history::SlotHistory,
     release::time_to_prove,
+    restart::{self, Replace},
     scheduler::Wish,
     slot_data,
 };

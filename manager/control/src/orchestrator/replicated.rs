@@ -27,13 +27,11 @@ use shoal_common::{
 };
 use shoal_state::{Service, State};
 
-use super::{
-    Slots,
-    restart::{self, Replace},
-};
+use super::Slots;
 use crate::{
     board::TaskView,
     history::SlotHistory,
+    restart::{self, Replace},
     scheduler::branch::{self, Path},
     slot_data::{is_claimed, is_tied},
 };

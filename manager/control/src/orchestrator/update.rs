@@ -13,12 +13,12 @@ use shoal_common::{
 };
 use shoal_state::{Service, State, TaskChange, UpdateStatus};
 
-use super::{replace::Standing, restart};
+use super::replace::Standing;
 use crate::{
     board::TaskView,
     draft::Draft,
     history::{SlotHistory, is_attempt},
-    slot_data,
+    restart, slot_data,
 };
 
 /// How many tasks of the new version may fail in one slot, if the policy tolerates failures. Then the slot returns to

@@ -16,9 +16,9 @@ use crate::{
     history::SlotHistory,
     orchestrator::{
         goal::{Cause, Goal},
-        restart::{self, Replace},
         silence,
     },
+    restart::{self, Replace},
     scheduler::Wish,
     slot_data::starts_first,
 };

@@ -20,17 +20,17 @@ use crate::{
 const MAX_BACKOFF_WITHOUT_IMAGE: Duration = Duration::from_secs(60);
 /// The longest backoff for a task whose container cannot be started, for example because its host lacks a path that it
 /// mounts. Somebody has to fix that.
-pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(300);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// The longest backoff for a program that fails soon after its start. What it needs, such as its database, may come up
 /// at any time.
 const MAX_BACKOFF_AFTER_CRASH: Duration = Duration::from_secs(60);
 /// How many tasks in a row may fail before the backoff grows. Services often start before those that they use.
-pub(super) const CRASHES_FREE: u32 = 3;
+pub(crate) const CRASHES_FREE: u32 = 3;
 /// The first backoff of a service without a restart delay. It doubles from there.
 const SHORTEST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Replace {
+pub(crate) enum Replace {
     Now,
     /// Replace it at the end of the restart delay.
     At(Timestamp),
@@ -39,7 +39,7 @@ pub(super) enum Replace {
 }
 
 /// Decides for a slot without a live task, whose next task has this version.
-pub(super) fn when_to_replace(
+pub(crate) fn when_to_replace(
     service: &Service,
     version: LogIndex,
     history: &SlotHistory<'_, '_>,
@@ -49,18 +49,18 @@ pub(super) fn when_to_replace(
 }
 
 /// Whether the slot's program has finished its work, so that the slot needs no task.
-pub(super) fn has_completed(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
+pub(crate) fn has_completed(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
     history.current().is_none() && is_complete(service, &history.last())
 }
 
 /// Whether the task has ended with exit code 0, and the policy counts that as complete.
-pub(super) fn is_complete(service: &Service, view: &TaskView<'_>) -> bool {
+pub(crate) fn is_complete(service: &Service, view: &TaskView<'_>) -> bool {
     let condition = service.spec.restart.condition;
     view.ended_by_itself() && view.task.status.state == TaskState::Complete && condition != RestartCondition::Any
 }
 
 /// Whether the policy would give the slot another task if this one failed.
-pub(super) fn may_be_repeated(service: &Service, view: TaskView<'_>, history: &SlotHistory<'_, '_>) -> bool {
+pub(crate) fn may_be_repeated(service: &Service, view: TaskView<'_>, history: &SlotHistory<'_, '_>) -> bool {
     let policy = &service.spec.restart;
     policy.condition != RestartCondition::None && !exhausted(view, policy, history)
 }
@@ -68,7 +68,7 @@ pub(super) fn may_be_repeated(service: &Service, view: TaskView<'_>, history: &S
 /// Decides what follows the end of one task. A task that the managers ended, that was lost with its node or that had
 /// another version is replaced at once. So is one that failed before the present update began. For any other, the
 /// service's policy decides.
-pub(super) fn after(
+pub(crate) fn after(
     ended: TaskView<'_>,
     service: &Service,
     version: LogIndex,
