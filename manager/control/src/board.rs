@@ -8,10 +8,10 @@ use shoal_common::{
     port::{PublishMode, PublishedPort},
     preparation::PreparationStatus,
     service::{
-        Amount, RestartCondition, ServiceSpec,
+        Amount, ServiceSpec,
         generic::{Given, Need},
     },
-    task::{DesiredState, Slot, TaskState},
+    task::{DesiredState, TaskState},
 };
 use shoal_state::{Node, Service, State, Table, Task};
 
@@ -235,21 +235,14 @@ impl<'a> Board<'a> {
         excess(node.description.capacity, used.reserved)
     }
 
-    /// The reservations of the slots that have their data on the node, and are between two tasks. There are none for a slot
-    /// that is one of them, because they would otherwise wait for each other.
-    pub(crate) fn kept(&self, node: NodeId, own: (ServiceId, Slot)) -> Amount {
-        let state = self.state;
-        let claimed = state.claims_on(node).filter_map(|(claim, _)| {
-            let service = state.services.named(claim.of.service.as_str()).filter(|it| claim.counts_for(&it.spec))?;
-            (service.spec.resources.reservations != Amount::default()).then_some(((service.id, claim.of.slot), service))
-        });
-        let mut resting = BTreeMap::from_iter(claimed);
-        resting.retain(|slot, service| {
-            starts_again(service, slot.1, node, state) && !state.preparations.contains_key(slot)
-        });
-        let others = resting.values().filter(|_| !resting.contains_key(&own));
-        let loads = others.map(|service| Load { live: 0, reserved: service.spec.resources.reservations });
-        loads.fold(Load::default(), Load::plus).reserved
+    /// A board that knows only this node, on which a task of each of these specs has its place too.
+    pub(crate) fn with_more<'s>(&self, node: NodeId, specs: impl Iterator<Item = &'s ServiceSpec>) -> Self {
+        let promises = BTreeMap::from_iter(self.promises.get(&node).map(|promises| (node, promises.clone())));
+        let (state, loads, added) = (self.state, self.loads.clone(), self.added.clone());
+        let (placed, are_most_silent) = Default::default();
+        let mut board = Self { state, loads, added, promises, placed, are_most_silent, capacity_changed: false };
+        specs.for_each(|spec| board.promise(node, spec, None));
+        board
     }
 
     pub(crate) fn has_port(&self, node: NodeId, port: &PublishedPort, old: Option<Replaced<'_>>) -> bool {
@@ -310,21 +303,13 @@ impl<'a> Board<'a> {
     }
 }
 
-/// Whether the slot's last task on the node has ended by itself, and the slot needs another.
-fn starts_again(service: &Service, slot: Slot, node: NodeId, state: &State) -> bool {
-    let last = state.tasks_of_node(node).filter(|task| (task.service, task.slot) == (service.id, slot)).last();
-    last.filter(|task| TaskView::of(state, task).ended_by_itself()).is_some_and(|task| {
-        match service.spec.restart.condition {
-            _ if service.spec.job.is_some() => false,
-            RestartCondition::Any => true,
-            RestartCondition::OnFailure => task.status.state != TaskState::Complete,
-            RestartCondition::None => false,
-        }
-    })
+/// Whether a task takes anything from its node that others may lack.
+pub(crate) fn reserves(spec: &ServiceSpec) -> bool {
+    spec.resources.reservations != Amount::default() || !spec.generic.is_empty() || ports(spec).next().is_some()
 }
 
 /// By how much `amount` exceeds `other`.
-pub(crate) fn excess(amount: Amount, other: Amount) -> Amount {
+fn excess(amount: Amount, other: Amount) -> Amount {
     Amount {
         nano_cpus: amount.nano_cpus.saturating_sub(other.nano_cpus),
         memory_bytes: amount.memory_bytes.saturating_sub(other.memory_bytes),

@@ -17,7 +17,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{
-    Command, Service, State, Task, TaskChange,
+    Command, State, Task, TaskChange,
     table::{key, sides},
 };
 
@@ -28,6 +28,7 @@ use crate::{
     drain,
     orchestrator::{self, Interest},
     reaper,
+    scheduler::resting::may_rest,
 };
 
 /// The services to examine, and the loads of the nodes.
@@ -171,9 +172,9 @@ impl Survey {
                 load.map(|(node, load)| (node, load.reserved)).filter(|(_, reserved)| *reserved != Amount::default())
             };
             capacity_changed |= reserved(was) != reserved(is) || things(old) != things(new);
-            // An ended task may have kept its reservation for its slot.
-            let reserves = |task: &Arc<Task>| task.spec.resources.reservations != Amount::default();
-            capacity_changed |= new.is_none() && !before.claims.is_empty() && old.is_some_and(reserves);
+            // The tasks of a slot decide whether it keeps its place on a host.
+            let service = || old.or(new).and_then(|task| state.services.get(&task.service));
+            capacity_changed = capacity_changed || (!is_start(old, new) && service().is_some_and(may_rest));
             // A service that was created again waits for the tasks of the removed one.
             capacity_changed |= old.is_some_and(|task| !state.services.contains_key(&task.service));
         }
@@ -188,8 +189,7 @@ impl Survey {
                 self.dirty.insert(service.id);
                 put(&mut self.awaiting, service.id, new.is_some_and(|service| !service.awaits.is_empty()));
             }
-            let reserves = |service: &Service| service.spec.resources.reservations != Amount::default();
-            capacity_changed |= !before.claims.is_empty() && old.into_iter().chain(new).any(reserves);
+            capacity_changed |= old.into_iter().chain(new).any(may_rest);
             if let (Some(removed), None) = (old, new) {
                 self.waiting.remove(&removed.id);
                 self.dirty.extend(&removed.replaces);

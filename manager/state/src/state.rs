@@ -417,6 +417,11 @@ impl State {
         self.slots.len()
     }
 
+    /// The live task of a slot. If there are two, the older one.
+    pub fn task_of_slot(&self, service: ServiceId, slot: Slot) -> Option<&Task> {
+        self.tasks.get(self.slots.get(&(service, slot))?).map(Arc::as_ref)
+    }
+
     pub fn tasks_of_service(&self, service: ServiceId) -> impl Iterator<Item = &Task> {
         self.tasks_by_service
             .range((service, TaskId(0))..=(service, TaskId(u64::MAX)))

@@ -38,7 +38,7 @@ pub(crate) enum Refusal {
     Unchecked,
     Memory,
     Cpu,
-    /// What is left belongs to slots that have their data there, and are between two tasks.
+    /// What is left belongs to slots that are [between two tasks](super::resting).
     Kept,
     /// The first of the needed host ports that is in use.
     Port(u16, Protocol),

@@ -4,6 +4,7 @@ pub(crate) mod branch;
 mod choice;
 pub(crate) mod data;
 pub(crate) mod filter;
+pub(crate) mod resting;
 pub(crate) mod sentence;
 mod shares;
 mod sharing;

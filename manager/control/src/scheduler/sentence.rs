@@ -101,7 +101,7 @@ pub(crate) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> Strin
             cores(tally.most_left.nano_cpus)
         ),
         Refusal::Kept => {
-            format!("{} the rest for a restarting task that has its data there", if one { "keeps" } else { "keep" })
+            format!("{} the rest for a restarting task", if one { "keeps" } else { "keep" })
         }
         Refusal::Port(port, protocol) => format!("{have} port {port}/{protocol} in use"),
         Refusal::Generic(index) => {

@@ -3,11 +3,11 @@
 //! nowhere else. After a failure, a slot returns to where it has served, and then tries the nodes where it has not failed.
 //!
 //! The nodes that fit are in heaps ([`branch`]), so each placed task costs one pop and one push. Nodes only get fuller while a
-//! service is being placed, so a node that refuses once is out until the next call.
+//! service is being placed, so a node that refuses once is out until the next call, except for the slots that it keeps a place for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_common::{NodeId, node::Availability, service::Amount, task::Slot};
+use shoal_common::{NodeId, node::Availability, task::Slot};
 use shoal_state::{Node, Service, TriedHosts};
 
 use super::{
@@ -15,9 +15,10 @@ use super::{
     choice::Choice,
     data::Data,
     filter::{self, Refusal},
+    resting::Resting,
     sentence::Refusals,
 };
-use crate::board::{Board, Replaced, excess};
+use crate::board::{Board, Replaced, reserves};
 
 /// Where the tasks of a service are. Each node comes once for each task.
 #[derive(Debug, Default)]
@@ -60,6 +61,9 @@ pub(crate) struct Spread<'s> {
     present: BTreeMap<NodeId, u32>,
     data: Data<'s>,
     refusals: Refusals,
+    resting: Resting,
+    /// The resting slots of this service whose nodes have refused another task for their sake.
+    awaited: BTreeMap<Slot, Choice>,
 }
 
 impl<'s> Spread<'s> {
@@ -67,8 +71,8 @@ impl<'s> Spread<'s> {
         let of_service = count(occupancy.lasting.iter().copied().chain(data.resting()));
         let (present, unstarted) =
             (count(occupancy.present.iter().copied()), count(occupancy.unstarted.iter().copied()));
-        let (choices, last_resort, refusals) = Default::default();
-        let mut spread = Self { service, choices, last_resort, present, data, refusals };
+        let (choices, last_resort, refusals, resting, awaited) = Default::default();
+        let mut spread = Self { service, choices, last_resort, present, data, refusals, resting, awaited };
         let nodes = board.state.nodes.len().max(1) as u64;
         for (i, node) in board.state.nodes.values().enumerate() {
             match filter::standing(board.state, node, &service.spec.placement) {
@@ -90,6 +94,9 @@ impl<'s> Spread<'s> {
 
     /// Chooses the node for one more task and counts the task there, or says why no node fits.
     pub(crate) fn place(&mut self, board: &mut Board<'_>, wish: Wish<'_>) -> Result<NodeId, String> {
+        if let Some(choice) = self.awaited.remove(&wish.slot).filter(|it| self.choice(it.node).is_none()) {
+            self.push(&board.state.nodes[&choice.node], 0, choice);
+        }
         let takes_tasks = |node: &&Node| filter::standing(board.state, node, &self.service.spec.placement).is_ok();
         let own = wish.old.and_then(|old| board.state.nodes.get(&old.task.node?)).filter(takes_tasks);
         own.into_iter().for_each(|own| self.recount(own, -1));
@@ -125,7 +132,7 @@ impl<'s> Spread<'s> {
         fits
     }
 
-    fn check(&self, board: &Board<'_>, node: &Node, wish: Wish<'_>) -> Result<(), Refusal> {
+    fn check(&mut self, board: &Board<'_>, node: &Node, wish: Wish<'_>) -> Result<(), Refusal> {
         let present = self.present.get(&node.id).copied().unwrap_or(0) + board.placed(self.service.id, node.id);
         let freed = u32::from(wish.old.and_then(|old| old.freed_on(node.id)).is_some());
         match self.service.spec.placement.max_replicas_per_node {
@@ -133,13 +140,20 @@ impl<'s> Spread<'s> {
             _ => filter::check_capacity(board, node, &self.service.spec, wish.old)?,
         }
         self.data.check_shares(wish.slot, node.id)?;
-        let needs = self.service.spec.resources.reservations;
-        let free = || excess(board.left(node, wish.old), board.kept(node.id, (self.service.id, wish.slot)));
-        if needs == Amount::default() || excess(needs, free()) == Amount::default() {
-            Ok(())
-        } else {
-            Err(Refusal::Kept)
+        if reserves(&self.service.spec) { self.check_resting(board, node, wish) } else { Ok(()) }
+    }
+
+    /// Checks that the task fits beside the slots that rest on the node. They do not count against each other, because each
+    /// would otherwise wait for the other.
+    fn check_resting(&mut self, board: &Board<'_>, node: &Node, wish: Wish<'_>) -> Result<(), Refusal> {
+        let resting = self.resting.on(node.id, board.state);
+        if resting.is_empty() || resting.contains_key(&(self.service.id, wish.slot)) {
+            return Ok(());
         }
+        let specs = resting.iter().filter_map(|((service, _), version)| {
+            board.state.services.get(service).map(|service| service.spec_at(*version).unwrap_or(&service.spec))
+        });
+        filter::check_capacity(&board.with_more(node.id, specs), node, &self.service.spec, wish.old).or(Err(Refusal::Kept))
     }
 
     /// The node for a slot whose last task has failed, because its host may have been the cause.
@@ -178,7 +192,7 @@ impl<'s> Spread<'s> {
     }
 
     /// Whether a new version may stay on the old task's node, which has the layers of the old image.
-    fn is_as_good_as_any(&self, board: &Board<'_>, own: &Node, wish: Wish<'_>) -> bool {
+    fn is_as_good_as_any(&mut self, board: &Board<'_>, own: &Node, wish: Wish<'_>) -> bool {
         let rank = |choice: Choice| (choice.unstarted, choice.of_service);
         let Some((choice, best)) = self.choices.get(own.id).zip(self.choices.first()) else { return false };
         wish.old.is_some_and(|old| old.task.spec.container.image != self.service.spec.container.image)
@@ -219,7 +233,13 @@ impl<'s> Spread<'s> {
                     self.push(node, 1, choice.with_more(1));
                     found = Some(node.id);
                 }
-                Err(refusal) => self.refusals.note(refusal, board.left(node, wish.old)),
+                Err(refusal) => {
+                    if refusal == Refusal::Kept {
+                        let own = self.resting.on(node.id, board.state).keys().filter(|(of, _)| *of == self.service.id);
+                        self.awaited.extend(own.map(|(_, slot)| (*slot, choice)));
+                    }
+                    self.refusals.note(refusal, board.left(node, wish.old));
+                }
             }
         }
         avoided.into_iter().for_each(|(node, choice)| self.push(node, 0, choice));

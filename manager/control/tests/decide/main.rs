@@ -25,6 +25,7 @@ mod projects;
 mod properties;
 mod release;
 mod replicated;
+mod reservations;
 mod restart;
 mod scheduler;
 mod seeded;

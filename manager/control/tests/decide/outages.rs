@@ -14,10 +14,7 @@ use shoal_common::{
 use shoal_control::{Consequences, deadlines::Deadlines, may_run_again};
 use shoal_state::{Command, Task, assignment};
 
-use crate::{
-    data::mount,
-    lab::{Lab, mib},
-};
+use crate::{data::mount, lab::Lab};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -188,24 +185,6 @@ fn a_global_service_leaves_its_host_only_for_a_version_that_works_on_the_new_one
     let before = lab.state.clone();
     lab.update(edge, |spec| at("mistyped", "new", spec));
     assert!(Consequences::of(&before, &lab.state).warnings.concat().contains("runs nowhere"));
-}
-
-#[test]
-fn a_slot_with_data_keeps_its_reservation_between_its_tasks() {
-    let mut lab = Lab::new(1);
-    let db = lab
-        .create("db", 1, |spec| (spec.container.mounts, spec.resources.reservations) = (vec![mount("data")], mib(600)));
-    live(&mut lab, 1, |_| false);
-    let other = lab.create("other", 1, |spec| spec.resources.reservations = mib(600));
-    lab.report(lab.in_slot(db, 1).id, TaskState::Failed);
-    live(&mut lab, 1, |_| false);
-    assert!(lab.in_slot(other, 1).status.message.contains("keeps the rest for a restarting task"));
-    live(&mut lab, 10, |_| false);
-    assert_eq!((serving(&lab, db).len(), serving(&lab, other).len()), (1, 0));
-    lab.report(lab.in_slot(db, 1).id, TaskState::Failed);
-    lab.scale(db, 0);
-    live(&mut lab, 1, |_| false);
-    assert_eq!(serving(&lab, other).len(), 1);
 }
 
 #[test]
