@@ -64,7 +64,13 @@ pub(crate) async fn follow(
     shutdown: CancellationToken,
 ) {
     let mut network_read = Instant::now();
-    while shutdown.run_until_cancelled(shoal_rt::clock::tick(CONDITIONS_EVERY)).await.is_some() {
+    loop {
+        let has_condition = known.borrow().conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            () = shoal_rt::clock::tick(CONDITIONS_EVERY) => {}
+            () = host.shutdown().begun(), if !has_condition => {}
+        }
         let mut now = known.borrow().clone();
         if network_read.elapsed() >= NETWORK_EVERY {
             network_read = Instant::now();

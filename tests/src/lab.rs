@@ -207,6 +207,13 @@ impl Lab {
         self.process(host, "daemon")
     }
 
+    /// The command with which systemd would shut the host down. Its daemon must run now, but need not when the command does.
+    pub fn shutdown_command(&self, host: &str) -> anyhow::Result<Vec<String>> {
+        let daemon = fs::read_to_string(format!("/proc/{}/cmdline", self.daemon(host)?))?;
+        let words = ["shoal"].into_iter().chain(daemon.split_terminator('\0').skip(1)).chain(["--shutdown"]);
+        Ok(words.map(str::to_owned).collect())
+    }
+
     /// The pid of the host's init, which holds its namespaces.
     pub fn init(&self, host: &str) -> anyhow::Result<u32> {
         self.process(host, "init")

@@ -42,7 +42,7 @@ use crate::{
     network_check::Checks,
     proxy,
     resolver::Client,
-    shutdown,
+    shutdown::{self, Shutdown},
     snapshot_contents::SnapshotContents,
     store::{self, AssignmentStore},
 };
@@ -144,7 +144,7 @@ struct Inner {
     health_report: watch::Sender<HealthReport>,
     history: watch::Sender<crate::history::History>,
     repairs: AtomicU64,
-    shuts_down: AtomicBool,
+    shutdown: Shutdown,
     /// Whether secrets or certificates are lacking, which even a manager without a quorum can send.
     lacks_secrets: AtomicBool,
     /// Guests that their runtimes have released, and that are still assigned.
@@ -231,7 +231,7 @@ impl Host {
             health_report: watch::Sender::default(),
             history: watch::Sender::default(),
             repairs: AtomicU64::new(0),
-            shuts_down: AtomicBool::new(false),
+            shutdown: Shutdown::default(),
             lacks_secrets: AtomicBool::new(false),
             released: watch::Sender::default(),
             answered: watch::Sender::default(),
@@ -429,19 +429,27 @@ impl Host {
 
     /// Stops all containers, because the host will be switched off. From now on, this process starts none.
     pub async fn shut_down(&self) -> Result<(), Error> {
-        self.0.shuts_down.store(true, Ordering::SeqCst);
+        self.0.shutdown.begin();
         // Release the floating addresses first, so that the standbys take over while the containers stop.
         if let Err(why) = floating::release(&self.0.run_dir, &self.0.kernel).await {
             tracing::warn!("{why}");
         }
-        let present = self.assignment();
-        let assignment = if present.node.is_some() { present } else { self.0.store.last().unwrap_or_default().into() };
-        let failures = shutdown::stop_all(&self.0.runtime, &assignment).await;
+        let stop = async {
+            let present = self.assignment();
+            let assignment =
+                if present.node.is_some() { present } else { self.0.store.last().unwrap_or_default().into() };
+            shutdown::stop_all(&self.0.runtime, &assignment).await
+        };
+        let failures = self.0.shutdown.around(self.assignments(), stop).await;
         if failures.is_empty() { Ok(()) } else { Err(Error::NotStopped(failures)) }
     }
 
     pub fn shuts_down(&self) -> bool {
-        self.0.shuts_down.load(Ordering::SeqCst)
+        self.0.shutdown.has_begun()
+    }
+
+    pub(crate) fn shutdown(&self) -> &Shutdown {
+        &self.0.shutdown
     }
 
     /// Clients that are attached to containers that have not started yet.

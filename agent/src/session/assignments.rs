@@ -5,6 +5,7 @@ use shoal_common::{
     assignment::{Assignment, AssignmentDelta, NodeAssignment},
     chain,
     container::Wanted,
+    finding::Code,
     node::NodeDescription,
     task::DesiredState,
 };
@@ -33,6 +34,7 @@ impl Session {
         let Surroundings { underlay, unplugged, routes, own, floating, mut conditions, unreached, unreached_only } =
             self.surroundings.borrow().clone();
         conditions.extend(stall.condition());
+        let announces_shutdown = conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
         let description = NodeDescription {
             underlay_mtu,
             keys,
@@ -57,6 +59,10 @@ impl Session {
             Ok(reply) => reply.into_inner(),
             Err(status) => return End::of(self.own(), "cannot request assignments", &status),
         };
+        // A manager logs the description before it opens the stream.
+        if announces_shutdown {
+            self.host.shutdown().note_announced();
+        }
         let mut joined = Joined::default();
         loop {
             arrivals.send_modify(|it| it.set_waiting(true));

@@ -74,6 +74,7 @@ impl Session {
                 }
             }
             sleep(REPORT_WINDOW).await;
+            self.host.shutdown().nothing_to_announce().await;
             let batch = self.reports.pending();
             // Read the volumes after the batch, so that they include those of every task in the batch.
             let new_volumes = volumes.unsent();

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
-use std::{fs, time::Duration};
+use std::{thread, time::Duration};
 
 const RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -23,23 +23,46 @@ fn says(lab: &Lab, line: &str, expected: &str) -> anyhow::Result<()> {
     })
 }
 
+/// The end of the replica makes w1 the emptiest host. Leaves w1 off.
+fn a_replica_leaves_while_its_host_shuts_down(lab: &Lab) -> anyhow::Result<()> {
+    said(lab, "node update --availability pause m1")?;
+    said(lab, "service create --name web --publish 8080:80 page serve")?;
+    said(lab, "node update --availability active m1")?;
+    said(lab, "service create --name ballast --constraint node.role==manager page idle")?;
+    lab.shoal("w1", "run -d --name slow --stop-timeout 40 page sleep 999".split(' '))?.success()?;
+    // The page is the host name of the container, which differs from task to task.
+    let page = || lab.at_switch(["curl", "-fsS", "-m", "1", "http://172.31.0.11:8080/"])?.success();
+    let first = eventually("the replica answers", RETURN_TIMEOUT, page)?;
+    let shutdown = lab.shutdown_command("w1")?;
+    thread::scope(|scope| {
+        // The power cut below ends this command.
+        scope.spawn(|| lab.exec("w1", shutdown));
+        let moved = eventually("a successor answers while w1 waits for its slow container", RETURN_TIMEOUT, || {
+            ensure!(page()? != first, "the first task still answers");
+            Ok(())
+        });
+        lab.lab(["power-off", "w1"])?.success().and(moved)
+    })?;
+    said(lab, "service rm web ballast").map(drop)
+}
+
 #[test]
 fn a_shutdown_stops_containers_in_order_and_they_come_back_after_the_boot() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let shell =
             |line: &str, script| lab.shoal("m1", line.split(' ').chain(["page", "sh", "-c", script]))?.success();
         lab.import("page")?;
+        a_replica_leaves_while_its_host_shuts_down(lab)?;
         said(lab, "network create -d overlay --attachable blue")?;
         shell("run -d --name db --network blue --restart on-failure --stop-signal INT", DATABASE)?;
         shell("run -d --name store --network blue --stop-timeout 4", STORE)?;
         shell("run -d --name quick --restart always", "trap 'exit 0' TERM; echo up; sleep 999 & wait")?;
-        let service = "service create --name work --restart-condition on-failure --restart-delay 0s";
+        let service = "service create --name work --constraint node.role==manager --restart-condition on-failure --restart-delay 0s";
         said(lab, &format!("{service} --update-monitor 0s page idle"))?;
         says(lab, "logs db", "open\n")?;
         says(lab, "logs quick", "up\n")?;
 
-        let daemon = fs::read_to_string(format!("/proc/{}/cmdline", lab.daemon("m1")?))?;
-        let shutdown = ["shoal"].into_iter().chain(daemon.split_terminator('\0').skip(1)).chain(["--shutdown"]);
+        let shutdown = lab.shutdown_command("m1")?;
         let reboot = || {
             lab.exec("m1", shutdown.clone())?.success()?;
             lab.lab(["power-off", "m1"])?.success()?;

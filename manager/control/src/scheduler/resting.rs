@@ -77,6 +77,7 @@ fn host_of(service: &Service, history: &SlotHistory<'_, '_>, state: &State) -> O
     let is_unplaced = state.task_of_slot(service.id, slot).is_some() && !is_claimed_on(task.node, service, slot, state);
     // A preparation has reserved a place already.
     let has_place = history.current().is_some() || state.preparations.contains_key(&(service.id, slot));
-    let restarts = || restart::when_to_replace(service, task.spec_version, history, task.status.since) != Replace::Never;
+    let restarts =
+        || restart::when_to_replace(service, task.spec_version, history, task.status.since) != Replace::Never;
     (last.ended_by_itself() && suits && !is_unplaced && !has_place && restarts()).then_some(node.id)
 }

@@ -153,7 +153,8 @@ impl<'s> Spread<'s> {
         let specs = resting.iter().filter_map(|((service, _), version)| {
             board.state.services.get(service).map(|service| service.spec_at(*version).unwrap_or(&service.spec))
         });
-        filter::check_capacity(&board.with_more(node.id, specs), node, &self.service.spec, wish.old).or(Err(Refusal::Kept))
+        filter::check_capacity(&board.with_more(node.id, specs), node, &self.service.spec, wish.old)
+            .or(Err(Refusal::Kept))
     }
 
     /// The node for a slot whose last task has failed, because its host may have been the cause.

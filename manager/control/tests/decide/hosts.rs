@@ -3,12 +3,14 @@
 use shoal_common::{
     NodeId,
     condition::{Condition, Effect},
+    finding::Code,
     service::{Mode, ServiceSpec},
+    task::TaskState,
 };
 use shoal_control::uneven;
 use shoal_state::assignment;
 
-use crate::lab::Lab;
+use crate::{data::mount, lab::Lab};
 
 fn only_for(platform: &str) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| spec.placement.platforms = vec![platform.parse().unwrap()]
@@ -65,6 +67,44 @@ fn a_node_with_a_condition_only_gets_what_fits_nowhere_else() {
     assert_eq!(uneven::steps(lab.service(web), &lab.state), []);
     lab.describe(2, |description| description.conditions.clear());
     assert_eq!(uneven::steps(lab.service(web), &lab.state)[0].to, NodeId(2));
+}
+
+fn announce_shutdown(lab: &mut Lab, node: u64) {
+    lab.describe(node, |description| {
+        description.conditions = vec![Condition::of(Code::ShuttingDown, "", Effect::Avoid)]
+    });
+}
+
+#[test]
+fn a_host_that_shuts_down_gets_only_the_successors_that_are_tied_to_it() {
+    let mut lab = Lab::new(1);
+    let services = [
+        lab.create("web", 1, |_| {}),
+        lab.create("db", 1, |spec| spec.container.mounts = vec![mount("rows")]),
+        lab.create("pinned", 1, |spec| spec.placement.constraints = vec!["node.hostname==host-1".parse().unwrap()]),
+    ];
+    lab.settle();
+    lab.add_node(2);
+    lab.ready();
+    lab.create("others", 5, |spec| spec.placement.constraints = vec!["node.hostname==host-2".parse().unwrap()]);
+    lab.settle();
+    announce_shutdown(&mut lab, 1);
+    services.iter().for_each(|it| lab.report(lab.in_slot(*it, 1).id, TaskState::Shutdown));
+    lab.lead_on();
+    assert_eq!(services.map(|it| nodes(&lab, it)[0] == 1), [false, true, true]);
+}
+
+#[test]
+fn a_successor_does_not_go_to_the_host_that_has_prepared_for_it_if_that_shuts_down() {
+    let mut lab = Lab::new(3);
+    let web = lab.create("web", 1, |_| {});
+    lab.settle_in_time();
+    lab.drain(nodes(&lab, web)[0], false);
+    lab.lead_on();
+    let prepared = lab.state.preparations.values().next().unwrap().node;
+    announce_shutdown(&mut lab, prepared.0);
+    lab.settle();
+    assert_ne!(lab.running(web)[0].node, Some(prepared));
 }
 
 #[test]

@@ -189,7 +189,8 @@ fn the_list_of_a_drain_does_not_count_for_the_next_one() {
     lab.label(1, "disk", "ssd");
     lab.availability(2, Availability::Pause);
     let db = lab.create("db", 1, |spec| {
-        (spec.networks, spec.placement.constraints) = (vec![back.clone()], vec!["node.labels.disk==ssd".parse().unwrap()]);
+        (spec.networks, spec.placement.constraints) =
+            (vec![back.clone()], vec!["node.labels.disk==ssd".parse().unwrap()]);
     });
     let web = lab.create("web", 1, |spec| spec.networks = vec![back.clone()]);
     lab.settle_in_time();

@@ -61,7 +61,11 @@ fn a_slot_keeps_its_place_until_its_restart() {
     for (name, needs, change) in cases {
         let (mut lab, services @ [first, rival]) = rivals(needs, change);
         crash(&mut lab, first);
-        assert_eq!(lab.in_slot(rival, 1).status.message, "no node fits: 1 node keeps the rest for a restarting task", "{name}");
+        assert_eq!(
+            lab.in_slot(rival, 1).status.message,
+            "no node fits: 1 node keeps the rest for a restarting task",
+            "{name}"
+        );
         lab.settle_in_time();
         assert_eq!(running(&lab, services), [1, 0], "{name}");
     }

@@ -102,9 +102,7 @@ impl<'l> Laptop<'l> {
         if !self.on(host, "/run/remote/reboots")?.exists() {
             return Ok(false);
         }
-        let daemon = fs::read_to_string(format!("/proc/{}/cmdline", self.lab.daemon(host)?))?;
-        let shutdown = ["shoal"].into_iter().chain(daemon.split_terminator('\0').skip(1)).chain(["--shutdown"]);
-        self.lab.exec(host, shutdown)?.success()?;
+        self.lab.exec(host, self.lab.shutdown_command(host)?)?.success()?;
         self.lab.lab(["power-off", host])?.success()?;
         self.lab.lab(["start", host])?.success()?;
         self.start_sshd(host).map(|()| true)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use shoal_common::{
     Level, LogIndex, NodeId,
+    finding::Code,
     node::Liveness,
     preparation::PreparationStatus,
     task::{Slot, TaskState},
@@ -172,6 +173,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let old = Replaced { task: self.state.tasks.get(&prepared.old)?, ends_first: false };
         let is_held = !matches!(prepared.status, PreparationStatus::Failed(_));
         let may_start = self.awaits.is_none() || goal.version != self.service.spec_version;
+        // A host that shuts down starts nothing, so the scheduler has to look for a better one.
+        let conditions = &self.state.nodes.get(&prepared.node)?.description.conditions;
+        let may_start = may_start && !conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
         (is_held && may_start && self.hosts.accepts(goal.version, prepared.node, old, false)).then(|| {
             let spec = &self.hosts.at(goal.version).spec;
             self.hosts.board.redeem(prepared.node, spec, prepared.old);
