@@ -113,7 +113,7 @@ impl<'a> Site<'a> {
     fn deploy(lab: &'a Lab, has_disks: bool) -> anyhow::Result<Self> {
         let hosts = HOSTS.into_iter().filter(|host| lab.hosts().any(|it| it == *host)).collect();
         let site = Self { lab, hosts, away: BTreeSet::new(), release: 0 };
-        site.workers().into_iter().filter(|_| has_disks).try_for_each(|host| site.give_disk(host))?;
+        site.workers().into_iter().filter(|_| has_disks).try_for_each(|host| give_disk(lab, host, lab.data(host)?))?;
         lab.import("page")?;
         site.everywhere("mkdir /run/host")?;
         let on_workers = if site.workers().is_empty() { "" } else { "--constraint node.role==worker" };
@@ -124,14 +124,6 @@ impl<'a> Site<'a> {
         site.manage(&format!("address create {FLOATING} {on_workers}"))?;
         site.await_answers()?;
         Ok(site)
-    }
-
-    /// Moves the host's data directory to a file system of its own.
-    fn give_disk(&self, host: Host) -> anyhow::Result<()> {
-        let data = self.lab.data(host)?.display();
-        self.lab.lab(["stop", host])?.success()?;
-        self.sh(host, &format!("mkfs.ext4 -q -m 0 -d {data} {data}.img 4G && mount -o loop {data}.img {data}"))?;
-        self.lab.lab(["start", host])?.success().map(drop)
     }
 
     /// Returns for how long clients have failed before the repair.
@@ -254,8 +246,7 @@ impl<'a> Site<'a> {
 
     fn drop_input(&mut self, host: Host, matched: &str) -> anyhow::Result<()> {
         self.away.insert(host);
-        let chain = format!("chain it {{ type filter hook prerouting priority -300; {matched} drop; }}");
-        self.sh(host, &format!("echo 'table inet fault {{ {chain}\n}}' | nft -f -")).map(drop)
+        drop_input(self.lab, host, matched)
     }
 
     fn power_off(&mut self, host: Host) -> anyhow::Result<()> {
@@ -285,11 +276,33 @@ impl<'a> Site<'a> {
     }
 
     fn sh(&self, host: &str, line: &str) -> anyhow::Result<String> {
-        self.lab.exec(host, ["sh", "-c", line])?.success()
+        sh(self.lab, host, line)
     }
 }
 
+pub(crate) fn sh(lab: &Lab, host: &str, line: &str) -> anyhow::Result<String> {
+    lab.exec(host, ["sh", "-c", line])?.success()
+}
+
+/// Moves a directory of the host's daemon to a file system of its own.
+pub(crate) fn give_disk(lab: &Lab, host: &str, dir: &Path) -> anyhow::Result<()> {
+    let (dir, image) = (dir.display(), format!("{}.img", lab.data(host)?.display()));
+    lab.lab(["stop", host])?.success()?;
+    sh(
+        lab,
+        host,
+        &format!("mkfs.ext4 -q -m 0 -d {dir} {image} 4G && mount -o loop {image} {dir} && rmdir {dir}/lost+found"),
+    )?;
+    lab.lab(["start", host])?.success().map(drop)
+}
+
+/// Drops the packets that arrive at the host and match this expression of nftables.
+pub(crate) fn drop_input(lab: &Lab, host: &str, matched: &str) -> anyhow::Result<()> {
+    let chain = format!("chain it {{ type filter hook prerouting priority -300; {matched} drop; }}");
+    sh(lab, host, &format!("echo 'table inet fault {{ {chain}\n}}' | nft -f -")).map(drop)
+}
+
 /// The command that lists the containers of a service on its own host. It needs no manager.
-fn own_tasks(service: &str) -> String {
+pub(crate) fn own_tasks(service: &str) -> String {
     format!("shoal ps -q --filter name={service} --filter status=running")
 }

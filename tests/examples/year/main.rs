@@ -5,12 +5,14 @@
 //! in [`outages`]. The seed fixes the operator's choices, but not the cluster's timing, so two runs may differ.
 //!
 //! `year PROGRAM --lasting SEED MANAGERS+WORKERS` leaves each fault in place until the clients are answered: see [`lasting`].
+//! `year PROGRAM --partial FAULT MANAGERS+WORKERS` causes one failure that is milder than a power cut: see [`partial`].
 #![allow(clippy::print_stdout, reason = "it prints its steps")]
 
 mod clients;
 mod lasting;
 mod operator;
 mod outages;
+mod partial;
 mod postgres;
 mod processes;
 mod services;
@@ -29,19 +31,26 @@ use clients::Clients;
 use operator::Operator;
 use services::{DATABASES, Service};
 
-const USAGE: &str = "usage: year PROGRAM IMAGES SEED STEPS, or year PROGRAM --lasting SEED MANAGERS+WORKERS";
+const USAGE: &str = "usage: year PROGRAM IMAGES SEED STEPS, year PROGRAM --lasting SEED MANAGERS+WORKERS, \
+    or year PROGRAM --partial FAULT MANAGERS+WORKERS";
 /// Steps between two checks of the databases that answer.
 const CHECK_EVERY: u32 = 10;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
+    if let [program, mode, fault, hosts] = &args[..]
+        && mode == "--partial"
+    {
+        let what = format!("{hosts} hosts, {fault}");
+        let seen = partial::run(Path::new(program), fault, shape(hosts)?).with_context(|| what.clone())?;
+        println!("ok  {what}: {seen}");
+        return Ok(());
+    }
     let [program, images, seed, steps] = &args[..] else { bail!(USAGE) };
     let seed: u64 = seed.parse().with_context(|| format!("SEED is a whole number, not {seed:?}"))?;
     if images == "--lasting" {
-        let (managers, workers) = steps.split_once('+').context(USAGE)?;
-        let failed =
-            lasting::run(Path::new(program), Shape { managers: managers.parse()?, workers: workers.parse()? }, seed)?;
+        let failed = lasting::run(Path::new(program), shape(steps)?, seed)?;
         ensure!(failed.is_empty(), "with seed {seed}, clients were not answered: {}", failed.join("; "));
         return Ok(());
     }
@@ -63,6 +72,11 @@ fn main() -> anyhow::Result<()> {
     println!("ok  seed {seed}, {steps} steps: no commit was lost, and no database had two servers");
     drop(clients);
     lab.down()
+}
+
+fn shape(text: &str) -> anyhow::Result<Shape> {
+    let (managers, workers) = text.split_once('+').context(USAGE)?;
+    Ok(Shape { managers: managers.parse()?, workers: workers.parse()? })
 }
 
 fn live(operator: &mut Operator<'_>, clients: &Clients, shared: &Path, steps: u32) -> anyhow::Result<()> {
