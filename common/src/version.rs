@@ -144,6 +144,7 @@ impl Level {
     pub const AVOIDS_SURROUNDINGS: Self = Self(8);
     pub const CHANGES_NETWORKS: Self = Self(8);
     pub const KEEPS_ADDRESSES: Self = Self(8);
+    pub const KNOWS_MOVES: Self = Self(8);
     pub const HAS_BARRIERS: Self = Self(8);
     pub const HAS_OUTGOING_IPV6: Self = Self(8);
     pub const NAMES_COPIES: Self = Self(8);

@@ -1,5 +1,5 @@
-//! Finds the nodes that another has replaced, as after a reinstallation. Silence never proves that, but an answer of the other
-//! node at their address does.
+//! Finds the nodes that another has replaced, as after a reinstallation. Silence never proves that, but an answer of a node
+//! that has joined at their address does.
 
 use shoal_common::{
     Level, NodeId,
@@ -28,7 +28,7 @@ pub(super) async fn run(manager: Manager) {
     }
 }
 
-/// Each node that is down, with one that is up at the same address and port. Managers come first.
+/// Each node that is down, with one that has joined in its place and is up. Managers come first.
 fn candidates(state: &State) -> Vec<(NodeId, NodeId, SocketAddr)> {
     let is_open = |node: &&Node| {
         node.liveness == Liveness::Down
@@ -43,7 +43,7 @@ fn candidates(state: &State) -> Vec<(NodeId, NodeId, SocketAddr)> {
     let up = state.nodes.values().filter(|node| node.liveness == Liveness::Ready);
     let up = BTreeMap::from_iter(up.map(|node| (node.description.control_addr, node)));
     let pair = |old: &Node| {
-        let new = up.get(&old.description.control_addr)?;
+        let new = up.get(&old.description.control_addr).filter(|new| new.has_joined_in_place_of(old))?;
         (old.machines.replaced_by.is_none() || new.role == Role::Manager).then_some((
             old.id,
             new.id,

@@ -21,6 +21,9 @@ pub struct Machines {
     pub was_witness: bool,
     /// The node that answers at this one's address, for as long as this one is down.
     pub replaced_by: Option<NodeId>,
+    /// The last id that was given out when the node last changed its address. Nodes with higher ids have joined since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) moved_after_id: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

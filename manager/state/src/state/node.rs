@@ -106,6 +106,13 @@ impl Node {
         self.machines.recognise(self.machine(), caller, now)
     }
 
+    /// Whether this node has joined at the address that `old` had then and still has. A node that has moved replaces no other.
+    pub fn has_joined_in_place_of(&self, old: &Node) -> bool {
+        self.description.control_addr == old.description.control_addr
+            && self.machines.moved_after_id.is_none()
+            && self.id.0 > old.machines.moved_after_id.unwrap_or(old.id.0)
+    }
+
     /// Whether the node has left, or another has its address. It counts in no majority.
     pub fn is_gone(&self) -> bool {
         self.left || self.machines.replaced_by.is_some()

@@ -14,6 +14,7 @@ mod host_access;
 mod lans;
 mod leases;
 mod level;
+mod machines;
 mod network_changes;
 mod outlive;
 mod pods;

@@ -75,8 +75,17 @@ impl State {
                 }
             }
         }
-        self.nodes.insert(id, node);
+        self.update_machine(node);
         Ok(Reply::Done)
+    }
+
+    /// Stores a node whose address may have changed.
+    pub(super) fn update_machine(&mut self, mut node: Node) {
+        let has_moved = |before: &Node| before.description.control_addr != node.description.control_addr;
+        if self.level >= Level::KNOWS_MOVES && self.nodes.get(&node.id).is_some_and(has_moved) {
+            node.machines.moved_after_id = Some(self.last_id);
+        }
+        self.nodes.insert(node.id, node);
     }
 }
 

@@ -110,8 +110,8 @@ impl State {
         {
             machines.note_boot(boots.into(), node.liveness == Liveness::Down, entry.at);
         }
-        self.nodes
-            .insert(id, Node { description: description.clone(), index, restarts, booted, machines, ..node.clone() });
+        let node = Node { description: description.clone(), index, restarts, booted, machines, ..node.clone() };
+        self.update_machine(node);
         if has_other_paths {
             self.judge_data_paths();
         }
