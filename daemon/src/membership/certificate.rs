@@ -19,7 +19,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 type Authority = CertificateAuthorityClient<Channel>;
 
 impl RoleController {
-    pub(super) async fn renew(&self) -> anyhow::Result<()> {
+    /// Unless the present certificate `is_old`, only one with another role replaces it.
+    pub(super) async fn renew(&self, is_old: bool) -> anyhow::Result<()> {
         let present = self.credentials.current();
         if !present.is_valid(clock::now())
             && let Some(renewed) = self.handle.manager().ok().and_then(|manager| bootstrap::renewed(&manager))
@@ -39,6 +40,12 @@ impl RoleController {
         anyhow::ensure!(
             renewed.is_valid(clock::now()),
             "the certificate from {node} is not valid by this host's clock"
+        );
+        // The assignment is out of date then. Each new certificate would end the session that brings a newer one.
+        anyhow::ensure!(
+            is_old || renewed.role != present.role,
+            "{node} says that this host is still a {}",
+            present.role
         );
         self.keep(renewed)
     }

@@ -9,11 +9,12 @@ use shoal_manager::{
     membership::{bootstrap, epoch, lock},
     snapshots::Storage,
 };
-use shoal_rt::{Backoff, Credentials, Identity, Tasks, apart, clock, durable};
-use std::time::Duration;
+use shoal_rt::{Backoff, Credentials, Tasks, apart, clock, durable};
+use std::{ops::Range, time::Duration};
 use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
+    time::Instant,
 };
 
 use super::joined::Joined;
@@ -22,6 +23,9 @@ use crate::config::Config;
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// How often to check the certificate's age. It changes at once when the clock is corrected.
 const AGE_CHECK: Duration = Duration::from_secs(5);
+/// The least time between two renewals of a valid certificate for its age. By a clock that is far ahead of the managers', each
+/// new certificate is old at once.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(3600);
 /// How long the leader's tasks may take to end before they are aborted.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -54,11 +58,11 @@ fn next(wanted: Option<Role>, certified: Role, has_log: bool, faulty: bool, old:
     }
 }
 
-/// True if half of the certificate's lifetime has passed, it is not valid yet, or another CA issues now.
-fn is_old(identity: &Identity, now: Timestamp) -> bool {
-    !identity.has_present_issuer()
-        || !identity.is_valid(now)
-        || now.0 > identity.issued.0 + identity.expires.0.saturating_sub(identity.issued.0) / 2
+/// True if the certificate is not valid now, or if half of its lifetime has passed. `since_renewal` is the steady time since this
+/// process has got it.
+fn is_old(validity: Range<Timestamp>, now: Timestamp, since_renewal: Option<Duration>) -> bool {
+    let half = validity.start + validity.end.since(validity.start) / 2;
+    !validity.contains(&now) || (now > half && since_renewal.is_none_or(|time| time >= RENEWAL_PAUSE))
 }
 
 /// Why this host must no longer use its Raft log: its state or its history differs from the other managers', or the cluster has continued
@@ -92,6 +96,7 @@ impl RoleController {
         let mut unlocks = self.handle.unlocks();
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
         let mut confirmed = LogIndex(0);
+        let mut renewed: Option<Instant> = None;
         loop {
             let assignment = assigned.borrow_and_update().as_ref().map(|n| (n.role, n.trust.clone()));
             let (wanted, trust) =
@@ -102,7 +107,9 @@ impl RoleController {
             let left = identity.role == Role::Worker && (faulty || self.config.raft_dir().exists());
             let has_log = leading.is_some() || left;
             let removed = self.agent.status().removed;
-            let step = match next(wanted, identity.role, has_log, faulty, is_old(&identity, clock::now()), removed) {
+            let old = !identity.has_present_issuer()
+                || is_old(identity.issued..identity.expires, clock::now(), renewed.map(|at| at.elapsed()));
+            let step = match next(wanted, identity.role, has_log, faulty, old, removed) {
                 _ if trust.step > identity.trust.step => Step::Trust,
                 Step::Rest if !removed && identity.trust.step > confirmed => Step::Confirm,
                 step => step,
@@ -124,7 +131,7 @@ impl RoleController {
                     }
                     self.become_worker().await
                 }
-                Step::Renew => self.renew().await,
+                Step::Renew => self.renew(old).await.map(|()| renewed = Some(Instant::now())),
                 Step::Trust => self.keep(identity.trusting(&trust)),
                 Step::Confirm => self.confirm(identity.trust.step).await.map(|()| confirmed = identity.trust.step),
             };
@@ -371,6 +378,22 @@ pub(crate) fn remove_dir(dir: &std::path::Path) -> anyhow::Result<()> {
 mod tests {
     use super::*;
     use Role::{Manager, Worker};
+
+    #[test]
+    fn a_clock_that_is_far_ahead_costs_one_renewal_an_hour() {
+        let day = |count: u64| Timestamp(count * 24 * 3_600_000);
+        for (today, since_renewal, expected) in [
+            (40, None, false),
+            (70, None, true),
+            (70, Some(Duration::ZERO), false),
+            (70, Some(RENEWAL_PAUSE), true),
+            // The clock has been set since the renewal.
+            (5, Some(Duration::ZERO), true),
+            (100, Some(Duration::ZERO), true),
+        ] {
+            assert_eq!(is_old(day(10)..day(100), day(today), since_renewal), expected, "{today} {since_renewal:?}");
+        }
+    }
 
     #[test]
     fn the_certificate_follows_the_assigned_role_and_the_manager_follows_the_certificate() {
