@@ -13,7 +13,7 @@ use shoal_proto::{
     Call, Who, lost_history,
     pb::{HeartbeatRequest, dispatcher_client::DispatcherClient},
 };
-use shoal_rt::{clock, connect::connect_at, introduction};
+use shoal_rt::{Credentials, clock, connect::connect_at, introduction, tasks};
 use shoal_state::{Command, MachineChange, Node, Recognition, State, Task};
 use std::{
     collections::BTreeMap,
@@ -23,6 +23,7 @@ use std::{
 };
 use tokio::{
     net::TcpStream,
+    sync::oneshot,
     time::{Instant, timeout},
 };
 use tonic::Status;
@@ -86,21 +87,31 @@ impl Machines {
         if self.unanswered().get(&node.id).is_some_and(|(of, at)| *of == caller && at.elapsed() < UNANSWERED_FOR) {
             return false;
         }
+        // A host gives up a call sooner than the question times out. The question goes on, so that its next call is admitted.
+        let (this, credentials, node) = (self.clone(), manager.credentials.clone(), node.clone());
+        let (state, (answer, answered)) = (manager.consensus.state().borrow().clone(), oneshot::channel());
+        tasks::detached("the question to a node's recorded address", async move {
+            let _ = answer.send(this.ask_recorded(&credentials, &state, &node, caller).await);
+        });
+        answered.await.unwrap_or(true)
+    }
+
+    async fn ask_recorded(&self, credentials: &Credentials, state: &State, node: &Node, caller: Machine) -> bool {
         let limit = if node.liveness == Liveness::Down { ANSWER_TIMEOUT_IF_DOWN } else { ANSWER_TIMEOUT };
         let address = node.description.control_addr;
-        let reply = identify::ask(&manager.credentials, (node.id, address), limit).await;
+        let reply = identify::ask(credentials, (node.id, address), limit).await;
         let is_alive = match reply {
             Ok(reply) => identify::machine(&reply).is_some_and(|other| other != caller),
-            Err(_) => node.id != manager.node && runs_without_daemon(manager, node, caller).await,
+            Err(_) => node.id != credentials.current().node && runs_without_daemon(state, node, caller).await,
         };
         if !is_alive {
             let mut unanswered = self.unanswered();
             unanswered.retain(|_, (_, at)| at.elapsed() < UNANSWERED_FOR);
             unanswered.insert(node.id, (caller, Instant::now()));
-        } else if manager.credentials.introduction().machine == Some(caller) {
+        } else if credentials.introduction().machine == Some(caller) {
             // This manager is the copy, and may have a log of its own. The original records the copy when it gets any call.
             let call = async {
-                let channel = connect_at(address, node.id, &manager.credentials).await.ok()?;
+                let channel = connect_at(address, node.id, credentials).await.ok()?;
                 DispatcherClient::new(channel).heartbeat(HeartbeatRequest::default()).await.ok()
             };
             drop(timeout(ANSWER_TIMEOUT, call).await);
@@ -116,10 +127,10 @@ impl Machines {
 /// Whether the node's daemon was stopped in another boot than the caller's, and a task with data runs on there. A refused connection
 /// proves little, because another machine may have the address by now. So it counts only if old data would be served otherwise,
 /// and not after a shutdown, which ends the tasks first.
-async fn runs_without_daemon(manager: &Manager, node: &Node, caller: Machine) -> bool {
+async fn runs_without_daemon(state: &State, node: &Node, caller: Machine) -> bool {
     let has_shut_down = node.description.conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
     let serves_data = |task: &Task| task.has_claimed && task.status.state == TaskState::Running;
-    let has_data = manager.consensus.state().borrow().tasks_of_node(node.id).any(serves_data);
+    let has_data = state.tasks_of_node(node.id).any(serves_data);
     if node.restarts.is_none() || has_shut_down || !has_data || node.description.boot_id == Some(caller.boot) {
         return false;
     }

@@ -21,6 +21,9 @@ const CHECK: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for managers that may be gone. It is longer, because the answer decides whether a manager is removed.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
+/// How long such a manager may take once it has accepted the connection. If the caller has moved, that manager first waits 3 s
+/// for an answer at the caller's old address.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// After this many failed calls in a row, another manager counts as unreached.
 const FAILURES: u32 = 3;
@@ -85,10 +88,8 @@ async fn ask_all(
     managers: BTreeMap<NodeId, SocketAddr>,
     request: GetEpochRequest,
 ) -> Survey {
-    let asked = managers.into_iter().map(|(node, addr)| async move {
-        let answer = timeout(LAST_CHANCE, ask(credentials, node, addr, request)).await;
-        (node, answer.ok().flatten())
-    });
+    let asked =
+        managers.into_iter().map(|(node, addr)| async move { (node, ask(credentials, node, addr, request).await) });
     let mut survey = Survey::default();
     for (node, answer) in join_all(asked).await {
         survey.answering.extend(answer.is_some().then_some(node));
@@ -108,8 +109,8 @@ async fn ask(
     addr: SocketAddr,
     request: GetEpochRequest,
 ) -> Option<Option<GetEpochReply>> {
-    let channel = connect_at(addr, node, credentials).await.ok()?;
-    match DispatcherClient::new(channel).get_epoch(request).await {
+    let channel = timeout(LAST_CHANCE, connect_at(addr, node, credentials)).await.ok()?.ok()?;
+    match timeout(ANSWER_TIMEOUT, DispatcherClient::new(channel).get_epoch(request)).await.ok()? {
         Ok(reply) => Some(Some(reply.into_inner())),
         // The host runs an older version, which has no epochs.
         Err(status) if status.code() == Code::Unimplemented => Some(Some(GetEpochReply::default())),
