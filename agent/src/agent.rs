@@ -317,6 +317,11 @@ impl Agent {
         self.managers.addresses()
     }
 
+    /// Makes this host call a manager at this address, in place of the one in its assignment.
+    pub fn learn_manager(&self, manager: NodeId, address: SocketAddr) {
+        self.host.announced().send_modify(|announced| _ = announced.insert(manager, address));
+    }
+
     /// The address that the last assignment has for this node as a manager. On a copy, that is the original's.
     pub fn assigned_address(&self) -> Option<SocketAddr> {
         self.node.borrow().as_ref().and_then(|node| node.managers.get(&node.id).copied())

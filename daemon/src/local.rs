@@ -160,10 +160,11 @@ impl LocalNode for Local {
         request: Request<pb::JoinClusterRequest>,
     ) -> Result<Response<pb::JoinClusterReply>, Status> {
         let r = request.into_inner();
-        let token: JoinToken = r.token.parse().map_err(|e: Invalid| Status::invalid_argument(e.to_string()))?;
+        let token = (!r.token.is_empty()).then(|| r.token.parse::<JoinToken>()).transpose();
+        let token = token.map_err(|e| Status::invalid_argument(e.to_string()))?;
         let wanted = availability(&r.availability)?;
         let cluster = Arc::clone(&self.cluster);
-        let joined = whole(async move { cluster.join(&token, &r.remote, &r.advertise_addr, wanted).await });
+        let joined = whole(async move { cluster.join(token.as_ref(), &r.remote, &r.advertise_addr, wanted).await });
         Ok(Response::new(joined.await?))
     }
 

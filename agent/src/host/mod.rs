@@ -151,7 +151,7 @@ struct Inner {
     released: watch::Sender<BTreeSet<GuestKey>>,
     /// The addresses for which another machine has answered, as the managers have last acknowledged them.
     answered: watch::Sender<LanAddresses>,
-    /// The addresses that managers have announced since this host last got a whole assignment or a change.
+    /// The addresses of managers that they have announced, or that a user has named. See `Managers::addresses`.
     announced: watch::Sender<BTreeMap<NodeId, SocketAddr>>,
     learned_keys: watch::Sender<LearnedKeys>,
     /// What this host knows about the backends on other hosts.

@@ -1,7 +1,7 @@
 //! The stream of assignments: what the host asks for, and how it takes and stores what arrives.
 
 use shoal_common::{
-    Generation,
+    Generation, NodeId,
     assignment::{Assignment, AssignmentDelta, NodeAssignment},
     chain,
     container::Wanted,
@@ -13,7 +13,7 @@ use shoal_proto::{
     parts::Joined,
     pb::{self, assignments_reply::Kind, dispatcher_client::DispatcherClient},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -25,6 +25,7 @@ impl Session {
     /// acknowledged.
     pub(super) async fn assignments(
         &self,
+        manager: (NodeId, SocketAddr),
         mut client: DispatcherClient<Channel>,
         owed: watch::Sender<Generation>,
         arrivals: &watch::Sender<Arrivals>,
@@ -87,6 +88,7 @@ impl Session {
                     return end;
                 }
             };
+            self.managers.forget_announced(manager);
             if acknowledge {
                 owed.send_replace(self.assignment.borrow().generation);
             }
@@ -131,7 +133,6 @@ impl Session {
         self.host.standing().set_copied_in(None);
         self.credentials.introduce(|it| (it.copied_in, it.position) = (None, next.position()));
         self.assignment.send_replace(next);
-        self.host.announced().send_modify(BTreeMap::clear);
         Ok(message.acknowledge)
     }
 

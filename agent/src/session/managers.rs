@@ -14,14 +14,25 @@ pub(crate) struct Managers {
 }
 
 impl Managers {
-    /// Only a session can correct the assignment after the managers or their addresses have changed. So what a manager has said itself
-    /// counts more.
+    /// Only a session can correct the assignment after the managers or their addresses have changed. So what a manager has said itself,
+    /// or a user with `shoal join`, counts more.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
         let assigned = self.host.assignment().node.as_ref().map(|node| node.managers.clone());
         let mut all = assigned.filter(|all| !all.is_empty()).unwrap_or_else(|| self.first.clone());
         all.extend(self.host.announced().borrow().clone());
         all.entry(self.own.0).and_modify(|known| *known = self.own.1);
         all
+    }
+
+    /// Resolves when another manager is announced at an address that is not among these.
+    pub(super) async fn announced_besides(&self, known: &[(NodeId, SocketAddr)]) {
+        let is_new = |(node, at): (&NodeId, &SocketAddr)| *node != self.own.0 && !known.contains(&(*node, *at));
+        drop(self.host.announced().subscribe().wait_for(|announced| announced.iter().any(is_new)).await);
+    }
+
+    /// Call this when an assignment has come from `sender`. Its address stays, because the log may not have it yet.
+    pub(super) fn forget_announced(&self, sender: (NodeId, SocketAddr)) {
+        self.host.announced().send_modify(|announced| announced.retain(|node, at| (*node, *at) == sender));
     }
 }
 

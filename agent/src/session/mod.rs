@@ -177,19 +177,24 @@ impl Session {
             let mut refusals = BTreeSet::new();
             let managers = self.managers(last);
             let known = managers.len();
-            for (asked, addr) in managers {
+            for &(asked, addr) in &managers {
                 let credentials = self.credentials.clone();
                 let connect = async move {
                     let channel = connect_session(Purpose::Heartbeats, addr, asked, &credentials).await;
                     channel.map(|channel| (addr, channel)).map_err(|error| chain(&error))
                 };
-                let connected =
-                    shutdown.run_until_cancelled(attempts.next(asked, tempo.connect_timeout(), connect)).await;
+                let connected = tokio::select! {
+                    () = shutdown.cancelled() => return,
+                    connected = attempts.next(asked, tempo.connect_timeout(), connect) => connected,
+                    () = self.managers.announced_besides(&managers) => {
+                        (last, attempts) = Default::default();
+                        continue 'rounds;
+                    }
+                };
                 let begun = Instant::now();
                 let (node, addr, end) = match connected {
-                    None => return,
-                    Some(Err(why)) => (asked, addr, End::Lost(why)),
-                    Some(Ok((node, (addr, channel)))) => {
+                    Err(why) => (asked, addr, End::Lost(why)),
+                    Ok((node, (addr, channel))) => {
                         let end = self.with((node, addr), channel, &mut tempo, &mut stall, &shutdown).await;
                         if matches!(end, End::Lost(_) | End::OtherHistory(_)) {
                             shutdown.run_until_cancelled(self.fetch_secrets(node, addr)).await;
@@ -238,6 +243,7 @@ impl Session {
                 () = shutdown.cancelled() => return,
                 () = sleep(delay) => {}
                 _ = renewed.changed() => {}
+                () = self.managers.announced_besides(&managers) => (last, attempts) = Default::default(),
             }
         }
     }
@@ -278,11 +284,13 @@ impl Session {
         self.credentials.current().node
     }
 
-    /// All known managers in random order, so that a thousand agents spread over them. The last one used comes last.
+    /// All known managers in random order, so that a thousand agents spread over them. The last one used comes last, and
+    /// those that were announced come first.
     fn managers(&self, last: Option<NodeId>) -> Vec<(NodeId, SocketAddr)> {
         let mut managers = Vec::from_iter(self.managers.addresses());
         managers.shuffle(&mut rand::rng());
-        managers.sort_by_key(|(node, _)| Some(*node) == last);
+        let announced = self.host.announced().borrow();
+        managers.sort_by_key(|(node, _)| (Some(*node) == last, !announced.contains_key(node)));
         managers
     }
 
@@ -311,7 +319,7 @@ impl Session {
             has_calls.send_replace(true);
             let assignments = async {
                 self.first_reports().await;
-                self.assignments(client.clone(), owed, &arrivals, stall).await
+                self.assignments((node, addr), client.clone(), owed, &arrivals, stall).await
             };
             tokio::select! {
                 end = assignments => end,

@@ -56,7 +56,7 @@ pub(crate) enum Command {
     Context(context::Context),
     /// Create a cluster with this host as its first manager
     Init(cluster::Init),
-    /// Join this host to a cluster
+    /// Join this host to a cluster, or tell it where a manager is
     Join(cluster::Join),
     /// Print the command with which another host joins
     JoinToken(cluster::JoinToken),

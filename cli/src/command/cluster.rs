@@ -97,9 +97,12 @@ pub(super) async fn join(client: &Client, a: &Join) -> Result<(), Failure> {
     };
     let r = client.local().join_cluster(request).await?.into_inner();
     let role: Role = enumerated::<pb::Role, _>("role", r.role)?;
-    out::line(format!("This host joined the cluster as a {role} ({}).", NodeId(r.node)))?;
+    out::line(match r.was_member {
+        true => format!("This host is a {role} ({}), and knows the manager at {}.", NodeId(r.node), a.remote),
+        false => format!("This host joined the cluster as a {role} ({}).", NodeId(r.node)),
+    })?;
     r.warnings.iter().for_each(|warning| out::note(format!("warning: {warning}")));
-    if role == Role::Manager {
+    if role == Role::Manager && !r.was_member {
         warn_of_two_managers(client).await;
     }
     Ok(())

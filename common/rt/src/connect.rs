@@ -102,6 +102,17 @@ pub async fn connect_at(addr: SocketAddr, node: NodeId, credentials: &Credential
     .await
 }
 
+/// Which manager of this host's cluster answers at `addr`, by its certificate.
+pub async fn manager_at(addr: SocketAddr, credentials: &Credentials) -> io::Result<NodeId> {
+    let tls = TlsConnector::from(tls::client(&credentials.current(), Purpose::Calls).map_err(io::Error::other)?);
+    let name = peer::server_name(peer::MANAGER_NAME.to_owned());
+    let stream = timeout(USUAL.connect, async { tls.connect(name, TcpStream::connect(addr).await?).await }).await??;
+    let certificate =
+        stream.get_ref().1.peer_certificates().and_then(<[_]>::first).ok_or(io::ErrorKind::InvalidData)?;
+    let (manager, _) = peer::PeerIdentity::of_certificate(certificate).map_err(io::Error::other)?;
+    Ok(manager.node)
+}
+
 /// The channel from a joining host to a manager whose CA has this digest.
 pub async fn connect_joiner(addr: SocketAddr, ca: CaDigest) -> Result<Channel, Error> {
     channel(addr, Expect::AnyManager, USUAL, None, "shoal".to_owned(), move || tls::joiner(ca)).await

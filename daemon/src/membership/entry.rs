@@ -7,33 +7,46 @@ use shoal_common::{
 use shoal_manager::{Leadership, ca};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
 use shoal_rt::{Credentials, Identity, JoinToken, connect::root_cause, tls::WrongPeer, token::CaDigest};
-use std::{net::IpAddr, time::Duration};
+use std::net::IpAddr;
 use tonic::Status;
 
 use super::{
-    Cluster, JOIN_TIMEOUT, REACHED_TIMEOUT,
+    Cluster, JOIN_TIMEOUT, REACHED_TIMEOUT, SESSION_TIMEOUT,
     active::Active,
     departure::withdraw,
     failed,
     joined::{Joined, Stage},
-    joining,
+    joining, rejoin,
     role::remove_dir,
 };
 use crate::dial::{resolve, understood};
 
-/// How long a new host may take for its first session. The managers count it as down after 30 s.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
-
 impl Cluster {
     pub(crate) async fn join(
         &self,
-        token: &JoinToken,
+        token: Option<&JoinToken>,
         remote: &str,
         advertise_addr: &str,
         wanted: Availability,
     ) -> Result<pb::JoinClusterReply, Status> {
         let mut active = self.active.lock().await;
+        // With a token, a host that has its managers may be meant to become a new node, so it is refused below.
+        if let Some(member) = active.as_ref().filter(|member| token.is_none() || !member.agent.status().connected) {
+            let (credentials, agent) = (member.credentials.clone(), member.agent.clone());
+            drop(active);
+            let mut warnings = rejoin::find_manager(&credentials, &agent, remote).await?;
+            if !advertise_addr.is_empty() || wanted != Availability::Active {
+                warnings.push("--advertise-addr and --availability have no effect on a member".to_owned());
+            }
+            let (node, role) = (credentials.current().node.0, pb::Role::from(credentials.current().role).into());
+            return Ok(pb::JoinClusterReply { node, role, warnings, was_member: true });
+        }
         self.not_yet_in(active.as_ref())?;
+        let token = token.ok_or_else(|| {
+            Status::invalid_argument(
+                "this host is in no cluster, so it needs --token: see 'shoal join-token' on a manager",
+            )
+        })?;
         let manager = resolve(remote).await?;
         let (control_addr, origin) = self.control_addr(advertise_addr, Some(manager)).await?;
         let listener = self.listen()?;
@@ -113,7 +126,7 @@ impl Cluster {
             warnings
                 .push("this manager is still fetching the log, and does not vote yet: see 'shoal node ls'".to_owned());
         }
-        Ok(pb::JoinClusterReply { node: node.0, role: pb::Role::from(role).into(), warnings })
+        Ok(pb::JoinClusterReply { node: node.0, role: pb::Role::from(role).into(), warnings, was_member: false })
     }
 
     /// Waits until this new host has a session, and until the leader has reached it if it is a manager. A manager that the others

@@ -11,6 +11,7 @@ mod joining;
 mod kept_log;
 mod leave;
 mod recovery;
+mod rejoin;
 mod role;
 mod unlock;
 
@@ -51,6 +52,9 @@ pub(crate) use role::copy_message;
 
 /// How long a manager may take to answer a join, which needs a write to the Raft log.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a host may take for its first session after a join. The managers count a new one as down after 30 s.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long the leader may take to reach a new manager. It is long enough for an election.
 const REACHED_TIMEOUT: Duration = Duration::from_secs(15);

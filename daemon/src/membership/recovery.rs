@@ -87,8 +87,11 @@ impl Cluster {
         let has_lost =
             manager.as_ref().is_some_and(|it| it.consensus.state().borrow().witnesses_of_loss().next().is_some())
                 || !self.handle.lost_hosts().addresses().is_empty();
-        for reverted in manager.iter().flat_map(|it| it.consensus.reverted().into_keys()) {
-            survey.managing.retain(|node, epoch| *node != reverted || *epoch > present_epoch);
+        // Raft calls a manager only at its address in the log. So one that answers elsewhere adds to no quorum.
+        let logged = present.agent.node().borrow().as_ref().map(|own| own.managers.clone()).unwrap_or_default();
+        let moved = logged.into_iter().filter(|(other, at)| others.get(other) != Some(at)).map(|(other, _)| other);
+        for apart in manager.iter().flat_map(|it| it.consensus.reverted().into_keys()).chain(moved) {
+            survey.managing.retain(|node, epoch| *node != apart || *epoch > present_epoch);
         }
         may_continue(&others, &survey, manager.is_some(), has_lost, present_epoch)
             .map_err(Status::failed_precondition)?;

@@ -415,7 +415,8 @@ impl Dispatcher for Dispatch {
         let (epoch, is_member) = (state.applied.epoch(), state.nodes.contains_key(&node));
         let asks = request.get_ref().continues && is_member && peer::manager(&request).is_ok();
         let refused = asks.then(|| self.handle.succession().grant(manager.node, node, epoch).err()).flatten();
-        Ok(Response::new(pb::GetEpochReply { epoch: epoch.0, is_member, continued_by: refused.map_or(0, |by| by.0) }))
+        let (continued_by, lacks_quorum) = (refused.map_or(0, |by| by.0), !manager.consensus.is_led());
+        Ok(Response::new(pb::GetEpochReply { epoch: epoch.0, is_member, continued_by, lacks_quorum }))
     }
 }
 

@@ -14,7 +14,7 @@ use std::{path::PathBuf, time::Duration};
 pub enum Swarm {
     /// Create a cluster with this host as its first manager
     Init(Init),
-    /// Join this host to a cluster
+    /// Join this host to a cluster, or tell it where a manager is
     Join(Join),
     /// Print the command with which another host joins
     JoinToken(JoinToken),
@@ -212,8 +212,8 @@ pub struct Restore {
 
 #[derive(Debug, Args)]
 pub struct Join {
-    /// The token that 'shoal join-token' printed on a manager
-    #[arg(long)]
+    /// The token that 'shoal join-token' printed on a manager; a member of the cluster needs none
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub token: String,
     /// The IP address at which other hosts reach this one, or its link, with an optional :PORT (default: the address
     /// from which it reaches the manager)
