@@ -76,6 +76,8 @@ codes! {
          task is replaced, and hosts restart their own tasks as they do without managers.",
         "on HOST, free space on the disk of the data directory, or repair that disk; with a full one, 'shoal \
          service rm' and 'shoal system prune' still work";
+        "start the missing managers; if all have new addresses, run 'shoal join ADDRESS' here for each of the others, and then \
+         'shoal init --force-new-cluster'; if they are gone for good: shoal init --force-new-cluster";
     ManagerMissing: Warning,
         "A manager does not take part in Raft. The message says how many more managers may fail.",
         "start its daemon; if it stays behind, check its disk and its link to the leader; or replace it: 'shoal node demote \
@@ -83,7 +85,8 @@ codes! {
     HostDown: Error,
         "A host sends no heartbeats. Its tasks may still run. Those that are not replaced elsewhere have findings of \
          their own.",
-        "start the host and its daemon; only if it is switched off for good, remove it: shoal node rm HOST";
+        "start the host and its daemon; if it and the managers have new addresses, run 'shoal join MANAGER_ADDRESS' there; only if \
+         it is switched off for good, remove it: shoal node rm HOST";
     DaemonStopped: Error,
         "A host is on, and its daemon is stopped or hangs. Its containers still run, and nobody looks after them.",
         "restart the daemon on HOST; 'journalctl -u shoal' there says why it has ended. If it runs, let TCP port 2377 pass \
@@ -98,8 +101,8 @@ codes! {
     MostHostsSilent: Error,
         "More than half of the hosts send no heartbeats. The network is the likelier cause, so their tasks are not \
          replaced.",
-        "check the network between these hosts and the managers, and start those that are off; 'shoal node rm' removes \
-         one that is switched off for good";
+        "check the network between these hosts and the managers, and start those that are off; if all have new addresses, \
+         run 'shoal join MANAGER_ADDRESS' on each; 'shoal node rm' removes one that is switched off for good";
     HostCopied: Error,
         "Two machines have the key of one node, because one is a copy of the other's disk. The copy gets no assignments, and has \
          stopped its containers.",
@@ -126,7 +129,8 @@ codes! {
         "install the managers' version of Shoal on HOST";
     HostSilent: Error,
         "A manager cannot call a host, or a host reaches no manager, so the state of that host is unknown.",
-        "check that its daemon runs, and that the hosts reach each other at TCP port 2377";
+        "check that its daemon runs, and that the hosts reach each other at TCP port 2377; if the managers have new addresses, run \
+         'shoal join MANAGER_ADDRESS' on HOST";
     Stalled: Error,
         "A host sends heartbeats, but gets no assignment that it can use.",
         "see 'shoal info' and the daemon's log on HOST";

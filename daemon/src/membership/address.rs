@@ -45,8 +45,9 @@ impl Cluster {
         }
         let origin = origin.context(
             "if the address of this host has changed, set advertise-addr in its configuration (if a router \
-             translates it, also set listen-addr to the private one). If this machine is a copy of another, drop the identity \
-             that it has copied: shoal daemon --forget",
+             translates it, also set listen-addr to the private one). If the managers have new addresses too, then run 'shoal \
+             join MANAGER_ADDRESS', which keeps this node. If this machine is a copy of another, drop the identity that it has \
+             copied: shoal daemon --forget",
         )?;
         let joined = Joined { control_addr: (ip, was.port()).into(), origin: Some(origin), ..before.clone() };
         let description = self.describe(joined.control_addr, origin).await?;

@@ -364,7 +364,8 @@ impl Cluster {
             let applied = manager.consensus.state().borrow().applied;
             return format!(
                 "the managers have no quorum, because most of them do not answer; this one knows the log up to entry \
-                 {applied}. Start the others again. If they are gone for good: shoal init --force-new-cluster"
+                 {applied}. To recover, {}",
+                Code::NoQuorum.remedy()
             );
         }
         let dir = self.config.raft_dir();

@@ -49,7 +49,7 @@ pub(crate) fn findings(it: &ClusterSnapshot, node: &Node) -> Vec<pb::Finding> {
     };
     let since = if node.restarts.is_some() { " since its daemon has announced a restart" } else { "" };
     let off = if answer == Some(&Answer::Nothing) {
-        ", and answers no ping: it is off, or cut off from the network"
+        ", and answers no ping: it is off, cut off from the network, or at a new address"
     } else {
         ""
     };
