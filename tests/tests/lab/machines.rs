@@ -1,8 +1,9 @@
-//! What people do to virtual machines: they copy, revert and reinstall them. The disk of a lab's host is its data directory.
+//! What people do to virtual machines: they copy, move, revert and reinstall them. The disk of a lab's host is its data directory.
 
 mod copies;
 mod joins;
 mod leaves;
+mod moves;
 mod reverts;
 
 use anyhow::{Context as _, ensure};

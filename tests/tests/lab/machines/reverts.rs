@@ -138,6 +138,8 @@ fn a_host_that_joined_after_the_snapshot_keeps_its_containers() -> anyhow::Resul
         revert(lab, "m1", disk)?;
         says(lab, "m1", "doctor", &format!("HistoryLost {W1}"))?;
         says(lab, "w1", "info", "HistoryLost")?;
+        let refused = run(lab, "w1", &format!("join {M1}"))?.failure(4)?;
+        ensure!(refused.contains("HistoryLost"), "{refused}");
         answers(lab, W1, ("kept", 8083))?;
         shoal(lab, "m1", "init --force-new-cluster").map(drop)
     })
