@@ -70,14 +70,13 @@ codes! {
     NoQuorum: Error,
         "A majority of the managers does not answer, so nothing can change and no task is replaced. Containers and \
          networks keep running.",
-        "start the missing managers; if they are gone for good: shoal init --force-new-cluster";
+        "start the missing managers; if all have new addresses, run 'shoal join ADDRESS' here for each of the others, and then \
+         'shoal init --force-new-cluster'; if they are gone for good: shoal init --force-new-cluster";
     LogUnwritable: Error,
         "A manager cannot write its Raft log, because the disk is full or does not answer. While the leader cannot log, no \
          task is replaced, and hosts restart their own tasks as they do without managers.",
         "on HOST, free space on the disk of the data directory, or repair that disk; with a full one, 'shoal \
          service rm' and 'shoal system prune' still work";
-        "start the missing managers; if all have new addresses, run 'shoal join ADDRESS' here for each of the others, and then \
-         'shoal init --force-new-cluster'; if they are gone for good: shoal init --force-new-cluster";
     ManagerMissing: Warning,
         "A manager does not take part in Raft. The message says how many more managers may fail.",
         "start its daemon; if it stays behind, check its disk and its link to the leader; or replace it: 'shoal node demote \
