@@ -68,10 +68,9 @@ impl node_peers_server::NodePeers for Peers {
     ) -> Result<Response<pb::ReportServingReply>, Status> {
         let caller = caller(&request)?;
         let serving = serving(request.into_inner()).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if self.host.standing().unconnected_for(Duration::ZERO).is_none() {
+        if !self.host.learn_serving(caller, serving) {
             return Err(Status::failed_precondition("this host follows a manager"));
         }
-        self.host.learn_serving(caller, serving);
         Ok(Response::new(pb::ReportServingReply {}))
     }
 

@@ -49,10 +49,7 @@ impl Corrections {
         loop {
             let mut next = assigned.borrow_and_update().clone();
             let state = *session_state.borrow_and_update();
-            if state.connected && !state.is_alone {
-                // Other hosts no longer correct their reports, and the log has the same news.
-                self.host.observed().send_if_modified(|it| !std::mem::take(&mut it.serving).is_empty());
-            }
+            self.host.set_has_manager(state.connected && !state.is_alone);
             let mut known = observed.borrow_and_update().clone();
             working.mark_unchanged();
             let own = serving::own(&self.host, &next);

@@ -156,6 +156,8 @@ struct Inner {
     learned_keys: watch::Sender<LearnedKeys>,
     /// What this host knows about the backends on other hosts.
     observed: watch::Sender<Observed>,
+    /// See [`Host::set_has_manager`]. It changes only under the lock of `observed`.
+    has_manager: AtomicBool,
     /// The tasks whose present process runs and passes its checks. `None` until the agent has looked.
     working: watch::Sender<Option<BTreeSet<WorkloadId>>>,
     /// What this host has found at the paths that services mount.
@@ -237,6 +239,7 @@ impl Host {
             answered: watch::Sender::default(),
             learned_keys: watch::Sender::default(),
             observed: watch::Sender::default(),
+            has_manager: AtomicBool::new(false),
             working: watch::Sender::default(),
             paths: watch::Sender::default(),
             own_keys: watch::Sender::default(),
@@ -336,12 +339,25 @@ impl Host {
         &self.0.paths
     }
 
-    /// Records what another host says about its own tasks.
-    pub(crate) fn learn_serving(&self, node: NodeId, serving: Serving) {
-        self.0.observed.send_if_modified(|observed| match serving.is_empty() {
-            true => observed.serving.remove(&node).is_some(),
-            false => observed.serving.insert(node, serving.clone()) != Some(serving),
+    /// Says whether a manager passes on what other hosts report. Those then stop correcting what they have told this one directly.
+    pub(crate) fn set_has_manager(&self, has_manager: bool) {
+        self.0.observed.send_if_modified(|observed| {
+            self.0.has_manager.store(has_manager, Ordering::Relaxed);
+            has_manager && !std::mem::take(&mut observed.serving).is_empty()
         });
+    }
+
+    /// Records what another host says about its own tasks, unless this host has a manager. Returns whether it was recorded.
+    pub(crate) fn learn_serving(&self, node: NodeId, serving: Serving) -> bool {
+        let mut is_taken = false;
+        self.0.observed.send_if_modified(|observed| {
+            is_taken = !self.0.has_manager.load(Ordering::Relaxed);
+            match serving.is_empty() {
+                true => observed.serving.remove(&node).is_some(),
+                false => is_taken && observed.serving.insert(node, serving.clone()) != Some(serving),
+            }
+        });
+        is_taken
     }
 
     pub(crate) fn announced(&self) -> &watch::Sender<BTreeMap<NodeId, SocketAddr>> {
