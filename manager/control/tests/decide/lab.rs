@@ -92,20 +92,23 @@ impl Lab {
 
     pub fn availability(&mut self, node: u64, availability: Availability) {
         match availability {
-            Availability::Drain => self.drain(node, false),
+            Availability::Drain => drop(self.drain(node, false)),
             Availability::Active | Availability::Pause => {
                 self.update_node(node, Some(availability), Labels::new(), vec![])
             }
         }
     }
 
-    /// As `node update --availability drain` does.
-    pub fn drain(&mut self, node: u64, force: bool) {
+    /// As `node update --availability drain` does. Returns the tasks that it lists.
+    pub fn drain(&mut self, node: u64, force: bool) -> Vec<TaskId> {
         self.update_node(node, Some(Availability::Drain), Labels::new(), vec![]);
         let node = &self.state.nodes[&NodeId(node)];
-        for command in drain::commands(&self.state, node, &drain::stopped(&self.state, node, force)) {
+        let stopped = drain::stopped(&self.state, node, force);
+        let listed = stopped.iter().map(|it| it.task.id).collect();
+        for command in drain::commands(&self.state, node, &stopped) {
             self.propose(command).unwrap();
         }
+        listed
     }
 
     pub fn label(&mut self, node: u64, key: &str, value: &str) {

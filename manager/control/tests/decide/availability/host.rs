@@ -25,6 +25,8 @@ pub(super) const VOLUME: &str = "data";
 pub(super) const DIRECTORY: &str = "/srv/data";
 pub(super) const SHARED: &str = "/mnt/data";
 const STALLED_AFTER_SECONDS: u64 = 10;
+/// How long a host that shuts down waits for the successors of its tasks.
+const SUCCESSORS_SECONDS: u64 = 2;
 
 #[derive(Debug, Clone)]
 pub(super) struct Host {
@@ -33,7 +35,7 @@ pub(super) struct Host {
     /// The number in its hostname.
     pub(super) number: u64,
     pub(super) has_power: bool,
-    /// The second at which an orderly shutdown has ended the containers that the model does not know.
+    /// The second at which an orderly shutdown is over, unless a task takes longer to stop.
     pub(super) off_at: Option<u64>,
     pub(super) has_daemon: bool,
     pub(super) has_link: bool,
@@ -249,7 +251,9 @@ impl World {
     pub(super) fn work(&mut self, index: usize) -> Result<(), String> {
         let (clock, has_leader, is_dependency_away) = (self.clock, self.has_leader(), self.is_dependency_away());
         let host = &mut self.hosts[index];
-        if host.off_at.is_some_and(|at| at <= clock) && !host.processes.values().any(|process| process.runs(clock)) {
+        if host.processes.values().any(|process| process.runs(clock)) {
+            host.off_at = host.off_at.map(|at| at.max(clock + SUCCESSORS_SECONDS));
+        } else if host.off_at.is_some_and(|at| at <= clock) {
             host.power_off();
         }
         for process in host.processes.values_mut().filter(|process| process.runs(clock)) {

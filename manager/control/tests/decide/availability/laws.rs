@@ -1,8 +1,7 @@
 //! The laws. They judge by the log and by the processes of the hosts, and use none of the orchestrator's code.
 //!
 //! - **A.** No decision takes the serving replicas below `replicas - parallelism`, or below `replicas` with start-first.
-//!   Stateless replicas without a host that answers do not count, as long as another one serves. Nor do replicas on a drained
-//!   host that is the only one to meet their constraints.
+//!   Stateless replicas without a host that answers do not count, as long as another one serves.
 //! - **B.** No slot gets a failed version outside an update that is under way.
 //! - **C.** A stop-first slot with data never has two running processes on that data.
 //! - **D.** A slot never starts on other data than its own.
@@ -13,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
-    LogIndex, ServiceId, Timestamp,
+    LogIndex, ServiceId, TaskId, Timestamp,
     data::SlotName,
     node::{Availability, Liveness},
     service::{Mode, UpdateOrder, UpdateState},
@@ -37,6 +36,8 @@ pub(super) struct Ledger {
     data: BTreeMap<SlotName, u64>,
     /// The services that have asked the user to choose their data, after all was repaired.
     awaits_choice: BTreeSet<ServiceId>,
+    /// The tasks of which a drain has told its user that they stop.
+    pub(super) listed: BTreeSet<TaskId>,
     /// How many tasks decisions have ended.
     pub(super) ended: usize,
 }
@@ -49,13 +50,6 @@ fn serves(task: &Task, state: &State) -> bool {
 fn serving(service: &Service, state: &State) -> usize {
     let tasks = state.tasks_of_service(service.id).filter(|task| serves(task, state));
     tasks.map(|task| task.slot).collect::<BTreeSet<_>>().len()
-}
-
-fn is_tied_to_drained_host(service: &Service, task: &Task, state: &State) -> bool {
-    let placement = &service.spec_at(task.spec_version).unwrap_or(&service.spec).placement;
-    let meeting = Vec::from_iter(state.nodes.values().filter(|node| !node.left && meets_constraints(node, placement)));
-    !placement.constraints.is_empty()
-        && matches!(meeting[..], [only] if Some(only.id) == task.node && only.availability == Availability::Drain)
 }
 
 fn update_state(service: &Service) -> Option<UpdateState> {
@@ -108,9 +102,9 @@ impl Ledger {
                     |task: &Task| task.node.is_some() && before.silent_node(task).is_none() && !is_stalled(task);
                 let lost = slots(&|_| true).difference(&slots(&has_host)).count();
                 let excused = if has > 0 && service.spec.container.mounts.is_empty() { lost } else { 0 };
-                let is_tied = |task: &&Task| serves(task, before) && is_tied_to_drained_host(service, task, before);
-                let tied = before.tasks_of_service(service.id).filter(is_tied);
-                let stopped = tied.filter(|task| after.tasks.get(&task.id).is_none_or(|it| !it.is_live())).count();
+                let is_listed = |task: &&Task| serves(task, before) && self.listed.contains(&task.id);
+                let listed = before.tasks_of_service(service.id).filter(is_listed);
+                let stopped = listed.filter(|task| after.tasks.get(&task.id).is_none_or(|it| !it.is_live())).count();
                 if has + stopped < had && has + stopped + excused < replicas.saturating_sub(spare) as usize {
                     return Err(format!("law A: a decision leaves {has} of {replicas} replicas of {name}"));
                 }

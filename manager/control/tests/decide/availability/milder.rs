@@ -7,11 +7,13 @@
 //! | a task crashes while the leader cannot write | it crashes while the managers are off |
 //! | a host shuts down in good order, and boots while no manager answers | its power is cut instead |
 //!
-//! Only a version that lasts counts for the total failure, because a restart policy delays or ends the others.
+//! Only a version that lasts counts for the total failure, because a restart policy delays or ends the others. There is one exception: an
+//! orderly shutdown hands replicas over, so the host does not have them after its boot ([`World::has_lost_a_slot`]).
 
 use std::collections::BTreeSet;
 
 use shoal_common::TaskId;
+use shoal_state::Task;
 
 use super::{World, alone::BOUND_SECONDS, host::Host, ways::Way};
 
@@ -30,7 +32,6 @@ impl World {
     pub(super) fn compare_with_total_failures(&mut self) -> Result<(), String> {
         let (index, seconds) = (self.random.below(self.hosts.len()), [1, 3, 30][self.random.below(3)]);
         let (mut milder, mut total) = (self.fork(), self.fork());
-        let mut moved = BTreeSet::new();
         let what = match self.random.below(3) {
             0 => "the managers run on",
             1 => {
@@ -48,28 +49,52 @@ impl World {
                 }
                 milder.elected_at = self.clock + LASTING_SECONDS;
                 (milder.hosts[index].has_power, total.hosts[index].has_power) = (true, true);
-                moved = milder.moved_from(&self.hosts[index]);
                 "a host has shut down in good order"
             }
         };
+        let has_shut_down = milder.hosts[index].boots > self.hosts[index].boots && self.hosts[index].off_at.is_none();
         total.elected_at = self.clock + LASTING_SECONDS;
         total.pass(BOUND_SECONDS)?;
         let mut waiting = total.answered(|task| total.lasts(task));
-        waiting.retain(|client| !moved.contains(client));
         for _ in 0..=BOUND_SECONDS / 5 {
             waiting = &waiting - &milder.answered(|_| true);
+            // The client of a name is a task itself.
+            waiting.retain(|client| match client {
+                Client::Web(number, Way::Name) => milder.has_client_on_overlay(&milder.hosts[*number as usize - 1]),
+                Client::Web(..) | Client::Of(_) => true,
+            });
             if waiting.is_empty() {
                 return Ok(());
             }
             milder.pass(5)?;
         }
+        waiting.retain(|client| !(has_shut_down && milder.has_lost_a_slot(&self.hosts[index], client)));
+        if waiting.is_empty() {
+            return Ok(());
+        }
         self.note(|| format!("{what}, with host {}:\n{}", index + 1, milder.steps.unwrap_or_default().join("\n")));
         Err(format!("law I: {what}, and {waiting:?} get no answer"))
     }
 
-    /// The exception.
-    fn moved_from(&self, _before: &Host) -> BTreeSet<Client> {
-        BTreeSet::new()
+    /// Whether the client depends on a slot that the managers have taken from the host during its shutdown, and that has no
+    /// successor which the client's host knows of and reaches. `before` is the host at the beginning.
+    fn has_lost_a_slot(&self, before: &Host, client: &Client) -> bool {
+        let (service, asking) = match client {
+            Client::Web(number, _) => ("web", self.hosts.iter().find(|host| host.number == *number)),
+            Client::Of(service) => (service.as_str(), None),
+        };
+        let after = self.hosts.iter().find(|host| host.number == before.number).unwrap();
+        let is_kept =
+            |old: &Task| after.assigned.values().any(|new| new.slot == old.slot && new.service == old.service);
+        let mut left = before.assigned.values().filter(|old| old.service_name.as_str() == service && !is_kept(old));
+        left.any(|old| {
+            let is_successor = |new: &&Task| new.slot == old.slot && new.id > old.id;
+            !asking.is_some_and(|host| {
+                let mut successors = host.seen.tasks_of_service(old.service).filter(is_successor);
+                successors
+                    .any(|new| self.answers(host, new.id) && (host.number != before.number || new.started.is_some()))
+            })
+        })
     }
 
     fn lasts(&self, task: TaskId) -> bool {

@@ -185,7 +185,7 @@ impl World {
         let what = self.pick(&["drain", "drain", "drain", "force", "activate", "pause", "label", "unlabel", "remove"]);
         self.note(|| format!("{node}: {what}"));
         match what {
-            "drain" | "force" => self.lab.drain(node.0, what == "force"),
+            "drain" | "force" => self.ledger.listed.extend(self.lab.drain(node.0, what == "force")),
             "activate" => self.lab.availability(node.0, Availability::Active),
             "pause" => self.lab.availability(node.0, Availability::Pause),
             "label" => self.lab.label(node.0, "disk", "ssd"),

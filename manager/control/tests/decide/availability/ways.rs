@@ -81,7 +81,7 @@ impl World {
         [(Way::Port, by_port), (Way::Route, by_route.collect())].into_iter().chain(by_name).collect()
     }
 
-    fn has_client_on_overlay(&self, host: &Host) -> bool {
+    pub(super) fn has_client_on_overlay(&self, host: &Host) -> bool {
         let mut assigned = host.processes.iter().filter(|(id, _)| host.assigned.contains_key(id));
         assigned.any(|(_, it)| it.task.service_name.as_str() == "web" && it.runs(self.clock))
     }
