@@ -230,9 +230,7 @@ fn after_an_orderly_reboot_without_a_manager_a_task_gets_its_clients() -> anyhow
         sh(lab, "m1", &format!("shoal service create --name web --constraint node.hostname==w1 {WEB}"))?;
         // It ignores its stop signal, so the manager has the time to replace the task.
         sh(lab, "w1", "shoal run -d --stop-timeout 4 page sleep 999")?;
-        let daemon = std::fs::read_to_string(format!("/proc/{}/cmdline", lab.daemon("w1")?))?;
-        let shutdown = ["shoal"].into_iter().chain(daemon.split_terminator('\0').skip(1)).chain(["--shutdown"]);
-        lab.exec("w1", shutdown)?.success()?;
+        lab.exec("w1", lab.shutdown_command("w1")?)?.success()?;
         for step in [["power-off", "w1"], ["power-off", "m1"], ["start", "w1"]] {
             lab.lab(step)?.success()?;
         }

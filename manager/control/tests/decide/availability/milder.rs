@@ -39,7 +39,7 @@ impl World {
                 [&mut milder, &mut total].into_iter().for_each(|world| world.hosts[index].crash());
                 "the leader cannot write"
             }
-            _ if !self.hosts[index].has_power => return Ok(()),
+            _ if !self.hosts[index].has_power || self.hosts[index].is_hung => return Ok(()),
             _ => {
                 milder.hosts[index].shut_down(self.clock, seconds);
                 total.hosts[index].power_off();

@@ -71,11 +71,12 @@ impl World {
         }
         let backends = row.routes.iter().flat_map(|it| &it.routes).flat_map(|(_, backends)| backends);
         let by_route = backends.filter(|it| it.serves).flat_map(|backend| {
-            let there = self.hosts.iter().find(|it| it.node == Some(backend.node));
-            let tasks = there.into_iter().flat_map(|it| it.assigned.values());
-            or_nowhere(
-                tasks.filter(|it| it.route_ports.values().any(|port| *port == backend.port)).map(|it| it.id).collect(),
-            )
+            let there = self.hosts.iter().filter(|it| it.node == Some(backend.node));
+            let tasks = there.flat_map(|there| there.assigned.values().map(move |task| (there, task)));
+            // The proxy passes over a backend that refuses its connection.
+            let listens = |there: &Host, id| there.processes.get(id).is_some_and(|it| it.runs(self.clock));
+            let tasks = tasks.filter(move |(there, task)| listens(there, &task.id) || !self.has_path(host, there));
+            tasks.filter(|(_, task)| task.route_ports.values().any(|port| *port == backend.port)).map(|it| it.1.id)
         });
         let by_name = self.has_client_on_overlay(host).then(|| (Way::Name, by_name(&own)));
         [(Way::Port, by_port), (Way::Route, by_route.collect())].into_iter().chain(by_name).collect()
