@@ -1,12 +1,15 @@
 //! Combines the status reports of many agents into few log entries.
 
 use futures::future::try_join_all;
-use shoal_common::preparation::PreparationStatus;
+use shoal_common::{LogIndex, preparation::PreparationStatus};
 use shoal_proto::convert::path_bytes;
 use shoal_rt::Tasks;
 use shoal_state::{Command, State, TaskReport};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 use tonic::Status;
 
 use super::intake::Rows;
@@ -23,6 +26,8 @@ const ENTRY_BYTES: usize = 64 << 10;
 const ROW_BYTES: usize = 256;
 /// The size of a volume without its name.
 const VOLUME_BYTES: usize = 64;
+/// Hosts restart their own tasks if one write takes half as long as this.
+const TRIAL_COUNTS_FOR: Duration = Duration::from_secs(30);
 
 type Done = oneshot::Sender<Result<(), Status>>;
 
@@ -49,6 +54,7 @@ impl Reports {
 }
 
 async fn fold(handle: ManagerHandle, mut queue: mpsc::Receiver<(Rows, Done)>) {
+    let mut trial = Trial::default();
     while let Some((mut rows, done)) = queue.recv().await {
         let mut waiting = vec![done];
         tokio::time::sleep(WINDOW).await;
@@ -63,7 +69,7 @@ async fn fold(handle: ManagerHandle, mut queue: mpsc::Receiver<(Rows, Done)>) {
             rows.lans.extend(more.lans);
             waiting.push(done);
         }
-        let outcome = write(&handle, rows).await;
+        let outcome = write(&handle, rows, &mut trial).await;
         for done in waiting {
             // This fails if the agent has disconnected. It then repeats the report.
             let _ = done.send(outcome.clone());
@@ -92,7 +98,23 @@ fn has_crash(state: &State, reports: &[TaskReport]) -> bool {
     ends.any(|report| state.tasks.get(&report.task).is_some_and(|task| task.is_live() && task.resumes))
 }
 
-async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
+/// A disk that has hung since the last write would keep the report of a crash in its queue, and log it after the host has
+/// restarted the task. So an empty report tries the log first. This has the last index before that, and the time.
+#[derive(Debug, Default)]
+struct Trial(Option<(LogIndex, Instant)>);
+
+impl Trial {
+    /// A disk that is only slow commits the empty report after its caller has given up, and must then get the real one.
+    fn is_due(&mut self, applied: LogIndex, now: Instant) -> bool {
+        let has_passed = self.0.is_some_and(|(before, at)| applied > before && now - at < TRIAL_COUNTS_FOR);
+        if !has_passed {
+            self.0 = Some((applied, now));
+        }
+        !has_passed
+    }
+}
+
+async fn write(handle: &ManagerHandle, rows: Rows, trial: &mut Trial) -> Result<(), Status> {
     let manager = handle.manager()?;
     // Paths and volumes are logged before the tasks that created them, so that the replacement of a task finds its data.
     if !rows.paths.is_empty() {
@@ -101,9 +123,8 @@ async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
     if !(rows.containers.is_empty() && rows.volumes.is_empty()) {
         propose(&manager, Command::ReportContainers { reports: rows.containers, volumes: rows.volumes }).await?;
     }
-    // A disk that has hung since the last write would keep a crash in its queue, and log it after the host has restarted the
-    // task. So an empty report tries the log first.
-    if has_crash(&manager.consensus.state().borrow(), &rows.tasks) {
+    let state = manager.consensus.state().borrow().clone();
+    if has_crash(&state, &rows.tasks) && trial.is_due(state.applied, Instant::now()) {
         propose(&manager, Command::ReportStatus { reports: Vec::new() }).await?;
     }
     if !rows.tasks.is_empty() {
@@ -116,4 +137,17 @@ async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
         propose(&manager, Command::ReportPreparations { reports: rows.preparations }).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trial_that_is_committed_late_lets_the_next_report_of_a_crash_pass() {
+        let (mut trial, start) = (Trial::default(), Instant::now());
+        for (second, applied, is_due) in [(0, 7, true), (5, 7, true), (7, 8, false), (14, 9, false), (60, 9, true)] {
+            assert_eq!(trial.is_due(LogIndex(applied), start + Duration::from_secs(second)), is_due, "{second}");
+        }
+    }
 }
