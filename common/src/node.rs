@@ -213,6 +213,11 @@ impl NodeDescription {
         self.conditions.iter().find(|condition| condition.code() == Condition::STALLED)
     }
 
+    /// Whether the host has announced its shutdown. It starts no task before its next boot.
+    pub fn shuts_down(&self) -> bool {
+        self.conditions.iter().any(|condition| condition.is(crate::finding::Code::ShuttingDown))
+    }
+
     /// Whether a condition makes new tasks likely to fail.
     pub fn is_avoided(&self) -> bool {
         self.conditions.iter().any(|condition| condition.effect() == Effect::Avoid)

@@ -106,7 +106,7 @@ pub fn obstacle(state: &State, node: &Node, address: IpAddr) -> Option<Obstacle>
         (node.availability == Availability::Drain, Obstacle::Drained),
         (node.availability == Availability::Pause, Obstacle::Paused),
         (state.is_stalled(node), Obstacle::Stalled),
-        (has(Code::ShuttingDown), Obstacle::ShuttingDown),
+        (description.shuts_down(), Obstacle::ShuttingDown),
         (is_unreached(state, node), Obstacle::Unreached),
         (subnets.all(|net| description.unplugged.contains(net)), Obstacle::Unplugged),
     ];
@@ -152,10 +152,12 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     // and keep the address.
     let is_free =
         |node: &Node| obstacle(state, node, address).is_none() && !node.description.floating.contains(&address);
-    // A host without carrier stays while no other can replace it. After a restart of their switch, the hosts then take
-    // the address without waiting for a manager.
-    let is_last_resort =
-        |node: &Node| position(node).is_some() && obstacle(state, node, address) == Some(Obstacle::Unplugged);
+    // A host that has no carrier or shuts down stays while no other can replace it. After a restart of their switch or
+    // after their boot, the hosts then take the address without waiting for a manager.
+    let is_last_resort = |node: &Node| {
+        position(node).is_some()
+            && matches!(obstacle(state, node, address), Some(Obstacle::Unplugged | Obstacle::ShuttingDown))
+    };
     // A host whose overlays are in doubt is better than none.
     let may_take = |node: &Node| {
         matches!(obstacle(state, node, address), None | Some(Obstacle::Unreached))
@@ -419,6 +421,16 @@ mod tests {
             assert_eq!(obstacle(state, &state.nodes[&NodeId(2)], ADDRESS), Some(expected));
             assert_eq!(settled(state), [1, 3], "{expected:?}");
         }
+    }
+
+    #[test]
+    fn a_host_that_shuts_down_keeps_its_duty_if_no_other_can_replace_it() {
+        let mut lab = Lab::new(1);
+        floating(&mut lab, FloatingSpec::default());
+        let state = &mut lab.state;
+        assert_eq!(settled(state), [1]);
+        change(state, 1, |node| node.description.conditions = vec![Condition::warning(Code::ShuttingDown, "")]);
+        assert_eq!(settled(state), [1]);
     }
 
     #[test]

@@ -128,7 +128,7 @@ impl Machines {
 /// proves little, because another machine may have the address by now. So it counts only if old data would be served otherwise,
 /// and not after a shutdown, which ends the tasks first.
 async fn runs_without_daemon(state: &State, node: &Node, caller: Machine) -> bool {
-    let has_shut_down = node.description.conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
+    let has_shut_down = node.description.shuts_down();
     let serves_data = |task: &Task| task.has_claimed && task.status.state == TaskState::Running;
     let has_data = state.tasks_of_node(node.id).any(serves_data);
     if node.restarts.is_none() || has_shut_down || !has_data || node.description.boot_id == Some(caller.boot) {

@@ -64,6 +64,8 @@ pub(crate) struct Spread<'s> {
     resting: Resting,
     /// The resting slots of this service whose nodes have refused another task for their sake.
     awaited: BTreeMap<Slot, Choice>,
+    /// The node of each slot's last task, once that has mattered.
+    last_nodes: Option<BTreeMap<Slot, NodeId>>,
 }
 
 impl<'s> Spread<'s> {
@@ -71,8 +73,8 @@ impl<'s> Spread<'s> {
         let of_service = count(occupancy.lasting.iter().copied().chain(data.resting()));
         let (present, unstarted) =
             (count(occupancy.present.iter().copied()), count(occupancy.unstarted.iter().copied()));
-        let (choices, last_resort, refusals, resting, awaited) = Default::default();
-        let mut spread = Self { service, choices, last_resort, present, data, refusals, resting, awaited };
+        let (choices, last_resort, refusals, resting, awaited, last_nodes) = Default::default();
+        let mut spread = Self { service, choices, last_resort, present, data, refusals, resting, awaited, last_nodes };
         let nodes = board.state.nodes.len().max(1) as u64;
         for (i, node) in board.state.nodes.values().enumerate() {
             match filter::standing(board.state, node, &service.spec.placement) {
@@ -107,7 +109,10 @@ impl<'s> Spread<'s> {
             }
             (None, Slot::Replica(_)) => self.data.hosts(wish.slot).and_then(|hosts| match hosts {
                 Some(hosts) => self.among(board, &hosts, wish),
-                None => self.after_failure(board, wish).map_or_else(|| self.anywhere(board, own, wish), Ok),
+                None => {
+                    let found = self.after_failure(board, wish).map_or_else(|| self.anywhere(board, own, wish), Ok);
+                    found.map(|node| self.unless_it_shuts_down(board, node, wish))
+                }
             }),
         };
         match &found {
@@ -175,6 +180,18 @@ impl<'s> Spread<'s> {
         served
             .or_else(|| self.best(board, Wish { avoids, ..wish }).ok())
             .or_else(|| failed.iter().find_map(|node| self.again(board, *node, wish)))
+    }
+
+    /// A node that shuts down may be off already, and would never store the task. So the slot rather stays on the node of its
+    /// last task, which waits for the successors of its tasks.
+    fn unless_it_shuts_down(&mut self, board: &Board<'_>, found: NodeId, wish: Wish<'_>) -> NodeId {
+        let Some(node) = board.state.nodes.get(&found).filter(|node| node.description.shuts_down()) else {
+            return found;
+        };
+        let placed = || board.state.tasks_of_service(self.service.id).filter_map(|task| Some((task.slot, task.node?)));
+        let last = self.last_nodes.get_or_insert_with(|| placed().collect()).get(&wish.slot).copied();
+        let kept = last.filter(|last| *last != found).and_then(|last| self.again(board, last, wish));
+        kept.inspect(|_| self.recount(node, -1)).unwrap_or(found)
     }
 
     /// A node that the slot has had before, if it still fits.

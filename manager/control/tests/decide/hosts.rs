@@ -95,6 +95,22 @@ fn a_host_that_shuts_down_gets_only_the_successors_that_are_tied_to_it() {
 }
 
 #[test]
+fn a_slot_stays_on_the_last_host_of_a_cluster_that_shuts_down() {
+    let mut lab = Lab::new(3);
+    lab.create("ballast", 3, |spec| spec.placement.constraints = vec!["node.hostname==host-1".parse().unwrap()]);
+    let web = lab.create("web", 1, |_| {});
+    lab.settle();
+    for node in [3, 2, 1] {
+        announce_shutdown(&mut lab, node);
+        if nodes(&lab, web) == [node] {
+            lab.report(lab.in_slot(web, 1).id, TaskState::Shutdown);
+        }
+        lab.settle();
+    }
+    assert_eq!(nodes(&lab, web), [1]);
+}
+
+#[test]
 fn a_successor_does_not_go_to_the_host_that_has_prepared_for_it_if_that_shuts_down() {
     let mut lab = Lab::new(3);
     let web = lab.create("web", 1, |_| {});

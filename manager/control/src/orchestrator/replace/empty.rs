@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use shoal_common::{
     Level, LogIndex, NodeId,
-    finding::Code,
     node::Liveness,
     preparation::PreparationStatus,
     task::{Slot, TaskState},
@@ -174,8 +173,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let is_held = !matches!(prepared.status, PreparationStatus::Failed(_));
         let may_start = self.awaits.is_none() || goal.version != self.service.spec_version;
         // A host that shuts down starts nothing, so the scheduler has to look for a better one.
-        let conditions = &self.state.nodes.get(&prepared.node)?.description.conditions;
-        let may_start = may_start && !conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
+        let may_start = may_start && !self.state.nodes.get(&prepared.node)?.description.shuts_down();
         (is_held && may_start && self.hosts.accepts(goal.version, prepared.node, old, false)).then(|| {
             let spec = &self.hosts.at(goal.version).spec;
             self.hosts.board.redeem(prepared.node, spec, prepared.old);
