@@ -6,7 +6,7 @@ use shoal_rt::clock::tick;
 use std::time::Duration;
 use tokio::sync::watch;
 
-use super::{namespace, send::knock_from};
+use super::{announced, namespace, send::knock_from};
 use crate::{Host, health::Backends, network::progress::Converged, session::SessionState};
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ pub(crate) async fn run(
         let (unanswered, is_alone) =
             (checks.borrow_and_update().unanswered.clone(), session_state.borrow_and_update().is_alone);
         let knocks = {
-            let (assignment, converged) = (host.assignment(), converged.borrow());
+            let (assignment, converged) = (announced(host), converged.borrow());
             backends.choose(&assignment, &|id| converged.wired.contains_key(&id), &unanswered, is_alone)
         };
         let probes = knocks

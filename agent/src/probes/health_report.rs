@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use super::{
-    listening, namespace, packet,
+    announced, listening, namespace, packet,
     send::{Probe, SMALL_BYTES, burst, knock, knock_from, sizes, sizes_at_port},
 };
 use crate::{
@@ -61,7 +61,7 @@ pub(crate) async fn run(
     // The random delay keeps hosts that start together from probing at the same moment.
     sleep(ROUND.mul_f64(rand::random())).await;
     for round in (0..CONTAINERS_EVERY).cycle() {
-        let (next, assignment) = (Instant::now() + ROUND, host.assignment());
+        let (next, assignment) = (Instant::now() + ROUND, announced(&host));
         let ways = ports.choose(&assignment);
         let (chosen, in_turn) = {
             let converged = converged.borrow();

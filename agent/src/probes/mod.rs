@@ -12,17 +12,32 @@ mod packet;
 pub(crate) mod release;
 pub(crate) mod send;
 
-use shoal_common::WorkloadId;
+use shoal_common::{
+    WorkloadId,
+    assignment::{
+        Assignment,
+        backends::{Observed, correct},
+    },
+};
 use shoal_dns::RESOLVER_ADDRESS;
 use shoal_kernel::NetNs;
 use shoal_plan::Ns;
-use std::{io, net::SocketAddr};
+use std::{io, net::SocketAddr, sync::Arc};
 
 use crate::{Host, containers};
 
 /// Opens the network namespace of a workload, or that of the host for `None`.
 pub(crate) fn namespace(host: &Host, workload: Option<WorkloadId>) -> Result<NetNs, shoal_kernel::Error> {
     host.kernel().netns(workload.map_or(Ns::Host, |id| containers::ns(&host.assignment(), id)))
+}
+
+/// The assignment with the tasks that other hosts have announced without a manager. Nothing else would notice their end.
+fn announced(host: &Host) -> Arc<Assignment> {
+    let (mut assignment, serving) = (host.assignment(), host.observed().borrow().serving.clone());
+    if !serving.is_empty() {
+        correct(&mut assignment, &Observed { serving, ..Observed::default() });
+    }
+    assignment
 }
 
 /// Lists the listening sockets of a namespace, except those of the resolver.

@@ -105,7 +105,7 @@ impl World {
             let is_reached =
                 |node| self.hosts.iter().any(|it| it.node == Some(node) && it.has_power && self.has_path(host, it));
             for (service, row) in &assignment.ingress {
-                let dark = row.hosts.iter().filter(|(node, it)| it.tasks > 0 && !is_reached(**node));
+                let dark = row.hosts.iter().filter(|(node, _)| !is_reached(**node));
                 observed.dark.extend(dark.map(|(node, _)| (*service, *node)));
             }
             let tells = |other: &&Host| other.number == host.number || (is_alone && self.is_alone(other));
