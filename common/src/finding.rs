@@ -75,8 +75,8 @@ codes! {
     LogUnwritable: Error,
         "A manager cannot write its Raft log, because the disk is full or does not answer. While the leader cannot log, no \
          task is replaced, and hosts restart their own tasks as they do without managers.",
-        "on HOST, free space on the disk of the data directory, or repair that disk; with a full one, 'shoal \
-         service rm' and 'shoal system prune' still work";
+        "on HOST, free space on the disk of the data directory, or repair that disk; with a full one, you can \
+         still remove services, stacks and containers";
     ManagerMissing: Warning,
         "A manager does not take part in Raft. The message says how many more managers may fail.",
         "start its daemon; if it stays behind, check its disk and its link to the leader; or replace it: 'shoal node demote \

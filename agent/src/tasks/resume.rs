@@ -142,7 +142,8 @@ mod tests {
         change(&mut assignment, &mut task);
         let nfs = Backing { kind: "nfs".to_owned(), device: ":/a".to_owned(), options: String::new() };
         let volumes = [("remote".to_owned(), AboutVolume { backing: Some(nfs), ..Default::default() })].into();
-        let found = [("/srv/app.conf", DataKind::None), ("/srv/nfs", DataKind::Local)];
+        let found =
+            [("/etc/localtime", DataKind::None), ("/srv/app.conf", DataKind::None), ("/srv/nfs", DataKind::Local)];
         let paths = found.map(|(path, kind)| (path.to_owned(), HostPath { exists: true, kind })).into();
         obstacle(&assignment, TASK, &task, std::iter::empty(), &volumes, &paths).unwrap_or_default()
     }
@@ -172,7 +173,7 @@ mod tests {
     fn a_writable_mount_without_data_is_no_obstacle_and_one_of_unknown_kind_is() {
         for (path, data, resumes) in [
             ("/etc/localtime", None, true),
-            ("/srv/app.conf", None, true),
+            ("/run", None, true),
             ("/srv/cache", Some(DataKind::None), true),
             ("/srv/cache", None, false),
             ("/srv/nfs", None, false),

@@ -99,7 +99,6 @@ impl fmt::Display for Obstacle {
 /// [`Obstacle::Unplugged`] means that nothing else is in the way.
 pub fn obstacle(state: &State, node: &Node, address: IpAddr) -> Option<Obstacle> {
     let description = &node.description;
-    let has = |code| description.conditions.iter().any(|condition| condition.is(code));
     let mut subnets = description.underlay.iter().filter(|net| net.contains(&address));
     let all = [
         (node.liveness != Liveness::Ready, Obstacle::Down),

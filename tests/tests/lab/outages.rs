@@ -226,8 +226,9 @@ fn without_a_manager_clients_follow_the_health_of_replicas_on_other_hosts() -> a
 #[test]
 fn after_an_orderly_reboot_without_a_manager_a_task_gets_its_clients() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
-        prepare(lab)?;
-        sh(lab, "m1", &format!("shoal service create --name web --constraint node.hostname==w1 {WEB}"))?;
+        lab.import("page")?;
+        let web = "--name web --constraint node.hostname==w1 --publish 8080:80 --hostname one page serve";
+        sh(lab, "m1", &format!("shoal service create --no-resolve-image --update-monitor 1s {web}"))?;
         // It ignores its stop signal, so the manager has the time to replace the task.
         sh(lab, "w1", "shoal run -d --stop-timeout 4 page sleep 999")?;
         lab.exec("w1", lab.shutdown_command("w1")?)?.success()?;

@@ -26,11 +26,11 @@ fn says(lab: &Lab, line: &str, expected: &str) -> anyhow::Result<()> {
 /// The end of the replica makes w1 the emptiest host. Leaves w1 off.
 fn a_replica_leaves_while_its_host_shuts_down(lab: &Lab) -> anyhow::Result<()> {
     said(lab, "node update --availability pause m1")?;
-    said(lab, "service create --name web --publish 8080:80 page serve")?;
+    said(lab, "service create --name web --publish 8080:80 --hostname {{.Node.Hostname}} page serve")?;
     said(lab, "node update --availability active m1")?;
     said(lab, "service create --name ballast --constraint node.role==manager page idle")?;
     lab.shoal("w1", "run -d --name slow --stop-timeout 40 page sleep 999".split(' '))?.success()?;
-    // The page is the host name of the container, which differs from task to task.
+    // The page is the host name of the container.
     let page = || lab.at_switch(["curl", "-fsS", "-m", "1", "http://172.31.0.11:8080/"])?.success();
     let first = eventually("the replica answers", RETURN_TIMEOUT, page)?;
     let shutdown = lab.shutdown_command("w1")?;
