@@ -99,7 +99,8 @@ fn has_crash(state: &State, reports: &[TaskReport]) -> bool {
 }
 
 /// A disk that has hung since the last write would keep the report of a crash in its queue, and log it after the host has
-/// restarted the task. So an empty report tries the log first. This has the last index before that, and the time.
+/// restarted the task. So an empty report tries the log first. This has the last index before one that has
+/// missed its deadline, and its time.
 #[derive(Debug, Default)]
 struct Trial(Option<(LogIndex, Instant)>);
 
@@ -126,6 +127,7 @@ async fn write(handle: &ManagerHandle, rows: Rows, trial: &mut Trial) -> Result<
     let state = manager.consensus.state().borrow().clone();
     if has_crash(&state, &rows.tasks) && trial.is_due(state.applied, Instant::now()) {
         propose(&manager, Command::ReportStatus { reports: Vec::new() }).await?;
+        *trial = Trial::default();
     }
     if !rows.tasks.is_empty() {
         propose(&manager, Command::ReportStatus { reports: rows.tasks }).await?;
