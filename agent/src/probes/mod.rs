@@ -35,6 +35,8 @@ pub(crate) fn namespace(host: &Host, workload: Option<WorkloadId>) -> Result<Net
 fn announced(host: &Host) -> Arc<Assignment> {
     let (mut assignment, serving) = (host.assignment(), host.observed().borrow().serving.clone());
     if !serving.is_empty() {
+        // The hosts that the managers blame stay in it, or their witnesses would withdraw their reports.
+        Arc::make_mut(&mut assignment).node.iter_mut().for_each(|node| node.cut_off.clear());
         correct(&mut assignment, &Observed { serving, ..Observed::default() });
     }
     assignment
