@@ -153,9 +153,9 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
         |node: &Node| obstacle(state, node, address).is_none() && !node.description.floating.contains(&address);
     // A host that has no carrier or shuts down stays while no other can replace it. After a restart of their switch or
     // after their boot, the hosts then take the address without waiting for a manager.
-    let is_last_resort = |node: &Node| {
-        position(node).is_some()
-            && matches!(obstacle(state, node, address), Some(Obstacle::Unplugged | Obstacle::ShuttingDown))
+    let is_last_resort = |node: &Node| match obstacle(state, node, address).filter(|_| position(node).is_some()) {
+        Some(Obstacle::ShuttingDown) => state.level >= Level::KEEPS_DUTIES,
+        other => other == Some(Obstacle::Unplugged),
     };
     // A host whose overlays are in doubt is better than none.
     let may_take = |node: &Node| {
@@ -178,6 +178,7 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
         let cannot_take = !has_it(node) && !is_free(node);
         (
             !has_it(node),
+            !has_it(node) && node.description.shuts_down(),
             cannot_take,
             !has_task(node),
             position(node).unwrap_or(usize::MAX),
@@ -423,13 +424,17 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_shuts_down_keeps_its_duty_if_no_other_can_replace_it() {
-        let mut lab = Lab::new(1);
+    fn a_host_that_shuts_down_keeps_its_duty_if_no_other_can_replace_it_but_boots_with_no_takeover() {
+        let mut lab = Lab::new(2);
         floating(&mut lab, FloatingSpec::default());
         let state = &mut lab.state;
-        assert_eq!(settled(state), [1]);
+        has_it(state, 1, true);
+        assert_eq!(settled(state), [1, 2]);
+        change(state, 2, |node| node.liveness = Liveness::Down);
         change(state, 1, |node| node.description.conditions = vec![Condition::warning(Code::ShuttingDown, "")]);
+        has_it(state, 1, false);
         assert_eq!(settled(state), [1]);
+        assert!(!state.floating[&ADDRESS].takeover.is_due);
     }
 
     #[test]

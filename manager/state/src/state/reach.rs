@@ -101,8 +101,10 @@ impl State {
         let held_since = holder.is_some_and(has_it).then(|| held_before.unwrap_or(now));
         let was_kept = held_since.is_none() && held_before.is_some_and(|since| now.since(since) >= Takeover::KEPT);
         let has_tried = before.done_by == boot && !was_kept;
+        // A host that shuts down would boot with the order, and take the address from one that has held it since.
+        let boots = |node: &Node| self.level >= Level::KEEPS_DUTIES && node.description.shuts_down();
         let is_due = was_held
-            && holder.is_some_and(|node| !has_it(node) && !is_out_of_date(node))
+            && holder.is_some_and(|node| !has_it(node) && !is_out_of_date(node) && !boots(node))
             && (before.is_due || !has_tried)
             && named.iter().any(|node| is_out_of_date(node));
         let (named, done_by) = (named.iter().map(|node| node.id).collect(), boot.filter(|_| is_due || has_tried));
