@@ -428,6 +428,7 @@ mod tests {
         let mut lab = Lab::new(2);
         floating(&mut lab, FloatingSpec::default());
         let state = &mut lab.state;
+        assert_eq!(settled(state), [1, 2]);
         has_it(state, 1, true);
         assert_eq!(settled(state), [1, 2]);
         change(state, 2, |node| node.liveness = Liveness::Down);
