@@ -89,6 +89,7 @@ impl From<FirstState> for State {
                 data: Default::default(),
                 mounts: Vec::new(),
                 route_ports: Default::default(),
+                freed_route_ports: Default::default(),
                 restart: None,
                 may_waive_lease: false,
                 failed_sidecars: Default::default(),

@@ -237,19 +237,30 @@ impl State {
         let mut route_ports = task.route_ports.clone();
         route_ports.retain(|target, _| targets.contains(target));
         for target in targets.into_iter().filter(|target| !task.route_ports.contains_key(target)) {
-            let port = self.next_route_port(node, &route_ports);
+            let port = self.next_route_port(node, self.route_port_before(&task, node, target), &route_ports);
             route_ports.extend(port.map(|port| (target, port)));
         }
-        self.tasks.insert(id, Arc::new(Task { route_ports, ..Task::clone(&task) }));
+        let is_recorded = task.status.state.is_terminal() && self.level >= Level::MARKS_RESTARTS;
+        let freed_route_ports = if is_recorded { task.route_ports.clone() } else { BTreeMap::new() };
+        self.tasks.insert(id, Arc::new(Task { route_ports, freed_route_ports, ..Task::clone(&task) }));
     }
 
-    /// A freed port is given out again only after all others of its host, because a proxy without its daemon keeps an old
-    /// table.
-    fn next_route_port(&mut self, node: NodeId, besides: &BTreeMap<u16, u16>) -> Option<u16> {
+    /// The port that led to the task which this one restarts on the same node.
+    fn route_port_before(&self, task: &Task, node: NodeId, target: u16) -> Option<u16> {
+        let earlier = self.tasks_of_node(node).filter(|other| task.is_restart && other.role() == task.role());
+        earlier.filter_map(|other| other.freed_route_ports.get(&target).copied()).last()
+    }
+
+    /// A proxy that hears no manager keeps an old table. So a restart gets the port that it had `before`, and another task gets
+    /// a freed port only after all others of its host.
+    fn next_route_port(&mut self, node: NodeId, before: Option<u16>, besides: &BTreeMap<u16, u16>) -> Option<u16> {
         let last = self.last_route_ports.get(&node).copied().unwrap_or(*TASK_PORTS.end());
         let mut taken = self.tcp_ports_on(node);
         taken
             .extend(self.tasks_of_node(node).map(|task| &task.route_ports).chain([besides]).flat_map(BTreeMap::values));
+        if before.is_some_and(|port| !taken.contains(&port)) {
+            return before;
+        }
         let port = (last..=*TASK_PORTS.end()).skip(1).chain(TASK_PORTS).find(|port| !taken.contains(port))?;
         self.last_route_ports.insert(node, port);
         Some(port)

@@ -82,6 +82,9 @@ pub struct Task {
     /// See [`shoal_common::assignment::TaskAssignment::route_ports`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub route_ports: BTreeMap<u16, u16>,
+    /// The route ports that the task had until it ended. Empty before level 8.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub freed_route_ports: BTreeMap<u16, u16>,
     #[serde(default, skip_serializing_if = "SlotData::is_empty")]
     pub data: SlotData,
     /// The writable mounts that its host has made. Empty before the task has started, and before level 7.
@@ -157,6 +160,11 @@ impl Task {
     /// Whether the task should run and has not ended, so that it occupies its slot.
     pub fn is_live(&self) -> bool {
         self.desired == DesiredState::Running && !self.status.state.is_terminal()
+    }
+
+    /// What a task has in common with one that restarts it.
+    pub(crate) fn role(&self) -> (ServiceId, Slot, LogIndex) {
+        (self.service, self.slot, self.spec_version)
     }
 
     /// Whether the task is known to run, and is meant to.

@@ -86,6 +86,21 @@ fn the_port_of_an_ended_task_is_not_given_to_the_next_one() {
 }
 
 #[test]
+fn a_restart_on_the_same_host_gets_its_port_again() {
+    let mut w = World::at_level(Level::MARKS_RESTARTS);
+    let web = w.service(routed("web", &["a.test:80"]));
+    let mut ports = Vec::new();
+    for slot in [1, 2, 1, 1] {
+        w.orchestrate(vec![w.create(web, slot, Some(2))]);
+        let task = w.task(web, slot);
+        ports.extend(w.state.tasks[&task].route_ports.values().copied());
+        w.report(2, task, TaskState::Running);
+        w.report(2, task, TaskState::Shutdown);
+    }
+    assert_eq!(ports, [61_000, 61_001, 61_000, 61_000]);
+}
+
+#[test]
 fn the_refusal_of_a_hidden_stacks_name_asks_for_one_stack_and_names_none() {
     let mut w = World::at_level(Level::KEEPS_OWNERS);
     w.apply(deploy("shop", routed("shop_web", &["a.test:80"]))).unwrap();

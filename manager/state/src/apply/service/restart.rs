@@ -84,11 +84,13 @@ impl State {
 
     /// Whether the slot has served with the task's version: on this node, or where its last end was recorded.
     pub(in crate::apply) fn is_restart(&self, task: &Task, node: NodeId) -> bool {
-        let last = self.tried.get(&(task.service, task.slot)).and_then(|tried| self.tasks.get(&tried.task));
-        let role = |task: &Task| (task.service, task.slot, task.spec_version);
+        let tried = self.tried.get(&(task.service, task.slot));
+        // The task that has served may be forgotten already.
+        let has_served = tried.is_some_and(|it| it.version == task.spec_version && it.failed.is_empty());
+        let last = tried.and_then(|tried| self.tasks.get(&tried.task));
         let mut earlier = last.map(AsRef::as_ref).into_iter().chain(self.tasks_of_node(node));
-        self.level >= Level::MARKS_RESTARTS
-            && earlier.any(|other| role(other) == role(task) && (other.started.is_some() || other.is_restart))
+        let has_run = |other: &Task| other.role() == task.role() && (other.started.is_some() || other.is_restart);
+        self.level >= Level::MARKS_RESTARTS && (has_served || earlier.any(has_run))
     }
 
     pub(in crate::apply) fn restart_in_place(&self, spec: &ServiceSpec) -> Option<RestartPolicy> {

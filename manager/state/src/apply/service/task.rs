@@ -200,6 +200,7 @@ impl State {
             endpoints: Vec::new(),
             ports: Vec::new(),
             route_ports: Default::default(),
+            freed_route_ports: Default::default(),
             restart: self.restart_in_place(&service.spec),
             may_waive_lease: false,
             failed_sidecars: Default::default(),
