@@ -77,6 +77,9 @@ impl State {
             }
         });
         self.release_routes(report.task);
+        if moves && report.state == TaskState::Running {
+            self.note_first_good(report.task);
+        }
         if report.state.is_terminal() {
             self.count_end(report.task);
         }

@@ -41,6 +41,19 @@ impl State {
         }
     }
 
+    /// A task may begin to run only after an update has replaced its version, because its host was away. If no version had
+    /// worked until then, this one is the last good version.
+    pub(in crate::apply) fn note_first_good(&mut self, id: TaskId) {
+        let task = self.tasks.get(&id).filter(|task| task.is_live() && self.level >= Level::MARKS_RESTARTS);
+        let Some((service, version)) = task.map(|task| (task.service, task.spec_version)) else { return };
+        let lacks_it = self.services.get(&service).is_some_and(|service| {
+            service.former.contains_key(&version) && service.unfinished_update().is_some_and(|it| it.good.is_none())
+        });
+        if lacks_it && let Some(update) = self.services.get_mut(&service).and_then(|it| it.update.as_mut()) {
+            update.good = Some(version);
+        }
+    }
+
     fn counts_as_job(&self, service: &Service) -> bool {
         service.spec.job.is_some() || (self.level >= Level::FOLLOWS_COMPOSE && service.can_complete(self.level))
     }
