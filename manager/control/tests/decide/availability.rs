@@ -7,6 +7,7 @@
 mod address;
 mod alone;
 mod clients;
+mod facts;
 mod host;
 mod laws;
 mod milder;
@@ -41,9 +42,9 @@ use operator::Move;
 /// How many things happen in one history, before it comes to rest.
 const EVENTS: usize = 16;
 /// Seeds that have shown a fault. They always run.
-const FOUND_FAULTS: [u64; 23] = [
-    183, 184, 494, 638, 947, 1669, 1698, 2032, 3429, 17414, 21042, 25758, 32833, 51867, 55262, 68176, 69660, 74730,
-    88095, 90740, 96977, 97062, 98247,
+const FOUND_FAULTS: [u64; 32] = [
+    183, 184, 494, 638, 815, 947, 1669, 1698, 2032, 3429, 5531, 7114, 7872, 8318, 8512, 9162, 9440, 9948, 17414, 21042,
+    25758, 32833, 51867, 55262, 68176, 69660, 74730, 88095, 90740, 96977, 97062, 98247,
 ];
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -82,6 +83,8 @@ struct World {
     writes_at: u64,
     /// The pairs of hosts, by number, between which no overlay packet passes.
     broken_paths: BTreeSet<[u64; 2]>,
+    /// Whether a host takes no report on serving tasks from one that is hung or has no link to the managers. See `milder`.
+    hears_only_sound_hosts: bool,
     /// The health checks of the stateless services fail before this second.
     dependency_back_at: u64,
     overlay: NetworkAttachment,
@@ -112,6 +115,7 @@ impl World {
             elected_at: 0,
             writes_at: 0,
             broken_paths: BTreeSet::new(),
+            hears_only_sound_hosts: false,
             liveness: Liveness::new(Timestamp(0), TIMEOUT),
             leases: Leases::default(),
             deadlines: Deadlines::default(),

@@ -8,18 +8,18 @@ use std::collections::BTreeSet;
 
 use shoal_common::{
     NodeId, TaskId,
-    assignment::Assignment,
+    assignment::{Assignment, LeaseTerm},
     data::SlotName,
     node::Availability,
     service::{Mode, ReplaceAfter, ServiceSpec},
     task::{DesiredState, Slot, TaskState},
 };
-use shoal_control::meets_constraints;
 use shoal_state::{Service, State, Task};
 
 use super::{
     World,
     address::ADDRESS,
+    facts,
     host::{Host, Phase},
     ways::by_name,
 };
@@ -69,7 +69,7 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
             return Err(format!("law F: {way} leads to a task that has ended"));
         }
         let gets_clients = |task: &Task| match service.spec.networks.is_empty() {
-            true => (task.desired, task.status.state) == (DesiredState::Running, TaskState::Running),
+            true => facts::is_running(task),
             false => ways.iter().all(|(_, to)| to.contains(&task.id)),
         };
         let is_reached = |host: &&Host| service.spec.networks.is_empty() || !is_cut_off(host);
@@ -85,7 +85,7 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
             Mode::Global => state.nodes.keys().copied().map(Slot::Node).collect(),
         };
         for slot in slots.difference(&answered).copied() {
-            let spec = service.spec_at(state.good_version(service, slot)).unwrap_or(&service.spec);
+            let spec = facts::good_spec(service, slot, state);
             let tasks = Vec::from_iter(state.tasks_of_service(service.id).filter(|task| task.slot == slot));
             let host = hosts.iter().find(|host| could_serve(host, (service, spec), slot, &tasks, state));
             if let Some(host) = host.filter(|_| !is_excepted(spec, &tasks, state, hosts)) {
@@ -107,9 +107,8 @@ fn avoids_broken_paths(world: &World, host: &Host) -> Result<(), String> {
     }
     let is_web =
         |task: &&Task| task.service_name.as_str() == "web" && world.lab.state.services.contains_key(&task.service);
-    let is_logged = |task: &&Task| (task.desired, task.status.state) == (DesiredState::Running, TaskState::Running);
     let is_heard = |task: &&Task| world.host_of(task.id).is_some_and(|it| it.is_connected() && !it.is_hung);
-    let tasks = world.lab.state.tasks.values().map(AsRef::as_ref).filter(is_web).filter(is_logged);
+    let tasks = world.lab.state.tasks.values().map(AsRef::as_ref).filter(is_web).filter(|task| facts::is_running(task));
     let Some(sound) = tasks.filter(is_heard).find(|task| world.answers(host, task.id)) else { return Ok(()) };
     let is_apart = |id: &TaskId| world.host_of(*id).is_some_and(|other| !world.has_path(host, other));
     match world.ways(host).into_iter().find(|(_, tasks)| tasks.iter().any(is_apart)) {
@@ -135,7 +134,7 @@ fn ways(world: &World, service: &Service, host: &Host, assigned: &Assignment) ->
     };
     let ingress = assigned.ingress.get(&service.id);
     let hosts = ingress.into_iter().flat_map(|it| &it.hosts).filter(|(_, it)| it.tasks > 0);
-    let by_port = hosts.flat_map(|(node, _)| tasks_on(*node, &Task::gets_traffic)).collect();
+    let by_port = hosts.flat_map(|(node, _)| tasks_on(*node, &facts::is_running)).collect();
     let routes = ingress.and_then(|it| it.routes.as_ref()).into_iter().flat_map(|it| &it.routes);
     let by_route = routes
         .flat_map(|(_, backends)| backends)
@@ -149,8 +148,9 @@ fn ways(world: &World, service: &Service, host: &Host, assigned: &Assignment) ->
 
 fn is_excepted(spec: &ServiceSpec, tasks: &[&Task], state: &State, hosts: &[Host]) -> bool {
     let is_hung = |task: &Task| hosts.iter().any(|host| host.is_hung && host.node == task.node && host.node.is_some());
-    let is_silent = |task: &Task| state.silent_node(task).is_some();
+    let is_silent = |task: &Task| facts::is_on_silent_host(task, state);
     let waits = state.services.named(spec.name.as_str()).and_then(|service| service.spec.placement.replace_after);
+    let freezes = |task: &Task| task.lease.is_some() && task.lease_term == LeaseTerm::Enforced;
     let has_data = !spec.container.mounts.is_empty();
     let of_name = state.tasks.values().filter(|task| task.service_name == spec.name && task.is_stopping());
     let mut open = tasks.iter().copied().chain(of_name.map(AsRef::as_ref)).filter(|it| !it.status.state.is_terminal());
@@ -161,7 +161,7 @@ fn is_excepted(spec: &ServiceSpec, tasks: &[&Task], state: &State, hosts: &[Host
             (waits == Some(ReplaceAfter::Never) && is_silent(task))
                 || (waits.is_some() && is_hung(task))
                 // The task may still write, or its data may be given up in error.
-                || (has_data && (is_hung(task) || (is_silent(task) && (task.frozen_after().is_none() || state.are_most_silent()))))
+                || (has_data && (is_hung(task) || (is_silent(task) && (!freezes(task) || facts::are_most_silent(state)))))
         })
 }
 
@@ -187,7 +187,7 @@ fn could_serve(
     };
     let is_its_slot = match slot {
         Slot::Replica(_) => true,
-        Slot::Node(named) => named == node.id && meets_constraints(node, &service.spec.placement),
+        Slot::Node(named) => named == node.id && facts::suits(node, &service.spec),
     };
     host.is_connected()
         && !host.is_bad
@@ -196,7 +196,7 @@ fn could_serve(
         && (host.has_data_path || spec.networks.is_empty())
         && (host.has_registry || host.images.contains(&spec.container.image))
         && (node.availability == Availability::Active || (node.availability == Availability::Pause && restarts))
-        && meets_constraints(node, &spec.placement)
+        && facts::suits(node, spec)
         // One more reservation may be kept for a slot with data.
         && reserved + 2 * spec.resources.reservations.memory_bytes <= node.description.capacity.memory_bytes
         && has_its_data

@@ -17,9 +17,9 @@ use shoal_common::{
     preparation::PreparationStatus,
     task::{DesiredState, TaskState},
 };
-use shoal_state::{Command, PathsReport, PreparationReport, State, Task, TaskChange, TaskReport};
+use shoal_state::{Command, Contact, PathsReport, PreparationReport, State, Task, TaskChange, TaskReport};
 
-use super::{Planted, World, address::ADDRESS};
+use super::{Planted, World, address::ADDRESS, facts};
 
 pub(super) const VOLUME: &str = "data";
 pub(super) const DIRECTORY: &str = "/srv/data";
@@ -395,8 +395,8 @@ impl World {
 
     /// Whether a workload of the host is on the overlay.
     pub(super) fn is_on_overlay(&self, host: &Host) -> bool {
-        let serves =
-            |id| self.lab.state.tasks.get(id).is_some_and(|it| it.gets_traffic() && it.service_name.as_str() == "web");
+        let is_web = |task: &Task| task.service_name.as_str() == "web" && task.contact != Contact::Unknown;
+        let serves = |id| self.lab.state.tasks.get(id).is_some_and(|task| facts::is_running(task) && is_web(task));
         host.processes.iter().any(|(id, process)| process.runs(self.clock) && serves(id))
     }
 

@@ -18,10 +18,10 @@ use shoal_common::{
     service::{Mode, UpdateOrder, UpdateState},
     task::{Slot, TaskState},
 };
-use shoal_control::{completed_slots, explain, meets_constraints, wanted_slots};
+use shoal_control::explain;
 use shoal_state::{Service, State, Task};
 
-use super::host::Host;
+use super::{facts, host::Host};
 
 /// What the laws remember of a history.
 #[derive(Debug, Clone, Default)]
@@ -94,12 +94,10 @@ impl Ledger {
                         before.tasks_of_service(service.id).filter(|it| it.is_live() && test(it)).map(|it| it.slot),
                     )
                 };
-                let is_stalled = |task: &Task| {
-                    let node = task.node.and_then(|node| before.nodes.get(&node));
-                    task.status.state < TaskState::Running && node.is_some_and(|node| before.is_stalled(node))
-                };
+                let is_stalled =
+                    |task: &Task| task.status.state < TaskState::Running && facts::is_on_stalled_host(task, before);
                 let has_host =
-                    |task: &Task| task.node.is_some() && before.silent_node(task).is_none() && !is_stalled(task);
+                    |task: &Task| task.node.is_some() && !facts::is_on_silent_host(task, before) && !is_stalled(task);
                 let lost = slots(&|_| true).difference(&slots(&has_host)).count();
                 let excused = if has > 0 && service.spec.container.mounts.is_empty() { lost } else { 0 };
                 let is_listed = |task: &&Task| serves(task, before) && self.listed.contains(&task.id);
@@ -177,9 +175,7 @@ fn is_right(task: &Task, service: &Service, state: &State) -> bool {
     let is_left = service.spec.mode == Mode::Global && node.availability == Availability::Pause;
     node.liveness != Liveness::Down
         && node.availability != Availability::Drain
-        && service
-            .spec_at(task.spec_version)
-            .map_or(service.is_scheduled(), |spec| meets_constraints(node, &spec.placement))
+        && service.spec_at(task.spec_version).map_or(service.is_scheduled(), |spec| facts::suits(node, spec))
         && (task.spec_version == service.spec_version
             || is_paused
             || is_left
@@ -200,7 +196,7 @@ pub(super) fn each_slot_is_at_its_goal_or_says_why(state: &State, now: Timestamp
             return Err(format!("law E: {} of {} is not at its goal, and does not say why", task.id, task.name()));
         }
         let is_replicated = service.spec.mode != Mode::Global && service.spec.job.is_none();
-        if is_replicated && explained.len() < wanted_slots(state, service) as usize {
+        if is_replicated && explained.len() < facts::scale(service, state) {
             return Err(format!("law E: {} lacks a task, and does not say why", service.spec.name));
         }
     }
@@ -213,7 +209,7 @@ impl Ledger {
         const CHOICE: &str = "waits for a choice";
         for service in state.services.values() {
             let tasks = || state.tasks_of_service(service.id).filter(|task| !task.status.state.is_terminal());
-            let wanted = wanted_slots(state, service) as usize;
+            let wanted = facts::scale(service, state);
             if tasks().any(|task| task.status.message.contains(CHOICE))
                 || service.update.as_ref().is_some_and(|update| update.message.contains(CHOICE))
                 || explain(service, state, now).values().any(|reason| reason.text.contains(CHOICE))
@@ -222,10 +218,15 @@ impl Ledger {
             }
             let is_done = match service.spec.job {
                 Some(_) if service.is_scheduled() => true,
-                Some(_) => completed_slots(state, service) as usize == wanted,
+                Some(_) => {
+                    let newest =
+                        state.tasks_of_service(service.id).filter(|it| it.spec_version == service.spec_version);
+                    let complete = newest.filter(|task| task.status.state == TaskState::Complete);
+                    BTreeSet::from_iter(complete.map(|task| task.slot)).len() == wanted
+                }
                 None if self.awaits_choice.contains(&service.id) => true,
                 None => {
-                    tasks().all(|task| task.is_serving() && task.spec_version == service.spec_version)
+                    tasks().all(|task| serves(task, state) && task.spec_version == service.spec_version)
                         && tasks().count() == wanted
                         && update_state(service) == Some(UpdateState::Completed)
                         && service.spec.container.image == "good-last"

@@ -7,8 +7,12 @@
 //! | a task crashes while the leader cannot write | it crashes while the managers are off |
 //! | a host shuts down in good order, and boots while no manager answers | its power is cut instead |
 //!
-//! Only a version that lasts counts for the total failure, because a restart policy delays or ends the others. There is one exception: an
-//! orderly shutdown hands replicas over, so the host does not have them after its boot ([`World::has_lost_a_slot`]).
+//! Only a version that lasts counts for the total failure: a restart policy delays or ends the others, and so does a complete
+//! update. There are two exceptions:
+//!
+//! - An orderly shutdown hands replicas over, so the host does not have them after its boot ([`World::has_lost_a_slot`]).
+//! - A host that has a manager takes no report from other hosts. So it does not learn what has become of the tasks of one that is hung,
+//!   or that only the managers do not hear.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +37,10 @@ impl World {
         let (index, seconds) = (self.random.below(self.hosts.len()), [1, 3, 30][self.random.below(3)]);
         let (mut milder, mut total) = (self.fork(), self.fork());
         let what = match self.random.below(3) {
-            0 => "the managers run on",
+            0 => {
+                total.hears_only_sound_hosts = true;
+                "the managers run on"
+            }
             1 => {
                 milder.stall_log(LASTING_SECONDS);
                 [&mut milder, &mut total].into_iter().for_each(|world| world.hosts[index].crash());
@@ -99,7 +106,15 @@ impl World {
 
     fn lasts(&self, task: TaskId) -> bool {
         let process = self.host_of(task).map(|host| &host.processes[&task]);
-        process.is_some_and(|it| !it.is_doomed && it.task.spec.container.image.starts_with("good"))
+        let is_replaced = |task: &Task| {
+            let service = self.lab.state.services.get(&task.service).filter(|it| it.spec_version != task.spec_version);
+            service
+                .and_then(|it| it.update.as_ref())
+                .is_some_and(|it| !it.state.is_under_way() && !it.state.is_paused())
+        };
+        process.is_some_and(|it| {
+            !it.is_doomed && it.task.spec.container.image.starts_with("good") && !is_replaced(&it.task)
+        })
     }
 
     /// The clients of which every request reaches a task that answers and `counts`.

@@ -8,7 +8,7 @@ use shoal_common::{
         Assignment,
         backends::{Observed, correct, correct_own_tasks, serving},
     },
-    task::TaskState,
+    task::{DesiredState, TaskState},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -78,8 +78,17 @@ impl World {
             let tasks = tasks.filter(move |(there, task)| listens(there, &task.id) || !self.has_path(host, there));
             tasks.filter(|(_, task)| task.route_ports.values().any(|port| *port == backend.port)).map(|it| it.1.id)
         });
-        let by_name = self.has_client_on_overlay(host).then(|| (Way::Name, by_name(&own)));
+        let by_name = by_name(&own).into_iter().map(|id| self.at_address_of(id, &own));
+        let by_name = self.has_client_on_overlay(host).then(|| (Way::Name, by_name.collect()));
         [(Way::Port, by_port), (Way::Route, by_route.collect())].into_iter().chain(by_name).collect()
+    }
+
+    /// The task that gets the packets for this row of the overlay. A successor on the same host may have its address.
+    fn at_address_of(&self, id: TaskId, assignment: &Assignment) -> TaskId {
+        let row = &assignment.endpoints[&self.overlay.network][&id];
+        let mut there = self.hosts.iter().filter(|host| host.node == Some(row.node)).flat_map(|host| &host.assigned);
+        let holder = there.find(|(_, task)| task.endpoints.iter().any(|it| it.v4 == row.endpoint.v4));
+        holder.map_or(id, |(id, _)| *id)
     }
 
     pub(super) fn has_client_on_overlay(&self, host: &Host) -> bool {
@@ -99,7 +108,8 @@ impl World {
         };
         if !is_blind {
             let rows = assignment.endpoints.get(&self.overlay.network).into_iter().flat_map(|rows| rows.keys());
-            let silent = rows.filter(|id| !assignment.tasks.contains_key(id) && !self.is_up_for(host, **id));
+            let is_up = |id| self.is_up_for(host, self.at_address_of(id, &assignment));
+            let silent = rows.filter(|id| !assignment.tasks.contains_key(id) && !is_up(**id));
             let silent = silent.filter(|_| self.has_client_on_overlay(host));
             observed.silent = silent.map(|id| (self.overlay.network, *id)).collect();
             let is_reached =
@@ -108,7 +118,10 @@ impl World {
                 let dark = row.hosts.iter().filter(|(node, _)| !is_reached(**node));
                 observed.dark.extend(dark.map(|(node, _)| (*service, *node)));
             }
-            let tells = |other: &&Host| other.number == host.number || (is_alone && self.is_alone(other));
+            let is_ignored =
+                |other: &Host| self.hears_only_sound_hosts && host.has_link && (other.is_hung || !other.has_link);
+            let tells =
+                |other: &&Host| other.number == host.number || (is_alone && self.is_alone(other) && !is_ignored(other));
             let report = |other: &Host| {
                 let assignment = other.assignment()?;
                 let is_trusted = |id| {
@@ -127,7 +140,8 @@ impl World {
 
 /// The host's own tasks to which its published port leads.
 fn here(assignment: &Assignment, service: ServiceId) -> Vec<TaskId> {
-    let tasks = assignment.tasks.iter().filter(|(_, task)| task.service == service && task.gets_traffic());
+    let tasks = assignment.tasks.iter().filter(|(_, task)| task.service == service);
+    let tasks = tasks.filter(|(_, task)| (task.desired, task.known) == (DesiredState::Running, TaskState::Running));
     tasks.map(|(id, _)| *id).collect()
 }
 
