@@ -30,6 +30,7 @@ use crate::{
 };
 
 pub use ingress::mesh_port;
+pub(super) use routes::awaits_route_ports;
 pub use routes::route_target;
 
 #[derive(Debug, Clone, Default)]

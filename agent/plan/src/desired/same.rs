@@ -8,6 +8,8 @@ use shoal_common::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
+use super::ports::awaits_route_ports;
+
 /// Whether [`super::desired`] and [`super::Desired::listeners`] are the same for both assignments.
 pub fn is_same_network(before: &Assignment, after: &Assignment) -> bool {
     before.node.as_ref().map(of_node) == after.node.as_ref().map(of_node)
@@ -37,7 +39,7 @@ fn of_task(task: &TaskAssignment) -> impl PartialEq + '_ {
         task.service,
         &task.endpoints,
         &task.ports,
-        &task.route_ports,
+        (&task.route_ports, awaits_route_ports(task)),
         task.desired == DesiredState::Running,
         task.gets_traffic(),
     )

@@ -5,9 +5,10 @@ use shoal_common::{
     NodeId,
     assignment::{IngressAssignment, IngressHost},
     port::{IngressPort, Protocol},
+    task::TaskState,
 };
 use shoal_plan::{Flow, Ns, World, mesh, nft::Family};
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 /// The world of node 1, which has no task, while node 2 has `tasks`.
 fn ingress_node(tasks: u32, is_in_mesh: bool, encrypted: bool) -> World {
@@ -53,4 +54,16 @@ fn the_links_of_an_ingress_node_do_not_grow_with_the_tasks() {
         assert_eq!(few.namespaces[&ns].links, many.namespaces[&ns].links);
     }
     assert_eq!(target(&few), target(&many));
+}
+
+#[test]
+fn the_route_port_of_a_restart_opens_only_once_the_task_works() {
+    let with = |is_restart, known| {
+        let mut assignment = Cluster::default().with(11, 1, WEB, &[BLUE]).assignment(1);
+        let task = Arc::make_mut(assignment.tasks.values_mut().next().unwrap());
+        (task.route_ports, task.is_restart, task.known) = ([(80, 61_000)].into(), is_restart, known);
+        format!("{:?}", wanted(&assignment)).contains("61000")
+    };
+    let cases = [(false, TaskState::Assigned), (true, TaskState::Assigned), (true, TaskState::Running)];
+    assert_eq!(cases.map(|(is_restart, known)| with(is_restart, known)), [true, false, true]);
 }

@@ -1,13 +1,15 @@
 //! The ports by which proxies reach the tasks of this host: from this host at [`LOCAL_ADDRESS`], and from others through
 //! the routing mesh. No container can use either way.
 //!
-//! A port leads to its task from before the task's start until its end, so it is there whenever a proxy chooses it.
+//! A port leads to its task from before the task's start until its end, so it is there whenever a proxy chooses it. The port
+//! of a restart opens only once the task works: a proxy with an old table still takes it for that of a task that serves.
 
 use ipnet::{IpNet, Ipv4Net};
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, IngressAssignment, RouteBackend, TaskAssignment},
     port::Protocol,
+    task::TaskState,
 };
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -30,9 +32,16 @@ pub fn route_target(assignment: &Assignment, row: &IngressAssignment, backend: &
     Some((side.to(Ip::V4, row.hosts.get(&backend.node)?.mesh?.to.index), backend.port).into())
 }
 
+pub(in crate::desired) fn awaits_route_ports(task: &TaskAssignment) -> bool {
+    task.is_restart && task.stage() < TaskState::Running && !task.route_ports.is_empty()
+}
+
 impl Ports {
     /// Runs after the published ports have been added.
     pub(super) fn route(&mut self, cx: &Context<'_>, id: WorkloadId, task: &TaskAssignment) {
+        if awaits_route_ports(task) {
+            return;
+        }
         let transport = Protocol::Tcp;
         let is_encrypted = cx.assignment.ingress.get(&task.service).is_some_and(|row| row.encrypted);
         for (&target, &port) in &task.route_ports {
