@@ -34,7 +34,7 @@ impl Cluster {
         if let Some(member) = active.as_ref().filter(|member| token.is_none() || !member.agent.status().connected) {
             let (credentials, agent) = (member.credentials.clone(), member.agent.clone());
             drop(active);
-            let mut warnings = rejoin::find_manager(&credentials, &agent, remote).await?;
+            let mut warnings = rejoin::find_manager(&credentials, &agent, remote, token.is_some()).await?;
             if !advertise_addr.is_empty() || wanted != Availability::Active {
                 warnings.push("--advertise-addr and --availability have no effect on a member".to_owned());
             }

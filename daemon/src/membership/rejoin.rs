@@ -25,12 +25,15 @@ pub(super) async fn find_manager(
     credentials: &Credentials,
     agent: &Agent,
     remote: &str,
+    has_token: bool,
 ) -> Result<Vec<String>, Status> {
+    // Leaving drops the node and its labels, so only somebody who brings a token is told how.
+    let advice =
+        if has_token { ". To join as a new node, run 'shoal leave' first, on a manager with --force" } else { "" };
     let address = resolve(remote).await?;
     let refused = |why: String| {
         Status::failed_precondition(format!(
-            "this host is in a cluster already, as {}, and cannot use {} as its manager: {why}. Nothing was changed. To join as \
-             a new node, run 'shoal leave' first, on a manager with --force",
+            "this host is in a cluster already, as {}, and cannot use {} as its manager: {why}. Nothing was changed{advice}",
             credentials.current().node,
             understood(remote, address)
         ))
