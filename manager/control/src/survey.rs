@@ -49,7 +49,7 @@ pub struct Survey {
     /// Tasks that had not ended when their nodes were lost.
     lost: BTreeSet<TaskId>,
     dirty: BTreeSet<ServiceId>,
-    /// Services with slots that wait for a node.
+    /// Services that depend on every node: a slot waits for one, or they are being rebalanced.
     waiting: BTreeSet<ServiceId>,
     /// Services that need no decision when their tasks start.
     steady: BTreeSet<ServiceId>,
@@ -138,7 +138,8 @@ impl Survey {
             }
         };
         self.delays.set(id, draft.take_wake());
-        put(&mut self.waiting, id, waits);
+        let rebalances = state.services.get(&id).is_some_and(|service| service.rebalances_after.is_some());
+        put(&mut self.waiting, id, waits || rebalances);
         // Examine the service again if it needed changes: the state may refuse them, or they may not have fitted in the batch.
         let is_done = draft.asked == asked && !(waits && draft.is_full()) && !tasks.iter().any(|view| view.lost);
         put(&mut self.dirty, id, !is_done);
