@@ -124,6 +124,23 @@ fn a_successor_does_not_go_to_the_host_that_has_prepared_for_it_if_that_shuts_do
 }
 
 #[test]
+fn a_slot_keeps_its_version_while_its_host_shuts_down_during_an_update() {
+    let mut lab = Lab::new(1);
+    let web = lab.create("web", 1, |_| {});
+    lab.settle_in_time();
+    let (old, version) = (lab.in_slot(web, 1).id, lab.service(web).spec_version);
+    lab.update(web, |spec| spec.container.image.push('x'));
+    announce_shutdown(&mut lab, 1);
+    lab.report(old, TaskState::Shutdown);
+    lab.lead_on();
+    assert_eq!(lab.in_slot(web, 1).spec_version, version);
+
+    lab.describe(1, |description| description.conditions.clear());
+    lab.settle_in_time();
+    assert_eq!(lab.in_slot(web, 1).spec_version, lab.service(web).spec_version);
+}
+
+#[test]
 fn the_value_of_a_hostname_is_a_name_of_its_task() {
     let mut lab = Lab::new(1);
     let blue = lab.network("blue", "10.1.0.0/24");
