@@ -1,11 +1,13 @@
 //! **Law G.** Without a quorum, a host keeps its last assignment true by itself: within [`BOUND_SECONDS`] it runs its tasks
-//! again, also after a reboot, and leads clients only to backends that answer. Jobs and writers of shared storage are excepted.
+//! again, also after a reboot, and leads clients only to backends that answer. Jobs and writers of shared storage are excepted,
+//! and so is a task from which the managers had taken the clients because its host was silent: that host does not know it.
 
 use shoal_common::{
     TaskId,
     assignment::offline,
     task::{DesiredState, TaskState},
 };
+use shoal_state::Contact;
 
 use super::{
     Planted, World,
@@ -85,7 +87,9 @@ impl World {
         // The assignment may be too old to have the others.
         let rows = assignment.endpoints.get(&self.overlay.network).into_iter().flatten();
         let web = assignment.services.iter().find(|(_, it)| it.name.as_str() == "web" && !it.is_removed);
+        let was_silent = |id: &TaskId| host.seen.tasks.get(id).is_some_and(|task| task.contact == Contact::Unknown);
         let known = rows.filter(|(_, row)| row.service == web.map(|((_, id), _)| *id)).map(|(id, _)| *id);
+        let known = known.filter(|id| !was_silent(id) || assignment.tasks.contains_key(id));
         let working = Vec::from_iter(known.filter(|id| self.answers(host, *id) && self.is_wanted_by_its_host(*id)));
         let Some(backends) = self.ways(host).remove(&Way::Name) else { return Ok(()) };
         if let Some((dead, sound)) = backends.iter().find(|id| !self.is_up_for(host, **id)).zip(working.first()) {

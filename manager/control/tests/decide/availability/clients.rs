@@ -43,7 +43,9 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
     let is_sound = |host: &&Host| host.is_connected() && !host.is_hung && !is_cut_off(host) && host.node.is_some();
     let entries = Vec::from_iter(hosts.iter().filter(is_sound).filter_map(|host| Some((host, host.assignment()?))));
     let is_active = |host: &Host| host.node.is_some_and(|node| state.nodes[&node].availability == Availability::Active);
-    if entries.iter().any(|(host, _)| is_active(host) && host.has_data_path)
+    let is_apart =
+        |host: &Host| hosts.iter().any(|it| it.has_address && world.broken_paths.contains(&[host.number, it.number]));
+    if entries.iter().any(|(host, _)| is_active(host) && host.has_data_path && !is_apart(host))
         && !entries.iter().any(|it| it.0.has_address)
         && (witnesses >= 2 || !hosts.iter().any(|host| host.has_address && !host.has_data_path))
     {

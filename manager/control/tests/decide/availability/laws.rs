@@ -34,6 +34,9 @@ pub(super) struct Ledger {
     failed: BTreeSet<(ServiceId, LogIndex)>,
     /// The data with which each slot has served.
     data: BTreeMap<SlotName, u64>,
+    /// The data that users have given up, oldest first, each with the newest task of that time. A host may start such a task
+    /// before it hears of that.
+    abandoned: Vec<(SlotName, TaskId, Option<u64>)>,
     /// The services that have asked the user to choose their data, after all was repaired.
     awaits_choice: BTreeSet<ServiceId>,
     /// The tasks of which a drain has told its user that they stop.
@@ -139,12 +142,16 @@ impl Ledger {
         self.data.extend(data.map(|data| (task.slot_name(), data)));
     }
 
-    pub(super) fn abandon(&mut self, slot: &SlotName) {
-        self.data.remove(slot);
+    pub(super) fn abandon(&mut self, slot: &SlotName, state: &State) {
+        let data = self.data.remove(slot);
+        self.abandoned.extend(state.tasks.keys().max().map(|newest| (slot.clone(), *newest, data)));
     }
 
     pub(super) fn check_start(&self, task: &Task, data: u64) -> Result<(), String> {
-        match self.data.get(&task.slot_name()) {
+        let slot = task.slot_name();
+        let abandoned = self.abandoned.iter().find(|(of, newest, _)| *of == slot && task.id <= *newest);
+        match self.data.get(&slot) {
+            Some(_) if abandoned.is_some_and(|(_, _, former)| *former == Some(data)) => Ok(()),
             Some(own) if *own != data => Err(format!("law D: {} of {} starts on other data", task.id, task.name())),
             Some(_) | None => Ok(()),
         }

@@ -10,11 +10,13 @@
 //! Only a version that lasts counts for the total failure: a restart policy delays or ends the others, and so does a complete
 //! update. There are two exceptions:
 //!
-//! - An orderly shutdown hands replicas over, so the host does not have them after its boot ([`World::has_lost_a_slot`]).
+//! - After a power cut a slot may run twice: on the host, and where the managers have replaced it. After an orderly shutdown it runs
+//!   once. So the host does not have the replicas that it has handed over ([`World::has_lost_a_slot`]), and those that it has kept are
+//!   no use to a client without a path to it.
 //! - A host that has a manager takes no report from other hosts. So it does not learn what has become of the tasks of one that is hung,
 //!   or that only the managers do not hear.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use shoal_common::TaskId;
 use shoal_state::Task;
@@ -23,6 +25,8 @@ use super::{World, alone::BOUND_SECONDS, host::Host, ways::Way};
 
 /// Longer than any history goes on.
 const LASTING_SECONDS: u64 = 10_000;
+/// A service has settled if none of its tasks has changed for this long.
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Client {
@@ -34,6 +38,10 @@ enum Client {
 
 impl World {
     pub(super) fn compare_with_total_failures(&mut self) -> Result<(), String> {
+        let since = self.clock;
+        while !self.has_settled("web") && self.clock < since + BOUND_SECONDS {
+            self.pass(5)?;
+        }
         let (index, seconds) = (self.random.below(self.hosts.len()), [1, 3, 30][self.random.below(3)]);
         let (mut milder, mut total) = (self.fork(), self.fork());
         let what = match self.random.below(3) {
@@ -63,6 +71,16 @@ impl World {
         total.elected_at = self.clock + LASTING_SECONDS;
         total.pass(BOUND_SECONDS)?;
         let mut waiting = total.answered(|task| total.lasts(task));
+        waiting.retain(|client| matches!(client, Client::Of(_)) || self.has_settled("web"));
+        if has_shut_down {
+            let by_old_tasks = total.answered(|task| total.lasts(task) && self.lab.state.tasks.contains_key(&task));
+            waiting.retain(|client| match client {
+                Client::Web(number, _) if !self.has_path(&self.hosts[*number as usize - 1], &self.hosts[index]) => {
+                    by_old_tasks.contains(client)
+                }
+                Client::Web(..) | Client::Of(_) => true,
+            });
+        }
         for _ in 0..=BOUND_SECONDS / 5 {
             waiting = &waiting - &milder.answered(|_| true);
             // The client of a name is a task itself.
@@ -83,19 +101,29 @@ impl World {
         Err(format!("law I: {what}, and {waiting:?} get no answer"))
     }
 
+    /// The ways to a service that never settles depend on the second in which the managers stop.
+    fn has_settled(&self, service: &str) -> bool {
+        let mut tasks = self.lab.state.tasks.values().filter(|task| task.service_name.as_str() == service);
+        tasks.all(|task| self.lab.now.since(task.status.since) >= SETTLED_AFTER)
+    }
+
     /// Whether the client depends on a slot that the managers have taken from the host during its shutdown, and that has no
-    /// successor which the client's host knows of and reaches. `before` is the host at the beginning.
+    /// successor which the client's host knows of and reaches. `before` is the host at the beginning. A host that the
+    /// managers do not reach also misses that a successor on the same host does not work.
     fn has_lost_a_slot(&self, before: &Host, client: &Client) -> bool {
         let (service, asking) = match client {
             Client::Web(number, _) => ("web", self.hosts.iter().find(|host| host.number == *number)),
             Client::Of(service) => (service.as_str(), None),
         };
         let after = self.hosts.iter().find(|host| host.number == before.number).unwrap();
-        let is_kept =
-            |old: &Task| after.assigned.values().any(|new| new.slot == old.slot && new.service == old.service);
+        let is_heard = asking.is_none_or(Host::is_connected);
+        let is_kept = |old: &Task| {
+            let mut kept = after.assigned.values().filter(|new| new.slot == old.slot && new.service == old.service);
+            kept.any(|new| is_heard || self.works(new.id))
+        };
         let mut left = before.assigned.values().filter(|old| old.service_name.as_str() == service && !is_kept(old));
         left.any(|old| {
-            let is_successor = |new: &&Task| new.slot == old.slot && new.id > old.id;
+            let is_successor = |new: &&Task| new.slot == old.slot && !before.seen.tasks.contains_key(&new.id);
             !asking.is_some_and(|host| {
                 let mut successors = host.seen.tasks_of_service(old.service).filter(is_successor);
                 successors

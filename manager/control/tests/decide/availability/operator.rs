@@ -176,7 +176,7 @@ impl World {
         let change = DataChange::Abandon { slot: slot.clone(), volume: None };
         if self.lab.propose(Command::ChangeData { change }).is_ok() {
             self.note(|| format!("abandon {slot}"));
-            self.ledger.abandon(&slot);
+            self.ledger.abandon(&slot, &self.lab.state);
         }
     }
 
