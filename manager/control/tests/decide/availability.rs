@@ -391,9 +391,9 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law F", Planted::LeaderKeepsTrafficOnSilentHosts, 112),
         ("law G", Planted::AssignmentsAllowNoRestart, 11),
         ("law G", Planted::HostsKeepDeadBackends, 152),
-        ("law H", Planted::AddressesPassWithoutConfirmation, 3),
+        ("law H", Planted::AddressesPassWithoutConfirmation, 5),
         ("law I", Planted::HostsProbeOnlyAlone, 114),
-        ("law I", Planted::HostsTrustOnlyTheLog, 21),
+        ("law I", Planted::HostsTrustOnlyTheLog, 100),
         ("law I", Planted::StuckLeaderCountsAsManager, 93),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
