@@ -42,10 +42,10 @@ use operator::Move;
 /// How many things happen in one history, before it comes to rest.
 const EVENTS: usize = 16;
 /// Seeds that have shown a fault. They always run.
-const FOUND_FAULTS: [u64; 46] = [
+const FOUND_FAULTS: [u64; 48] = [
     183, 184, 494, 638, 815, 947, 1669, 1698, 2032, 3429, 5531, 7114, 7872, 8318, 8512, 9162, 9440, 9948, 15685, 17414,
-    18851, 19352, 20168, 21042, 25758, 32536, 32833, 34013, 41131, 45362, 48080, 51867, 55262, 66332, 68176, 69660,
-    74730, 79963, 80213, 81512, 83374, 88095, 90740, 96977, 97062, 98247,
+    18851, 19352, 20168, 21042, 25758, 32536, 32833, 34013, 40564, 41131, 45362, 47941, 48080, 51867, 55262, 66332,
+    68176, 69660, 74730, 79963, 80213, 81512, 83374, 88095, 90740, 96977, 97062, 98247,
 ];
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -84,8 +84,8 @@ struct World {
     writes_at: u64,
     /// The pairs of hosts, by number, between which no overlay packet passes.
     broken_paths: BTreeSet<[u64; 2]>,
-    /// Whether a host takes no report on serving tasks from one that is hung or has no link to the managers. See `milder`.
-    hears_only_sound_hosts: bool,
+    /// Whether the reports on serving tasks are left out that hosts exchange only while the managers are off. See `milder`.
+    has_fewer_reports: bool,
     /// The health checks of the stateless services fail before this second.
     dependency_back_at: u64,
     overlay: NetworkAttachment,
@@ -116,7 +116,7 @@ impl World {
             elected_at: 0,
             writes_at: 0,
             broken_paths: BTreeSet::new(),
-            hears_only_sound_hosts: false,
+            has_fewer_reports: false,
             liveness: Liveness::new(Timestamp(0), TIMEOUT),
             leases: Leases::default(),
             deadlines: Deadlines::default(),

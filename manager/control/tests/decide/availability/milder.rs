@@ -13,8 +13,8 @@
 //! - After a power cut a slot may run twice: on the host, and where the managers have replaced it. After an orderly shutdown it runs
 //!   once. So the host does not have the replicas that it has handed over ([`World::has_lost_a_slot`]), and those that it has kept are
 //!   no use to a client without a path to it.
-//! - A host that has a manager takes no report from other hosts. So it does not learn what has become of the tasks of one that is hung,
-//!   or that only the managers do not hear.
+//! - A host that has a manager neither sends reports to other hosts nor takes any. So others do not learn what has become of the tasks of
+//!   a hung host, and it does not learn that of a host which only the managers do not hear.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -46,7 +46,7 @@ impl World {
         let (mut milder, mut total) = (self.fork(), self.fork());
         let what = match self.random.below(3) {
             0 => {
-                total.hears_only_sound_hosts = true;
+                total.has_fewer_reports = true;
                 "the managers run on"
             }
             1 => {
@@ -123,7 +123,8 @@ impl World {
         };
         let mut left = before.assigned.values().filter(|old| old.service_name.as_str() == service && !is_kept(old));
         left.any(|old| {
-            let is_successor = |new: &&Task| new.slot == old.slot && !before.seen.tasks.contains_key(&new.id);
+            let is_successor =
+                |new: &&Task| new.slot == old.slot && new.id > old.id && !before.seen.tasks.contains_key(&new.id);
             !asking.is_some_and(|host| {
                 let mut successors = host.seen.tasks_of_service(old.service).filter(is_successor);
                 successors

@@ -119,7 +119,7 @@ impl World {
                 observed.dark.extend(dark.map(|(node, _)| (*service, *node)));
             }
             let is_ignored =
-                |other: &Host| self.hears_only_sound_hosts && host.has_link && (other.is_hung || !other.has_link);
+                |other: &Host| self.has_fewer_reports && (other.is_hung || (host.has_link && !other.has_link));
             let tells =
                 |other: &&Host| other.number == host.number || (is_alone && self.is_alone(other) && !is_ignored(other));
             let report = |other: &Host| {
