@@ -1,11 +1,13 @@
 //! What differs between hosts: platforms, conditions, and the values of templates.
 
+use std::time::Duration;
+
 use shoal_common::{
     NodeId,
     condition::{Condition, Effect},
     finding::Code,
     service::{Mode, ServiceSpec},
-    task::TaskState,
+    task::{Slot, TaskState},
 };
 use shoal_control::uneven;
 use shoal_state::assignment;
@@ -124,20 +126,20 @@ fn a_successor_does_not_go_to_the_host_that_has_prepared_for_it_if_that_shuts_do
 }
 
 #[test]
-fn a_slot_keeps_its_version_while_its_host_shuts_down_during_an_update() {
-    let mut lab = Lab::new(1);
-    let web = lab.create("web", 1, |_| {});
-    lab.settle_in_time();
-    let (old, version) = (lab.in_slot(web, 1).id, lab.service(web).spec_version);
-    lab.update(web, |spec| spec.container.image.push('x'));
-    announce_shutdown(&mut lab, 1);
-    lab.report(old, TaskState::Shutdown);
-    lab.lead_on();
-    assert_eq!(lab.in_slot(web, 1).spec_version, version);
-
-    lab.describe(1, |description| description.conditions.clear());
-    lab.settle_in_time();
-    assert_eq!(lab.in_slot(web, 1).spec_version, lab.service(web).spec_version);
+fn a_first_version_that_starts_only_during_its_update_is_good_if_it_lasts() {
+    for (seconds, image) in [(1, "second"), (60, "first")] {
+        let mut lab = Lab::new(1);
+        let web = lab.create("web", 1, |spec| spec.container.image = "first".to_owned());
+        lab.lead_on();
+        let first = lab.in_slot(web, 1).id;
+        lab.update(web, |spec| spec.container.image = "second".to_owned());
+        lab.report(first, TaskState::Running);
+        lab.pass(Duration::from_secs(seconds));
+        lab.report(first, TaskState::Failed);
+        let service = lab.service(web);
+        let good = service.spec_at(lab.state.good_version(service, Slot::Replica(1))).unwrap();
+        assert_eq!(good.container.image, image);
+    }
 }
 
 #[test]

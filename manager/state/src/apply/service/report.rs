@@ -77,10 +77,8 @@ impl State {
             }
         });
         self.release_routes(report.task);
-        if moves && report.state == TaskState::Running {
-            self.note_first_good(report.task);
-        }
         if report.state.is_terminal() {
+            self.note_first_good(report.task);
             self.count_end(report.task);
         }
         true

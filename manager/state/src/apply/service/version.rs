@@ -41,13 +41,15 @@ impl State {
         }
     }
 
-    /// A task may begin to run only after an update has replaced its version, because its host was away. If no version had
-    /// worked until then, this one is the last good version.
+    /// Call this when a task has ended. It may have begun to run only after an update had replaced its version, because its host
+    /// was away. If it has lasted, and no version had worked before, its version is the last good one.
     pub(in crate::apply) fn note_first_good(&mut self, id: TaskId) {
-        let task = self.tasks.get(&id).filter(|task| task.is_live() && self.level >= Level::MARKS_RESTARTS);
-        let Some((service, version)) = task.map(|task| (task.service, task.spec_version)) else { return };
+        let Some(task) = self.tasks.get(&id).filter(|_| self.level >= Level::MARKS_RESTARTS) else { return };
+        let (service, version) = (task.service, task.spec_version);
         let lacks_it = self.services.get(&service).is_some_and(|service| {
-            service.former.contains_key(&version) && service.unfinished_update().is_some_and(|it| it.good.is_none())
+            service.unfinished_update().is_some_and(|it| it.good.is_none())
+                && service.former.contains_key(&version)
+                && task.started.is_some_and(|at| task.status.since.since(at) >= service.spec.update.monitor)
         });
         if lacks_it && let Some(update) = self.services.get_mut(&service).and_then(|it| it.update.as_mut()) {
             update.good = Some(version);
