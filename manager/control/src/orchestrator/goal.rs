@@ -46,7 +46,7 @@ pub(super) enum Cause<'a> {
 }
 
 impl<'a> Goal<'a> {
-    /// `is_left` says that the present update has given up on this slot, or leaves it alone for now.
+    /// `is_left` says that the present update has given up on this slot.
     pub(super) fn of(service: &'a Service, slot: Slot, is_left: bool, state: &'a State) -> Self {
         let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
         let advances = service.awaits.is_empty() && !is_paused && !is_left;

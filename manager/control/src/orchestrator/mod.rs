@@ -24,7 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
     LogIndex, TaskId, Timestamp,
-    node::Liveness,
     service::Mode,
     task::{Slot, TaskState},
 };
@@ -233,15 +232,6 @@ fn waits_on_stalled_host(history: &SlotHistory<'_, '_>, state: &State) -> bool {
     history.live().any(waits) && history.live().all(|view| view.silent || waits(view))
 }
 
-/// Whether an update leaves the slot alone while its host shuts down. The host may boot without a manager, and nobody would
-/// take a version back that fails then.
-fn sits_out_shutdown(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
-    let placed = history.tasks().iter().rev().find_map(|view| Some((view.task, view.node?)));
-    placed.is_some_and(|(task, node)| {
-        task.spec_version != service.spec_version && node.liveness == Liveness::Ready && node.description.shuts_down()
-    })
-}
-
 /// Gives each slot its goal, and takes its next step. Returns how the slots in `filled` stand, and whether any other
 /// slot waits.
 fn advance<'r, 'a: 'r>(
@@ -250,11 +240,8 @@ fn advance<'r, 'a: 'r>(
     trials: &[Trial],
 ) -> (Vec<Standing>, bool) {
     let (service, state, now) = (replacer.service, replacer.state, replacer.now);
-    let goal = |slot, is_left| Goal::of(service, slot, is_left, state);
-    let is_left =
-        |it: &SlotHistory<'_, '_>, trial: &Trial| trial.progress == Progress::Left || sits_out_shutdown(service, it);
-    let filled = slots.filled.iter().zip(trials);
-    let mut goals: Vec<_> = filled.map(|(it, trial)| (it, goal(it.slot(), is_left(it, trial)))).collect();
+    let goal = |slot, trial: &Trial| Goal::of(service, slot, trial.progress == Progress::Left, state);
+    let mut goals: Vec<_> = slots.filled.iter().zip(trials).map(|(it, trial)| (it, goal(it.slot(), trial))).collect();
     for (history, goal) in goals.iter().filter(|(history, _)| !slots.broken.contains(&history.slot())) {
         replacer.budget.count(service, history, goal, now);
     }
@@ -306,13 +293,13 @@ fn advance<'r, 'a: 'r>(
     let mut others_wait = !slots.fresh.is_empty();
     for slot in &slots.fresh {
         if !replacer.draft.is_full() {
-            replacer.advance(*slot, None, &goal(*slot, false));
+            replacer.advance(*slot, None, &goal(*slot, &Trial::default()));
         }
     }
     for view in slots.pinned.iter().flat_map(SlotHistory::live) {
         if view.is_pending() {
             others_wait = true;
-            replacer.assign(view, &goal(view.task.slot, false));
+            replacer.assign(view, &goal(view.task.slot, &Trial::default()));
         } else if view.silent {
             explain_silence(&view, &mut replacer.draft);
         } else if let Some(node) = view.node {

@@ -71,7 +71,10 @@ impl World {
         total.elected_at = self.clock + LASTING_SECONDS;
         total.pass(BOUND_SECONDS)?;
         let mut waiting = total.answered(|task| total.lasts(task));
-        waiting.retain(|client| matches!(client, Client::Of(_)) || self.has_settled("web"));
+        waiting.retain(|client| match client {
+            Client::Web(..) => self.has_settled("web"),
+            Client::Of(service) => !self.is_updated(service),
+        });
         if has_shut_down {
             let by_old_tasks = total.answered(|task| total.lasts(task) && self.lab.state.tasks.contains_key(&task));
             waiting.retain(|client| match client {
@@ -104,7 +107,13 @@ impl World {
     /// The ways to a service that never settles depend on the second in which the managers stop.
     fn has_settled(&self, service: &str) -> bool {
         let mut tasks = self.lab.state.tasks.values().filter(|task| task.service_name.as_str() == service);
-        tasks.all(|task| self.lab.now.since(task.status.since) >= SETTLED_AFTER)
+        tasks.all(|task| self.lab.now.since(task.status.since) >= SETTLED_AFTER) && !self.is_updated(service)
+    }
+
+    /// During an update, a slot whose task ends gets the new version, which may not work.
+    fn is_updated(&self, service: &str) -> bool {
+        let update = self.lab.state.services.named(service).and_then(|it| it.update.as_ref());
+        update.is_some_and(|update| update.state.is_under_way())
     }
 
     /// Whether the client depends on a slot that the managers have taken from the host during its shutdown, and that has no
