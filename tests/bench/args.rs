@@ -1,16 +1,24 @@
-//! Parses the command line: `ROW[=SIZE,…]… [--peer etcd|swarm]`, where a size is `HOSTS` or `HOSTSxLOAD`.
+//! Parses the command line: `ROW[=SIZE,…]… [--peer etcd|swarm] [--against PROGRAM [--rounds N]]`, where a
+//! size is `HOSTS` or `HOSTSxLOAD`.
 
-use std::str::FromStr;
+use std::{path::PathBuf, str::FromStr};
 
 use anyhow::{Context as _, bail, ensure};
 
 use crate::rows::{ROWS, Row};
+
+const ROUNDS: usize = 5;
 
 #[derive(Debug)]
 pub(crate) struct Args {
     /// In the order of the command line.
     pub(crate) rows: Vec<(&'static Row, Vec<Size>)>,
     pub(crate) peer: Option<Peer>,
+    /// Another build of `shoal`, which takes turns with this one for so many rounds.
+    pub(crate) against: Option<PathBuf>,
+    pub(crate) rounds: usize,
+    /// The words that say what to measure: all but those of `--against` and `--rounds`.
+    pub(crate) measured: Vec<String>,
 }
 
 /// What a row measures for comparison.
@@ -50,17 +58,27 @@ impl FromStr for Size {
 
 impl Args {
     pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> anyhow::Result<Self> {
-        let mut args = Self { rows: Vec::new(), peer: None };
+        let mut args = Self { rows: Vec::new(), peer: None, against: None, rounds: ROUNDS, measured: Vec::new() };
         while let Some(word) = words.next() {
+            if word == "--against" {
+                args.against = Some(words.next().context("--against needs the path of a program")?.into());
+                continue;
+            }
+            if word == "--rounds" {
+                let rounds = words.next().and_then(|rounds| rounds.parse().ok()).filter(|rounds| *rounds > 0);
+                args.rounds = rounds.context("--rounds needs a number above 0")?;
+                continue;
+            }
+            args.measured.push(word.clone());
             if word == "--peer" {
-                match words.next().as_deref() {
+                match words.next().inspect(|peer| args.measured.push(peer.clone())).as_deref() {
                     Some("etcd") => args.peer = Some(Peer::Etcd),
                     Some("swarm") => args.peer = Some(Peer::Swarm),
                     other => bail!("--peer is etcd or swarm, not {}", other.unwrap_or("nothing")),
                 }
                 continue;
             }
-            ensure!(!word.starts_with('-'), "there is no option {word}; there is --peer");
+            ensure!(!word.starts_with('-'), "there is no option {word}; there are --peer, --against and --rounds");
             let (name, sizes) = word.split_once('=').unwrap_or((&word, ""));
             let names = || ROWS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
             let row = ROWS.iter().find(|row| row.name == name);
@@ -89,6 +107,14 @@ mod tests {
         assert_eq!(args.rows[0].1.iter().map(|size| size.load()).collect::<Vec<_>>(), [200, 500]);
         assert!(!args.rows[1].1.is_empty());
         assert_eq!(args.peer, Some(Peer::Etcd));
+    }
+
+    #[test]
+    fn each_run_of_a_comparison_gets_the_rows_and_the_peer() {
+        let args = parse("writes=16 --against /old/shoal --peer etcd --rounds 7").unwrap();
+        assert_eq!((args.against, args.rounds), (Some("/old/shoal".into()), 7));
+        assert_eq!(args.measured, ["writes=16", "--peer", "etcd"]);
+        assert!(parse("writes --against").is_err() && parse("writes --rounds 0").is_err());
     }
 
     #[test]

@@ -86,11 +86,11 @@ impl<'a> Cluster<'a> {
     }
 
     /// Creates a service whose port 80 is published on all hosts, or else has a route.
-    pub(crate) fn create_server(&self, name: &str, replicas: usize, has_route: bool) -> anyhow::Result<()> {
+    pub(crate) fn create_server(&self, name: &str, mode: Mode, has_route: bool) -> anyhow::Result<()> {
         let port = pb::Publish { published: 8080, target: 80, protocol: "tcp".to_owned(), ..Default::default() };
         let spec = pb::ServiceSpec {
             name: name.to_owned(),
-            mode: Some(Mode::Replicas(u32::try_from(replicas)?)),
+            mode: Some(mode),
             container: Some(pb::ContainerSpec { image: "simulated".to_owned(), ..Default::default() }),
             publish: Vec::from_iter((!has_route).then_some(port)),
             routes: Vec::from_iter(has_route.then(|| "bench.test:80".to_owned())),

@@ -6,6 +6,7 @@
 //! `replicas`, `small`, `traffic`, `names` and `guests` use real containers or namespaces, on the hosts of a lab.
 #![allow(clippy::print_stdout, reason = "it prints tables")]
 
+mod against;
 mod args;
 mod cluster;
 mod ends;
@@ -31,6 +32,9 @@ fn main() -> anyhow::Result<ExitCode> {
     if args.rows.is_empty() {
         rows::list();
         return Ok(ExitCode::FAILURE);
+    }
+    if let Some(other) = &args.against {
+        return against::run(other, args.rounds, &args.measured).map(|()| ExitCode::SUCCESS);
     }
     machine::allow_many_files()?;
     for (row, sizes) in &args.rows {

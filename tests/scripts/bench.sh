@@ -4,6 +4,7 @@
 #
 #   tests/scripts/bench.sh                                    the small benchmarks of the crates, then every row below
 #   tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
+#   tests/scripts/bench.sh ROW… --against PROGRAM [--rounds N]  these rows of two builds in turns: their ratios, with the spread
 #   tests/scripts/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
 #   tests/scripts/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
 #   tests/scripts/bench.sh proxy                              the proxy of routes beside nginx, HAProxy, Caddy and Traefik
@@ -13,6 +14,10 @@
 # For example: tests/scripts/bench.sh overlay=100,200,400,800 writes --peer etcd
 set -euo pipefail
 [ -z "${SHOAL:-}" ] || SHOAL=$(realpath -e "$SHOAL")
+# The other program is named from the caller's directory.
+for ((n = 1; n < $#; n++)); do
+    [ "${!n}" != --against ] || set -- "${@:1:n}" "$(realpath -m "${@:n+1:1}")" "${@:n+2}"
+done
 cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 if [ "$(id -u)" -ne 0 ]; then
@@ -29,7 +34,9 @@ else
     cargo build --locked --profile "$profile" --quiet -p shoal-tests --bins
     # shoal-bench runs the program that lies beside it.
     mkdir -p target/bench
-    cp -f "$built/shoal-bench" "$SHOAL" "$SHOAL-supervisor" target/bench
+    cp -f "$built/shoal-bench" "$SHOAL" target/bench
+    rm -f target/bench/shoal-supervisor
+    [ ! -e "$SHOAL-supervisor" ] || cp "$SHOAL-supervisor" target/bench
     built=target/bench
 fi
 if [ "${1:-}" = list ]; then
@@ -58,7 +65,7 @@ if [ "${1:-}" = proxy ]; then
 fi
 
 rows=("$@")
-[ $# -gt 0 ] || rows=(replicas release small stack traffic front names guests agents tasks overlay scale together failover burn writes)
+[ $# -gt 0 ] || rows=(replicas release small stack traffic front names guests agents tasks overlay scale together global failover burn writes)
 # Installs a program if a row or peer of this name was asked for: needs NAME PROGRAM PACKAGE…
 needs() { [[ " ${rows[*]}" != *" $1"* ]] || have "$2" || install_packages "${@:3}"; }
 needs etcd etcd etcd-server

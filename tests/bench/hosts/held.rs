@@ -71,6 +71,11 @@ impl Held {
         }
     }
 
+    /// How many hosts the published ports lead to.
+    pub(super) fn backends(&self) -> usize {
+        self.assignment.ingress.values().map(|row| row.hosts.len()).sum()
+    }
+
     pub(super) fn take(&mut self, kind: Option<Kind>, changes: &Changes) -> anyhow::Result<()> {
         match kind.context("an assignment is empty")? {
             Kind::Complete(mut whole) => {
@@ -89,7 +94,10 @@ impl Held {
             }
             Kind::Incremental(mut delta) => {
                 let endpoints = std::mem::take(&mut delta.endpoints);
-                self.assignment.fold(delta_after(&self.assignment, delta)?)?;
+                let patched = changes.ingress.apply(&self.assignment, std::mem::take(&mut delta.ingress_patches))?;
+                let mut delta = delta_after(&self.assignment, delta)?;
+                delta.ingress.upsert.extend(patched);
+                self.assignment.fold(delta)?;
                 changes.apply(&mut self.endpoints, endpoints)?;
             }
         }

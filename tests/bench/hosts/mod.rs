@@ -1,6 +1,7 @@
 //! Simulated hosts. Each joins with its own key, keeps a session with a manager, and holds its assignment.
 
 mod held;
+mod ingress;
 mod join;
 mod networks;
 mod session;
@@ -133,6 +134,13 @@ impl<'a> Hosts<'a> {
                 next_progress += PROGRESS_EVERY;
             }
         }
+    }
+
+    /// Waits until every host knows this many backends of published ports, and returns how long after `begun` that was.
+    pub(crate) fn know_backends(&self, count: usize, begun: Instant) -> anyhow::Result<Duration> {
+        self.wait(JOIN_TIMEOUT, |hosts| hosts.iter().all(|host| host.backends() == count))
+            .with_context(|| format!("some hosts lack backends after {JOIN_TIMEOUT:?}"))?;
+        Ok(begun.elapsed())
     }
 
     /// Waits until nothing has changed on any host for `quiet`. Bytes cannot tell that, because heartbeats go on.

@@ -13,6 +13,8 @@ use shoal_common::{
 };
 use shoal_proto::{convert::network_endpoints, pb};
 
+use super::ingress::Patches;
+
 /// How many changes are kept for hosts that have not received them yet.
 const KEPT: usize = 256;
 
@@ -48,7 +50,10 @@ pub(super) type Networks = BTreeMap<NetworkId, Arc<Network>>;
 
 /// The latest changes.
 #[derive(Debug, Default)]
-pub(super) struct Changes(Mutex<VecDeque<Change>>);
+pub(super) struct Changes {
+    endpoints: Mutex<VecDeque<Change>>,
+    pub(super) ingress: Patches,
+}
 
 #[derive(Debug)]
 struct Change {
@@ -75,7 +80,7 @@ impl Changes {
 
     /// Returns the network after this change. The first host computes it while the others wait.
     fn after(&self, old: Option<&Arc<Network>>, bytes: Bytes) -> anyhow::Result<Arc<Network>> {
-        let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner);
         let is_same = |c: &&Change| c.old.as_ref().map(Arc::as_ptr) == old.map(Arc::as_ptr) && c.bytes == bytes;
         if let Some(same) = changes.iter().rev().find(is_same) {
             return Ok(Arc::clone(&same.new));

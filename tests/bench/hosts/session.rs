@@ -76,6 +76,10 @@ impl Host {
         self.held().shown()
     }
 
+    pub(super) fn backends(&self) -> usize {
+        self.held().backends()
+    }
+
     pub(super) fn begin_audit(&self) {
         self.held().is_audited = true;
         self.renew.notify_one();

@@ -7,6 +7,7 @@ mod burn;
 mod diagnosis;
 mod failover;
 mod front;
+mod global;
 mod guests;
 mod names;
 mod overlay;
@@ -67,6 +68,12 @@ pub(crate) const ROWS: &[Row] = &[
         what: "HOSTSxTASKS: many tasks are created, two per host on one overlay, while a small service is scaled",
         sizes: "100x5000",
         run: |sizes, _| together::run(sizes),
+    },
+    Row {
+        name: "global",
+        what: "HOSTS: a global service with a published port is created",
+        sizes: "500",
+        run: |sizes, _| global::run(sizes),
     },
     Row {
         name: "failover",
@@ -164,7 +171,7 @@ pub(crate) const ROWS: &[Row] = &[
 const REST: Duration = Duration::from_secs(3);
 
 pub(crate) fn list() {
-    println!("usage: tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]\n");
+    println!("usage: tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm] [--against PROGRAM [--rounds N]]\n");
     for row in ROWS {
         println!("{:<10} {}\n{:<10} sizes: {}", row.name, row.what, "", row.sizes);
     }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use shoal_proto::pb::service_spec::Mode;
 
 use super::overlay::SUBNET;
 use crate::{
@@ -123,7 +124,7 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
 /// The bytes that each host gets for one more replica of a service that has one on every host, and a port or a route.
 fn one_more(cluster: &Cluster<'_>, hosts: &Hosts<'_>, has_route: bool) -> anyhow::Result<f64> {
     let wait = |running| hosts.whole(Whole { running, endpoints: 0 }, Instant::now()).map(|_| thread::sleep(PAUSE));
-    cluster.create_server("server", hosts.len(), has_route)?;
+    cluster.create_server("server", Mode::Replicas(u32::try_from(hosts.len())?), has_route)?;
     wait(hosts.len())?;
     audit(hosts)?;
     for replicas in hosts.len() + 1..=hosts.len() + ADDED {
