@@ -72,7 +72,7 @@ mod tests {
         let at = |seconds: u64| Timestamp(seconds * 1000);
         assert_eq!(keys.decide(&state, at(1_000_000)), Err(None), "no network was ever encrypted");
         state.level = Level::KNOWN;
-        let cluster = state.cluster.as_mut().unwrap();
+        let cluster = std::sync::Arc::make_mut(state.cluster.as_mut().unwrap());
         (cluster.keys.turn, cluster.keys.since) = (Turn(1), at(0));
         cluster.settings.encryption.key_life = Duration::from_secs(100);
         let has = |state: &mut State, node: u64, turns: &[u64]| {

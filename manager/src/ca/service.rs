@@ -197,7 +197,7 @@ async fn reach(addr: SocketAddr) -> Result<(), Status> {
 }
 
 fn cluster(state: &State) -> Result<&Cluster, Status> {
-    state.cluster.as_ref().ok_or_else(|| Status::unavailable("this manager does not know its cluster yet"))
+    state.cluster.as_deref().ok_or_else(|| Status::unavailable("this manager does not know its cluster yet"))
 }
 
 /// Compares digests, so that the duration reveals nothing about the secret.

@@ -379,7 +379,7 @@ pub(crate) mod tests {
         let dir = tempfile::tempdir().unwrap();
         let Founding { description, .. } = founding();
         let manager = found(dir.path(), founding(), Default::default()).await.unwrap().manager;
-        let cluster = manager.consensus.state().borrow().cluster.clone().unwrap().settings;
+        let cluster = manager.consensus.state().borrow().cluster.clone().unwrap().settings.clone();
         manager.consensus.bootstrap(description.control_addr).await.unwrap();
         manager.consensus.shutdown().await;
 

@@ -127,7 +127,7 @@ impl From<FirstState> for State {
         Self {
             applied: old.applied,
             level: Level::FIRST,
-            cluster: old.cluster,
+            cluster: old.cluster.map(Arc::new),
             nodes: old.nodes,
             networks: old.networks,
             services: old.services,

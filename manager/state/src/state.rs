@@ -112,7 +112,8 @@ pub struct State {
     pub applied: LogIndex,
     /// Behaviour of `apply` branches on this logged level, never on the version of the binary.
     pub level: Level,
-    pub cluster: Option<Cluster>,
+    /// It has certificates and keys, and the state is cloned for each entry.
+    pub cluster: Option<Arc<Cluster>>,
     pub nodes: Rows<Node>,
     pub networks: Rows<Network>,
     pub services: Rows<Service>,

@@ -14,6 +14,8 @@ use shoal_common::{
     views::Views,
 };
 
+use std::sync::Arc;
+
 use super::Entry;
 use crate::{
     command::{ClusterSettings, Encryption},
@@ -22,6 +24,10 @@ use crate::{
 };
 
 impl State {
+    pub(crate) fn cluster_mut(&mut self) -> Result<&mut Cluster, Rejection> {
+        self.cluster.as_mut().map(Arc::make_mut).ok_or(Rejection::NotInitialised)
+    }
+
     pub(super) fn init_cluster(
         &mut self,
         entry: Entry,
@@ -32,7 +38,7 @@ impl State {
             return Err(Rejection::AlreadyInitialised);
         }
         check_settings(settings)?;
-        self.cluster = Some(Cluster {
+        self.cluster = Some(Arc::new(Cluster {
             settings: settings.clone(),
             created: entry.at,
             keys: KeyTurn::default(),
@@ -42,7 +48,7 @@ impl State {
             trust: Default::default(),
             rotation: None,
             timelines: Default::default(),
-        });
+        }));
         self.level = description.level;
         let id = NodeId(self.next_id());
         self.insert_node(entry, id, Role::Manager, description, "");
@@ -50,7 +56,7 @@ impl State {
     }
 
     pub(super) fn turn_keys(&mut self, entry: Entry, turn: Turn) -> Outcome {
-        let keys = &mut self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.keys;
+        let keys = &mut self.cluster_mut()?.keys;
         if turn.0 == keys.turn.0 + 1 {
             *keys = KeyTurn { turn, since: entry.at };
         }
@@ -58,7 +64,7 @@ impl State {
     }
 
     pub(super) fn show_names(&mut self, views: &Views) -> Outcome {
-        self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.views.clone_from(views);
+        self.cluster_mut()?.views.clone_from(views);
         Ok(Reply::Done)
     }
 
@@ -66,12 +72,12 @@ impl State {
         if tasks > Cluster::MAX_HISTORY {
             return Err(Invalid::new("task-history-limit", tasks, format!("at most {}", Cluster::MAX_HISTORY)).into());
         }
-        self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.history_limit = Some(tasks);
+        self.cluster_mut()?.history_limit = Some(tasks);
         Ok(Reply::Done)
     }
 
     pub(super) fn lock_managers(&mut self, with: Option<&UnlockKey>) -> Outcome {
-        self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.unlock_key = with.cloned();
+        self.cluster_mut()?.unlock_key = with.cloned();
         Ok(Reply::Done)
     }
 
@@ -79,7 +85,7 @@ impl State {
         if secret.is_empty() {
             return Err(Invalid::new("join secret", secret, "a secret").into());
         }
-        let settings = &mut self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.settings;
+        let settings = &mut self.cluster_mut()?.settings;
         let kept = match role {
             Role::Worker => &mut settings.worker_join_secret,
             Role::Manager => &mut settings.manager_join_secret,

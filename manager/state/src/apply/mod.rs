@@ -21,7 +21,7 @@ use std::sync::Arc;
 use crate::{
     command::{Command, Entry, Proposal},
     reply::{Outcome, Rejection, Reply},
-    state::State,
+    state::{Record, State},
 };
 
 impl State {
@@ -45,18 +45,7 @@ impl State {
         if outcome.is_err() {
             *self = before;
         } else {
-            self.settle_reservations(&before);
-            self.remove_leaving(entry);
-            self.settle_copies(&before, entry, &proposal.command);
-            self.settle_route_ports(&before, entry);
-            self.settle_owners(&before, proposal.by.map(|by| before.rights(by.principal)));
-            self.keep_owners(&before, entry);
-            self.settle_snapshots(&before, entry, record.as_ref().map(|_| &proposal.command));
-            self.settle_host_access(&before);
-            self.queue_failures(&before, entry, &proposal.command);
-            self.settle_log_hosts(&before, entry);
-            self.note_changes(&before, index);
-            self.note_events(&before, entry, record.clone());
+            self.settle(&before, entry, proposal, record.as_ref());
             // While `before` exists, each change to `self` has to copy a path of a shared tree.
             drop(before);
         }
@@ -68,6 +57,29 @@ impl State {
             self.remember(id, outcome.clone());
         }
         outcome
+    }
+
+    /// Brings all that follows from other rows up to date, so that no command can forget it. Each pass looks only at the rows that
+    /// differ from `before`, and a table that the entry has not touched has none, at no cost. A pass comes after those whose changes it
+    /// has to see.
+    fn settle(&mut self, before: &State, entry: Entry, proposal: &Proposal, record: Option<&Arc<Record>>) {
+        let command = &proposal.command;
+        self.settle_reservations(before);
+        // This is the last pass that removes services, networks and files.
+        self.remove_leaving(before, entry);
+        self.settle_copies(before, entry, command);
+        self.settle_route_ports(before, entry);
+        // What outlives its service gets the owner that the service has by now.
+        self.settle_owners(before, proposal.by.map(|by| before.rights(by.principal)));
+        self.keep_owners(before, entry);
+        // The state has to be saved again if a pass above has changed a claim, an upload or a name.
+        self.settle_snapshots(before, entry, record.map(|_| command));
+        self.settle_host_access(before);
+        self.queue_failures(before, entry, command);
+        self.settle_log_hosts(before, entry);
+        // These two tell hosts and users of everything above, and change nothing that is stored.
+        self.note_changes(before, entry.index);
+        self.note_events(before, entry, record.cloned());
     }
 
     /// Carries out the command if its caller may ask for it, and refuses it if the caller may not cause what it did. A

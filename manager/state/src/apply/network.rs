@@ -67,10 +67,8 @@ impl State {
             Driver::Bridge(_) | Driver::Macvlan(_) => None,
         };
         let spec = NetworkSpec { encrypted: self.encrypts(spec)?, ..spec.clone() };
-        if spec.is_encrypted()
-            && let Some(cluster) = self.cluster.as_mut().filter(|cluster| cluster.keys.turn == Turn(0))
-        {
-            cluster.keys = KeyTurn { turn: Turn(1), since: entry.at };
+        if spec.is_encrypted() && self.cluster.as_ref().is_some_and(|cluster| cluster.keys.turn == Turn(0)) {
+            self.cluster_mut()?.keys = KeyTurn { turn: Turn(1), since: entry.at };
         }
         let id = NetworkId(self.next_id());
         let has_barrier = spec.host_access && self.level >= shoal_common::Level::HAS_BARRIERS;

@@ -67,6 +67,7 @@ impl State {
             pending_routes: None,
             retried_since: None,
         };
+        service.ingress = self.ingress_ports(&service)?;
         self.settle_service(&mut service, &BTreeSet::new())?;
         self.borrow_claims(spec);
         self.services.insert(id, service);
@@ -153,6 +154,10 @@ impl State {
         if service.update != before.update {
             self.forget_preparations(id);
         }
+        // The choice of ports visits every task and host.
+        if before.spec.publish != spec.publish || self.level < Level::KEEPS_ADDRESSES {
+            service.ingress = self.ingress_ports(&service)?;
+        }
         self.settle_service(&mut service, &before.networks())?;
         let has_new_version = service.spec_version != before.spec_version;
         self.services.insert(id, service);
@@ -231,10 +236,9 @@ impl State {
         }
     }
 
-    /// Updates VIPs, ports and indexes to match a service's versions. Addresses are kept where possible. `before` are
+    /// Updates VIPs, former ports and indexes to match a service's versions. Addresses are kept where possible. `before` are
     /// the networks that the service was on.
     fn settle_service(&mut self, service: &mut Service, before: &BTreeSet<NetworkId>) -> Result<(), Rejection> {
-        service.ingress = self.ingress_ports(service)?;
         self.take_former_ports(service);
         let had_vips = BTreeSet::from_iter(service.vips.keys().copied());
         self.release_unused(service, before);

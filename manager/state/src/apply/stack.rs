@@ -366,9 +366,11 @@ impl State {
 
     /// Removes the objects that have left their stacks. Services, secrets and configs go once the rest of the stack
     /// runs. Networks go once nothing uses them.
-    pub(super) fn remove_leaving(&mut self, entry: Entry) {
-        for name in self.pruned.iter().cloned().collect::<Vec<_>>() {
-            self.prune(entry, &name);
+    pub(super) fn remove_leaving(&mut self, before: &State, entry: Entry) {
+        if !self.pruned.is_empty() && self.may_run_otherwise(before) {
+            for name in self.pruned.iter().cloned().collect::<Vec<_>>() {
+                self.prune(entry, &name);
+            }
         }
         for id in self.leaving.iter().copied().collect::<Vec<_>>() {
             // Check first, because a rejection would list all users of the network after each entry.
@@ -377,6 +379,16 @@ impl State {
                 self.leaving.remove(&id);
             }
         }
+    }
+
+    /// Whether anything that [`Self::runs`] reads differs from `before`, or another stack waits for it.
+    fn may_run_otherwise(&self, before: &State) -> bool {
+        before.level != self.level
+            || before.pruned.diff(&self.pruned).next().is_some()
+            || before.stacks.diff(&self.stacks).next().is_some()
+            || before.services.diff(&self.services).next().is_some()
+            || before.tasks.diff(&self.tasks).next().is_some()
+            || before.nodes.diff(&self.nodes).next().is_some()
     }
 
     fn prune(&mut self, entry: Entry, name: &Name) {

@@ -7,7 +7,7 @@
 
 use ipnet::{IpNet, Ipv4Net};
 use shoal_common::{Level, NodeId};
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use crate::{
     command::ClusterSettings,
@@ -53,7 +53,9 @@ impl State {
         }
         let nodes = self.nodes.values().filter(|node| !node.left && on.is_none_or(|on| on == node.id));
         let links = nodes.flat_map(|node| &node.description.underlay).filter(|link| link.addr().is_ipv4());
-        links.map(|link| IpNet::new_assert(link.addr(), SURROUNDINGS_PREFIX_LEN).trunc()).collect()
+        let mut ranges = BTreeSet::new();
+        ranges.extend(links.map(|link| IpNet::new_assert(link.addr(), SURROUNDINGS_PREFIX_LEN).trunc()));
+        Vec::from_iter(ranges)
     }
 
     fn links(&self) -> Links {

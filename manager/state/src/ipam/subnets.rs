@@ -12,7 +12,7 @@ use crate::{
     command::ClusterSettings,
     pool::{Pool, overlap},
     reply::Rejection,
-    state::{Cluster, Network, State},
+    state::{Network, State},
 };
 
 /// The pools for networks that are local to one host, each with its prefix length. They are Docker's, because users'
@@ -34,7 +34,7 @@ pub(crate) fn local_pools() -> [(Ipv4Net, u8); 7] {
 impl State {
     /// The pools of a new network, IPv4 first. Every network has IPv4.
     pub(crate) fn take_subnets(&mut self, spec: &NetworkSpec) -> Result<Vec<Pool>, Rejection> {
-        let settings = self.cluster.as_ref().map(|c: &Cluster| c.settings.clone()).ok_or(Rejection::NotInitialised)?;
+        let cluster = self.cluster.clone().ok_or(Rejection::NotInitialised)?;
         let node = spec.driver.node();
         let (mut v4, mut v6) = (None, None);
         for wanted in &spec.subnets {
@@ -56,11 +56,11 @@ impl State {
         if v4.is_none() {
             v4 = Some(Pool::new(match node {
                 Some(node) => self.next_local_v4(node)?,
-                None => self.next_v4(&settings)?,
+                None => self.next_v4(&cluster.settings)?,
             }));
         }
         if v6.is_none() && spec.ipv6 {
-            v6 = Some(Pool::new(self.next_v6(&settings)?));
+            v6 = Some(Pool::new(self.next_v6(&cluster.settings)?));
         }
         Ok(v4.into_iter().chain(v6).collect())
     }

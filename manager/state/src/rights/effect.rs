@@ -122,7 +122,7 @@ impl<'a> Rights<'a> {
         } = after;
         let of_admins = [
             *level != before.level,
-            !is_same_cluster(before.cluster.as_ref(), cluster.as_ref()),
+            !is_same_cluster(before.cluster.as_deref(), cluster.as_deref()),
             before.nodes.diff(nodes).next().is_some(),
             before.guests.diff(guests).next().is_some(),
             before.volumes.diff(volumes).next().is_some(),

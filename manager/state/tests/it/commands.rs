@@ -134,7 +134,8 @@ fn subnets_of_the_default_pool_avoid_the_surroundings_of_hosts_while_there_are_o
         let nets = |all: &[&str]| all.iter().map(|net| net.parse().unwrap()).collect();
         let description = NodeDescription { underlay: nets(links), routes: nets(routes), ..description("w2") };
         w.apply(Command::DescribeNode { node: NodeId(2), description }).unwrap();
-        w.state.cluster.as_mut().unwrap().settings.address_pools = pools.iter().map(|it| it.parse().unwrap()).collect();
+        std::sync::Arc::make_mut(w.state.cluster.as_mut().unwrap()).settings.address_pools =
+            pools.iter().map(|it| it.parse().unwrap()).collect();
         w.state.level = level;
         let id = w.network(spec);
         w.state.networks.get(&id).unwrap().subnets().next().unwrap().net.to_string()

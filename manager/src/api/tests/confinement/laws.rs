@@ -51,7 +51,10 @@ fn of_others(state: &State) -> [String; 14] {
     }
     // The first encrypted network, whoever creates it, gives the tunnels their first keys.
     let mut cluster = state.cluster.clone();
-    cluster.iter_mut().filter(|it| it.keys.turn.0 == 1).for_each(|it| it.keys = Default::default());
+    cluster
+        .iter_mut()
+        .filter(|it| it.keys.turn.0 == 1)
+        .for_each(|it| std::sync::Arc::make_mut(it).keys = Default::default());
     let networks = state.networks.values().filter(|it| !is_hers(it.name().as_str()));
     let is_recorded_for_her = |shared: &Shared| matches!(shared, Shared::Volume(name) if is_hers(name.as_str()));
     [

@@ -17,7 +17,7 @@ use crate::{
 impl State {
     pub(in crate::apply) fn rotate_ca(&mut self, entry: Entry, step: &CaStep) -> Outcome {
         let is_due = self.may_advance_rotation();
-        let cluster = self.cluster.as_mut().ok_or(Rejection::NotInitialised)?;
+        let cluster = self.cluster_mut()?;
         match step {
             CaStep::Begin { after, present, next, succession, secrets } => {
                 if cluster.rotation.is_some() || cluster.trust.step != *after {
@@ -46,7 +46,7 @@ impl State {
     /// Whether the node has yet to confirm this step.
     pub fn awaits_confirmation(&self, node: NodeId, step: LogIndex) -> bool {
         let is_present = |cluster: &Cluster| !cluster.trust.is_empty() && cluster.trust.step == step;
-        self.cluster.as_ref().is_some_and(is_present)
+        self.cluster.as_deref().is_some_and(is_present)
             && self.nodes.contains_key(&node)
             && !self.confirmed.contains(&node)
     }

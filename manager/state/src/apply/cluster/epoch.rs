@@ -32,14 +32,14 @@ impl State {
     /// It begins with Raft's own entries since the last command, because a lost history may have had commands there.
     pub(in crate::apply) fn begin_timeline(&mut self, id: u64) -> Outcome {
         let from = LogIndex(self.applied.0 + 1);
-        self.cluster.iter_mut().for_each(|cluster| cluster.timelines.begin(Timeline { id, from }));
+        self.cluster_mut().into_iter().for_each(|cluster| cluster.timelines.begin(Timeline { id, from }));
         Ok(Reply::Done)
     }
 
     /// Returns the same cluster in its next epoch, and the node of its manager. Networks, services, addresses and names
     /// stay. Services replace the tasks of removed nodes.
     pub fn in_next_epoch(mut self, at: Timestamp, founder: &Founder) -> Result<(Self, NodeId), Rejection> {
-        self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.timelines = Default::default();
+        self.cluster_mut()?.timelines = Default::default();
         // The lost history may have begun an epoch too.
         let seen = self.witnesses_of_loss().filter_map(|node| node.machines.lost_generation);
         let epoch = seen.fold(self.applied, LogIndex::max).epoch().after(at);

@@ -58,6 +58,19 @@ impl State {
         if before.level < Level::KEEPS_OWNERS {
             return self.adopt_what_outlives(entry);
         }
+        let has_other_inputs = before.services.diff(&self.services).next().is_some()
+            || before.users.diff(&self.users).next().is_some()
+            || before.stacks.diff(&self.stacks).next().is_some()
+            || before.claims.diff(&self.claims).next().is_some()
+            || before.snapshots.replaced.diff(&self.snapshots.replaced).next().is_some();
+        if has_other_inputs {
+            self.follow_owned(before, entry);
+        }
+        self.note_forgotten_uploads(before, entry);
+    }
+
+    /// It clones the state, so [`Self::keep_owners`] names each table that it compares.
+    fn follow_owned(&mut self, before: &State, entry: Entry) {
         let after = self.clone();
         for row in before.services.diff(&after.services) {
             match sides(&row) {
@@ -82,7 +95,6 @@ impl State {
                 after.uploads.keys().for_each(|key| self.own_upload(before, key, stack));
             }
         }
-        self.note_forgotten_uploads(before, entry);
     }
 
     /// Gives all that exists its record, when the cluster reaches level 7. What is left of earlier services keeps the
