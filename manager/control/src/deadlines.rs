@@ -3,40 +3,63 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use shoal_common::{Level, TaskId, Timestamp, node::Liveness, task::TaskState};
+use shoal_common::{Level, LogIndex, TaskId, Timestamp, node::Liveness, task::TaskState};
 use shoal_state::{Command, State, Task, TaskChange};
 
-use crate::draft::{BATCH_CHANGES, entries};
+use crate::{
+    draft::{BATCH_CHANGES, entries},
+    selection::Selection,
+};
 
 /// How long a host may take to begin the start of a task, or to end one after its grace period.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a host may prepare a task without reporting progress, unless the service's updates allow longer.
 pub const PREPARATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// The time between two scans of all tasks.
+/// The time between two looks at the tasks that hosts have yet to start or end.
 pub const PERIOD: Duration = Duration::from_secs(5);
 
 /// Times are milliseconds of one steady clock with any origin.
 #[derive(Debug, Clone, Default)]
 pub struct Deadlines {
-    /// The row of each task whose host has yet to act, and when this leader first saw it so.
-    awaited: BTreeMap<TaskId, (Arc<Task>, Timestamp)>,
+    awaited: BTreeMap<TaskId, Awaited>,
+    changing: Selection,
+}
+
+/// A task whose host has yet to act.
+#[derive(Debug, Clone)]
+struct Awaited {
+    row: Arc<Task>,
+    /// When this leader first saw the row, or last saw that the managers had not sent it.
+    since: Timestamp,
+    /// A state that has the row, until the managers have sent that state.
+    unsent: Option<LogIndex>,
 }
 
 impl Deadlines {
-    /// Gives up the tasks that are overdue, so that their slots go on elsewhere.
-    pub fn overdue(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
+    /// Gives up the tasks that are overdue, so that their slots go on elsewhere. The managers have sent their hosts all
+    /// changes up to the entry `sent`, and a host gets no blame for the time before that.
+    pub fn overdue(&mut self, state: &State, sent: LogIndex, now: Timestamp) -> Vec<Command> {
         let (before, mut changes) = (std::mem::take(&mut self.awaited), Vec::new());
-        for task in state.tasks.values().filter(|_| state.level >= Level::JUDGES_HOSTS) {
+        for task in self.changing.of(state, is_changing).filter(|_| state.level >= Level::JUDGES_HOSTS) {
             let Some(time) = time_for(task, state).filter(|_| state.is_expendable(task)) else { continue };
             let is_as = |old: &Task| old.desired == task.desired && (task.is_stopping() || old.status == task.status);
-            let seen = before.get(&task.id).filter(|(old, _)| is_as(old)).map_or(now, |(_, at)| *at);
-            self.awaited.insert(task.id, (Arc::clone(task), seen));
-            if now.since(seen) >= time && changes.len() < BATCH_CHANGES {
+            let (since, unsent) = match before.get(&task.id).filter(|old| is_as(&old.row)) {
+                None => (now, Some(state.applied)),
+                Some(old) if old.unsent.is_some_and(|index| index > sent) => (now, old.unsent),
+                Some(old) => (old.since, None),
+            };
+            self.awaited.insert(task.id, Awaited { row: Arc::clone(task), since, unsent });
+            if now.since(since) >= time && changes.len() < BATCH_CHANGES {
                 changes.push(TaskChange::GiveUp { task: task.id, state: task.status.state });
             }
         }
         entries(changes)
     }
+}
+
+/// Whether [`time_for`] may have a time for the task.
+fn is_changing(task: &Task) -> bool {
+    task.awaits_stop() || (TaskState::Assigned..=TaskState::Starting).contains(&task.status.state)
 }
 
 /// `None` if nothing is expected of the task's host. A host that works ends the wait for a health check by itself.

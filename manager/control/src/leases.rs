@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use shoal_common::{NodeId, Timestamp, assignment::LeaseTerm, node::Liveness};
 use shoal_state::{Command, Node, State, Task, TaskChange};
 
-use crate::{draft::entries, scheduler::filter::unmet};
+use crate::{draft::entries, scheduler::filter::unmet, selection::Selection};
 
 /// The shortest time between two scans of all nodes.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -17,12 +17,13 @@ pub struct Leases {
     /// For each node that is down: the time in the log since which it is, and when this leader first saw that.
     down: BTreeMap<NodeId, (Timestamp, Timestamp)>,
     scanned: Option<Timestamp>,
+    adaptable: Selection,
 }
 
 impl Leases {
     /// Waives the leases of the tasks that no other host could take, and offers them again once one could. A host that is
     /// down, paused or drained counts, because it may be back when it is needed.
-    pub fn adapt(state: &State) -> Vec<Command> {
+    pub fn adapt(&mut self, state: &State) -> Vec<Command> {
         let change = |task: &Task| {
             let (own, placement) = (state.nodes.get(&task.node?)?, &state.services.get(&task.service)?.spec.placement);
             let could_take = |node: &Node| node.id != own.id && !node.left && unmet(node, placement).is_none();
@@ -32,7 +33,7 @@ impl Leases {
                 _ => None,
             }
         };
-        let leased = state.tasks.values().filter(|task| task.may_waive_lease && task.lease.is_some() && task.is_live());
+        let leased = self.adaptable.of(state, |task| task.may_waive_lease && task.lease.is_some() && task.is_live());
         entries(leased.filter_map(|task| change(task)))
     }
 

@@ -34,6 +34,7 @@ mod reaper;
 pub mod release;
 mod restart;
 mod scheduler;
+mod selection;
 mod slot_data;
 mod slot_state;
 mod slots;

@@ -5,7 +5,10 @@ use prost::Message as _;
 use shoal_common::{LogIndex, NodeId, node::NodeDescription};
 use shoal_proto::pb::{self, assignments_reply::Kind};
 use shoal_state::{State, View, view, view_after};
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -119,9 +122,14 @@ pub(super) async fn send(
     agent: mpsc::Sender<Result<pb::AssignmentsReply, Status>>,
 ) {
     tokio::pin!(vacated);
-    let (node, wake) = (stream.node, Arc::clone(&stream.wake));
+    let (node, wake, is_unread) = (stream.node, Arc::clone(&stream.wake), Arc::clone(&stream.is_unread));
     loop {
-        let ready = async { Some((agent.reserve().await.ok()?, feed.turn(sent.examined).await?)) };
+        let ready = async {
+            is_unread.store(agent.capacity() == 0, Ordering::Relaxed);
+            let permit = agent.reserve().await.ok()?;
+            is_unread.store(false, Ordering::Relaxed);
+            Some((permit, feed.turn(sent.examined).await?))
+        };
         let ready = tokio::select! {
             ready = ready => ready,
             () = &mut vacated => return,

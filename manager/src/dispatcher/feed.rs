@@ -5,7 +5,7 @@ use shoal_common::{Generation, LogIndex, NodeId, assignment::Endpoints};
 use shoal_proto::{convert::digest, pb};
 use shoal_state::{State, View, view};
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     sync::{Arc, Mutex, PoisonError},
 };
 use tokio::{
@@ -74,6 +74,8 @@ impl Feed {
     pub(super) async fn run(self: Arc<Self>, streams: Arc<Streams>) {
         let mut source = self.source.clone();
         let mut ready = Instant::now();
+        let first = self.shown.borrow().applied;
+        streams.expect(Some(&BTreeSet::new()), first);
         while self.changed(&mut source).await {
             let state = source.borrow_and_update().clone();
             self.keep(Arc::clone(&state));

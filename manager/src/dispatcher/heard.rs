@@ -13,6 +13,8 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+use super::backlog::Backlog;
+
 /// If no heartbeat has reached a leader for this long, this manager refuses new heartbeats. An agent sends one each
 /// second and reconnects within 0.1 s, so it finds another manager before the node timeout of 5 s. An election takes
 /// less than this, so it does not drive all agents away from a healthy manager. All these times grow with the cluster.
@@ -36,6 +38,7 @@ pub struct Heard(Arc<Inner>);
 struct Inner {
     waiting: Mutex<Waiting>,
     told: Notify,
+    backlog: Backlog,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +61,11 @@ impl Heard {
     /// Records a heartbeat of this node.
     pub fn tell(&self, node: NodeId) {
         self.add([(node, None)]);
+    }
+
+    /// It travels to the leader with the heartbeats.
+    pub(crate) fn backlog(&self) -> &Backlog {
+        &self.0.backlog
     }
 
     /// Records the report of another manager.

@@ -2,6 +2,7 @@
 //! every agent.
 
 mod assignments;
+mod backlog;
 mod balance;
 mod certificates;
 mod departure;
@@ -97,7 +98,7 @@ pub fn service(handle: ManagerHandle, heard: Heard, tasks: &Tasks) -> Boxed<Disp
     let reports = Reports::new(handle.clone(), tasks);
     // The size limits of requests are in `shoal_proto::access`. This limit is for responses, which contain assignments.
     let (intake, feed, others) = Default::default();
-    let streams = Arc::<Streams>::default();
+    let streams = Arc::clone(&heard.backlog().streams);
     let (shutdown, balancing) = (tasks.shutdown(), balance::run(handle.clone(), Arc::clone(&streams)));
     tasks.forever("balance of agents", async move {
         shutdown.run_until_cancelled(balancing).await;
@@ -278,7 +279,8 @@ impl Dispatcher for Dispatch {
         if !manager.consensus.state().borrow().is_manager(sender) {
             return Err(Status::permission_denied(format!("{sender} is not a manager any more")));
         }
-        let pb::RelayHeartbeatsRequest { nodes, is_behind } = request.into_inner();
+        let pb::RelayHeartbeatsRequest { nodes, is_behind, sent } = request.into_inner();
+        self.heard.backlog().report(sender, sent.map(LogIndex));
         self.heard.relay(sender, nodes.into_iter().map(NodeId), is_behind);
         Ok(Response::new(pb::RelayHeartbeatsReply {}))
     }

@@ -4,7 +4,10 @@ use shoal_common::{LogIndex, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -26,6 +29,7 @@ struct Open {
     since: Instant,
     end: watch::Sender<Option<End>>,
     wake: Arc<Notify>,
+    is_unread: Arc<AtomicBool>,
     progress: Progress,
 }
 
@@ -34,6 +38,8 @@ struct Open {
 struct Progress {
     /// The newest state that may concern the host.
     due: LogIndex,
+    /// The last state before those that are due.
+    before_due: LogIndex,
     /// The newest state that the stream has dealt with.
     dealt_with: LogIndex,
     /// The newest message that the host has to acknowledge.
@@ -47,11 +53,24 @@ impl Progress {
     /// A new stream sends at least one message.
     const BEGINNING: Progress = Progress {
         due: LogIndex(1),
+        before_due: LogIndex(0),
         dealt_with: LogIndex(0),
         sent: LogIndex(0),
         acknowledged: LogIndex(0),
         last_message: LogIndex(0),
     };
+
+    fn lags(&self) -> bool {
+        self.dealt_with < self.due
+    }
+
+    /// `state` concerns the host, and `before` is the one that the streams got before it.
+    fn expect(&mut self, before: LogIndex, state: LogIndex) {
+        if !self.lags() {
+            self.before_due = before;
+        }
+        self.due = state;
+    }
 }
 
 /// The streams that were lagging at one moment, each with the step that it still has to take.
@@ -76,6 +95,8 @@ enum End {
 pub(super) struct Streams {
     newest: Newest,
     last: Mutex<u64>,
+    /// The newest state that the streams have got. It is locked after `newest`.
+    expected: Mutex<LogIndex>,
 }
 
 /// An open stream. It ends when this is dropped.
@@ -84,6 +105,8 @@ pub(super) struct Stream {
     pub(super) node: NodeId,
     /// Notified when a new state may concern the node.
     pub(super) wake: Arc<Notify>,
+    /// Set while the stream waits for its host to read earlier messages.
+    pub(super) is_unread: Arc<AtomicBool>,
     number: u64,
     from: SocketAddr,
     end: watch::Receiver<Option<End>>,
@@ -100,13 +123,20 @@ impl Streams {
             *last
         };
         let (tx, end) = watch::channel(None);
-        let wake = Arc::<Notify>::default();
-        let open =
-            Open { number, since: Instant::now(), end: tx, wake: Arc::clone(&wake), progress: Progress::BEGINNING };
+        let (wake, is_unread) = (Arc::<Notify>::default(), Arc::<AtomicBool>::default());
+        let progress = Progress { before_due: *lock(&self.expected), ..Progress::BEGINNING };
+        let open = Open {
+            number,
+            since: Instant::now(),
+            end: tx,
+            wake: Arc::clone(&wake),
+            is_unread: Arc::clone(&is_unread),
+            progress,
+        };
         if let Some(before) = lock(&self.newest).insert(node, open) {
             before.end.send_replace(Some(End::Replaced(from)));
         }
-        Stream { node, wake, number, from, end, newest: Arc::clone(&self.newest) }
+        Stream { node, wake, is_unread, number, from, end, newest: Arc::clone(&self.newest) }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -126,11 +156,12 @@ impl Streams {
     /// Records that this state concerns the streams of these nodes, or all streams for `None`.
     pub(super) fn expect(&self, nodes: Option<&BTreeSet<NodeId>>, state: LogIndex) {
         let mut streams = lock(&self.newest);
+        let before = std::mem::replace(&mut *lock(&self.expected), state);
         match nodes {
-            None => streams.values_mut().for_each(|stream| stream.progress.due = state),
+            None => streams.values_mut().for_each(|stream| stream.progress.expect(before, state)),
             Some(nodes) => nodes.iter().for_each(|node| {
                 if let Some(stream) = streams.get_mut(node) {
-                    stream.progress.due = state;
+                    stream.progress.expect(before, state);
                 }
             }),
         }
@@ -150,11 +181,22 @@ impl Streams {
     /// How many streams of these nodes (`None`: of all) have not yet dealt with a state that concerns them.
     pub(super) fn lagging(&self, nodes: Option<&BTreeSet<NodeId>>) -> usize {
         let streams = lock(&self.newest);
-        let lags = |stream: &&Open| stream.progress.dealt_with < stream.progress.due;
+        let lags = |stream: &&Open| stream.progress.lags();
         match nodes {
             None => streams.values().filter(lags).count(),
             Some(nodes) => nodes.iter().filter_map(|node| streams.get(node)).filter(lags).count(),
         }
+    }
+
+    /// The entry up to which all changes have been sent, or `None` without streams. What a host does not read is its own delay.
+    pub(super) fn sent(&self) -> Option<LogIndex> {
+        let streams = lock(&self.newest);
+        let expected = *lock(&self.expected);
+        let of = |stream: &Open| match stream.progress.lags() && !stream.is_unread.load(Ordering::Relaxed) {
+            true => stream.progress.before_due.max(stream.progress.dealt_with),
+            false => expected,
+        };
+        streams.values().map(of).min()
     }
 
     /// Records that the host has applied its assignment of this generation. Returns that of the last message to it,
@@ -303,6 +345,24 @@ mod tests {
         assert!(!streams.have_caught_up(&mut behind));
         drop((one, two, three));
         assert!(streams.have_caught_up(&mut behind), "hosts that are gone delay nobody");
+    }
+
+    #[tokio::test]
+    async fn a_change_is_unsent_while_it_waits_for_the_manager_but_not_while_it_waits_for_its_host() {
+        let streams = Streams::default();
+        assert_eq!(streams.sent(), None);
+        let open = |node| streams.open(NodeId(node), SocketAddr::from(([192, 0, 2, 1], 1)));
+        let (one, two) = (open(1), open(2));
+        let expect = |node, state| streams.expect(Some(&[NodeId(node)].into()), LogIndex(state));
+        [&one, &two].iter().for_each(|stream| stream.dealt_with(LogIndex(5), false));
+        expect(3, 20);
+        assert_eq!(streams.sent(), Some(LogIndex(20)), "nothing since entry 5 concerns these hosts");
+        [(1, 21), (2, 22), (1, 23)].into_iter().for_each(|(node, state)| expect(node, state));
+        assert_eq!(streams.sent(), Some(LogIndex(20)));
+        one.sent(LogIndex(23), false);
+        assert_eq!(streams.sent(), Some(LogIndex(21)));
+        two.is_unread.store(true, Ordering::Relaxed);
+        assert_eq!(streams.sent(), Some(LogIndex(23)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,8 +23,11 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
         // Without any message, the leader would take this manager for lost.
         let size = manager.consensus.state().borrow().nodes.len();
         let nodes = heard.next_recent(PERIOD - WINDOW, &mut asked, size).await;
-        let request =
-            RelayHeartbeatsRequest { nodes: nodes.keys().map(|n| n.0).collect(), is_behind: heard.is_behind() };
+        let request = RelayHeartbeatsRequest {
+            nodes: nodes.keys().map(|n| n.0).collect(),
+            is_behind: heard.is_behind(),
+            sent: heard.backlog().sent_here().map(|index| index.0),
+        };
         let began = Instant::now();
         let forwarded = match forward(&manager, &urgent, request.clone()).await {
             Ok(false) => forward(&manager, &usual, request).await,

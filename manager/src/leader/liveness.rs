@@ -43,7 +43,7 @@ pub(super) async fn confirm_silence(manager: Manager) {
 
 /// Gives up the tasks that their hosts do not start or end, and adapts the leases to the hosts that there are.
 pub(super) async fn enforce_deadlines(manager: Manager, heard: Heard) {
-    let (mut now, mut deadlines) = (Timestamp(0), Deadlines::default());
+    let (mut now, mut deadlines, mut leases) = (Timestamp(0), Deadlines::default(), Leases::default());
     loop {
         shoal_rt::clock::tick(deadlines::PERIOD).await;
         // The reports of hosts may be waiting at a manager, or be refused, so this time does not count.
@@ -52,7 +52,8 @@ pub(super) async fn enforce_deadlines(manager: Manager, heard: Heard) {
         }
         now = now + deadlines::PERIOD;
         let state = manager.consensus.state().borrow().clone();
-        for command in deadlines.overdue(&state, now).into_iter().chain(Leases::adapt(&state)) {
+        let sent = heard.backlog().sent_everywhere().unwrap_or(state.applied);
+        for command in deadlines.overdue(&state, sent, now).into_iter().chain(leases.adapt(&state)) {
             propose(&manager, command).await;
         }
     }

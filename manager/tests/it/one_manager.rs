@@ -142,7 +142,7 @@ async fn a_workers_certificate_does_not_pass_for_a_manager() {
     let answer = stage
         .dispatcher(&worker)
         .await
-        .relay_heartbeats(pb::RelayHeartbeatsRequest { nodes: vec![1], is_behind: false })
+        .relay_heartbeats(pb::RelayHeartbeatsRequest { nodes: vec![1], is_behind: false, sent: None })
         .await;
     assert_eq!(answer.unwrap_err().code(), Code::PermissionDenied);
 }

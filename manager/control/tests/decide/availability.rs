@@ -240,10 +240,10 @@ impl World {
     fn watch_hosts(&mut self) {
         let nodes = self.liveness.verdicts(&self.lab.state, self.steady());
         let verdicts = (!nodes.is_empty()).then_some(Command::SetLiveness { nodes });
-        let mut overdue = self.deadlines.overdue(&self.lab.state, self.steady());
+        let mut overdue = self.deadlines.overdue(&self.lab.state, self.lab.state.applied, self.steady());
         overdue.retain(|_| self.planted != Some(Planted::LeaderHasNoDeadlines));
         if self.clock.is_multiple_of(deadlines::PERIOD.as_secs()) {
-            overdue.extend(Leases::adapt(&self.lab.state));
+            overdue.extend(self.leases.adapt(&self.lab.state));
         }
         if self.planted != Some(Planted::LeaderNeverMovesAddresses) || self.clock < 5 {
             overdue.extend(floating::decide(&self.lab.state, self.lab.now));

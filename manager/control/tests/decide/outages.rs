@@ -214,11 +214,25 @@ fn a_stateless_task_that_its_host_does_not_start_goes_elsewhere() {
     lab.availability(2, Availability::Active);
     let mut deadlines = Deadlines::default();
     for (second, hosts) in [(0, [1, 1]), (59, [1, 1]), (60, [2, 1])] {
-        for command in deadlines.overdue(&lab.state, Timestamp(second * 1000)) {
+        for command in deadlines.overdue(&lab.state, lab.state.applied, Timestamp(second * 1000)) {
             lab.propose(command).unwrap();
         }
         lab.lead_on();
         assert_eq!([web, db].map(|it| lab.where_live(it)[0].1), hosts);
+    }
+}
+
+#[test]
+fn a_host_has_its_whole_time_once_the_managers_have_sent_the_task_although_later_changes_wait() {
+    let (mut lab, mut deadlines) = (Lab::new(2), Deadlines::default());
+    let unsent = lab.state.applied;
+    lab.create("web", 1, |_| {});
+    lab.lead_on();
+    let sent = lab.state.applied;
+    let steps = [(0, unsent, 0), (100, unsent, 0), (105, sent, 0), (159, unsent, 0), (160, sent, 1)];
+    for (second, sent, given_up) in steps {
+        assert_eq!(deadlines.overdue(&lab.state, sent, Timestamp(second * 1000)).len(), given_up, "{second}");
+        lab.describe(2, |it| it.capacity.memory_bytes += 1);
     }
 }
 
@@ -298,7 +312,10 @@ fn a_start_that_makes_no_progress_is_given_up() {
         lab.lead_on();
         lab.report(lab.in_slot(web, 1).id, state);
         lab.describe(1, |it| it.conditions.extend(is_stalled.then(|| Condition::warning(Code::Stalled, ""))));
-        assert_eq!((0..60).find(|n| !deadlines.overdue(&lab.state, Timestamp(n * 60_000)).is_empty()), minutes);
+        assert_eq!(
+            (0..60).find(|n| !deadlines.overdue(&lab.state, lab.state.applied, Timestamp(n * 60_000)).is_empty()),
+            minutes
+        );
     }
 }
 

@@ -211,8 +211,9 @@ fn a_lease_binds_only_while_another_host_could_take_the_task_and_its_host_has_ac
     let db = lab.create("db", 1, |spec| spec.container.mounts.push(bind("/nfs", None)));
     lab.has_path(1, "/nfs", Some(DataKind::Shared));
     lab.settle_in_time();
-    let adapt = |lab: &mut Lab| {
-        Leases::adapt(&lab.state).into_iter().for_each(|command| drop(lab.propose(command)));
+    let mut leases = Leases::default();
+    let mut adapt = |lab: &mut Lab| {
+        leases.adapt(&lab.state).into_iter().for_each(|command| drop(lab.propose(command)));
         lab.in_slot(db, 1).clone()
     };
     assert_eq!(adapt(&mut lab).lease_term, LeaseTerm::Waived);
