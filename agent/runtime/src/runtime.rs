@@ -492,6 +492,7 @@ fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> impl Future<Output = Result<T, Error>> {
+    let work: Box<dyn FnOnce() -> Result<T, Error> + Send> = Box::new(work);
     let task = tokio::task::spawn_blocking(work);
     async move { task.await.map_err(|_| Error::Worker(what))? }
 }

@@ -45,7 +45,7 @@ pub(super) async fn fetch(
     sources: &[Source],
     order: &SnapshotOrder,
     labels: &BTreeMap<VolumeName, Labels>,
-    say: impl Fn(String),
+    say: impl Fn(String) + Sync,
 ) -> Result<Snapshot, String> {
     let first = sources.first().ok_or("the order names no snapshot")?.part.snapshot.clone();
     let (_turn, mut mirrors) = (turns.of_fetches(&say).await, None);

@@ -98,7 +98,7 @@ impl Orders {
         &self,
         order: &SnapshotOrder,
         turns: &Turns,
-        say: impl Fn(String) + Copy,
+        say: impl Fn(String) + Copy + Sync,
     ) -> Result<Snapshot, String> {
         let repository = self.host.restic().repository(self.access(order, &order.slot.service).await?);
         match &order.work {

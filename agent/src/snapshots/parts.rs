@@ -36,7 +36,7 @@ pub(super) async fn find(
 
 impl Source {
     /// Writes its volumes into `dir`, each under its new name. One that the snapshot lacks is left out.
-    pub(super) async fn restore(&self, dir: &Path, written: impl Fn(u64)) -> Result<(), String> {
+    pub(super) async fn restore(&self, dir: &Path, written: impl Fn(u64) + Sync) -> Result<(), String> {
         let (Part { snapshot, directories, .. }, arriving) = (&self.part, dir.join(ARRIVING));
         let failed = |error: io::Error| format!("cannot write in {}: {error}", dir.display());
         fs::create_dir_all(&arriving).await.map_err(failed)?;

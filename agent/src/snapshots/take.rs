@@ -32,7 +32,7 @@ pub(super) async fn take(
     repository: &Repository,
     order: &SnapshotOrder,
     (before, tags): (Option<&str>, &[String]),
-    say: impl Fn(String),
+    say: impl Fn(String) + Sync,
 ) -> Result<Snapshot, String> {
     let mut turn = turns.of_mirrors(&say).await;
     // No task is touched for a repository that does not open.

@@ -84,7 +84,7 @@ impl Run<'_> {
         self,
         access: &Access,
         cache: &Path,
-        mut tell: impl FnMut(Event<'_>),
+        tell: &mut (dyn FnMut(Event<'_>) + Send),
     ) -> Result<(), Error> {
         let unstarted = |error: io::Error| Error::Unstarted(error.to_string());
         let spawned = self.command(access, cache).map_err(unstarted)?.spawn();

@@ -111,7 +111,7 @@ impl Repository {
         host: &str,
         time: Timestamp,
         from: Directory<'_>,
-        progress: impl Fn(u64, u64),
+        progress: impl Fn(u64, u64) + Sync,
     ) -> Result<SnapshotId, Error> {
         let time = DateTime::from_timestamp_millis(i64::try_from(time.0).unwrap_or(0)).unwrap_or_default();
         // The time has its milliseconds, because two snapshots may fall into one second.
@@ -136,7 +136,7 @@ impl Repository {
         self.save(Run { args: &args, input: Input::Bytes(content), ..Run::default() }, |_, _| {}).await
     }
 
-    async fn save(&self, run: Run<'_>, progress: impl Fn(u64, u64)) -> Result<SnapshotId, Error> {
+    async fn save(&self, run: Run<'_>, progress: impl Fn(u64, u64) + Sync) -> Result<SnapshotId, Error> {
         let mut lines = BackupLines::default();
         let follow = |event: Event<'_>| match event {
             Event::Output(bytes) => lines.feed(bytes),
@@ -189,7 +189,7 @@ impl Repository {
         snapshot: &SnapshotId,
         only: &[&VolumeName],
         to: &Path,
-        progress: impl Fn(u64),
+        progress: impl Fn(u64) + Sync,
     ) -> Result<(), Error> {
         let paths = Vec::from_iter(only.iter().map(|name| format!("/{name}")));
         let mut args = vec!["restore", "--no-lock", "--target", ".", snapshot.as_str()];
@@ -236,7 +236,7 @@ impl Repository {
     }
 
     /// Runs a command that takes a lock. If another lock is in its way, it removes the stale ones and tries again.
-    async fn write(&self, run: Run<'_>, mut tell: impl FnMut(Event<'_>)) -> Result<(), Error> {
+    async fn write(&self, run: Run<'_>, mut tell: impl FnMut(Event<'_>) + Send) -> Result<(), Error> {
         match self.run(run, &mut tell).await {
             Err(Error::Failed(why)) if why.contains("already locked") => {
                 self.run(Run { args: &["unlock"], ..Run::default() }, |_| {}).await?;
@@ -264,7 +264,7 @@ impl Repository {
         self.run(run, collect).await.map(|()| (answer, has_warned))
     }
 
-    async fn run(&self, run: Run<'_>, tell: impl FnMut(Event<'_>)) -> Result<(), Error> {
-        run.finish(&self.access, &self.cache, tell).await
+    async fn run(&self, run: Run<'_>, mut tell: impl FnMut(Event<'_>) + Send) -> Result<(), Error> {
+        run.finish(&self.access, &self.cache, &mut tell).await
     }
 }

@@ -1,6 +1,7 @@
 //! Separate tokio runtimes with their own threads. A runtime runs its tasks in the order in which they became ready. On
 //! a shared runtime, an election or a user's command would wait behind the work for thousands of hosts.
 
+use futures::FutureExt as _;
 use std::{future::pending, panic::resume_unwind};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
@@ -19,7 +20,7 @@ pub fn on<W>(threads: &Handle, work: W) -> impl Future<Output = W::Output> + Sen
 where
     W: Future<Output: Send + 'static> + Send + 'static,
 {
-    let task = AbortOnDropHandle::new(threads.spawn(work));
+    let task = AbortOnDropHandle::new(threads.spawn(work.boxed()));
     async move {
         match task.await {
             Ok(output) => output,

@@ -3,8 +3,10 @@
 //! A bare `tokio::spawn` keeps a panic in a `JoinHandle` that nobody reads. The daemon then goes on without one of its
 //! loops, and systemd sees a process that is alive. So loops run by [`Tasks::forever`]: if one ends before it was
 //! asked to, the process ends, systemd restarts it, and the containers keep running.
+//!
+//! Each task is boxed before it is spawned. Otherwise tokio's code for a task would be compiled four times for every caller.
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use std::{
     any::Any,
     collections::BTreeMap,
@@ -49,7 +51,7 @@ impl Fatal {
 }
 
 /// What a task may return: nothing, or why it failed.
-pub trait Outcome {
+pub trait Outcome: 'static {
     fn failure(self) -> Option<String>;
 }
 
@@ -59,7 +61,7 @@ impl Outcome for () {
     }
 }
 
-impl<E: fmt::Display> Outcome for Result<(), E> {
+impl<E: fmt::Display + 'static> Outcome for Result<(), E> {
     fn failure(self) -> Option<String> {
         self.err().map(|e| e.to_string())
     }
@@ -130,12 +132,12 @@ impl Tasks {
 
     /// Runs a loop. If it ends before `shutdown`, or panics at any time, the process ends.
     pub fn forever<T: Outcome>(&self, name: &'static str, task: impl Future<Output = T> + Send + 'static) {
-        self.run(name, Policy::Forever, task);
+        self.run(name, Policy::Forever, task.map(T::failure).boxed());
     }
 
     /// Runs something that ends by itself. A failure or a panic is logged.
     pub fn once<T: Outcome>(&self, name: &'static str, task: impl Future<Output = T> + Send + 'static) {
-        self.run(name, Policy::Once, task);
+        self.run(name, Policy::Once, task.map(T::failure).boxed());
     }
 
     /// Asks these tasks to end, and does not wait.
@@ -155,7 +157,7 @@ impl Tasks {
         late
     }
 
-    fn run<T: Outcome>(&self, name: &'static str, policy: Policy, task: impl Future<Output = T> + Send + 'static) {
+    fn run(&self, name: &'static str, policy: Policy, task: BoxFuture<'static, Option<String>>) {
         let listed = Listed::add(self.wholes.iter().chain([&self.running]), name);
         let (fatal, shutdown, abort) = (self.fatal.clone(), self.shutdown.clone(), self.abort.clone());
         tokio::spawn(async move {
@@ -165,7 +167,7 @@ impl Tasks {
                 () = abort.cancelled() => return,
             };
             let (failure, panicked) = match ended {
-                Ok(outcome) => (outcome.failure(), false),
+                Ok(failure) => (failure, false),
                 Err(panic) => (Some(panic.to_string()), true),
             };
             match (policy, failure) {
@@ -210,6 +212,10 @@ impl Drop for Listed {
 /// Runs a task that belongs to one client or connection and ends with it. A panic is logged with the task's name. Loops
 /// that the process cannot work without belong to [`Tasks`].
 pub fn detached(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    detach(name, task.boxed())
+}
+
+fn detach(name: &'static str, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
     tokio::spawn(async move {
         if let Err(panic) = caught(task).await {
             tracing::error!(task = name, %panic, "a task failed");

@@ -5,7 +5,7 @@ mod faults;
 mod history;
 mod tries;
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use openraft::{
     ServerState,
     async_runtime::{Instant as _, Select3, WatchReceiver as _},
@@ -94,9 +94,13 @@ impl fmt::Debug for Consensus {
 
 impl Consensus {
     /// Opens the store that [`crate::create`] has created, and starts Raft on it. Never creates a store.
-    pub async fn open(settings: Settings, connector: Arc<dyn Connector>) -> Result<Self, OpenError> {
-        let files = files_in(&settings.dir).await?;
-        Self::open_on(settings, files, Arc::new(Connections::new(connector))).await
+    ///
+    /// The code of an `async fn` is compiled in the crate that awaits it. The box keeps all of openraft in this one.
+    pub fn open(settings: Settings, connector: Arc<dyn Connector>) -> BoxFuture<'static, Result<Self, OpenError>> {
+        Box::pin(async move {
+            let files = files_in(&settings.dir).await?;
+            Self::open_on(settings, files, Arc::new(Connections::new(connector))).await
+        })
     }
 
     /// Like [`Self::open`], with the given files and transport.
