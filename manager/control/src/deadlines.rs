@@ -23,13 +23,15 @@ pub const PERIOD: Duration = Duration::from_secs(5);
 pub struct Deadlines {
     awaited: BTreeMap<TaskId, Awaited>,
     changing: Selection,
+    /// The highest entry that the managers had sent.
+    sent: LogIndex,
 }
 
 /// A task whose host has yet to act.
 #[derive(Debug, Clone)]
 struct Awaited {
     row: Arc<Task>,
-    /// When this leader first saw the row, or last saw that the managers had not sent it.
+    /// When this leader first saw the row, or last saw the managers advance towards sending it.
     since: Timestamp,
     /// A state that has the row, until the managers have sent that state.
     unsent: Option<LogIndex>,
@@ -37,17 +39,21 @@ struct Awaited {
 
 impl Deadlines {
     /// Gives up the tasks that are overdue, so that their slots go on elsewhere. The managers have sent their hosts all
-    /// changes up to the entry `sent`, and a host gets no blame for the time before that.
+    /// changes up to the entry `sent`, and a host gets no blame while they advance towards its task. A manager that no
+    /// longer advances excuses nothing, because it might never.
     pub fn overdue(&mut self, state: &State, sent: LogIndex, now: Timestamp) -> Vec<Command> {
         let (before, mut changes) = (std::mem::take(&mut self.awaited), Vec::new());
+        let has_advanced = sent > self.sent;
+        self.sent = self.sent.max(sent);
         for task in self.changing.of(state, is_changing).filter(|_| state.level >= Level::JUDGES_HOSTS) {
             let Some(time) = time_for(task, state).filter(|_| state.is_expendable(task)) else { continue };
             let is_as = |old: &Task| old.desired == task.desired && (task.is_stopping() || old.status == task.status);
             let (since, unsent) = match before.get(&task.id).filter(|old| is_as(&old.row)) {
                 None => (now, Some(state.applied)),
-                Some(old) if old.unsent.is_some_and(|index| index > sent) => (now, old.unsent),
-                Some(old) => (old.since, None),
+                Some(old) if old.unsent.is_some() && has_advanced => (now, old.unsent),
+                Some(old) => (old.since, old.unsent),
             };
+            let unsent = unsent.filter(|index| *index > sent);
             self.awaited.insert(task.id, Awaited { row: Arc::clone(task), since, unsent });
             if now.since(since) >= time && changes.len() < BATCH_CHANGES {
                 changes.push(TaskChange::GiveUp { task: task.id, state: task.status.state });

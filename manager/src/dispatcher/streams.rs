@@ -124,14 +124,13 @@ impl Streams {
         };
         let (tx, end) = watch::channel(None);
         let (wake, is_unread) = (Arc::<Notify>::default(), Arc::<AtomicBool>::default());
-        let progress = Progress { before_due: *lock(&self.expected), ..Progress::BEGINNING };
         let open = Open {
             number,
             since: Instant::now(),
             end: tx,
             wake: Arc::clone(&wake),
             is_unread: Arc::clone(&is_unread),
-            progress,
+            progress: Progress::BEGINNING,
         };
         if let Some(before) = lock(&self.newest).insert(node, open) {
             before.end.send_replace(Some(End::Replaced(from)));
@@ -363,6 +362,8 @@ mod tests {
         assert_eq!(streams.sent(), Some(LogIndex(21)));
         two.is_unread.store(true, Ordering::Relaxed);
         assert_eq!(streams.sent(), Some(LogIndex(23)));
+        let _new = open(3);
+        assert_eq!(streams.sent(), Some(LogIndex(0)), "its host may lack everything");
     }
 
     #[tokio::test(start_paused = true)]

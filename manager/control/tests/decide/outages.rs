@@ -222,18 +222,32 @@ fn a_stateless_task_that_its_host_does_not_start_goes_elsewhere() {
     }
 }
 
-#[test]
-fn a_host_has_its_whole_time_once_the_managers_have_sent_the_task_although_later_changes_wait() {
+/// The second at which a task is given up. `lags` says, for each 5 s, how many of the entries up to the task's are not sent yet.
+fn given_up_with(lags: impl Fn(u64) -> u64) -> Option<u64> {
     let (mut lab, mut deadlines) = (Lab::new(2), Deadlines::default());
-    let unsent = lab.state.applied;
+    lab.state.applied.0 += 100;
     lab.create("web", 1, |_| {});
     lab.lead_on();
-    let sent = lab.state.applied;
-    let steps = [(0, unsent, 0), (100, unsent, 0), (105, sent, 0), (159, unsent, 0), (160, sent, 1)];
-    for (second, sent, given_up) in steps {
-        assert_eq!(deadlines.overdue(&lab.state, sent, Timestamp(second * 1000)).len(), given_up, "{second}");
+    let created = lab.state.applied.0;
+    (0..600).step_by(5).find(|second| {
+        let sent = shoal_common::LogIndex(created - lags(*second));
+        let given_up = deadlines.overdue(&lab.state, sent, Timestamp(second * 1000));
         lab.describe(2, |it| it.capacity.memory_bytes += 1);
-    }
+        !given_up.is_empty()
+    })
+}
+
+#[test]
+fn a_host_has_its_whole_time_once_slow_managers_have_sent_the_task_although_later_changes_wait() {
+    assert_eq!(given_up_with(|_| 0), Some(60));
+    assert_eq!(given_up_with(|second| 4u64.saturating_sub(second / 50)), Some(260));
+}
+
+#[test]
+fn a_manager_that_does_not_advance_keeps_no_stuck_task() {
+    assert_eq!(given_up_with(|_| 4), Some(60));
+    // Hosts that connect again and again set its progress back.
+    assert_eq!(given_up_with(|second| 4 + second % 10), Some(60));
 }
 
 #[test]
