@@ -154,8 +154,8 @@ impl State {
         if service.update != before.update {
             self.forget_preparations(id);
         }
-        // The choice of ports visits every task and host.
-        if before.spec.publish != spec.publish || self.level < Level::KEEPS_ADDRESSES {
+        // The choice of ports visits every task and host. A task that wants one of them in host mode waits, so they stay free.
+        if before.spec.publish != spec.publish || self.level < Level::KEEPS_PORTS {
             service.ingress = self.ingress_ports(&service)?;
         }
         self.settle_service(&mut service, &before.networks())?;

@@ -80,6 +80,19 @@ fn an_ingress_port_has_one_owner_and_an_automatic_one_survives_updates() {
 }
 
 #[test]
+fn an_update_that_publishes_the_same_keeps_its_ports_although_a_later_service_wants_them_in_host_mode() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::KEEPS_PORTS;
+    let publish = [at(None, Ingress), at(Some(8080), Ingress)];
+    let web = create(&mut w, publishing("web", &publish)).unwrap();
+    create(&mut w, publishing("late", &[at(Some(8080), Host), at(Some(30000), Host)])).unwrap();
+    update(&mut w, web, &publish).unwrap();
+    assert_eq!(shown(&w, web), ["*:8080->80/tcp", "*:30000->80/tcp"]);
+    w.state.level = shoal_common::Level(7);
+    assert!(matches!(update(&mut w, web, &publish), Err(Rejection::PortTaken { .. })));
+}
+
+#[test]
 fn a_task_holds_its_host_ports_until_it_ends() {
     let mut w = World::three_nodes();
     let own = create(&mut w, publishing("own", &[at(Some(8080), Host), at(None, Host)])).unwrap();
