@@ -7,27 +7,36 @@ mod lab;
 
 use std::collections::BTreeMap;
 
-use lab::Lab;
+use lab::{Lab, spec};
 use shoal_common::{
     LogIndex, NodeId, ServiceId, Timestamp,
     network::NetworkSpec,
     port::{Protocol, Publish, PublishMode},
     service::Mode,
     task::TaskState,
+    user::{Actor, Origin, Principal},
 };
 use shoal_control::{Leases, deadlines::Deadlines};
-use shoal_state::{Command, Proposal, Reply, TaskReport};
+use shoal_state::{Command, Proposal, Reply, StackService, StackSpec, Sweeps, TaskReport, UserChange};
 
 const RECORDED: &str = include_str!("costs.json");
 /// A count may differ from the recorded one by so many percent, and by two in any case.
 const TOLERANCE: u64 = 15;
-/// Its deeper trees may cost the large state so many more allocations. It has 200 networks, and more of everything else, so one
-/// allocation for each row of any table exceeds this.
+/// Its deeper trees may cost the large state so many more allocations, or twice as many if the work touches many tables. It has
+/// hundreds of hosts, networks, services and tasks, so one allocation for each row of any of these exceeds this.
 const GROWTH_MAX: u64 = 60;
 
 fn port(published: u16) -> Publish {
     let (protocol, mode) = (Protocol::Tcp, PublishMode::Ingress);
     Publish { published: Some(published), target: 80, protocol, mode, host_ip: None }
+}
+
+/// Deploys a stack that has only this service.
+fn deploy(stack: &str, service: &str) -> Command {
+    let spec = spec(&format!("{stack}_{service}"), 1);
+    let services = vec![StackService { spec, networks: vec![], after: vec![], fixed: Default::default() }];
+    let spec = Box::new(StackSpec { services, ..StackSpec::default() });
+    Command::DeployStack { name: stack.parse().unwrap(), spec, prune: true, unnamed: None, commit: None }
 }
 
 /// The allocations of each piece of work, in one state.
@@ -37,7 +46,8 @@ struct Counts {
 }
 
 impl Counts {
-    /// `size` times three hosts, two networks, and four services with five tasks each. Every fourth service has a port.
+    /// `size` times three hosts, two networks, a stack, and four services with five tasks each. Of these, one has a port and one a
+    /// route. One stack waits to be pruned.
     fn of(size: u64) -> BTreeMap<&'static str, u64> {
         let mut lab = Lab::new(3 * size);
         let subnet = |n: u64| format!("10.{}.{}.0/24", 100 + n / 256, n % 256);
@@ -46,13 +56,18 @@ impl Counts {
             lab.create(&format!("web-{n}"), 5, |spec| {
                 spec.networks = vec![networks[n / 2].clone()];
                 spec.publish.extend((n % 4 == 0).then(|| port(10_000 + n as u16)));
+                spec.routes.extend((n % 4 == 1).then(|| format!("web-{n}.test:80").parse().unwrap()));
             })
         }));
+        (0..size).for_each(|n| drop(lab.propose(deploy(&format!("stack-{n}"), "old")).unwrap()));
         lab.settle_in_time();
+        lab.propose(deploy("stack-0", "new")).unwrap();
+        lab.lead_on();
         let mut counts = Self { lab, counted: BTreeMap::new() };
         counts.network();
         counts.host();
         counts.replica(services[0]);
+        counts.team();
         counts.counted
     }
 
@@ -64,7 +79,13 @@ impl Counts {
     }
 
     fn apply(&mut self, name: &'static str, command: Command) -> Reply {
-        let proposal = Proposal { by: None, at: self.lab.now, request: None, command };
+        self.apply_by(None, name, command)
+    }
+
+    /// A command of somebody also passes the checks of rights, and gets an audit record.
+    fn apply_by(&mut self, principal: Option<Principal>, name: &'static str, command: Command) -> Reply {
+        let by = principal.map(|principal| Actor { principal, node: NodeId(1), origin: Origin::Host });
+        let proposal = Proposal { by, at: self.lab.now, request: None, command };
         self.count(name, |lab| lab.state.apply(LogIndex(lab.state.applied.0 + 1), &proposal)).unwrap()
     }
 
@@ -75,10 +96,12 @@ impl Counts {
     fn network(&mut self) {
         let like = self.lab.state.networks.values().next().unwrap().spec.clone();
         let spec = NetworkSpec { name: "new".parse().unwrap(), subnets: Vec::new(), ..like };
-        let Reply::Network(network) = self.apply("entry: create a network", Command::CreateNetwork { spec }) else {
+        let root = Some(Principal::Root);
+        let Reply::Network(network) = self.apply_by(root, "entry: create a network", Command::CreateNetwork { spec })
+        else {
             panic!("no network")
         };
-        self.apply("entry: remove a network", Command::RemoveNetwork { network });
+        self.apply_by(root, "entry: remove a network", Command::RemoveNetwork { network });
         assert_eq!(self.decide("decision: after a network"), []);
     }
 
@@ -92,18 +115,24 @@ impl Counts {
     }
 
     fn replica(&mut self, service: ServiceId) {
-        let (mut deadlines, mut leases) = (Deadlines::default(), Leases::default());
-        let mut tick =
-            |lab: &mut Lab| (deadlines.overdue(&lab.state, lab.state.applied, Timestamp(0)), leases.adapt(&lab.state));
+        let (mut deadlines, mut leases, mut sweeps) = (Deadlines::default(), Leases::default(), Sweeps::default());
+        let mut tick = |Lab { state, .. }: &mut Lab| {
+            (
+                deadlines.overdue(state, state.applied, Timestamp(0)),
+                leases.adapt(state),
+                sweeps.is_due(state, Timestamp(0)),
+            )
+        };
         tick(&mut self.lab);
 
         let old = self.lab.service(service).clone();
         let mut spec = Box::new(old.spec);
         spec.mode = Mode::Replicated { replicas: 6 };
-        self.apply("entry: scale", Command::UpdateService { service, version: old.version, spec, rollback: false });
+        let scale = Command::UpdateService { service, version: old.version, spec, rollback: false };
+        self.apply_by(Some(Principal::Root), "entry: scale", scale);
         let [command] = self.decide("decision: one more replica").try_into().unwrap();
         self.apply("entry: create a task", command);
-        self.count("decision: deadlines and leases", tick);
+        self.count("decision: timers", tick);
         self.lab.lead_on();
 
         let task = self.lab.in_slot(service, 6);
@@ -111,6 +140,13 @@ impl Counts {
         let reports = vec![TaskReport { node, task, state, message: String::new(), exit_code: None }];
         self.apply("entry: report a task", Command::ReportStatus { reports });
         assert_eq!(self.decide("decision: after a report"), []);
+    }
+
+    fn team(&mut self) {
+        let (name, grants) = ("ann".parse().unwrap(), ["deploy:shop".parse().unwrap()].into());
+        self.lab.propose(Command::ChangeUser { change: UserChange::Create { name, grants } }).unwrap();
+        let ann = Principal::User(self.lab.state.find_user("ann").unwrap().id);
+        self.apply_by(Some(ann), "entry: a user deploys a stack", deploy("shop", "web"));
     }
 }
 
@@ -125,7 +161,7 @@ fn an_entry_and_a_decision_cost_what_they_change() {
     assert!(recorded.keys().eq(counted.keys()), "costs.json has other names");
     for (name, [small, large]) in &counted {
         assert!(
-            *large <= small + GROWTH_MAX,
+            *large <= small + GROWTH_MAX.max(*small),
             "{name}: {small} allocations in the small state, {large} in the large one"
         );
         for (count, recorded) in [small, large].into_iter().zip(recorded[name]) {

@@ -49,8 +49,8 @@ pub use state::takeover::{is_same_program, written_by_both};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Domain, Event, File, FileVersion, Floating, Former,
     Guest, Happened, Key, KnownCopy, Machines, Network, Node, Order, Policy, Preparation, Recognition, Record,
-    Repository, Reservation, RestoreRequest, Rotation, Service, SlotSnapshots, Stack, State, Subject, Takeover, Task,
-    TaskSpec, TriedHosts, Undo, UpdateStatus, Upload, User, VolumeHistory, Workload, called,
+    Repository, Reservation, RestoreRequest, Rotation, Service, SlotSnapshots, Stack, State, Subject, Sweeps, Takeover,
+    Task, TaskSpec, TriedHosts, Undo, UpdateStatus, Upload, User, VolumeHistory, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

@@ -101,7 +101,7 @@ pub use snapshot::{
     VolumeHistory,
 };
 pub use task::{SidecarFailure, Task, TaskSpec, TriedHosts};
-pub use upload::{Upload, UploadName};
+pub use upload::{Sweeps, Upload, UploadName};
 pub use user::{Key, User};
 
 /// Everything that the managers agree on. Cloning it is cheap.

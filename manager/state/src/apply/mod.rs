@@ -59,9 +59,9 @@ impl State {
         outcome
     }
 
-    /// Brings all that follows from other rows up to date, so that no command can forget it. Each pass looks only at the rows that
-    /// differ from `before`, and a table that the entry has not touched has none, at no cost. A pass comes after those whose changes it
-    /// has to see.
+    /// Brings all that follows from other rows up to date, so that no command can forget it. A pass works only if one of its inputs
+    /// differs from `before`, which costs nothing to see for a table that the entry has not touched. It comes after those whose changes
+    /// it has to see.
     fn settle(&mut self, before: &State, entry: Entry, proposal: &Proposal, record: Option<&Arc<Record>>) {
         let command = &proposal.command;
         self.settle_reservations(before);

@@ -372,6 +372,9 @@ impl State {
                 self.prune(entry, &name);
             }
         }
+        if self.leaving.is_empty() || !self.may_free_networks(before) {
+            return;
+        }
         for id in self.leaving.iter().copied().collect::<Vec<_>>() {
             // Check first, because a rejection would list all users of the network after each entry.
             let is_unused = self.users_of_network(id).next().is_none();
@@ -389,6 +392,17 @@ impl State {
             || before.services.diff(&self.services).next().is_some()
             || before.tasks.diff(&self.tasks).next().is_some()
             || before.nodes.diff(&self.nodes).next().is_some()
+    }
+
+    /// Whether anything that [`Self::users_of_network`] reads differs from `before`, or another network waits for it.
+    fn may_free_networks(&self, before: &State) -> bool {
+        before.leaving.diff(&self.leaving).next().is_some()
+            || before.networks.diff(&self.networks).next().is_some()
+            || before.services.diff(&self.services).next().is_some()
+            || before.tasks.diff(&self.tasks).next().is_some()
+            || before.containers.diff(&self.containers).next().is_some()
+            || before.guests.diff(&self.guests).next().is_some()
+            || before.leases.diff(&self.leases).next().is_some()
     }
 
     fn prune(&mut self, entry: Entry, name: &Name) {

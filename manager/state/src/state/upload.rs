@@ -3,13 +3,18 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use shoal_common::{
-    Name, NodeId, Reference, Timestamp,
+    Name, NodeId, Reference, TaskId, Timestamp,
     service::ContainerSpec,
     upload::{Blob, Digest, Variant},
 };
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use super::{Node, Service, State};
+use super::{Node, Service, State, Task};
+use crate::table::{Table, sides};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -83,6 +88,10 @@ impl State {
 
     /// The uploads that no name has, that nothing runs, and that no rollback would bring back.
     pub(crate) fn unused_uploads(&self) -> BTreeSet<&Reference> {
+        self.unused_uploads_with(self.tasks.values().flat_map(|task| images(task)))
+    }
+
+    fn unused_uploads_with<'s>(&'s self, of_tasks: impl Iterator<Item = &'s String>) -> BTreeSet<&'s Reference> {
         let mut unused: BTreeSet<&Reference> = self.uploads.keys().collect();
         for (name, it) in &self.upload_names {
             unused.remove(&name.with_digest(it.digest));
@@ -94,22 +103,42 @@ impl State {
             self.services.values().chain(self.removed.values().map(AsRef::as_ref)).flat_map(Service::all_specs);
         let deploys = self.deploys.values().flat_map(super::Deploys::all);
         let specs = services.chain(deploys.flat_map(|deploy| &deploy.spec.services).map(|service| &service.spec));
-        let of_tasks = self.tasks.values().flat_map(|task| task.spec.containers());
         let containers = self.containers.values().map(|container| &container.spec.container);
-        let all = specs.flat_map(|spec| spec.containers()).chain(of_tasks).chain(containers);
+        let all = specs.flat_map(|spec| spec.containers()).chain(containers);
         let of_copies = self.copies.values().flat_map(|it| [&it.released.upload, it.upload()]);
-        for image in all.flat_map(ContainerSpec::images).chain(of_copies).collect::<BTreeSet<_>>() {
+        for image in all.flat_map(ContainerSpec::images).chain(of_tasks).chain(of_copies).collect::<BTreeSet<_>>() {
             if let Some((key, _)) = image.parse().ok().and_then(|image| self.find_upload(&image)) {
                 unused.remove(key);
             }
         }
         unused
     }
+}
 
+fn images(task: &Task) -> impl Iterator<Item = &String> {
+    task.spec.containers().flat_map(ContainerSpec::images)
+}
+
+/// Tells when uploads have to be swept. After its first call, it examines only the tasks that have changed.
+#[derive(Debug, Default)]
+pub struct Sweeps {
+    seen: Table<TaskId, Arc<Task>>,
+    /// How often those tasks name each image.
+    uses: BTreeMap<String, usize>,
+}
+
+impl Sweeps {
     /// Whether [`crate::UploadChange::Sweep`] would change something.
-    pub fn is_sweep_due(&self, now: Timestamp) -> bool {
-        let unused = self.unused_uploads();
-        self.uploads.iter().any(|(key, upload)| match upload.unused_since {
+    pub fn is_due(&mut self, state: &State, now: Timestamp) -> bool {
+        for row in self.seen.diff(&state.tasks) {
+            let [old, new] = sides(&row).map(|task| task.into_iter().flat_map(|task| images(task)));
+            new.for_each(|image| *self.uses.entry(image.clone()).or_default() += 1);
+            old.for_each(|image| self.uses.get_mut(image).into_iter().for_each(|count| *count -= 1));
+        }
+        self.uses.retain(|_, count| *count > 0);
+        self.seen = state.tasks.clone();
+        let unused = state.unused_uploads_with(self.uses.keys());
+        state.uploads.iter().any(|(key, upload)| match upload.unused_since {
             Some(since) => !unused.contains(key) || now.since(since) >= Upload::GRACE,
             None => unused.contains(key),
         })

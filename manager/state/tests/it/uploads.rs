@@ -7,7 +7,7 @@ use shoal_common::{
     service::{Mode, ServiceSpec},
     upload::{Blob, Digest, Variant},
 };
-use shoal_state::{Command, Proposal, Upload, UploadChange};
+use shoal_state::{Command, Proposal, Sweeps, Upload, UploadChange};
 
 use crate::{
     rights::{deploy, lacking},
@@ -50,7 +50,7 @@ impl World {
             let (at, before) = (Timestamp(index.0 * 1000 + later), self.state.clone());
             let command = Command::ChangeUploads { change: UploadChange::Sweep };
             crate::recorder::apply(&mut self.state, &Proposal { by: None, at, request: None, command }).unwrap();
-            assert_eq!(before.is_sweep_due(at), before.uploads != self.state.uploads);
+            assert_eq!(Sweeps::default().is_due(&before, at), before.uploads != self.state.uploads);
         }
     }
 }
@@ -145,4 +145,19 @@ proptest! {
             };
         }
     }
+}
+
+#[test]
+fn an_upload_that_only_a_task_names_is_swept_when_that_task_is_forgotten() {
+    let (mut w, mut sweeps) = (World::with_users().raised(), Sweeps::default());
+    w.apply(add("app", 1)).unwrap();
+    w.apply(Command::CreateService { spec: Box::new(running("web", "app")) }).unwrap();
+    let web = w.state.find_service("web").unwrap().id;
+    w.orchestrate(vec![w.create(web, 1, Some(2))]);
+    w.apply(add("app", 2)).unwrap();
+    let task = w.task(web, 1);
+    w.state.services.remove(&web);
+    assert!(!sweeps.is_due(&w.state, Timestamp(0)));
+    w.state.tasks.remove(&task);
+    assert!(sweeps.is_due(&w.state, Timestamp(0)));
 }
