@@ -23,7 +23,7 @@ type Run = Vec<Line>;
 #[derive(Debug, PartialEq)]
 struct Compared<'a> {
     title: &'a str,
-    /// The first cell of its line, which is the size, and the name of its column.
+    /// The sizes with which its line begins, and the name of its column.
     name: String,
     /// The medians of the other build and of this one.
     medians: [f64; 2],
@@ -69,27 +69,28 @@ fn measure(bench: &Path, rows: &[String], figures: &Path) -> anyhow::Result<Run>
     fs::read_to_string(figures)?.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
 }
 
-/// Leaves out the cells that were not measured, and those that are always the same, such as sizes.
+/// Leaves out the cells that are always the same, such as sizes. One that some run has not measured has no figures.
 fn compare(runs: &[[Run; 2]]) -> anyhow::Result<Vec<Compared<'_>>> {
     let first = &runs.first().context("there is at least one round")?[0];
     let is_alike = |run: &Run| run.iter().map(|line| &line.title).eq(first.iter().map(|line| &line.title));
     ensure!(runs.iter().flatten().all(is_alike), "the runs have printed different tables");
     let mut compared = Vec::new();
     for (at, line) in first.iter().enumerate() {
-        let size = line.cells.first().map(|(name, size)| format!("{} {name}", short(size.unwrap_or(f64::NAN))));
-        for (column, (name, _)) in line.cells.iter().enumerate() {
+        let is_fixed = |column: usize| runs.iter().flatten().all(|run| run[at].cells[column] == line.cells[column]);
+        let sizes = line.cells.iter().enumerate().take_while(|(column, _)| is_fixed(*column));
+        let size = Vec::from_iter(sizes.filter_map(|(_, (_, size))| size.map(short))).join("x");
+        for (column, (name, _)) in line.cells.iter().enumerate().filter(|(column, _)| !is_fixed(*column)) {
             let pair = |[other, own]: &[Run; 2]| other[at].cells[column].1.zip(own[at].cells[column].1);
-            let (others, owns): (Vec<f64>, Vec<f64>) = runs.iter().filter_map(pair).unzip();
-            if others.iter().chain(&owns).all(|value| Some(value) == others.first()) {
-                continue;
-            }
+            let pairs: Option<(Vec<f64>, Vec<f64>)> = runs.iter().map(pair).collect();
+            let (others, owns) = pairs.unwrap_or_default();
+            // Only 0 of 0 has no ratio. A count of faults that has risen from 0 shows as `inf`.
             let ratios = owns.iter().zip(&others).map(|(own, other)| own / other);
-            let ratios = Vec::from_iter(ratios.filter(|ratio| ratio.is_finite()));
+            let ratios = Vec::from_iter(ratios.filter(|ratio| !ratio.is_nan()));
             compared.push(Compared {
                 title: &line.title,
-                name: format!("{}: {name}", size.as_deref().unwrap_or_default()),
+                name: format!("{size} {name}"),
                 medians: [median(&others), median(&owns)],
-                ratios: [0.5, 0.0, 1.0].map(|share| percentile(&ratios, share)),
+                ratios: [median(&ratios), percentile(&ratios, 0.0), percentile(&ratios, 1.0)],
             });
         }
     }
@@ -119,9 +120,15 @@ mod tests {
     #[test]
     fn a_ratio_is_taken_within_each_round_so_that_a_drift_of_the_machine_cancels_out() {
         let runs = [[run(100.0), run(150.0)], [run(400.0), run(500.0)], [run(200.0), run(400.0)]];
-        let name = "16 clients: Shoal/s".to_owned();
+        let name = "16 Shoal/s".to_owned();
         let expected = Compared { title: "writes", name, medians: [200.0, 400.0], ratios: [1.5, 1.25, 2.0] };
         assert_eq!(compare(&runs).unwrap(), [expected]);
+    }
+
+    #[test]
+    fn a_rise_from_zero_in_one_round_shows() {
+        let runs = [[run(0.0), run(0.0)], [run(0.0), run(3.0)], [run(0.0), run(0.0)]];
+        assert_eq!(compare(&runs).unwrap()[0].ratios[2], f64::INFINITY);
     }
 
     #[test]

@@ -12,7 +12,9 @@ pub(crate) fn percentile(values: &[f64], share: f64) -> f64 {
 }
 
 pub(crate) fn median(values: &[f64]) -> f64 {
-    percentile(values, 0.5)
+    let negated = Vec::from_iter(values.iter().map(|value| -value));
+    // With an even count, these are the two values in the middle.
+    percentile(values, 0.5).midpoint(-percentile(&negated, 0.5))
 }
 
 /// The `b` of the best fit for `y = a·x^b`: the slope of the least-squares line through the logarithms. `None` if there
@@ -42,6 +44,7 @@ mod tests {
         assert_eq!([0.0, 0.01, 0.5, 0.99, 1.0].map(|share| percentile(&hundred, share)), [1.0, 1.0, 50.0, 99.0, 100.0]);
         assert_eq!(percentile(&[7.0], 0.99), 7.0);
         assert_eq!(median(&[3.0, 1.0, 2.0]), 2.0);
+        assert_eq!(median(&[4.0, 1.0]), 2.5);
         assert!(median(&[]).is_nan());
     }
 
