@@ -29,17 +29,14 @@ pub(crate) fn begin(kernel: &Arc<Namespaces>, all: Announcements) {
 }
 
 fn run(kernel: &Weak<Namespaces>, all: Announcements) {
-    // Closing a packet socket waits for the kernel's RCU grace period, so all stay open until the end.
-    let mut sockets = Vec::new();
-    let mut round = |of_others: bool| {
+    let round = |of_others: bool| {
         for ((ns, link), addresses) in &all {
             let due = Vec::from_iter(addresses.iter().copied().filter(|(_, mac)| mac.is_some() == of_others));
             let Some(namespace) = kernel.upgrade().filter(|_| !due.is_empty()).and_then(|it| it.opened(*ns)) else {
                 continue;
             };
-            match send(&namespace, link, &due) {
-                Ok(socket) => sockets.push(socket),
-                Err(error) => tracing::debug!(%error, %ns, %link, "cannot announce new addresses"),
+            if let Err(error) = send(&namespace, link, &due) {
+                tracing::debug!(%error, %ns, %link, "cannot announce new addresses");
             }
         }
     };
@@ -50,7 +47,7 @@ fn run(kernel: &Weak<Namespaces>, all: Announcements) {
     }
 }
 
-fn send(namespace: &Namespace, link: &LinkName, due: &[(IpAddr, Option<MacAddr>)]) -> io::Result<LinkSocket> {
+fn send(namespace: &Namespace, link: &LinkName, due: &[(IpAddr, Option<MacAddr>)]) -> io::Result<()> {
     let socket = LinkSocket::open(namespace, link, None)?;
     // The link may have lost an address since.
     let mut own = Vec::new();
@@ -61,5 +58,5 @@ fn send(namespace: &Namespace, link: &LinkName, due: &[(IpAddr, Option<MacAddr>)
     for (ip, mac) in due.iter().filter(|(ip, mac)| mac.is_some() || own.contains(ip)) {
         socket.send(&frame::announcement(mac.unwrap_or(socket.mac), *ip));
     }
-    Ok(socket)
+    Ok(())
 }

@@ -71,10 +71,7 @@ pub(crate) fn run(mut probes: Vec<Probe>) -> Vec<Option<(IpAddr, MacAddr)>> {
         }
         thread::sleep(TICK);
     }
-    let found = probes.iter().map(|it| Some((it.address.addr(), holder(it.address, &it.answers)?))).collect();
-    // Closing a packet socket waits for the kernel's RCU grace period.
-    drop(thread::Builder::new().name("probe".to_owned()).spawn(move || drop(probes)));
-    found
+    probes.iter().map(|it| Some((it.address.addr(), holder(it.address, &it.answers)?))).collect()
 }
 
 /// The MAC address of the host's own link with this address. A macvlan cannot ask its own host.
