@@ -53,10 +53,12 @@ impl Pace {
         let estimate =
             MESSAGE.saturating_mul(u32::try_from(messages).unwrap_or(u32::MAX)).saturating_mul(SHARE) / self.cores;
         let mut end = begun + estimate.clamp(MIN_PAUSE, MAX_PAUSE);
+        // Each count visits all of these streams.
+        let between_counts = MIN_PAUSE * u32::try_from(messages.div_ceil(1000)).unwrap_or(u32::MAX);
         sleep(MIN_PAUSE).await;
         while messages >= MANY && lagging() > messages / 2 && begun.elapsed() < MAX_BUSY_PAUSE {
             end = end.max(begun + (begun.elapsed() * 2 * SHARE).min(MAX_BUSY_PAUSE));
-            sleep(MIN_PAUSE).await;
+            sleep(between_counts).await;
         }
         sleep_until(end).await;
     }
