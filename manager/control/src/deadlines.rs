@@ -15,6 +15,8 @@ use crate::{
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a host may prepare a task without reporting progress, unless the service's updates allow longer.
 pub const PREPARATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// How long the managers may take to send a task. One that gets no more of the log would else keep stuck tasks on all hosts.
+const SENDING_TIMEOUT: Duration = Duration::from_secs(4 * 60);
 /// The time between two looks at the tasks that hosts have yet to start or end.
 pub const PERIOD: Duration = Duration::from_secs(5);
 
@@ -23,37 +25,32 @@ pub const PERIOD: Duration = Duration::from_secs(5);
 pub struct Deadlines {
     awaited: BTreeMap<TaskId, Awaited>,
     changing: Selection,
-    /// The highest entry that the managers had sent.
-    sent: LogIndex,
 }
 
 /// A task whose host has yet to act.
 #[derive(Debug, Clone)]
 struct Awaited {
     row: Arc<Task>,
-    /// When this leader first saw the row, or last saw the managers advance towards sending it.
+    /// When this leader first saw the row, or last saw that the managers had not sent it.
     since: Timestamp,
-    /// A state that has the row, until the managers have sent that state.
-    unsent: Option<LogIndex>,
+    /// A state that has the row and when it was seen, until the managers have sent that state.
+    unsent: Option<(LogIndex, Timestamp)>,
 }
 
 impl Deadlines {
     /// Gives up the tasks that are overdue, so that their slots go on elsewhere. The managers have sent their hosts all
-    /// changes up to the entry `sent`, and a host gets no blame while they advance towards its task. A manager that no
-    /// longer advances excuses nothing, because it might never.
+    /// changes up to the entry `sent`, and a host gets no blame for the time before that.
     pub fn overdue(&mut self, state: &State, sent: LogIndex, now: Timestamp) -> Vec<Command> {
         let (before, mut changes) = (std::mem::take(&mut self.awaited), Vec::new());
-        let has_advanced = sent > self.sent;
-        self.sent = self.sent.max(sent);
         for task in self.changing.of(state, is_changing).filter(|_| state.level >= Level::JUDGES_HOSTS) {
             let Some(time) = time_for(task, state).filter(|_| state.is_expendable(task)) else { continue };
             let is_as = |old: &Task| old.desired == task.desired && (task.is_stopping() || old.status == task.status);
             let (since, unsent) = match before.get(&task.id).filter(|old| is_as(&old.row)) {
-                None => (now, Some(state.applied)),
-                Some(old) if old.unsent.is_some() && has_advanced => (now, old.unsent),
-                Some(old) => (old.since, old.unsent),
+                None => (now, Some((state.applied, now))),
+                Some(old) if old.unsent.is_some() => (now, old.unsent),
+                Some(old) => (old.since, None),
             };
-            let unsent = unsent.filter(|index| *index > sent);
+            let unsent = unsent.filter(|(index, seen)| *index > sent && now.since(*seen) < SENDING_TIMEOUT);
             self.awaited.insert(task.id, Awaited { row: Arc::clone(task), since, unsent });
             if now.since(since) >= time && changes.len() < BATCH_CHANGES {
                 changes.push(TaskChange::GiveUp { task: task.id, state: task.status.state });

@@ -225,7 +225,6 @@ fn a_stateless_task_that_its_host_does_not_start_goes_elsewhere() {
 /// The second at which a task is given up. `lags` says, for each 5 s, how many of the entries up to the task's are not sent yet.
 fn given_up_with(lags: impl Fn(u64) -> u64) -> Option<u64> {
     let (mut lab, mut deadlines) = (Lab::new(2), Deadlines::default());
-    lab.state.applied.0 += 100;
     lab.create("web", 1, |_| {});
     lab.lead_on();
     let created = lab.state.applied.0;
@@ -240,14 +239,14 @@ fn given_up_with(lags: impl Fn(u64) -> u64) -> Option<u64> {
 #[test]
 fn a_host_has_its_whole_time_once_slow_managers_have_sent_the_task_although_later_changes_wait() {
     assert_eq!(given_up_with(|_| 0), Some(60));
-    assert_eq!(given_up_with(|second| 4u64.saturating_sub(second / 50)), Some(260));
+    // A host that connects later sets the managers' progress back.
+    assert_eq!(given_up_with(|second| u64::from(second > 0)), Some(60));
+    assert_eq!(given_up_with(|second| u64::from(second < 200)), Some(260));
 }
 
 #[test]
 fn a_manager_that_does_not_advance_keeps_no_stuck_task() {
-    assert_eq!(given_up_with(|_| 4), Some(60));
-    // Hosts that connect again and again set its progress back.
-    assert_eq!(given_up_with(|second| 4 + second % 10), Some(60));
+    assert_eq!(given_up_with(|_| 1), Some(300));
 }
 
 #[test]
