@@ -153,6 +153,7 @@ impl Level {
     pub const RECORDS_DRAINS: Self = Self(8);
     pub const KEEPS_DUTIES: Self = Self(8);
     pub const KEEPS_PORTS: Self = Self(8);
+    pub const SKIPS_PASSES: Self = Self(8);
 
     /// The highest level among the features that are used.
     pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {

@@ -367,12 +367,14 @@ impl State {
     /// Removes the objects that have left their stacks. Services, secrets and configs go once the rest of the stack
     /// runs. Networks go once nothing uses them.
     pub(super) fn remove_leaving(&mut self, before: &State, entry: Entry) {
-        if !self.pruned.is_empty() && self.may_run_otherwise(before) {
+        // A new epoch removes nodes outside of any entry. Earlier levels follow that with the next entry, whatever it changes.
+        let is_due = before.level < Level::SKIPS_PASSES || before.nodes.diff(&self.nodes).next().is_some();
+        if !self.pruned.is_empty() && (is_due || self.may_run_otherwise(before)) {
             for name in self.pruned.iter().cloned().collect::<Vec<_>>() {
                 self.prune(entry, &name);
             }
         }
-        if self.leaving.is_empty() || !self.may_free_networks(before) {
+        if self.leaving.is_empty() || !(is_due || self.may_free_networks(before)) {
             return;
         }
         for id in self.leaving.iter().copied().collect::<Vec<_>>() {
@@ -384,14 +386,13 @@ impl State {
         }
     }
 
-    /// Whether anything that [`Self::runs`] reads differs from `before`, or another stack waits for it.
+    /// Whether anything but the nodes that [`Self::runs`] reads differs from `before`, or another stack waits for it.
     fn may_run_otherwise(&self, before: &State) -> bool {
         before.level != self.level
             || before.pruned.diff(&self.pruned).next().is_some()
             || before.stacks.diff(&self.stacks).next().is_some()
             || before.services.diff(&self.services).next().is_some()
             || before.tasks.diff(&self.tasks).next().is_some()
-            || before.nodes.diff(&self.nodes).next().is_some()
     }
 
     /// Whether anything that [`Self::users_of_network`] reads differs from `before`, or another network waits for it.
