@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 import grpc
 from selenium import webdriver
+from selenium.common.exceptions import NoSuchElementException, StaleElementReferenceException
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.keys import Keys
 
@@ -112,8 +113,16 @@ class Page:
 
     def press(self, selector):
         """Uses the keyboard, because a click misses an element that an update has just moved."""
-        wait_for(selector, lambda: self.texts(selector))
-        self.driver.find_element("css selector", selector).send_keys(Keys.ENTER)
+
+        def has_pressed():
+            try:
+                self.driver.find_element("css selector", selector).send_keys(Keys.ENTER)
+            except (NoSuchElementException, StaleElementReferenceException):
+                # The next page may replace the last one at any moment.
+                return False
+            return True
+
+        wait_for(selector, has_pressed)
 
     def open(self, url):
         self.driver.get("about:blank")
