@@ -5,7 +5,7 @@
 # Leaves the package, its digest and install.sh in target/package (or PACKAGE_DIR), so that install.sh can download
 # from a copy of this directory. Prints the package's path.
 # The package is for this machine's architecture. With --arm64, another machine builds it for arm64.
-# VERSION=… overrides the version, and COMPRESSION=none saves half a minute.
+# VERSION=… overrides the version, MAINTAINER=… names the maintainer of the deb, and COMPRESSION=none saves half a minute.
 set -euo pipefail
 umask 022
 
@@ -98,7 +98,7 @@ package_deb() {
 Package: shoal
 Version: $version
 Architecture: $architecture
-Maintainer: The Shoal authors <shoal@example.invalid>
+Maintainer: ${MAINTAINER:-The Shoal authors}
 Installed-Size: $(du -sk "$root" | cut -f1)
 Depends: ${glibc:+libc6 (>= $glibc), }$libraries, ca-certificates, init-system-helpers, kmod
 Recommends: apparmor, restic

@@ -36,7 +36,8 @@ pub fn mesos_page(path: &str, scope: &Scope, zone: &Zone) -> Page {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
     let json = match *parts {
         // `Service` names the interface: a client can use it to find out what answers.
-        ["v1", "version"] => json!({ "Service": "Mesos-DNS", "Version": VERSION, "URL": env!("CARGO_PKG_REPOSITORY") }),
+        // Mesos-DNS has the address of its repository in `URL`.
+        ["v1", "version"] => json!({ "Service": "Mesos-DNS", "Version": VERSION, "URL": "" }),
         ["v1", "config"] => json!({
             "Domain": domain.as_str(), "TTL": TTL_SECONDS, "RefreshSeconds": TTL_SECONDS, "Port": 53,
             "SOAMname": format!("ns1.{domain}"), "DnsOn": true, "HttpOn": true, "EnumerationOn": true,

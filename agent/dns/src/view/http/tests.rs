@@ -13,11 +13,7 @@ fn get(path: &str) -> Page {
 fn every_page_has_its_answer() {
     let nothing = json!([{ "host": "", "ip": "" }]);
     for (path, status, json) in [
-        (
-            "/v1/version",
-            200,
-            json!({ "Service": "Mesos-DNS", "Version": VERSION, "URL": env!("CARGO_PKG_REPOSITORY") }),
-        ),
+        ("/v1/version", 200, json!({ "Service": "Mesos-DNS", "Version": VERSION, "URL": "" })),
         (
             "/v1/hosts/DB.shoal.mesos",
             200,
