@@ -3,12 +3,10 @@
 use clap::Command;
 use std::fmt::Write as _;
 
-const GROUPS: [(&str, &str); 8] = [
+const GROUPS: [(&str, &str); 9] = [
     ("Cluster", "init join join-token leave node cluster info events backup restore unlock unlock-key swarm"),
-    (
-        "Service",
-        "up down compose stack service port-forward route secret config network policy address volume snapshot ipam",
-    ),
+    ("Network", "network ipam policy route address port-forward"),
+    ("Service", "up down compose stack service secret config volume snapshot"),
     (
         "Container",
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
@@ -20,8 +18,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Other", "lab completion"),
 ];
 
-const START: &str = "\
-Start here:
+const START: &str = "
   shoal lab up                            a cluster on this machine, to try Shoal
   shoal cluster create NAME ssh://HOST…   a cluster of real hosts
   shoal up                                run the Compose file of this directory on it
@@ -86,7 +83,7 @@ pub(crate) fn grouped(shoal: Command) -> Command {
         groups.push('\n');
     }
     shoal.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{groups}{style}Options:{style:#}\n{{options}}\n\n{START}"
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{style}Start here:{style:#}{START}\n\n{groups}{style}Options:{style:#}\n{{options}}"
     ))
 }
 
@@ -105,6 +102,31 @@ mod tests {
                 assert!(parsed.is_ok(), "{line}: {parsed:?}");
             }
         }
+    }
+
+    /// The help of a command, and of all below it.
+    fn pages(command: &mut Command) -> Vec<String> {
+        let mut pages = vec![command.render_help().to_string()];
+        pages.extend(command.get_subcommands_mut().flat_map(self::pages));
+        pages
+    }
+
+    #[test]
+    fn no_help_shows_an_empty_default_or_the_daemon_among_its_own_flags() {
+        let mut shoal = grouped(crate::args::Cli::command());
+        shoal.build();
+        for page in &pages(&mut shoal)[1..] {
+            assert!(!page.contains("[default: \"\"]"), "{page}");
+            let own = page.split("Global options:").next().unwrap();
+            assert!(!own.contains("-H, --host"), "{page}");
+        }
+    }
+
+    #[test]
+    fn the_help_begins_with_where_to_start_and_has_networks_second() {
+        let help = grouped(crate::args::Cli::command()).render_help().to_string();
+        let headings: Vec<&str> = help.lines().filter(|line| line.ends_with(':') && !line.starts_with(' ')).collect();
+        assert_eq!(headings[..3], ["Start here:", "Cluster commands:", "Network commands:"]);
     }
 
     #[test]

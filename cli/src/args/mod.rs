@@ -34,7 +34,7 @@ pub(crate) struct Cli {
 pub(crate) struct Destination {
     /// The daemon: ssh://USER@HOST:PORT, tls://HOST:PORT with SHOAL_TOKEN, or its socket as PATH or unix:///PATH; overrides the environment variable
     /// SHOAL_HOST [default: that of the current context, else /run/shoal/shoal.sock]
-    #[arg(short = 'H', long, visible_alias = "socket", value_parser = endpoint, global = true)]
+    #[arg(short = 'H', long, visible_alias = "socket", value_parser = endpoint, global = true, help_heading = "Global options")]
     pub(crate) host: Option<Endpoint>,
     /// The context for this command; overrides SHOAL_HOST, SHOAL_CONTEXT and 'shoal context use'
     // Not global: in `run IMAGE --context DIR`, it belongs to the container's program.

@@ -76,7 +76,7 @@ pub struct Create {
     #[arg(long, value_parser = ["swarm", "global", "cluster", "local"], hide = true)]
     pub scope: Option<String>,
     /// Host of a bridge, by name or id (default: the host of the daemon)
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub node: String,
     pub name: String,
 }

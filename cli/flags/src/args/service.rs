@@ -449,7 +449,7 @@ pub struct Logs {
     #[command(flatten)]
     pub lines: Lines,
     /// Show the output of this sidecar instead of the tasks' own containers
-    #[arg(short = 'c', long, default_value = "")]
+    #[arg(short = 'c', long, default_value = "", hide_default_value = true)]
     pub sidecar: String,
     /// Service name or id, or task name or id
     #[arg(value_name = "SERVICE|TASK")]

@@ -199,7 +199,7 @@ pub struct Project {
     /// Compose file; repeatable (default: COMPOSE_FILE, or the nearest compose.yaml and its override)
     #[arg(short, long, value_name = "FILE")]
     pub file: Vec<PathBuf>,
-    /// The stack's name (default: COMPOSE_PROJECT_NAME, the file's name, or that of its directory)
+    /// The stack's name (default: COMPOSE_PROJECT_NAME, the key 'name' of the file, or the name of its directory)
     #[arg(short, long, value_name = "NAME")]
     pub project_name: Option<Name>,
     /// File with variables for the Compose file; repeatable (default: .env beside it)

@@ -139,7 +139,7 @@ pub struct Move {
 #[derive(Debug, Args)]
 pub struct Claims {
     /// Only the data on this host, by name or id
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub node: String,
     #[command(flatten)]
     pub listing: Listing,
