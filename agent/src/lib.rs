@@ -6,6 +6,10 @@
 //! - `session` gets assignments from one manager at a time, and sends it heartbeats and reports (`report`).
 //! - `network` brings the kernel's networking to what the assignment asks for, and repairs it.
 //! - `tasks` does the same for the containers, and prepares for those that will replace others.
+//! - `corrections` corrects the assignment by what this host sees, and without managers by what other hosts tell it.
+//! - `surroundings` follows the host's own links, routes and addresses.
+//! - `copies` gives each writable directory the files that the assignment names.
+//! - `sampler` reads the counters for the history of usage.
 //! - `kept_logs` deletes the output of ended tasks when it is no longer wanted.
 //! - `leases` renews the leases of single writers on shared storage.
 //! - `paths` checks the paths that services mount.
@@ -13,8 +17,9 @@
 //! - `guests` does what containers of other runtimes need besides their network.
 //! - `resolver` keeps the process running that answers DNS queries, and sends it what has changed.
 //! - `routes` keeps the process running that serves routes, and sends it their tasks and certificates.
+//! - `proxy::held` fetches those certificates, and the other files of routes.
 //! - `failover` keeps the process running that takes floating addresses, and reports which the host has.
-//! - `probes` sends packets to a few other hosts, and examines ports and containers.
+//! - `probes` sends packets to backends and to a few other hosts, and examines ports and containers.
 //!
 //! **Invariants**
 //!

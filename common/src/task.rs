@@ -79,7 +79,8 @@ impl TaskState {
         if matches!(self, Self::Preparing | Self::Starting) { Self::Assigned } else { self }
     }
 
-    /// The table of allowed transitions. All others are refused.
+    /// The table of allowed transitions. There is one more: an unhealthy task that
+    /// [may recover](crate::assignment::TaskAssignment::may_recover) runs again when its host says so.
     pub fn may_become(self, next: TaskState, actor: Actor) -> bool {
         use TaskState::*;
         if self.is_terminal() {
