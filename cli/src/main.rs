@@ -12,6 +12,7 @@ mod failure;
 #[cfg(feature = "host")]
 mod host;
 mod inert;
+mod interrupt;
 #[cfg(feature = "host")]
 mod lab;
 mod manual;

@@ -8,9 +8,9 @@ use std::{
     pin::pin,
 };
 
-use super::interrupt::unless_interrupted;
 use crate::{
     failure::{Exit, Failure},
+    interrupt::unless_interrupted,
     out,
 };
 

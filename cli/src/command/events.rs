@@ -35,7 +35,7 @@ pub(super) async fn run(client: &Client, a: &Events) -> Result<(), Failure> {
     loop {
         let message = tokio::select! {
             message = messages.try_next() => message?,
-            signal = tokio::signal::ctrl_c() => return Ok(signal?),
+            signal = crate::interrupt::ctrl_c() => return Ok(signal?),
         };
         let Some(message) = message else { return Ok(()) };
         if message.incomplete && !may_lack {

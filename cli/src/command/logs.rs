@@ -71,7 +71,7 @@ pub(super) async fn print(
     loop {
         let reply = tokio::select! {
             next = stream.message() => next?,
-            signal = tokio::signal::ctrl_c() => return Ok(signal?),
+            signal = crate::interrupt::ctrl_c() => return Ok(signal?),
             () = tokio::time::sleep(SILENCE), if silent => {
                 silent = false;
                 explain_silence.as_mut().await;

@@ -18,7 +18,6 @@ mod events;
 mod export;
 mod file;
 mod image;
-mod interrupt;
 mod ipam;
 mod log_output;
 mod login;

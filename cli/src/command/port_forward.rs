@@ -40,7 +40,7 @@ pub(super) async fn run(client: &Client, a: &PortForward) -> Result<(), Failure>
                 Err(status) => out::note(format!("a connection has failed: {}", status.message())),
                 Ok(()) => {}
             },
-            signal = tokio::signal::ctrl_c() => return Ok(signal?),
+            signal = crate::interrupt::ctrl_c() => return Ok(signal?),
         }
     }
 }

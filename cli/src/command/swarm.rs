@@ -154,7 +154,7 @@ async fn copy_secrets(
     };
     let copied = tokio::select! {
         copied = copying => copied,
-        _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::General, "interrupted")),
+        _ = crate::interrupt::ctrl_c() => Err(Failure::new(Exit::General, "interrupted")),
     };
     let removed = engine.remove_service(&reader).await;
     problems.extend(

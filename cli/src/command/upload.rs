@@ -10,11 +10,8 @@ use shoal_flags::args::image::Upload;
 use shoal_proto::pb;
 use std::{collections::BTreeSet, fs::File, io, path::Path};
 
-use super::{
-    builder::{Builder, blocking},
-    interrupt::unless_interrupted,
-};
-use crate::{failure::Failure, out, progress::ByteNotes};
+use super::builder::{Builder, blocking};
+use crate::{failure::Failure, interrupt::unless_interrupted, out, progress::ByteNotes};
 
 pub(super) async fn run(client: &Client, a: &Upload) -> Result<(), Failure> {
     a.name.as_deref().map(str::parse::<Reference>).transpose().map_err(|why| Failure::usage(why.to_string()))?;

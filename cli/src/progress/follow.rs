@@ -102,7 +102,7 @@ pub(crate) async fn watched(
     let of_wait = |failure: Failure| Unconverged { failure, is_of_service: false };
     let verdict = tokio::select! {
         ended = shoal_client::wait::service(client, ServiceId(id), watch, progress) => ended.map_err(|status| of_wait(status.into()))?,
-        signal = tokio::signal::ctrl_c() => {
+        signal = crate::interrupt::ctrl_c() => {
             signal.map_err(|error| of_wait(error.into()))?;
             show.end(None);
             let message = format!("stopped waiting; the change continues: see 'shoal service ps {name}'");

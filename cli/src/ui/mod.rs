@@ -72,7 +72,7 @@ pub(crate) async fn serve(client: Client, a: &Ui) -> Result<(), Failure> {
     out::note(format!("Open this link. Whoever has it sees what you see,{changes} until you press ctrl-C."));
     tokio::select! {
         failed = accept(listener, server) => Ok(failed?),
-        signal = tokio::signal::ctrl_c() => Ok(signal?),
+        signal = crate::interrupt::ctrl_c() => Ok(signal?),
     }
 }
 

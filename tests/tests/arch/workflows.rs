@@ -54,6 +54,14 @@ fn no_door_compares_a_state_with_a_string() {
     assert_none(lines_with(&comparison()));
 }
 
+/// A signal that tokio has once handled would be ignored in all later steps of the command.
+#[test]
+fn commands_listen_for_signals_only_through_one_module() {
+    let mut lines = lines_with(r"signal::ctrl_c|\bsignal\(SignalKind::(interrupt|terminate|hangup|quit)|map\(signal\)");
+    lines.retain(|line| !line.starts_with("cli/src/interrupt.rs"));
+    assert_none(lines);
+}
+
 #[test]
 fn no_door_spells_out_an_id() {
     assert_none(lines_with(r"\b(task|svc|net|node|user)-\{"));

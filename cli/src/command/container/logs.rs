@@ -114,7 +114,7 @@ pub(in crate::command) async fn merged(
 async fn unless_interrupted<T>(next: impl Future<Output = Result<Option<T>, Status>>) -> Result<Option<T>, Failure> {
     tokio::select! {
         next = next => Ok(next?),
-        signal = tokio::signal::ctrl_c() => Ok(signal.map(|()| None)?),
+        signal = crate::interrupt::ctrl_c() => Ok(signal.map(|()| None)?),
     }
 }
 

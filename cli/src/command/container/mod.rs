@@ -286,7 +286,7 @@ async fn stats(client: &Client, a: &Stats) -> Result<(), Failure> {
         before = Some(now);
         tokio::select! {
             () = sleep(STATS_EVERY) => {}
-            signal = tokio::signal::ctrl_c() => return Ok(signal?),
+            signal = crate::interrupt::ctrl_c() => return Ok(signal?),
         }
     }
 }

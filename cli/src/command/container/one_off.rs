@@ -9,8 +9,8 @@ use super::{
     session::{self, Input, Signals},
 };
 use crate::{
-    command::interrupt::unless_interrupted,
     failure::{Exit, Failure},
+    interrupt::unless_interrupted,
     out,
 };
 

@@ -16,7 +16,7 @@ use std::{
 };
 use tokio::{
     io::AsyncReadExt as _,
-    signal::unix::{Signal, SignalKind, signal},
+    signal::unix::SignalKind,
     sync::{Semaphore, mpsc},
     task::{JoinHandle, block_in_place},
     time::timeout,
@@ -26,6 +26,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::terminal::{Raw, size, sizes};
 use crate::{
     failure::{Exit, Failure},
+    interrupt::Listener,
     out,
 };
 
@@ -232,16 +233,17 @@ pub(super) async fn pass_signals(
 
 /// Signals that end this program, unless it listens for them.
 pub(super) struct Signals {
-    terminate: Signal,
-    hang_up: Signal,
-    interrupt: Signal,
-    quit: Signal,
+    terminate: Listener,
+    hang_up: Listener,
+    interrupt: Listener,
+    quit: Listener,
 }
 
 impl Signals {
     pub(super) fn listen() -> Result<Self, Failure> {
         let [terminate, hang_up, interrupt, quit] =
-            [SignalKind::terminate(), SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit()].map(signal);
+            [SignalKind::terminate(), SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit()]
+                .map(Listener::of);
         Ok(Self { terminate: terminate?, hang_up: hang_up?, interrupt: interrupt?, quit: quit? })
     }
 }
@@ -250,10 +252,10 @@ impl Signals {
 async fn next(signals: Option<&mut Signals>) -> i32 {
     let Some(signals) = signals else { return std::future::pending().await };
     tokio::select! {
-        _ = signals.terminate.recv() => nix::libc::SIGTERM,
-        _ = signals.hang_up.recv() => nix::libc::SIGHUP,
-        _ = signals.interrupt.recv() => nix::libc::SIGINT,
-        _ = signals.quit.recv() => nix::libc::SIGQUIT,
+        () = signals.terminate.recv() => nix::libc::SIGTERM,
+        () = signals.hang_up.recv() => nix::libc::SIGHUP,
+        () = signals.interrupt.recv() => nix::libc::SIGINT,
+        () = signals.quit.recv() => nix::libc::SIGQUIT,
     }
 }
 

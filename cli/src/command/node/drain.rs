@@ -18,8 +18,9 @@ use std::{
 use tokio::time::timeout;
 
 use crate::{
-    command::{interrupt::unless_interrupted, snapshot::last, volume::moving},
+    command::{snapshot::last, volume::moving},
     failure::{Exit, Failure},
+    interrupt::unless_interrupted,
     out,
     progress::and_more,
 };

@@ -13,8 +13,9 @@ use std::{collections::BTreeSet, future::pending, time::Duration};
 use tokio::time::timeout;
 
 use crate::{
-    command::{interrupt::unless_interrupted, report_all},
+    command::report_all,
     failure::{Exit, Failure},
+    interrupt::unless_interrupted,
     out,
     progress::ByteNotes,
 };

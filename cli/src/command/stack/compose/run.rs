@@ -15,11 +15,11 @@ use super::{life, project::Project};
 use crate::{
     command::{
         container::one_off::attend,
-        interrupt::unless_interrupted,
         stack::{recorded, up::one_off::provide},
     },
     connection::Connection,
     failure::Failure,
+    interrupt::unless_interrupted,
     out,
 };
 
