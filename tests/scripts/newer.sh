@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Tries Shoal with programs that Debian 12 does not have: Podman 5, Kubernetes, CoreDNS, grpcurl, Traefik, rclone, and
 # Docker's command 29. They come from conda-forge, into target/newer, as does OpenTofu for clients.sh. Needs micromamba and root.
-# With --fetch, it only downloads them.
+# With --fetch, it only downloads them. SHOAL=PROGRAM tries that program, and not a build of the sources.
 set -euo pipefail
+[ -z "${SHOAL:-}" ] || { SHOAL_TEST_PROGRAM=$(realpath -e "$SHOAL") && export SHOAL_TEST_PROGRAM; } || exit 2
 cd "$(dirname "$0")/../.."
 . deploy/build.sh
 deps

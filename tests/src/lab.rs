@@ -321,9 +321,19 @@ fn keep() -> bool {
     env::var_os("SHOAL_TEST_KEEP").is_some()
 }
 
-/// The `shoal` binary of the same build. It belongs to another package, so cargo does not pass its path. The test is
-/// `DIR/deps/NAME-HASH`, the binary is `DIR/shoal`.
+/// The `shoal` program under test: the one that `SHOAL_TEST_PROGRAM` names, or else the one of the same build.
 pub fn built() -> anyhow::Result<PathBuf> {
+    env::var_os("SHOAL_TEST_PROGRAM").map_or_else(of_this_build, |program| Ok(program.into()))
+}
+
+/// Cargo's target directory, where the scripts also put the programs of others.
+pub fn target_dir() -> anyhow::Result<PathBuf> {
+    Ok(of_this_build()?.parent().and_then(Path::parent).context("the directory of the build")?.to_owned())
+}
+
+/// The program belongs to another package, so cargo does not pass its path. The test is `DIR/deps/NAME-HASH`, the
+/// program is `DIR/shoal`.
+fn of_this_build() -> anyhow::Result<PathBuf> {
     let test = env::current_exe().context("find this test's own file")?;
     let built = test.ancestors().skip(1).map(|dir| dir.join("shoal")).find(|program| program.is_file());
     built.with_context(|| format!("no shoal was built beside {}: cargo build -p shoal", test.display()))

@@ -32,7 +32,7 @@ mod upgrade;
 mod wait;
 
 pub use control::control;
-pub use lab::{Lab, Shape, built};
+pub use lab::{Lab, Shape, built, target_dir};
 pub use nobody::Nobody;
 pub use output::Output;
 pub use scenario::{Scenario, in_ipv6_lab, in_lab, in_lab_without_cluster, in_rootless_lab, in_shared_lab};

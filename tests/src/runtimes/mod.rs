@@ -12,11 +12,7 @@ mod kubernetes;
 mod plugin;
 mod podman;
 
-use std::{
-    fs,
-    os::unix::fs::symlink,
-    path::{Path, PathBuf},
-};
+use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
@@ -29,7 +25,7 @@ pub use kubernetes::Kubernetes;
 pub use plugin::{Plugin, netns};
 pub use podman::Podman;
 
-use crate::{Lab, built};
+use crate::{Lab, built, target_dir};
 
 /// Adds Shoal's plugin to those of Debian. Gives the host, below `$0`, its own networks, results of plugins and containers
 /// of Podman.
@@ -76,7 +72,7 @@ fn list(lab: &Lab, host: &str, network: &str, plugins: &[Value]) -> anyhow::Resu
 
 /// A program that Debian 12 does not have, or not in this version. `tests/scripts/newer.sh` installs them.
 pub fn newer(program: &str) -> anyhow::Result<PathBuf> {
-    let target = built()?.parent().and_then(Path::parent).context("the directory of the build")?.join("newer");
+    let target = target_dir()?.join("newer");
     let found = ["bin", "lib/podman"].map(|dir| target.join(dir).join(program)).into_iter().find(|path| path.exists());
     found.with_context(|| format!("{program} is not in {}: run tests/scripts/newer.sh", target.display()))
 }

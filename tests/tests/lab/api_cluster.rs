@@ -5,15 +5,11 @@ mod command;
 mod corpus;
 mod tools;
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Output, built, eventually};
+use shoal_tests::{Lab, Output, built, eventually, target_dir};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/clients");
 const SOCKET: &str = "/run/shoal/api/docker.sock";
@@ -32,13 +28,9 @@ fn serve(lab: &Lab) -> anyhow::Result<()> {
     })
 }
 
-fn target() -> anyhow::Result<PathBuf> {
-    Ok(built()?.parent().and_then(Path::parent).context("the directory of the build")?.to_owned())
-}
-
 /// `deploy/deps.sh` unpacks it unless the machine has Docker. Another one may come first in `PATH`.
 fn debians_docker() -> anyhow::Result<String> {
-    let unpacked = target()?.join("docker/usr/bin/docker");
+    let unpacked = target_dir()?.join("docker/usr/bin/docker");
     Ok(if unpacked.exists() { unpacked.display().to_string() } else { "docker".to_owned() })
 }
 
