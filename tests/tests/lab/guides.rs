@@ -4,6 +4,7 @@ mod api;
 mod balancer;
 mod everyday;
 mod kubernetes;
+mod network;
 mod postgres;
 mod swarm;
 mod tutorial;
