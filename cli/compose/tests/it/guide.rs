@@ -38,7 +38,7 @@ const EXTENSIONS: [(&str, &str); 22] = [
         "snapshots.recover-after",
         "[how long a host may be down before its data is restored](../snapshots.md#restore-without-a-user)",
     ),
-    ("timeout", "[how long a new task may take until it runs](../services.md#if-an-update-fails)"),
+    ("timeout", "[how long a new task may take until it runs](../releases.md#what-counts-as-a-failure)"),
     ("uid", "the owner of the tmpfs"),
 ];
 
