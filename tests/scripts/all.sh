@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs all that a release needs, which takes hours: all.sh [--list] [PART…]
-# The parts are in campaigns.txt. They try the files of deploy/dist.sh, which runs first. A part that has passed at this commit
+# The parts are in campaigns.txt. Most try the files of deploy/dist.sh, which then runs first. A part that has passed at this commit
 # does not run again, so the same command continues after a break or a failure. The logs are in target/campaigns/COMMIT.
 # RELEASE=DIRECTORY tries the files of a release that exists.
 set -uo pipefail
@@ -37,8 +37,10 @@ if [ $only_lists = yes ]; then
     exit
 fi
 
+needs_files=no
+for part; do [[ ! ${commands[$part]} =~ \$(release|archive) ]] || needs_files=yes; done
 mkdir -p "$logs/release" || exit
-if [ ! -e "$logs/release.passed" ]; then
+if [ $needs_files = yes ] && [ ! -e "$logs/release.passed" ]; then
     files=${RELEASE:-$("$repo/deploy/dist.sh")} || exit
     cp -rT "$files" "$logs/files" || exit
     (cd "$logs/files" && sha256sum --check --quiet SHA256SUMS) || exit
@@ -62,7 +64,7 @@ trap 'exit 130' INT TERM
 for part; do
     if [ -e "$logs/$part.passed" ]; then echo "== $part: has passed before"; else step "$part" run "$part"; fi
 done
-of=$(cat "$logs/files/COMMIT")
-[ "$of" = "$(git rev-parse HEAD)" ] || echo "all: warning: the files are of the commit $of, and not of this one"
+[ $needs_files = no ] || of=$(cat "$logs/files/COMMIT")
+[ $needs_files = no ] || [ "$of" = "$(git rev-parse HEAD)" ] || echo "all: warning: the files are of the commit $of, and not of this one"
 echo "all: $(($# - ${#failed[@]})) of $# parts passed${failed[*]:+; failed: ${failed[*]}}; the logs are in $logs"
 [ ${#failed[@]} -eq 0 ]
