@@ -26,7 +26,7 @@ x-member: &member
   image: redis:1
   pull_policy: never
   command: redis-server --cluster-enabled yes --cluster-node-timeout 3000 --appendonly yes --protected-mode no --dir /data
-  environment: {RELEASE: "${RELEASE:-1}"}
+  environment: {EDITION: "${EDITION:-1}"}
 services:
   a: {<<: *member, volumes: ["a:/data"]}
   b: {<<: *member, volumes: ["b:/data"]}
@@ -52,7 +52,7 @@ YAML
 
 cli() { on m1 "shoal exec $1.1 redis-cli ${*:2}"; }
 address() { on m1 "shoal exec $1.1 ip -4 -o address show eth0" | grep -o '[0-9.]*/' | tr -d /; }
-project() { on m1 "${RELEASE:+RELEASE=$RELEASE} shoal compose -p redis -f cluster.yml $*"; }
+project() { on m1 "${EDITION:+EDITION=$EDITION} shoal compose -p redis -f cluster.yml $*"; }
 reboot() { lab power-off m1 w1 && lab start m1 w1; }
 
 # These keys are in the slots of three different members.
@@ -76,7 +76,7 @@ move() {
 stop_and_start() { project stop && project start; }
 
 check "Redis Cluster accepts writes" after first form
-RELEASE=2 check "also after a release" after release project up -d
+EDITION=2 check "also after a release" after release project up -d
 check "after a reboot of all hosts" after reboot reboot
 check "after a move" after move move
 check "after stop and start" after start stop_and_start
