@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Upgrades a lab of three managers and two workers, host by host: upgrade.sh [OLD [NEW_PROGRAM]]. OLD is a program, or a
 # commit that is built first; by default the last release. NEW_PROGRAM is by default a build of this checkout.
-# The first lab has an object of each kind. In the second, clients write and ask for pages meanwhile. The exit status is 0
-# if no object or write was lost, no request failed, and no task was restarted.
+# The first lab has an object of each kind. In the second, clients write and ask for pages meanwhile. In the third, PostgreSQL gets rows.
+# The exit status is 0 if no object, write or row was lost, no request failed, and no task was restarted.
 #
 # upgrade.sh --build: builds only the program to which the tests upgrade (target/quick/shoal-next). It is this version with
 # one more feature level, command and field.
@@ -32,5 +32,6 @@ old=${1:-8fdda339}
 build_program --quiet --example upgrade
 "$built/examples/upgrade" "$old" "${2:-$built/shoal}"
 # Only a release with `up` can deploy the database.
-[ $# -eq 2 ] || ! "$old" up --help >/dev/null 2>&1 ||
-    SHOAL_TEST_RELEASE=$(realpath "$old") in_build test --quiet --test it -- --ignored lab::marks::postgres
+! "$old" up --help >/dev/null 2>&1 ||
+    SHOAL_TEST_RELEASE=$(realpath "$old") SHOAL_TEST_PROGRAM=$(realpath "${2:-$built/shoal}") \
+        in_build test --quiet --test it -- --ignored lab::marks::postgres
