@@ -2,6 +2,8 @@ use std::time::Duration;
 
 use shoal_common::{
     Level, NodeId, ServiceId,
+    condition::{Condition, Effect},
+    finding::Code,
     node::Liveness,
     preparation::PreparationStatus,
     service::{FailureAction, Mode, Protocol, Publish, PublishMode, ServiceSpec, UpdateState as U},
@@ -66,6 +68,25 @@ fn a_task_stops_only_after_the_node_of_its_replacement_has_the_image() {
     have.sort_unstable();
     assert_eq!(have, [1, 2, empty.0], "a node that runs the new image is not asked again");
     assert_eq!((old(&lab, web), lab.update_status(web).0, lab.state.preparations.len()), (0, U::Completed, 0));
+}
+
+#[test]
+fn a_preparation_leaves_a_host_that_stalls_unless_no_other_works() {
+    let stall = |lab: &mut Lab, node| {
+        lab.describe(node, |it| it.conditions.push(Condition::of(Code::Stalled, "", Effect::Avoid)));
+        lab.settle();
+    };
+    let (mut lab, web) = lab(2, 1, |_| {});
+    deploy(&mut lab, web);
+    let [first] = asked(&lab)[..] else { panic!("one host prepares") };
+    let other = 3 - first;
+    stall(&mut lab, first);
+    assert_eq!((asked(&lab), old(&lab, web)), (vec![other], 1));
+    stall(&mut lab, other);
+    assert_eq!((asked(&lab), lab.update_status(web).0), (vec![other], U::Updating));
+    lab.pulls(|_| PreparationStatus::Done);
+    lab.settle();
+    assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
 }
 
 #[test]

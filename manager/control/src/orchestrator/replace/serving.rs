@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_common::{Level, NodeId, data::SlotName, preparation::PreparationStatus, service::UpdateState};
-use shoal_state::{Data, TaskChange};
+use shoal_state::{Data, Preparation, TaskChange};
 
 use super::{Replacer, Standing, stays};
 use crate::{
@@ -45,6 +45,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             if !self.hosts.accepts(goal.version, begun.node, replaced, goal.moved.is_some()) {
                 self.cancel_preparation(old.task.slot);
                 return self.reserve(old, cause, goal);
+            }
+            if let Some(node) = self.instead_of_stalled(begun, old, cause, goal) {
+                return self.prepare(old, cause, goal, node, begun.refused.clone());
             }
             return self.follow(old, cause, goal, begun.node, begun.status == PreparationStatus::Done);
         };
@@ -101,6 +104,23 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             .filter(|node| self.state.is_unreachable_on(node, self.service.id, networks))
             .map(|node| node.id)
             .collect()
+    }
+
+    /// Another host for a preparation whose host has stalled, and so would neither answer nor start the task. If none fits,
+    /// the preparation stays, because the host may recover.
+    fn instead_of_stalled(
+        &mut self,
+        begun: &Preparation,
+        old: TaskView<'a>,
+        cause: Cause<'r>,
+        goal: &Goal<'r>,
+    ) -> Option<NodeId> {
+        let state = self.state;
+        state.nodes.get(&begun.node).filter(|node| goal.node.is_none() && state.is_stalled(node))?;
+        let mut avoids = &begun.refused | &self.unreached(old, cause, goal);
+        avoids.extend(state.nodes.values().filter(|node| state.is_stalled(node)).map(|node| node.id));
+        let wish = Wish { old: Some(self.replaced(old, goal)), avoids: &avoids, ..Wish::of(old.task.slot) };
+        self.hosts.choose(goal.version, wish).ok()
     }
 
     /// The next host to try after a failed preparation: first that of the old task, then any other. Before level 6, the
