@@ -14,7 +14,7 @@ use rand::{
     rngs::StdRng,
     seq::{IndexedRandom as _, SliceRandom as _},
 };
-use shoal_tests::{Lab, Shape};
+use shoal_tests::{Lab, Shape, eventually};
 
 use crate::services::{HOSTS, Host, MANAGERS, address};
 
@@ -178,7 +178,10 @@ impl<'a> Site<'a> {
             Fault::FullDisk => {
                 let ballast = self.lab.data(victim)?.join("ballast");
                 self.sh(victim, &format!("fallocate -l 4G {0}; cat /dev/zero >>{0}; true", ballast.display()))?;
-                self.in_replicas("kill 1").and_then(|()| self.release())
+                self.in_replicas("kill 1")?;
+                // A new task that gets there sooner fails the update.
+                eventually("the host reports its disk", BOUND, || self.manage("node ls | grep DiskLow"))?;
+                self.release()
             }
             Fault::CrashWithoutManagers => self.power_off_managers().and_then(|()| self.in_replicas("kill 1")),
             Fault::RebootWithoutManagers => {
