@@ -1,8 +1,8 @@
 //! The addresses of one subnet: which are in use, and which is next.
 //!
 //! The pool allocates next-fit, and a freed address rests before it is reused. While no more than [`Pool::RESTING`]
-//! addresses are free, it is reused only after all the others. By then, what hosts remember of its last holder (ARP,
-//! FDB, conntrack, a client's DNS cache) has expired.
+//! addresses are free, it is reused only after all the others. That gives hosts and clients time to forget its last
+//! holder (ARP, FDB, conntrack, DNS caches), unless the subnet is nearly full.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
