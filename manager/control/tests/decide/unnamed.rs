@@ -207,6 +207,30 @@ fn two_tasks_never_share_a_written_volume_at_any_level() {
 }
 
 #[test]
+fn a_volume_that_is_reported_after_another_host_has_prepared_gets_the_next_task_at_any_level() {
+    for level in [Level::KNOWN, Level::HAS_SNAPSHOTS] {
+        let mut lab = Lab::new(3);
+        (1..=3).for_each(|node| lab.describe(node, |it| it.level = level));
+        lab.state.level = level;
+        let db = deploy(&mut lab, None, |_| {});
+        lab.settle();
+        let old = only(&lab, db);
+        lab.create("busy", 3, |spec| {
+            spec.placement.constraints = vec![format!("node.id=={}", old.node.unwrap()).parse().unwrap()]
+        });
+        lab.settle();
+        // With a new image, the task would stay on its host anyway.
+        deploy(&mut lab, None, |spec| spec.container.env = [("A".to_owned(), "1".to_owned())].into());
+        lab.lead_on();
+        assert_ne!(Some(lab.state.preparations[&(db, old.slot)].node), old.node, "level {level}");
+        assert_eq!(lab.state.tasks[&old.id].desired, DesiredState::Shutdown);
+        writes(&mut lab, old.id);
+        lab.settle_in_time();
+        assert_eq!(only(&lab, db).node, old.node, "level {level}");
+    }
+}
+
+#[test]
 fn a_successor_makes_way_for_what_its_predecessor_has_written_meanwhile() {
     let mut lab = Lab::new(3);
     let db = deploy(&mut lab, None, |_| {});

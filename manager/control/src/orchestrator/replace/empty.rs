@@ -21,6 +21,7 @@ use crate::{
     restart::{self, Replace},
     scheduler::Wish,
     slot_data::starts_first,
+    unnamed,
 };
 
 /// A host that returns reports its ended tasks before its first heartbeat. Their slots wait this long for the heartbeat,
@@ -174,6 +175,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let may_start = self.awaits.is_none() || goal.version != self.service.spec_version;
         // A host that shuts down starts nothing, so the scheduler has to look for a better one.
         let may_start = may_start && !self.state.nodes.get(&prepared.node)?.description.shuts_down();
+        // The old task's host may have reported a volume since. Below level 7 no claim says so, and only the scheduler knows it.
+        let other = old.task.node.filter(|own| *own != prepared.node);
+        let may_start = may_start && !other.is_some_and(|own| unnamed::is_on(own, self.service, slot, self.state));
         (is_held && may_start && self.hosts.accepts(goal.version, prepared.node, old, false)).then(|| {
             let spec = &self.hosts.at(goal.version).spec;
             self.hosts.board.redeem(prepared.node, spec, prepared.old);
