@@ -111,7 +111,7 @@ impl Budget {
 
     /// The stranded slots that do not hold up a switch, in which the old task may be the one that `ends_first`.
     fn excused(&self, ends_first: bool) -> &[Slot] {
-        if !ends_first || (self.is_stateless && self.serving > 1) { &self.stranded } else { &[] }
+        if !ends_first || (self.is_stateless && self.do_others_serve()) { &self.stranded } else { &[] }
     }
 
     /// One of the failing slots and their number, if they alone use the budget up.
@@ -120,6 +120,11 @@ impl Budget {
         let count = self.failing.len() - excused.len();
         let first = (count >= self.limit).then(|| self.failing.iter().find(|slot| !excused.contains(slot)));
         first.flatten().map(|slot| (*slot, count))
+    }
+
+    /// Whether the service still serves after the switch of one serving slot.
+    pub(super) fn do_others_serve(&self) -> bool {
+        self.serving > 1
     }
 
     pub(super) fn is_unused(&self) -> bool {

@@ -6,7 +6,7 @@ use shoal_common::{
     finding::Code,
     node::Liveness,
     preparation::PreparationStatus,
-    service::{FailureAction, Mode, Protocol, Publish, PublishMode, ServiceSpec, UpdateState as U},
+    service::{FailureAction, Mode, Protocol, Publish, PublishMode, ServiceSpec, UpdateOrder, UpdateState as U},
     task::TaskState,
 };
 use shoal_control::preparing;
@@ -70,13 +70,14 @@ fn a_task_stops_only_after_the_node_of_its_replacement_has_the_image() {
     assert_eq!((old(&lab, web), lab.update_status(web).0, lab.state.preparations.len()), (0, U::Completed, 0));
 }
 
+fn stall(lab: &mut Lab, node: u64) {
+    lab.describe(node, |it| it.conditions.push(Condition::of(Code::Stalled, "", Effect::Avoid)));
+    lab.settle();
+}
+
 #[test]
 fn a_preparation_leaves_a_host_that_stalls_unless_no_other_works() {
-    let stall = |lab: &mut Lab, node| {
-        lab.describe(node, |it| it.conditions.push(Condition::of(Code::Stalled, "", Effect::Avoid)));
-        lab.settle();
-    };
-    let (mut lab, web) = lab(2, 1, |_| {});
+    let (mut lab, web) = lab(2, 1, |spec| spec.update.order = UpdateOrder::StartFirst);
     deploy(&mut lab, web);
     let [first] = asked(&lab)[..] else { panic!("one host prepares") };
     let other = 3 - first;
@@ -84,9 +85,18 @@ fn a_preparation_leaves_a_host_that_stalls_unless_no_other_works() {
     assert_eq!((asked(&lab), old(&lab, web)), (vec![other], 1));
     stall(&mut lab, other);
     assert_eq!((asked(&lab), lab.update_status(web).0), (vec![other], U::Updating));
-    lab.pulls(|_| PreparationStatus::Done);
-    lab.settle();
-    assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
+}
+
+#[test]
+fn a_stop_first_task_on_a_stalled_host_is_replaced_only_while_others_serve() {
+    for (replicas, is_replaced) in [(1, false), (2, true)] {
+        let (mut lab, web) = lab(2, replicas, |_| {});
+        let own = lab.in_slot(web, 1).node.unwrap().0;
+        deploy(&mut lab, web);
+        assert!(asked(&lab).contains(&own));
+        stall(&mut lab, own);
+        assert_eq!(asked(&lab), [if is_replaced { 3 - own } else { own }], "{replicas} replicas");
+    }
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::{
     },
     restart::{self, Replace},
     scheduler::Wish,
-    slot_data::starts_first,
+    slot_data::{is_claimed, starts_first},
     unnamed,
 };
 
@@ -176,7 +176,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         // A host that shuts down starts nothing, so the scheduler has to look for a better one.
         let may_start = may_start && !self.state.nodes.get(&prepared.node)?.description.shuts_down();
         // The old task's host may have reported a volume since. Below level 7 no claim says so, and only the scheduler knows it.
-        let other = old.task.node.filter(|own| *own != prepared.node);
+        let other = old.task.node.filter(|own| *own != prepared.node && !is_claimed(self.service, slot, self.state));
         let may_start = may_start && !other.is_some_and(|own| unnamed::is_on(own, self.service, slot, self.state));
         (is_held && may_start && self.hosts.accepts(goal.version, prepared.node, old, false)).then(|| {
             let spec = &self.hosts.at(goal.version).spec;

@@ -116,10 +116,17 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         goal: &Goal<'r>,
     ) -> Option<NodeId> {
         let state = self.state;
-        state.nodes.get(&begun.node).filter(|node| goal.node.is_none() && state.is_stalled(node))?;
+        let may_leave = goal.node.is_none() && state.level >= Level::JUDGES_HOSTS;
+        state.nodes.get(&begun.node).filter(|node| may_leave && state.is_stalled(node))?;
+        // A stalled host confirms no end, so the slot would be down until its task is given up, which not every task is.
+        let replaced = self.replaced(old, goal);
+        let is_stuck = replaced.ends_first && old.serves() && old.node.is_some_and(|node| state.is_stalled(node));
+        if is_stuck && !(self.budget.do_others_serve() && state.is_expendable(old.task)) {
+            return None;
+        }
         let mut avoids = &begun.refused | &self.unreached(old, cause, goal);
         avoids.extend(state.nodes.values().filter(|node| state.is_stalled(node)).map(|node| node.id));
-        let wish = Wish { old: Some(self.replaced(old, goal)), avoids: &avoids, ..Wish::of(old.task.slot) };
+        let wish = Wish { old: Some(replaced), avoids: &avoids, ..Wish::of(old.task.slot) };
         self.hosts.choose(goal.version, wish).ok()
     }
 
