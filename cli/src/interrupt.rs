@@ -66,6 +66,11 @@ impl Drop for Listener {
     }
 }
 
+/// While the result exists, SIGINT and SIGTERM do not end the process.
+pub(crate) fn hold() -> io::Result<[Listener; 2]> {
+    Ok([Listener::of(SignalKind::interrupt())?, Listener::of(SignalKind::terminate())?])
+}
+
 pub(crate) async fn ctrl_c() -> io::Result<()> {
     Listener::of(SignalKind::interrupt())?.recv().await;
     Ok(())
@@ -73,8 +78,7 @@ pub(crate) async fn ctrl_c() -> io::Result<()> {
 
 /// Cancels `work` at SIGINT or SIGTERM.
 pub(crate) async fn unless_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let (mut interrupt, mut terminate) =
-        (Listener::of(SignalKind::interrupt())?, Listener::of(SignalKind::terminate())?);
+    let [mut interrupt, mut terminate] = hold()?;
     tokio::select! {
         done = work => return done,
         () = interrupt.recv() => {}

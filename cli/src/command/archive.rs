@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     failure::{Exit, Failure},
-    interrupt::unless_interrupted,
+    interrupt::{hold, unless_interrupted},
     out,
 };
 
@@ -58,6 +58,8 @@ where
         // An existing archive is replaced only when the new one is complete. Only the owner can read the new file.
         Some(path) => {
             let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+            // A signal during the sync would leave the temporary file.
+            let _held = hold()?;
             let mut file = tempfile::NamedTempFile::new_in(dir).map_err(cannot)?;
             unless_interrupted(write(&mut file)).await?;
             file.as_file().sync_all().map_err(cannot)?;

@@ -19,7 +19,7 @@ use super::stack::findings;
 use crate::{
     connection::Connection,
     failure::{Exit, Failure},
-    out,
+    interrupt, out,
 };
 
 const REPORT: &str = "report.txt";
@@ -152,10 +152,9 @@ async fn copy_secrets(
         }
         Ok(())
     };
-    let copied = tokio::select! {
-        copied = copying => copied,
-        _ = crate::interrupt::ctrl_c() => Err(Failure::new(Exit::General, "interrupted")),
-    };
+    // No signal may leave the reader in the swarm.
+    let _held = interrupt::hold();
+    let copied = interrupt::unless_interrupted(copying).await;
     let removed = engine.remove_service(&reader).await;
     problems.extend(
         removed.err().map(|why| format!("the service {name} is still in the swarm, and has all secrets: {why}")),
