@@ -65,7 +65,10 @@ fn pods_pass_their_probes_and_answer_behind_services() -> anyhow::Result<()> {
                 let said = eventually("all answer", SETTLE_TIMEOUT, || sh(&format!("HOST={address}\n{calls}")))?;
                 let names = Vec::from_iter(said.lines().filter_map(|line| line.split('-').next()));
                 ensure!(names == ["web", "stock", "web"], "{said}");
-                let outside = lab.at_switch(["curl", "-sSf", "-m5", &format!("http://{address}:30080")])?.success()?;
+                // After a rollout, kube-proxy may still lead to a pod that has ended.
+                let outside = eventually("the NodePort answers", SETTLE_TIMEOUT, || {
+                    lab.at_switch(["curl", "-sSf", "-m5", &format!("http://{address}:30080")])?.success()
+                })?;
                 ensure!(outside.starts_with("web-"), "{outside}");
                 Ok(())
             })
