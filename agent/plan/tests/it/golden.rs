@@ -1,5 +1,5 @@
 //! Whole plans as text, so that a network engineer can review their order, and that no operation is superfluous.
-//! `UPDATE_GOLDEN=1 cargo test -p shoal-plan --test it golden::` writes the files again.
+//! `UPDATE_GOLDEN=1 cargo test --profile quick -p shoal-plan --test it golden::` writes the files again.
 
 use crate::fixture::{
     cluster::{
@@ -45,7 +45,9 @@ fn check(name: &str, ops: &[Op]) {
         std::fs::write(&path, &got).unwrap();
     }
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(got, golden, "the plan differs from {path}");
+    let first = got.lines().zip(golden.lines()).find(|(new, old)| new != old);
+    let (new, old) = first.unwrap_or(("more or fewer lines", ""));
+    assert!(got == golden, "the plan differs from {path}; UPDATE_GOLDEN=1 writes it again\n-{old}\n+{new}");
 }
 
 /// The plan of node 1 from `before` to `after`.
