@@ -183,21 +183,26 @@ fn a_new_service_with_another_command_gets_no_data_of_a_pruned_one() {
     assert!(only(&lab, lab.state.find_service("shop_scratch").unwrap().id).data.unnamed.is_empty());
 }
 
+/// A service whose task runs on the host that is the worst choice for a task without data.
+fn on_a_busy_host(level: Level) -> (Lab, ServiceId, Task) {
+    let mut lab = Lab::new(3);
+    (1..=3).for_each(|node| lab.describe(node, |it| it.level = level));
+    lab.state.level = level;
+    let db = deploy(&mut lab, None, |_| {});
+    lab.settle();
+    let old = only(&lab, db);
+    lab.create("busy", 3, |spec| {
+        spec.placement.constraints = vec![format!("node.id=={}", old.node.unwrap()).parse().unwrap()]
+    });
+    lab.settle();
+    (lab, db, old)
+}
+
 #[test]
 fn two_tasks_never_share_a_written_volume_at_any_level() {
     for level in [Level::KNOWN, Level::HAS_SNAPSHOTS] {
-        let mut lab = Lab::new(3);
-        (1..=3).for_each(|node| lab.describe(node, |it| it.level = level));
-        lab.state.level = level;
-        let db = deploy(&mut lab, None, |_| {});
-        lab.settle();
-        let old = only(&lab, db);
+        let (mut lab, db, old) = on_a_busy_host(level);
         writes(&mut lab, old.id);
-        // The host is the worst choice for a task without data.
-        lab.create("busy", 3, |spec| {
-            spec.placement.constraints = vec![format!("node.id=={}", old.node.unwrap()).parse().unwrap()]
-        });
-        lab.settle();
         release(&mut lab, UpdateOrder::StartFirst);
         lab.lead_on();
         assert!(lab.live(db).is_empty(), "level {level}: {:?}", lab.live(db));
@@ -209,16 +214,7 @@ fn two_tasks_never_share_a_written_volume_at_any_level() {
 #[test]
 fn a_volume_that_is_reported_after_another_host_has_prepared_gets_the_next_task_at_any_level() {
     for level in [Level::KNOWN, Level::HAS_SNAPSHOTS] {
-        let mut lab = Lab::new(3);
-        (1..=3).for_each(|node| lab.describe(node, |it| it.level = level));
-        lab.state.level = level;
-        let db = deploy(&mut lab, None, |_| {});
-        lab.settle();
-        let old = only(&lab, db);
-        lab.create("busy", 3, |spec| {
-            spec.placement.constraints = vec![format!("node.id=={}", old.node.unwrap()).parse().unwrap()]
-        });
-        lab.settle();
+        let (mut lab, db, old) = on_a_busy_host(level);
         // With a new image, the task would stay on its host anyway.
         deploy(&mut lab, None, |spec| spec.container.env = [("A".to_owned(), "1".to_owned())].into());
         lab.lead_on();
