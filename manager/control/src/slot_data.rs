@@ -66,7 +66,7 @@ pub(crate) fn may_convert(service: &Service, slot: Slot, state: &State) -> bool 
         && !(has_same_image && claimed(spec, slot, state).all(|it| is_copy(it.storage.as_str())))
 }
 
-/// Like [`may_convert`], for a client that is about to take the whole service back. That takes a while, in which a task may start,
+/// Like `may_convert`, for a client that is about to take the whole service back. That takes a while, in which a task may start,
 /// and a network file system is never claimed. So every writable mount counts.
 pub fn may_convert_any(service: &Service, state: &State) -> bool {
     let spec = &service.spec;
