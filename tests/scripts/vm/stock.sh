@@ -11,7 +11,7 @@ pattern=${1:-^(quickstart|$cgroups)}
 limit=60
 # The quickstart's five hosts share this machine, and have short timers.
 slowdown=6
-debian_extra=systemd-resolved,apparmor,jq,bind9-dnsutils,iputils-ping,conntrack,strace,e2fsprogs,attr,libcap2-bin,openssl
+debian_extra=systemd-resolved,apparmor,jq,bind9-dnsutils,iputils-ping,conntrack,strace,e2fsprogs,attr,libcap2-bin,openssl,git,sqlite3
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 . "$repo/deploy/build.sh"
