@@ -17,7 +17,7 @@ use shoal_state::{Command, DataChange, StackService, StackSpec, Task};
 
 use crate::{
     data::{bind, mount},
-    lab::{Lab, spec},
+    lab::{Lab, mib, spec},
 };
 
 fn deploy(lab: &mut Lab, unnamed: Option<UnnamedVolumes>, change: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
@@ -224,6 +224,28 @@ fn a_volume_that_is_reported_after_another_host_has_prepared_gets_the_next_task_
         lab.settle_in_time();
         assert_eq!(only(&lab, db).node, old.node, "level {level}");
     }
+}
+
+#[test]
+fn the_host_that_has_prepared_for_a_move_gets_the_task_while_the_old_host_still_has_the_volume() {
+    let mut lab = Lab::new(1);
+    // The preparation and another task would not both fit.
+    let db = deploy(&mut lab, None, |spec| spec.resources.reservations = mib(600));
+    lab.settle();
+    let old = only(&lab, db).id;
+    let volume = writes(&mut lab, old);
+    let (from, to) = (NodeId(1), lab.add_node(2));
+    lab.ready();
+    lab.settle_in_time();
+    let change =
+        DataChange::Lease { token: 1, node: from, volumes: [volume.clone()].into(), renews: false, to: Some(to) };
+    lab.propose(Command::ChangeData { change }).unwrap();
+    lab.settle();
+    lab.has_volumes(to.0, [(volume.clone(), None)].into());
+    let instances = [(volume.clone(), lab.state.instances[&to][&volume])].into();
+    lab.propose(Command::ChangeData { change: DataChange::Move { token: 1, from, to, instances } }).unwrap();
+    lab.lead();
+    assert_eq!(only(&lab, db).node, Some(to));
 }
 
 #[test]
