@@ -85,17 +85,61 @@ fn a_preparation_leaves_a_host_that_stalls_unless_no_other_works() {
     assert_eq!((asked(&lab), old(&lab, web)), (vec![other], 1));
     stall(&mut lab, other);
     assert_eq!((asked(&lab), lab.update_status(web).0), (vec![other], U::Updating));
+    lab.pulls(|_| PreparationStatus::Done);
+    lab.settle_in_time();
+    assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
+}
+
+/// The pull itself may be what stalls each host, and every move begins the update's timeout again.
+#[test]
+fn a_preparation_does_not_return_to_a_host_that_it_has_left() {
+    let (mut lab, web) = lab(2, 1, |spec| spec.update.order = UpdateOrder::StartFirst);
+    deploy(&mut lab, web);
+    let [first] = asked(&lab)[..] else { panic!("one host prepares") };
+    let other = 3 - first;
+    stall(&mut lab, first);
+    lab.describe(first, |it| it.conditions.clear());
+    stall(&mut lab, other);
+    assert_eq!(asked(&lab), [other]);
 }
 
 #[test]
-fn a_stop_first_task_on_a_stalled_host_is_replaced_only_while_others_serve() {
-    for (replicas, is_replaced) in [(1, false), (2, true)] {
-        let (mut lab, web) = lab(2, replicas, |_| {});
+fn a_preparation_leaves_the_stalled_host_of_a_stop_first_task_only_if_that_is_expendable_and_others_serve() {
+    let replace_after = Some("60s".parse().unwrap());
+    for (replicas, replace_after, leaves) in [(1, None, false), (2, None, true), (2, replace_after, false)] {
+        let (mut lab, web) = lab(2, replicas, |spec| spec.placement.replace_after = replace_after);
         let own = lab.in_slot(web, 1).node.unwrap().0;
         deploy(&mut lab, web);
         assert!(asked(&lab).contains(&own));
         stall(&mut lab, own);
-        assert_eq!(asked(&lab), [if is_replaced { 3 - own } else { own }], "{replicas} replicas");
+        assert_eq!(!asked(&lab).contains(&own), leaves, "{replicas} replicas, {replace_after:?}");
+    }
+}
+
+#[test]
+fn a_preparation_stays_on_a_stalled_host_below_level_7() {
+    let (mut lab, web) = lab(2, 1, |spec| spec.update.order = UpdateOrder::StartFirst);
+    (1..=2).for_each(|node| lab.describe(node, |it| it.level = Level::HAS_SNAPSHOTS));
+    lab.state.level = Level::HAS_SNAPSHOTS;
+    deploy(&mut lab, web);
+    let [first] = asked(&lab)[..] else { panic!("one host prepares") };
+    stall(&mut lab, first);
+    assert_eq!(asked(&lab), [first]);
+}
+
+#[test]
+fn replicas_that_all_run_on_a_stalled_host_go_on_serving_at_any_parallelism() {
+    for parallelism in 0..=2 {
+        let (mut lab, web) = lab(1, 2, |spec| spec.update.parallelism = parallelism);
+        deploy(&mut lab, web);
+        lab.add_node(2);
+        lab.ready();
+        stall(&mut lab, 1);
+        lab.pulls(
+            |node| if node.0 == 1 { PreparationStatus::UnderWay(String::new()) } else { PreparationStatus::Done },
+        );
+        lab.lead_on();
+        assert_eq!(lab.live(web).iter().filter(|task| task.is_serving()).count(), 2, "parallelism {parallelism}");
     }
 }
 

@@ -25,7 +25,7 @@ pub struct Preparation {
     /// When the attempt began, or from level 6 on, when it failed.
     #[serde(rename = "created")]
     pub since: Timestamp,
-    /// The nodes on which earlier attempts have failed.
+    /// The nodes on which earlier attempts have failed or stalled.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub refused: BTreeSet<NodeId>,
 }

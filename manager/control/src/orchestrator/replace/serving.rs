@@ -41,17 +41,18 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             (it.old, it.spec_version) == (old.task.id, goal.version) && goal.node.is_none_or(|node| node == it.node)
         });
         let Some(begun) = begun else { return self.reserve(old, cause, goal) };
+        let left = || -> BTreeSet<NodeId> { begun.refused.iter().copied().chain([begun.node]).collect() };
         let Some(failure) = preparation::failure(self.service, begun, own, self.now, &mut self.draft) else {
             if !self.hosts.accepts(goal.version, begun.node, replaced, goal.moved.is_some()) {
                 self.cancel_preparation(old.task.slot);
                 return self.reserve(old, cause, goal);
             }
             if let Some(node) = self.instead_of_stalled(begun, old, cause, goal) {
-                return self.prepare(old, cause, goal, node, begun.refused.clone());
+                return self.prepare(old, cause, goal, node, left());
             }
             return self.follow(old, cause, goal, begun.node, begun.status == PreparationStatus::Done);
         };
-        let refused: BTreeSet<NodeId> = begun.refused.iter().copied().chain([begun.node]).collect();
+        let refused = left();
         let avoided = &refused | &self.unreached(old, cause, goal);
         if let Some(node) = self.next_to_try(replaced, own, goal, &avoided, &failure) {
             return self.prepare(old, cause, goal, node, refused);
@@ -121,7 +122,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         // A stalled host confirms no end, so the slot would be down until its task is given up, which not every task is.
         let replaced = self.replaced(old, goal);
         let is_stuck = replaced.ends_first && old.serves() && old.node.is_some_and(|node| state.is_stalled(node));
-        if is_stuck && !(self.budget.do_others_serve() && state.is_expendable(old.task)) {
+        if is_stuck && !(self.budget.serves_on_a_working_host() && state.is_expendable(old.task)) {
             return None;
         }
         let mut avoids = &begun.refused | &self.unreached(old, cause, goal);
