@@ -66,9 +66,33 @@ impl Drop for Listener {
     }
 }
 
-/// While the result exists, SIGINT and SIGTERM do not end the process.
-pub(crate) fn hold() -> io::Result<[Listener; 2]> {
-    Ok([Listener::of(SignalKind::interrupt())?, Listener::of(SignalKind::terminate())?])
+/// While it exists, SIGINT and SIGTERM do not end the process.
+#[derive(Debug)]
+pub(crate) struct Hold {
+    interrupt: Listener,
+    terminate: Listener,
+}
+
+impl Hold {
+    pub(crate) fn new() -> io::Result<Self> {
+        Ok(Self {
+            interrupt: Listener::of(SignalKind::interrupt())?,
+            terminate: Listener::of(SignalKind::terminate())?,
+        })
+    }
+
+    /// Cancels `work` at SIGINT or SIGTERM, also at one that has been held back until now.
+    pub(crate) async fn unless_interrupted<T>(
+        &mut self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            done = work => return done,
+            () = self.interrupt.recv() => {}
+            () = self.terminate.recv() => {}
+        }
+        Err(Failure::new(Exit::General, "interrupted"))
+    }
 }
 
 pub(crate) async fn ctrl_c() -> io::Result<()> {
@@ -78,13 +102,7 @@ pub(crate) async fn ctrl_c() -> io::Result<()> {
 
 /// Cancels `work` at SIGINT or SIGTERM.
 pub(crate) async fn unless_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let [mut interrupt, mut terminate] = hold()?;
-    tokio::select! {
-        done = work => return done,
-        () = interrupt.recv() => {}
-        () = terminate.recv() => {}
-    }
-    Err(Failure::new(Exit::General, "interrupted"))
+    Hold::new()?.unless_interrupted(work).await
 }
 
 #[cfg(test)]
@@ -111,6 +129,12 @@ mod tests {
                 raise(SIGTERM).unwrap();
                 other.recv().await;
             }
+            "held back" => {
+                let mut hold = Hold::new().unwrap();
+                raise(SIGTERM).unwrap();
+                tokio::task::yield_now().await;
+                hold.unless_interrupted(std::future::pending::<Result<(), _>>()).await.unwrap_err();
+            }
             "twice" => {
                 signalled().await.unwrap_err();
                 raise(SIGTERM).unwrap();
@@ -130,6 +154,7 @@ mod tests {
             ("after a step", killed),
             ("in a later step", ended),
             ("beside a step that has ended", ended),
+            ("held back", ended),
             ("twice", ended),
         ] {
             let mut test = Command::new(env::current_exe().unwrap());

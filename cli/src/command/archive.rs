@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     failure::{Exit, Failure},
-    interrupt::{hold, unless_interrupted},
+    interrupt::Hold,
     out,
 };
 
@@ -59,9 +59,9 @@ where
         Some(path) => {
             let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
             // A signal during the sync would leave the temporary file.
-            let _held = hold()?;
+            let mut hold = Hold::new()?;
             let mut file = tempfile::NamedTempFile::new_in(dir).map_err(cannot)?;
-            unless_interrupted(write(&mut file)).await?;
+            hold.unless_interrupted(write(&mut file)).await?;
             file.as_file().sync_all().map_err(cannot)?;
             file.persist(path).map(drop).map_err(|e| cannot(e.error))
         }

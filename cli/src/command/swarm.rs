@@ -129,6 +129,8 @@ async fn copy_secrets(
         return Ok(());
     }
     let name = format!("shoal-import-{:08x}", rand::random::<u32>());
+    // Neither SIGINT nor SIGTERM may leave the reader in the swarm.
+    let mut hold = interrupt::Hold::new()?;
     let reader = engine.create_reader(&name, image, &secrets).await.map_err(of_docker)?;
     let copying = async {
         let container = engine.container_of(&reader).await.map_err(of_docker)?;
@@ -152,9 +154,7 @@ async fn copy_secrets(
         }
         Ok(())
     };
-    // No signal may leave the reader in the swarm.
-    let _held = interrupt::hold();
-    let copied = interrupt::unless_interrupted(copying).await;
+    let copied = hold.unless_interrupted(copying).await;
     let removed = engine.remove_service(&reader).await;
     problems.extend(
         removed.err().map(|why| format!("the service {name} is still in the swarm, and has all secrets: {why}")),
