@@ -376,7 +376,9 @@ async fn a_container_inherits_neither_the_daemons_umask_nor_its_signals_nor_its_
 async fn a_file_keeps_its_capabilities_without_new_privileges_and_no_parent_has_any() {
     let host = Host::new();
     let runtime = host.open_with_busybox().await;
-    let program = host.dir.path().join("grep");
+    // The kernel ignores a file's capabilities on a `nosuid` mount, such as the /tmp of Debian 13.
+    let disk = crate::full_disk::Disk::new(&host.dir.path().join("programs"), "16m");
+    let program = disk.0.join("grep");
     run("cp", &["/bin/busybox", program.to_str().unwrap()]);
     // `cap_net_raw+ep`, as `struct vfs_cap_data` of version 2.
     let net_raw = [0x0200_0001_u32, 1 << 13, 0, 0, 0].map(u32::to_le_bytes).concat();
