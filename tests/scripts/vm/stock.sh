@@ -8,6 +8,7 @@ set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../../..")
 cgroups='shoal-runtime |shoal lab_hosts::|shoal-agent [a-z0-9_]*$|shoal-tests package::processes::'
 pattern=${1:-^(quickstart|$cgroups)}
+[ -n "${1:-}" ] && is_whole=no || is_whole=yes
 limit=60
 # The quickstart's five hosts share this machine, and have short timers.
 slowdown=6
@@ -32,7 +33,7 @@ git -C "$repo" ls-files -z | tar -C "$repo" --null --files-from=- --ignore-faile
 
 # The tests know the paths at which they were built.
 cat >"$work/checks" <<END
-$(declare -p repo built pattern)
+$(declare -p repo built pattern is_whole)
 mkdir -p "\$repo" "\$built" && mount --bind /files/quick "\$built" && ln -s /files/quick/tmp "\${built%/*}/tmp"
 cd "\$repo" && tar -xf /files/sources.tar || exit
 END
@@ -51,8 +52,8 @@ if [ -s /files/tests ]; then
     plain_tests 1 </files/tests | progress "$(wc -l </files/tests)"
     check "the tests pass" test "${PIPESTATUS[0]}" -eq 0
 fi
-# The runtime has loaded the profile for its containers.
-if grep -q shoal-runtime /files/tests; then
+# The runtime has loaded the profile for its containers. The tests of a pattern may start none.
+if [ "$is_whole" = yes ] || grep -q '^shoal-default ' /sys/kernel/security/apparmor/profiles; then
     open_alg=(perl -e 'print socket(my $s, 38, 5, 0) ? "opened" : $!')
     check "the kernel has sockets of AF_ALG" grep -x opened <("${open_alg[@]}")
     check "the profile of containers refuses them" grep -x 'Permission denied' <(aa-exec -p shoal-default -- "${open_alg[@]}")
