@@ -90,17 +90,40 @@ fn a_preparation_leaves_a_host_that_stalls_unless_no_other_works() {
     assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
 }
 
+/// A service with one task, whose next one is being prepared on the same host, which is 1. Also returns a second host.
+fn prepares_in_place() -> (Lab, ServiceId, u64) {
+    let (mut lab, web) = lab(1, 1, |spec| spec.update.order = UpdateOrder::StartFirst);
+    deploy(&mut lab, web);
+    let other = lab.add_node(2);
+    lab.ready();
+    assert_eq!(asked(&lab), [1]);
+    (lab, web, other.0)
+}
+
+fn stall_briefly(lab: &mut Lab, node: u64) {
+    stall(lab, node);
+    lab.describe(node, |it| it.conditions.clear());
+    lab.settle();
+}
+
 /// The pull itself may be what stalls each host, and every move begins the update's timeout again.
 #[test]
-fn a_preparation_does_not_return_to_a_host_that_it_has_left() {
-    let (mut lab, web) = lab(2, 1, |spec| spec.update.order = UpdateOrder::StartFirst);
-    deploy(&mut lab, web);
-    let [first] = asked(&lab)[..] else { panic!("one host prepares") };
-    let other = 3 - first;
-    stall(&mut lab, first);
-    lab.describe(first, |it| it.conditions.clear());
-    stall(&mut lab, other);
-    assert_eq!(asked(&lab), [other]);
+fn a_preparation_does_not_move_back_and_forth_between_hosts_that_stall() {
+    let (mut lab, _, other) = prepares_in_place();
+    for (stalls, next) in [(1, other), (other, 1), (1, 1)] {
+        stall_briefly(&mut lab, stalls);
+        assert_eq!(asked(&lab), [next]);
+    }
+}
+
+#[test]
+fn a_preparation_returns_to_the_host_of_the_old_task_after_a_stall_if_another_host_fails() {
+    let (mut lab, web, _) = prepares_in_place();
+    stall_briefly(&mut lab, 1);
+    while lab.pulls(|node| if node.0 == 1 { PreparationStatus::Done } else { denied(node) }) {
+        lab.settle();
+    }
+    assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
 }
 
 #[test]

@@ -41,18 +41,19 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             (it.old, it.spec_version) == (old.task.id, goal.version) && goal.node.is_none_or(|node| node == it.node)
         });
         let Some(begun) = begun else { return self.reserve(old, cause, goal) };
-        let left = || -> BTreeSet<NodeId> { begun.refused.iter().copied().chain([begun.node]).collect() };
         let Some(failure) = preparation::failure(self.service, begun, own, self.now, &mut self.draft) else {
             if !self.hosts.accepts(goal.version, begun.node, replaced, goal.moved.is_some()) {
                 self.cancel_preparation(old.task.slot);
                 return self.reserve(old, cause, goal);
             }
             if let Some(node) = self.instead_of_stalled(begun, old, cause, goal) {
-                return self.prepare(old, cause, goal, node, left());
+                // The moves end, because no host is tried again, except the old task's: only that may have the images.
+                let refused = begun.refused.iter().copied().chain((begun.node != own).then_some(begun.node)).collect();
+                return self.prepare(old, cause, goal, node, refused);
             }
             return self.follow(old, cause, goal, begun.node, begun.status == PreparationStatus::Done);
         };
-        let refused = left();
+        let refused: BTreeSet<NodeId> = begun.refused.iter().copied().chain([begun.node]).collect();
         let avoided = &refused | &self.unreached(old, cause, goal);
         if let Some(node) = self.next_to_try(replaced, own, goal, &avoided, &failure) {
             return self.prepare(old, cause, goal, node, refused);
