@@ -20,7 +20,11 @@ from urllib.parse import urlsplit
 
 import grpc
 from selenium import webdriver
-from selenium.common.exceptions import NoSuchElementException, StaleElementReferenceException
+from selenium.common.exceptions import (
+    ElementNotInteractableException,
+    NoSuchElementException,
+    StaleElementReferenceException,
+)
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.keys import Keys
 
@@ -117,8 +121,8 @@ class Page:
         def has_pressed():
             try:
                 self.driver.find_element("css selector", selector).send_keys(Keys.ENTER)
-            except (NoSuchElementException, StaleElementReferenceException):
-                # The next page may replace the last one at any moment.
+            except (ElementNotInteractableException, NoSuchElementException, StaleElementReferenceException):
+                # The next page may replace the last one at any moment, also while the driver focuses the element.
                 return False
             return True
 
