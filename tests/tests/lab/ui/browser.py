@@ -484,6 +484,8 @@ def main(program, name):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     lab = Lab(program, name)
     deploy(lab)
+    # Chromium aborts its requests with ERR_NETWORK_CHANGED when a link of the new lab gets its IPv6 address.
+    wait_for("the links' addresses", lambda: not subprocess.check_output(["ip", "address", "show", "tentative"]))
     with serving(lab) as url, browsing(url) as page:
         a_request_needs_the_token_and_the_right_host(url)
         the_map_shows_hosts_tasks_and_a_probe(page)
