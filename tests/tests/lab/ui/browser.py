@@ -127,6 +127,8 @@ class Page:
             return True
 
         wait_for(selector, has_pressed)
+        # The page draws in its next frame, or after a link in the one after that. Until then it shows the old state.
+        self.driver.execute_async_script("requestAnimationFrame(() => requestAnimationFrame(arguments[0]))")
 
     def open(self, url):
         self.driver.get("about:blank")
