@@ -135,7 +135,9 @@ fn a_preparation_leaves_the_stalled_host_of_a_stop_first_task_only_if_that_is_ex
         deploy(&mut lab, web);
         assert!(asked(&lab).contains(&own));
         stall(&mut lab, own);
-        assert_eq!(!asked(&lab).contains(&own), leaves, "{replicas} replicas, {replace_after:?}");
+        let asked = asked(&lab);
+        let is_right = if leaves { asked == [3 - own] } else { asked.contains(&own) };
+        assert!(is_right, "{replicas} replicas, {replace_after:?}: {asked:?}");
     }
 }
 
