@@ -457,6 +457,34 @@ fn slow_a_task_without_a_health_check_is_replaced_after_a_crash_on_a_disk_that_h
 }
 
 #[test]
+fn slow_an_update_keeps_the_last_replica_while_its_disk_hangs() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
+        let data = mount_own_disk(lab, "w1")?;
+        prepare(lab)?;
+        sh(lab, "m1", "shoal node update --availability pause m1")?;
+        sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;
+        sh(lab, "m1", "shoal node update --availability active m1")?;
+        let update = "shoal service update --no-resolve-image --update-timeout 20s --env-add RELEASE=two web";
+
+        sh(lab, "w1", &format!("fsfreeze --freeze {data}"))?;
+        let kept = (|| {
+            // A host notices the fault when it next writes.
+            let other = "--name other --no-resolve-image --constraint node.hostname==w1 page idle";
+            sh(lab, "m1", &format!("shoal service create --detach {other}"))?;
+            eventually("w1 is stalled", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal node ls | grep w1 | grep Stalled"))?;
+            let said = sh(lab, "m1", &format!("{update} || true"))?;
+            serves(lab, "172.31.0.11", "one")?;
+            ensure!(said.contains("w1 is stalled"), "{said}");
+            Ok(())
+        })();
+        sh(lab, "w1", &format!("fsfreeze --unfreeze {data}"))?;
+        kept?;
+        sh(lab, "m1", update)?;
+        serves(lab, "172.31.0.11", "two")
+    })
+}
+
+#[test]
 fn a_replica_leaves_a_host_whose_firewall_forwards_nothing() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;

@@ -14,7 +14,7 @@ use shoal_common::{
     service::{UpdateOrder, UpdateState},
     task::Slot,
 };
-use shoal_state::{Node, Service, State};
+use shoal_state::{Service, State};
 
 use super::goal::Goal;
 use crate::{
@@ -46,8 +46,6 @@ pub(super) struct Budget {
     stranded: Vec<Slot>,
     /// How many slots serve.
     serving: usize,
-    /// How many of them did so on a host that has not stalled, at the beginning of the decision.
-    serving_unstalled: usize,
     is_stateless: bool,
 }
 
@@ -71,21 +69,8 @@ impl Budget {
             || spec.published(PublishMode::Host).next().is_some();
         let ahead = if is_updating && !reserves && state.level >= Level::PROVES_RELEASES { PREPARED_AHEAD } else { 0 };
         let is_stateless = !is_tied(service, state) && !spec.has_single_writers();
-        let (preparing, moved, frees_at, failing, stranded, serving, serving_unstalled) = Default::default();
-        let used = fresh;
-        Self {
-            limit,
-            ahead,
-            used,
-            preparing,
-            moved,
-            frees_at,
-            failing,
-            stranded,
-            serving,
-            serving_unstalled,
-            is_stateless,
-        }
+        let (preparing, moved, frees_at, failing, stranded, serving) = Default::default();
+        Self { limit, ahead, used: fresh, preparing, moved, frees_at, failing, stranded, serving, is_stateless }
     }
 
     /// Counts what a slot uses at the beginning of a decision.
@@ -97,8 +82,6 @@ impl Budget {
         now: Timestamp,
     ) {
         self.serving += usize::from(history.live().any(|view| view.serves()));
-        let works = |node: &Node| !goal.state.is_stalled(node);
-        self.serving_unstalled += usize::from(history.live().any(|view| view.serves() && view.node.is_some_and(works)));
         let Some(task) = history.current().filter(|view| view.serves() && history.successor().is_none()) else {
             if !is_spare(history) && !has_completed(service, history) {
                 self.take(goal);
@@ -128,7 +111,7 @@ impl Budget {
 
     /// The stranded slots that do not hold up a switch, in which the old task may be the one that `ends_first`.
     fn excused(&self, ends_first: bool) -> &[Slot] {
-        if !ends_first || (self.is_stateless && self.serving > 1) { &self.stranded } else { &[] }
+        if !ends_first || (self.is_stateless && self.has_several_serving()) { &self.stranded } else { &[] }
     }
 
     /// One of the failing slots and their number, if they alone use the budget up.
@@ -139,9 +122,9 @@ impl Budget {
         first.flatten().map(|slot| (*slot, count))
     }
 
-    /// Whether a slot serves on a host that has not stalled.
-    pub(super) fn serves_on_a_working_host(&self) -> bool {
-        self.serving_unstalled > 0
+    /// Whether more than one slot serves, after the switches that this decision has made so far.
+    pub(super) fn has_several_serving(&self) -> bool {
+        self.serving > 1
     }
 
     pub(super) fn is_unused(&self) -> bool {

@@ -49,6 +49,8 @@ pub(super) enum Standing {
     Moving,
     /// It waits for the budget.
     Queued,
+    /// Its next task is prepared, and it waits for the host of its old task to recover. The text names that host.
+    Stalled(String),
     /// It waits for a repair or for a user, for this reason.
     Blocked(String),
     /// Like `Blocked`, for a slot that does not serve and that no decision can bring back: its host is silent, or none fits.

@@ -208,7 +208,7 @@ impl<'u> Update<'u> {
             });
         }
         let (timeout, waits) = (self.policy.timeout, |it: &Standing| {
-            matches!(it, Standing::Queued | Standing::Blocked(_) | Standing::Stranded(_))
+            matches!(it, Standing::Queued | Standing::Stalled(_) | Standing::Blocked(_) | Standing::Stranded(_))
         });
         if timeout.is_zero() || !open().all(|(_, standing)| waits(standing)) {
             return None;
@@ -222,7 +222,7 @@ impl<'u> Update<'u> {
             return None;
         }
         let blocked = slots.iter().find_map(|(_, standing)| match standing {
-            Standing::Blocked(why) | Standing::Stranded(why) => Some(&**why),
+            Standing::Stalled(why) | Standing::Blocked(why) | Standing::Stranded(why) => Some(&**why),
             Standing::Settled | Standing::Moving | Standing::Queued | Standing::Unprepared(_) => None,
         });
         Some(self.stop(format!("no progress for {timeout:?}: {}", blocked.unwrap_or("too few replicas serve"))))

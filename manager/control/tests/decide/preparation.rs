@@ -152,20 +152,89 @@ fn a_preparation_stays_on_a_stalled_host_below_level_7() {
     assert_eq!(asked(&lab), [first]);
 }
 
+/// Host 1 has stalled and reports nothing. The others finish their preparations.
+fn others_prepare(lab: &mut Lab) {
+    lab.lead_on();
+    lab.pulls(|node| if node.0 == 1 { PreparationStatus::UnderWay(String::new()) } else { PreparationStatus::Done });
+    lab.lead_on();
+}
+
+/// Replicas that all run on host 1, which has stalled, and an empty host 2.
+fn on_stalled_host(replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -> (Lab, ServiceId) {
+    let (mut lab, web) = lab(1, replicas, change);
+    lab.add_node(2);
+    lab.ready();
+    stall(&mut lab, 1);
+    (lab, web)
+}
+
+fn serving(lab: &Lab, web: ServiceId) -> usize {
+    lab.live(web).iter().filter(|task| task.is_serving()).count()
+}
+
 #[test]
-fn replicas_that_all_run_on_a_stalled_host_go_on_serving_at_any_parallelism() {
+fn an_update_keeps_the_last_replica_on_a_host_that_stalls_meanwhile_at_any_parallelism() {
     for parallelism in 0..=2 {
         let (mut lab, web) = lab(1, 2, |spec| spec.update.parallelism = parallelism);
         deploy(&mut lab, web);
         lab.add_node(2);
         lab.ready();
         stall(&mut lab, 1);
-        lab.pulls(
-            |node| if node.0 == 1 { PreparationStatus::UnderWay(String::new()) } else { PreparationStatus::Done },
-        );
-        lab.lead_on();
-        assert_eq!(lab.live(web).iter().filter(|task| task.is_serving()).count(), 2, "parallelism {parallelism}");
+        others_prepare(&mut lab);
+        assert_eq!(serving(&lab, web), 1, "parallelism {parallelism}");
     }
+}
+
+#[test]
+fn an_update_stops_a_replica_on_a_stalled_host_only_if_that_is_expendable_and_not_the_last() {
+    let replace_after = Some("60s".parse().unwrap());
+    for (replicas, replace_after, left) in [(1, None, 1), (3, None, 1), (3, replace_after, 3)] {
+        let (mut lab, web) = on_stalled_host(replicas, |spec| {
+            (spec.placement.replace_after, spec.update.parallelism) = (replace_after, 0);
+        });
+        deploy(&mut lab, web);
+        others_prepare(&mut lab);
+        assert_eq!(serving(&lab, web), left, "{replicas} replicas, {replace_after:?}");
+
+        lab.describe(1, |it| it.conditions.clear());
+        lab.pulls_at_once = true;
+        lab.settle_in_time();
+        assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
+    }
+}
+
+#[test]
+fn an_update_names_the_stalled_host_that_it_has_waited_for_and_a_drain_moves_the_replica() {
+    for (action, end) in [(FailureAction::Pause, U::Paused), (FailureAction::Rollback, U::RollbackCompleted)] {
+        let (mut lab, web) = on_stalled_host(1, |spec| spec.update.failure_action = action);
+        let task = lab.in_slot(web, 1).id;
+        lab.pulls_at_once = true;
+        deploy(&mut lab, web);
+        lab.settle_in_time();
+        let (state, why) = lab.update_status(web);
+        assert_eq!((state, lab.in_slot(web, 1).id), (end, task));
+        assert!(why.contains("host-1 is stalled"), "{why}");
+
+        lab.drain(1, false);
+        lab.settle_in_time();
+        assert_eq!(serving(&lab, web), 1);
+        assert_ne!(lab.in_slot(web, 1).node, Some(NodeId(1)));
+    }
+}
+
+/// The version that goes may be what stalls the host.
+#[test]
+fn a_rollback_stops_the_last_replica_on_a_stalled_host() {
+    let (mut lab, web) = lab(1, 1, |_| {});
+    lab.pulls_at_once = true;
+    deploy(&mut lab, web);
+    lab.settle_in_time();
+    lab.add_node(2);
+    lab.ready();
+    stall(&mut lab, 1);
+    lab.roll_back(web);
+    lab.settle_in_time();
+    assert_eq!((old(&lab, web), lab.update_status(web).0), (1, U::RollbackCompleted));
 }
 
 #[test]

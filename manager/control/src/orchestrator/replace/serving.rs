@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_common::{Level, NodeId, data::SlotName, preparation::PreparationStatus, service::UpdateState};
-use shoal_state::{Data, Preparation, TaskChange};
+use shoal_state::{Data, Node, Preparation, TaskChange};
 
 use super::{Replacer, Standing, stays};
 use crate::{
@@ -120,16 +120,27 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let state = self.state;
         let may_leave = goal.node.is_none() && state.level >= Level::JUDGES_HOSTS;
         state.nodes.get(&begun.node).filter(|node| may_leave && state.is_stalled(node))?;
-        // A stalled host confirms no end, so the slot would be down until its task is given up, which not every task is.
-        let replaced = self.replaced(old, goal);
-        let is_stuck = replaced.ends_first && old.serves() && old.node.is_some_and(|node| state.is_stalled(node));
-        if is_stuck && !(self.budget.serves_on_a_working_host() && state.is_expendable(old.task)) {
+        if self.awaited_host(old, cause, goal).is_some() {
             return None;
         }
         let mut avoids = &begun.refused | &self.unreached(old, cause, goal);
         avoids.extend(state.nodes.values().filter(|node| state.is_stalled(node)).map(|node| node.id));
-        let wish = Wish { old: Some(replaced), avoids: &avoids, ..Wish::of(old.task.slot) };
+        let wish = Wish { old: Some(self.replaced(old, goal)), avoids: &avoids, ..Wish::of(old.task.slot) };
         self.hosts.choose(goal.version, wish).ok()
+    }
+
+    /// The stalled host of the old task, if an update has to wait for it. Such a host confirms no end, so the slot would
+    /// be down until its task is given up, which not every task is. A rollback accepts that for the last replica too,
+    /// because the version that goes may be what stalls the host.
+    fn awaited_host(&self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> Option<&'a Node> {
+        let node = old.node.filter(|node| self.state.is_stalled(node))?;
+        let stops = matches!(cause, Cause::Outdated) && old.serves() && self.replaced(old, goal).ends_first;
+        let may_be_down = self.budget.has_several_serving() || self.is_rollback();
+        (stops && !(may_be_down && self.state.is_expendable(old.task))).then_some(node)
+    }
+
+    fn is_rollback(&self) -> bool {
+        self.service.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted)
     }
 
     /// The next host to try after a failed preparation: first that of the old task, then any other. Before level 6, the
@@ -189,6 +200,13 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             }
             return Standing::Moving;
         }
+        if let Some(node) = self.awaited_host(old, cause, goal) {
+            let host = &node.description.hostname;
+            let why = format!("{host} is stalled, and would not confirm its end; repair or drain {host}");
+            let why = stays(old, Some(cause), &why);
+            self.draft.explain(old.task.id, true, || why.clone());
+            return Standing::Stalled(format!("{}: {why}", old.task.name()));
+        }
         let ends_first = self.replaced(old, goal).ends_first;
         if old.serves() && !self.budget.switch(goal, ends_first, &mut self.draft) {
             self.budget.prepare(goal);
@@ -224,10 +242,10 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
 
     fn queue(&mut self, old: TaskView<'a>, cause: Cause<'r>, ends_first: bool) -> Standing {
         let (name, blocker) = (&self.service.spec.name, self.budget.blocker(ends_first));
+        let policy = if self.is_rollback() { "rollback" } else { "update" };
         self.draft.explain(old.task.id, blocker.is_some(), || match blocker {
             Some((slot, count)) => {
-                let is_rollback = self.service.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
-                let flag = format!("--{}-parallelism {}", if is_rollback { "rollback" } else { "update" }, count + 1);
+                let flag = format!("--{policy}-parallelism {}", count + 1);
                 let why = format!(
                     "{name}.{slot} does not serve, and the update parallelism lets no further replica stop; '{flag}' allows that"
                 );
