@@ -472,9 +472,11 @@ fn slow_an_update_keeps_the_last_replica_while_its_disk_hangs() -> anyhow::Resul
             let other = "--name other --no-resolve-image --constraint node.hostname==w1 page idle";
             sh(lab, "m1", &format!("shoal service create --detach {other}"))?;
             eventually("w1 is stalled", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal node ls | grep w1 | grep Stalled"))?;
-            let said = sh(lab, "m1", &format!("{update} || true"))?;
+            let said = sh(lab, "m1", &format!("{update} 2>&1; echo status $?"))?;
             serves(lab, "172.31.0.11", "one")?;
-            ensure!(said.contains("w1 is stalled"), "{said}");
+            for part in ["no progress for 20s", "w1 is stalled", "status 5"] {
+                ensure!(said.contains(part), "{said}");
+            }
             Ok(())
         })();
         sh(lab, "w1", &format!("fsfreeze --unfreeze {data}"))?;

@@ -213,7 +213,7 @@ fn an_update_names_the_stalled_host_that_it_has_waited_for_and_a_drain_moves_the
         lab.settle_in_time();
         let (state, why) = lab.update_status(web);
         assert_eq!((state, lab.in_slot(web, 1).id), (end, task));
-        assert!(why.contains("host-1 is stalled"), "{why}");
+        assert!(why.contains("host-1 is stalled") && why.contains("'--update-order start-first'"), "{why}");
 
         lab.drain(1, false);
         lab.settle_in_time();
@@ -235,6 +235,36 @@ fn a_rollback_stops_the_last_replica_on_a_stalled_host() {
     lab.roll_back(web);
     lab.settle_in_time();
     assert_eq!((old(&lab, web), lab.update_status(web).0), (1, U::RollbackCompleted));
+}
+
+#[test]
+fn a_rollback_that_prepares_on_the_host_of_its_last_replica_waits_when_that_stalls() {
+    let (mut lab, web) = lab(1, 1, |_| {});
+    lab.pulls_at_once = true;
+    deploy(&mut lab, web);
+    lab.settle_in_time();
+    lab.pulls_at_once = false;
+    let task = lab.in_slot(web, 1).id;
+    lab.roll_back(web);
+    lab.settle();
+    assert_eq!(asked(&lab), [1]);
+    lab.add_node(2);
+    lab.ready();
+    stall(&mut lab, 1);
+    others_prepare(&mut lab);
+    assert_eq!((lab.in_slot(web, 1).id, serving(&lab, web)), (task, 1));
+}
+
+/// A replica without a health check may hang with the disk, which only its user can tell.
+#[test]
+fn a_forced_update_replaces_the_last_replica_on_a_stalled_host_if_that_is_expendable() {
+    for (replace_after, stays) in [(None, false), (Some("60s".parse().unwrap()), true)] {
+        let (mut lab, web) = on_stalled_host(1, |spec| spec.placement.replace_after = replace_after);
+        lab.pulls_at_once = true;
+        lab.update(web, |spec| spec.forced += 1);
+        lab.settle_in_time();
+        assert_eq!((lab.in_slot(web, 1).node == Some(NodeId(1)), serving(&lab, web)), (stays, 1));
+    }
 }
 
 #[test]

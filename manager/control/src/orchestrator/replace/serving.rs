@@ -130,13 +130,18 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     }
 
     /// The stalled host of the old task, if an update has to wait for it. Such a host confirms no end, so the slot would
-    /// be down until its task is given up, which not every task is. A rollback accepts that for the last replica too,
-    /// because the version that goes may be what stalls the host.
+    /// be down until its task is given up, which not every task is.
     fn awaited_host(&self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> Option<&'a Node> {
         let node = old.node.filter(|node| self.state.is_stalled(node))?;
         let stops = matches!(cause, Cause::Outdated) && old.serves() && self.replaced(old, goal).ends_first;
-        let may_be_down = self.budget.has_several_serving() || self.is_rollback();
-        (stops && !(may_be_down && self.state.is_expendable(old.task))).then_some(node)
+        (stops && !(self.budget.has_several_serving() && self.state.is_expendable(old.task))).then_some(node)
+    }
+
+    /// Whether the old task is itself what has to go, because the update is forced or a rollback. It may hang with its
+    /// host although it counts as serving, or be what stalls the host.
+    fn is_unwanted(&self, old: TaskView<'a>, goal: &Goal<'r>) -> bool {
+        let forced = |version| self.service.spec_at(version).map(|spec| spec.forced);
+        self.is_rollback() || forced(old.task.spec_version) != forced(goal.version)
     }
 
     fn is_rollback(&self) -> bool {
@@ -201,11 +206,17 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return Standing::Moving;
         }
         if let Some(node) = self.awaited_host(old, cause, goal) {
-            let host = &node.description.hostname;
-            let why = format!("{host} is stalled, and would not confirm its end; repair or drain {host}");
-            let why = stays(old, Some(cause), &why);
-            self.draft.explain(old.task.id, true, || why.clone());
-            return Standing::Stalled(format!("{}: {why}", old.task.name()));
+            let is_expendable = self.state.is_expendable(old.task);
+            if !(is_expendable && self.is_unwanted(old, goal)) {
+                let host = &node.description.hostname;
+                let other = ", or use '--update-order start-first' if two replicas may run at once";
+                let other = if is_expendable { other } else { "" };
+                let why = format!("{host} is stalled, and would not confirm its end; repair {host}{other}");
+                let why = stays(old, Some(cause), &why);
+                // The host may recover by itself, so a waiting command does not give up before the update does.
+                self.draft.explain(old.task.id, false, || why.clone());
+                return Standing::Stalled(format!("{}: {why}", old.task.name()));
+            }
         }
         let ends_first = self.replaced(old, goal).ends_first;
         if old.serves() && !self.budget.switch(goal, ends_first, &mut self.draft) {
