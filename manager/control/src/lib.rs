@@ -42,7 +42,7 @@ pub mod snapshots;
 mod survey;
 mod unnamed;
 
-use shoal_common::{TaskId, Timestamp, service::Placement};
+use shoal_common::{TaskId, Timestamp, preparation::PreparationStatus, service::Placement};
 use shoal_state::{Command, Node, Service, State};
 use std::collections::BTreeMap;
 
@@ -98,4 +98,13 @@ pub fn explain(service: &Service, state: &State, now: Timestamp) -> BTreeMap<Tas
     let mut draft = draft::Draft::explaining();
     orchestrator::decide(service, &mut tasks, &mut board::Board::of(state), now, &mut draft);
     draft.into_reasons()
+}
+
+/// Why a task stays on a stalled host although its successor is prepared, unless that counts as blocked.
+pub fn stalled_switch(service: &Service, state: &State, now: Timestamp) -> Option<String> {
+    let prepared = state.preparations_of_service(service.id).filter(|(_, it)| it.status == PreparationStatus::Done);
+    let mut old = prepared.filter_map(|(_, it)| state.tasks.get(&it.old));
+    let task = old.find(|task| task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|it| state.is_stalled(it)))?;
+    let reason = explain(service, state, now).remove(&task.id).filter(|it| !it.is_blocked)?;
+    Some(format!("{} {}", task.name(), reason.text))
 }

@@ -242,6 +242,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         completed: completed_slots(state, service),
         waits_for: waits_for(service, state)
             .or_else(|| preparing(service, state))
+            .or_else(|| shoal_control::stalled_switch(service, state, shoal_rt::clock::now()))
             .or_else(|| state.awaited_takeover(service))
             .unwrap_or_default(),
         next_run_ms: schedule::due(service, shoal_rt::clock::now()).map_or(0, |due| due.0),

@@ -474,7 +474,7 @@ fn slow_an_update_keeps_the_last_replica_while_its_disk_hangs() -> anyhow::Resul
             eventually("w1 is stalled", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal node ls | grep w1 | grep Stalled"))?;
             let said = sh(lab, "m1", &format!("{update} 2>&1; echo status $?"))?;
             serves(lab, "172.31.0.11", "one")?;
-            for part in ["no progress for 20s", "w1 is stalled", "status 5"] {
+            for part in ["web: web.1 stays", "no progress for 20s", "w1 is stalled", "status 5"] {
                 ensure!(said.contains(part), "{said}");
             }
             Ok(())

@@ -213,12 +213,29 @@ fn an_update_names_the_stalled_host_that_it_has_waited_for_and_a_drain_moves_the
         lab.settle_in_time();
         let (state, why) = lab.update_status(web);
         assert_eq!((state, lab.in_slot(web, 1).id), (end, task));
-        assert!(why.contains("host-1 is stalled") && why.contains("'--update-order start-first'"), "{why}");
+        assert!(why.contains("host-1 is stalled") && why.contains("start-first"), "{why}");
 
         lab.drain(1, false);
         lab.settle_in_time();
         assert_eq!(serving(&lab, web), 1);
         assert_ne!(lab.in_slot(web, 1).node, Some(NodeId(1)));
+    }
+}
+
+#[test]
+fn an_update_says_at_once_that_it_waits_for_a_stalled_host_and_suggests_only_an_order_that_is_allowed() {
+    let port =
+        Publish { target: 80, published: Some(80), protocol: Protocol::Tcp, mode: PublishMode::Host, host_ip: None };
+    for publish in [vec![], vec![port]] {
+        let may_start_first = publish.is_empty();
+        let (mut lab, web) = on_stalled_host(1, |spec| spec.publish = publish);
+        let said = |lab: &Lab| shoal_control::stalled_switch(lab.service(web), &lab.state, lab.now);
+        assert_eq!(said(&lab), None);
+        deploy(&mut lab, web);
+        others_prepare(&mut lab);
+        let why = said(&lab).unwrap();
+        assert!(why.starts_with("web.1 stays") && why.contains("host-1 is stalled"), "{why}");
+        assert_eq!(why.contains("start-first"), may_start_first, "{why}");
     }
 }
 

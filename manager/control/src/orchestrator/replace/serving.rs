@@ -2,7 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use shoal_common::{Level, NodeId, data::SlotName, preparation::PreparationStatus, service::UpdateState};
+use shoal_common::{
+    Level, NodeId,
+    data::SlotName,
+    preparation::PreparationStatus,
+    service::{PublishMode, UpdateState},
+};
 use shoal_state::{Data, Node, Preparation, TaskChange};
 
 use super::{Replacer, Standing, stays};
@@ -209,12 +214,13 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             let is_expendable = self.state.is_expendable(old.task);
             if !(is_expendable && self.is_unwanted(old, goal)) {
                 let host = &node.description.hostname;
-                let other = ", or use '--update-order start-first' if two replicas may run at once";
-                let other = if is_expendable { other } else { "" };
+                let has_host_port = self.service.spec.published(PublishMode::Host).any(|it| it.published.is_some());
+                let other = ", or set the update order to start-first if two replicas may run at once";
+                let other = if is_expendable && !has_host_port { other } else { "" };
                 let why = format!("{host} is stalled, and would not confirm its end; repair {host}{other}");
                 let why = stays(old, Some(cause), &why);
                 // The host may recover by itself, so a waiting command does not give up before the update does.
-                self.draft.explain(old.task.id, false, || why.clone());
+                self.draft.explain(old.task.id, self.service.update_under_way().is_none(), || why.clone());
                 return Standing::Stalled(format!("{}: {why}", old.task.name()));
             }
         }
