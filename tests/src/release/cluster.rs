@@ -55,6 +55,14 @@ const LEVEL_7: &[&str] = &[
     "network create -d overlay --opt host-access reached",
 ];
 
+/// What the releases with feature level 8 can make too.
+const LEVEL_8: &[&str] = &[
+    "network create -d overlay --subnet 10.9.0.0/24 pinned",
+    "network update --label-add tier=back pinned",
+    "service create --name pinned --endpoint-mode dnsrr --network name=pinned,ip=10.9.0.52 --update-monitor 0s \
+     --stop-grace-period 1s tiny /busybox sleep 1d",
+];
+
 /// A project with a writable copy of a directory, and a service whose output outlasts its stop.
 const COPIED: &str = "
 services:
@@ -128,6 +136,8 @@ const SHOWN: &[(&str, &[&str])] = &[
     ("service inspect routed loose_db", &["/ID", "/Spec"]),
     ("service inspect copied_app copied_idle", &["/ID", "/Spec"]),
     ("stack history copied", &["/Number"]),
+    ("network inspect pinned", &["/Id", "/Labels"]),
+    ("service inspect pinned", &["/ID", "/Spec"]),
 ];
 
 /// By command. It lacks the commands that the release did not have.
@@ -177,6 +187,9 @@ impl User<'_> {
             self.run("m1", &format!("up -f {files}/copied.yml -p copied --resolve-image never"))?.success()?;
             LEVEL_7.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
         }
+        if self.knows("ipam pools")? {
+            LEVEL_8.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
+        }
         Ok(())
     }
 
@@ -193,6 +206,9 @@ impl User<'_> {
         }
         if !self.knows("stack history")? {
             unknown.push("copied");
+        }
+        if !self.knows("ipam pools")? {
+            unknown.push("pinned");
         }
         let known = SHOWN.iter().filter(|(line, _)| !unknown.iter().any(|word| line.contains(word)));
         known.map(|(line, _)| Ok(((*line).to_owned(), self.json(line)?))).collect()
@@ -227,6 +243,13 @@ impl User<'_> {
                     self.run("m1", "exec copied_app.1 /busybox cat /site/index.html /site/by-task")?.success()?;
                 let output = self.run("m1", "service logs copied_idle")?.success()?;
                 ensure!(files == "hello\nhello\n" && output.contains("hello"), "{files:?} {output:?}");
+                Ok(())
+            })?;
+        }
+        if before.contains_key("service inspect pinned") {
+            eventually("a service has its fixed address", SETTLE_TIMEOUT, || {
+                let addresses = self.run("m1", "exec pinned.1 /busybox ip address")?.success()?;
+                ensure!(addresses.contains("10.9.0.52/"), "{addresses}");
                 Ok(())
             })?;
         }
