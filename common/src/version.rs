@@ -83,8 +83,8 @@ impl Level {
     /// their addresses, services have fixed ones, networks change in place, subnets avoid the hosts' surroundings, a sidecar can
     /// fail an update, routes keep subnets with host access off the default route, a network can have IPv6 for egress alone, the log
     /// names the files of writable copies, a release has its project, a deploy can recreate services, and a drain records the tasks
-    /// that it has listed.
-    pub const KNOWN: Self = Self(8 + cfg!(feature = "next-level") as u32);
+    /// that it has listed. 9: nothing yet.
+    pub const KNOWN: Self = Self(9 + cfg!(feature = "next-level") as u32);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
     pub const ENCRYPTS: Self = Self(2);

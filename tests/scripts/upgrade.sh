@@ -27,7 +27,7 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 deps
-old=${1:-8fdda339}
+old=${1:-0aa9f90b}
 [ -f "$old" ] || old=$(tests/scripts/release.sh --build "$old")
 build_program --quiet --example upgrade
 "$built/examples/upgrade" "$old" "${2:-$built/shoal}"

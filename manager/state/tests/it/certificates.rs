@@ -1,6 +1,6 @@
 //! Renewals of certificates, pauses after failures, and accounts at CAs.
 
-use shoal_common::{Level, Timestamp, file::Content, proxy::ProxySettings, route::HostName, service::ServiceSpec};
+use shoal_common::{Timestamp, file::Content, proxy::ProxySettings, route::HostName, service::ServiceSpec};
 use shoal_state::{AcmeAccount, Attempts, CertificateSource, Command, RouteChange};
 
 use crate::{
@@ -28,8 +28,7 @@ fn renew() -> Command {
 
 impl World {
     fn with_a_name() -> Self {
-        let mut w = World::with_users().raised();
-        w.apply(Command::RaiseLevel { level: Level::GUARDS_CERTIFICATES }).unwrap();
+        let mut w = World::three_nodes();
         w.configure(|it| it.acme_directory = Some(CA.to_owned()));
         w.apply(routing("shop", "a.test:80")).unwrap();
         w

@@ -130,18 +130,17 @@ fn chosen_subnets_avoid_the_routes_of_hosts_while_there_are_others() {
 #[test]
 fn subnets_of_the_default_pool_avoid_the_surroundings_of_hosts_while_there_are_others() {
     let subnet = |level, pools: &[&str], links: &[&str], routes: &[&str], spec: NetworkSpec| {
-        let mut w = World::three_nodes();
+        let mut w = World::at(level);
         let nets = |all: &[&str]| all.iter().map(|net| net.parse().unwrap()).collect();
         let description = NodeDescription { underlay: nets(links), routes: nets(routes), ..description("w2") };
         w.apply(Command::DescribeNode { node: NodeId(2), description }).unwrap();
         std::sync::Arc::make_mut(w.state.cluster.as_mut().unwrap()).settings.address_pools =
             pools.iter().map(|it| it.parse().unwrap()).collect();
-        w.state.level = level;
         let id = w.network(spec);
         w.state.networks.get(&id).unwrap().subnets().next().unwrap().net.to_string()
     };
     // The other hosts have 10.0.2.128/25.
-    let (now, default, link) = (Level::AVOIDS_SURROUNDINGS, &["10.0.0.0/8"][..], &["10.1.200.0/24"][..]);
+    let (now, default, link) = (Level::KNOWN, &["10.0.0.0/8"][..], &["10.1.200.0/24"][..]);
     for (level, pools, routes, expected) in [
         (now, default, &[][..], "10.2.0.0/24"),
         (now, default, &["10.2.0.0/23"], "10.2.2.0/24"),
@@ -291,14 +290,15 @@ fn an_update_needs_the_current_version_and_keeps_vips_where_possible() {
     let scaled = update(&mut w, &spec, first.version).unwrap();
     assert_eq!(scaled, Reply::Service(web, w.state.applied));
     assert_eq!((row(&w).spec_version, row(&w).vips.clone()), (first.spec_version, first.vips.clone()));
-    assert_eq!(row(&w).previous, Some(Box::new(first.spec.clone())));
+    assert_eq!(row(&w).rollback_spec(), None, "a change of scale is no version to go back to");
     let stale = update(&mut w, &spec, first.version);
     assert!(matches!(stale, Err(Rejection::VersionConflict { .. })), "{stale:?}");
 
+    let on_blue = spec.clone();
     spec.networks = service("x", 1, &[blue, red]).networks;
     let version = row(&w).version;
     update(&mut w, &spec, version).unwrap();
-    assert_eq!(row(&w).spec_version, w.state.applied);
+    assert_eq!((row(&w).spec_version, row(&w).rollback_spec()), (w.state.applied, Some(&on_blue)));
     assert_eq!((row(&w).vips.len(), row(&w).vips[&blue]), (2, first.vips[&blue]));
     spec.endpoint_mode = EndpointMode::DnsRr;
     let version = row(&w).version;
@@ -319,7 +319,9 @@ fn a_decision_based_on_an_old_state_is_skipped() {
     let web = w.service(service("web", 2, &[]));
     let old = w.create(web, 1, Some(2));
     assert_eq!(w.orchestrate(vec![old.clone(), old.clone()]), 1, "the slot is held");
-    assert_eq!(w.orchestrate(vec![w.create(web, 3, None), w.create(web, 0, None)]), 0, "no such slot");
+    let stopped = w.service(service("stopped", 0, &[]));
+    assert_eq!(w.orchestrate(vec![w.create(stopped, 1, None), w.create(web, 0, None)]), 0, "no such slot");
+    assert_eq!(w.clone().orchestrate(vec![w.create(web, 3, None)]), 1, "a slot's number may exceed the replica count");
     assert_eq!(w.orchestrate(vec![w.create(web, 2, Some(9))]), 0, "no such node");
     let task = w.task(web, 1);
     assert_eq!(w.orchestrate(vec![TaskChange::Assign { task, node: NodeId(3) }]), 0, "it has a node");
@@ -354,8 +356,12 @@ fn a_task_is_ended_by_its_node_or_at_once_if_it_has_none() {
     assert_eq!(status(&w, pending).state, TaskState::Shutdown);
     assert_eq!(status(&w, placed).state, TaskState::Assigned);
     assert_eq!(w.state.tasks[&placed].desired, DesiredState::Shutdown);
-    assert_eq!(w.orchestrate(vec![w.create(web, 1, Some(3))]), 1, "the slot is free for its replacement");
+    assert_eq!(w.orchestrate(vec![w.create(web, 1, Some(3))]), 0, "no node while the old task may still run");
+    assert_eq!(w.orchestrate(vec![w.create(web, 1, None)]), 1, "the slot is free for its replacement");
+    let assign = TaskChange::Assign { task: w.task(web, 1), node: NodeId(3) };
+    assert_eq!(w.orchestrate(vec![assign.clone()]), 0, "the replacement waits");
     assert_eq!(w.report(2, placed, TaskState::Shutdown), 1);
+    assert_eq!(w.orchestrate(vec![assign]), 1);
     assert_eq!(status(&w, placed).message, "scaled down");
     assert_eq!(w.orchestrate(vec![TaskChange::Forget { task: placed }, TaskChange::Forget { task: pending }]), 2);
     assert_eq!(w.state.tasks.len(), 1);
@@ -390,17 +396,20 @@ fn an_unhealthy_task_leaves_names_at_once_and_keeps_its_address_until_it_ends() 
     let web = w.service(service("web", 1, &[net]));
     w.orchestrate(vec![w.create(web, 1, Some(2))]);
     let task = w.task(web, 1);
-    let mut tell = |state, message: &str, exit_code| {
+    let tell = |w: &mut World, state, message: &str, exit_code| {
         let message = message.to_owned();
         let report = TaskReport { node: NodeId(2), task, state, message, exit_code };
         w.apply(Command::ReportStatus { reports: vec![report] }).unwrap();
         w.state.tasks[&task].clone()
     };
-    assert!(tell(TaskState::Running, "", None).is_serving());
-    let unhealthy = tell(TaskState::Unhealthy, "unhealthy: no answer", None);
+    assert!(tell(&mut w, TaskState::Running, "", None).is_serving());
+    let unhealthy = tell(&mut w, TaskState::Unhealthy, "unhealthy: no answer", None);
     assert_eq!((unhealthy.is_serving(), unhealthy.is_live(), unhealthy.endpoints.len()), (false, true, 1));
-    assert_eq!(tell(TaskState::Running, "", None).status.state, TaskState::Unhealthy);
-    let ended = tell(TaskState::Failed, "ended by signal 15", Some(143));
+    assert!(tell(&mut w.clone(), TaskState::Running, "", None).is_serving(), "it may recover until it is ended");
+    assert_eq!(w.orchestrate(vec![TaskChange::EndUnhealthy { task }]), 1);
+    let late = tell(&mut w, TaskState::Running, "", None);
+    assert_eq!((late.status.state, &late.endpoints), (TaskState::Unhealthy, &unhealthy.endpoints));
+    let ended = tell(&mut w, TaskState::Failed, "ended by signal 15", Some(143));
     assert_eq!((ended.status.message.as_str(), ended.status.exit_code), ("unhealthy: no answer", Some(143)));
     assert!(ended.endpoints.is_empty());
 }
@@ -428,6 +437,14 @@ fn a_full_network_names_its_users_and_a_freed_address_goes_to_a_pending_task() {
     w.service(more);
     let freed = w.address(last);
     assert_eq!(w.report(3, last, TaskState::Failed), 1);
+    assert_eq!(w.state.check_free_addresses(&networks).unwrap_err().to_string(), why, "the slot keeps its address");
+    assert_eq!(w.orchestrate(vec![TaskChange::Assign { task: waiting, node: NodeId(2) }]), 0);
+    assert_eq!(w.orchestrate(vec![w.create(web, 2, Some(3))]), 1);
+    let next = w.task(web, 2);
+    assert_eq!(w.address(next), freed);
+    // A slot that is due no task gives its address up.
+    assert_eq!(w.orchestrate(vec![TaskChange::Shutdown { task: next, why: "scaled down".into() }]), 1);
+    assert_eq!(w.report(3, next, TaskState::Shutdown), 1);
     assert_eq!(w.state.check_free_addresses(&networks), Ok(()));
     assert_eq!(w.orchestrate(vec![TaskChange::Assign { task: waiting, node: NodeId(2) }]), 1);
     assert_eq!(w.address(waiting), freed);
@@ -468,11 +485,6 @@ fn the_smallest_underlay_limits_the_mtu_of_an_overlay() {
 #[test]
 fn a_service_keeps_its_earlier_versions() {
     let mut w = World::three_nodes();
-    for node in 1..=3 {
-        let known = shoal_common::node::NodeDescription { level: Level::KNOWN, ..description(&format!("w{node}")) };
-        w.apply(Command::DescribeNode { node: NodeId(node), description: known }).unwrap();
-    }
-    w.apply(Command::RaiseLevel { level: Level::KNOWN }).unwrap();
     let web = w.service(service("web", 1, &[]));
     let update = |w: &mut World, change: &dyn Fn(&mut shoal_common::service::ServiceSpec)| {
         let row = w.state.services[&web].clone();

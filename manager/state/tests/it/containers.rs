@@ -146,7 +146,14 @@ fn a_bridge_is_local_to_one_host_and_clashes_with_the_networks_there() {
     assert!(w.state.find_network("mine", Some(NodeId(3))).is_none());
     // A network of the cluster would be on these hosts too.
     assert!(matches!(w.apply(Command::CreateNetwork { spec: network("mine", &[]) }), Err(Rejection::NameTaken { .. })));
-    assert!(matches!(bridge(&mut w, 1, "over", &["172.18.5.0/24"]), Err(Rejection::SubnetOverlap { .. })));
+    let over = bridge(&mut w, 1, "over", &["172.18.5.0/24"]);
+    let why = "it overlaps 172.18.0.0/16 of network mine, a bridge of the same host";
+    assert!(
+        matches!(&over, Err(Rejection::Invalid(it)) if it.field == "subnet" && it.reason.contains(why)),
+        "{over:?}"
+    );
+    w.network(network("wide", &["10.50.0.0/24"]));
+    assert!(matches!(bridge(&mut w, 1, "over", &["10.50.0.0/25"]), Err(Rejection::SubnetOverlap { .. })));
     bridge(&mut w, 3, "over", &["172.18.5.0/24"]).unwrap();
     for reserved in ["bridge", "host", "none"] {
         assert!(matches!(bridge(&mut w, 1, reserved, &[]), Err(Rejection::Invalid(_))), "{reserved}");

@@ -1,7 +1,7 @@
 //! Encrypted overlays.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     assignment::NetworkKind,
     network::{BridgeOptions, Driver, NetworkSpec},
     node::{Liveness, NodeDescription},
@@ -15,10 +15,10 @@ fn sealed(name: &str) -> NetworkSpec {
     NetworkSpec { encrypted: Some(true), attachable: true, ..network(name, &[]) }
 }
 
-fn describe(node: u64, level: Level, turns: &[u64]) -> Command {
+fn describe(node: u64, turns: &[u64]) -> Command {
     let key = |turn: &u64| (Turn(*turn), PublicKey([node as u8 * 16 + *turn as u8; 32]));
     let keys = turns.iter().map(key).collect();
-    Command::DescribeNode { node: NodeId(node), description: NodeDescription { level, keys, ..description("h") } }
+    Command::DescribeNode { node: NodeId(node), description: NodeDescription { keys, ..description("h") } }
 }
 
 fn turn(state: &State) -> Turn {
@@ -32,7 +32,7 @@ fn a_host_learns_the_keys_of_others_only_on_an_encrypted_network() {
     let Ok(Reply::Network(id)) = w.apply(Command::CreateNetwork { spec: sealed("blue") }) else { panic!() };
     assert_eq!(turn(&w.state), Turn(1), "the first encrypted network begins the first turn");
     for node in 1..=3 {
-        w.apply(describe(node, Level::KNOWN, &[1])).unwrap();
+        w.apply(describe(node, &[1])).unwrap();
     }
     w.apply(Command::SetLiveness { nodes: (1..=3).map(|n| (NodeId(n), Liveness::Ready)).collect() }).unwrap();
     let spec = Box::new(run("c1", vec![shoal_common::container::Attachment::to(id)]));

@@ -68,7 +68,7 @@ fn versions(w: &World) -> Vec<u64> {
 
 #[test]
 fn a_new_content_reaches_only_the_services_that_use_it() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     assert!(matches!(
         w.apply(Command::CreateService { spec: Box::new(with_secret("early")) }),
         Err(Rejection::NotFound { .. })
@@ -88,7 +88,7 @@ fn a_new_content_reaches_only_the_services_that_use_it() {
 
 #[test]
 fn a_rollback_finds_the_old_content_and_what_nobody_can_need_is_forgotten() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     create(&mut w, "one").unwrap();
     let db = create_service(&mut w, with_secret("db"));
     for text in ["two", "three"] {
@@ -109,7 +109,7 @@ fn a_rollback_finds_the_old_content_and_what_nobody_can_need_is_forgotten() {
 
 #[test]
 fn a_refused_rollback_is_stored_in_the_words_of_earlier_releases() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     create(&mut w, "one").unwrap();
     update(&mut w, "two").unwrap();
     let db = create_service(&mut w, with_secret("db"));
@@ -128,7 +128,7 @@ fn a_refused_rollback_is_stored_in_the_words_of_earlier_releases() {
 
 #[test]
 fn a_running_task_gets_a_new_version_if_its_service_says_so() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     create(&mut w, "one").unwrap();
     let mut spec = with_secret("db");
     spec.container.files[0].on_change = "SIGHUP".parse().unwrap();

@@ -1,7 +1,7 @@
 //! The `auth` and `allow` of routes, their files, and wildcards.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     assignment::ProxyAssignment,
     file::{Content, FileKind},
     task::TaskState,
@@ -53,7 +53,7 @@ const GUARDED: &str = "host=a.test,port=80,auth=shop_users";
 
 #[test]
 fn a_password_file_is_usable_for_as_long_as_a_route_has_it() {
-    let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+    let mut w = World::three_nodes();
     assert!(refusal(w.apply(with("shop", &[GUARDED], None))).contains("no secret shop_users"));
     assert!(refusal(w.apply(with("shop", &[GUARDED], Some(Content("ann:x".into()))))).contains("line 1 has no hash"));
     w.apply(with("shop", &[GUARDED], Some(users("ann")))).unwrap();
@@ -77,7 +77,7 @@ fn no_rollback_opens_a_route_or_brings_a_user_back() {
         with("shop", &["a.test:79", "b.test:79"], None),
         with("shop", &["a.test:79", "b.test:79"], Some(users("gone"))),
     ] {
-        let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+        let mut w = World::three_nodes();
         w.apply(first).unwrap();
         w.apply(with("shop", &[GUARDED, "b.test:80", admin], Some(users("ann")))).unwrap();
         let expected = [GUARDED.replace("80", "79"), "b.test:79".into(), admin.replace("81", "79")];
@@ -97,7 +97,7 @@ fn no_rollback_opens_a_route_or_brings_a_user_back() {
 
 #[test]
 fn a_canary_neither_closes_its_route_nor_outlives_its_guard() {
-    let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+    let mut w = World::three_nodes();
     let (open, closed) = ("host=a.test,port=80,weight=5", "host=a.test,port=80,weight=5,allow=::1");
     w.apply(with("shop", &["a.test:80"], None)).unwrap();
     assert!(refusal(w.apply(with("new", &[closed], None))).contains("another auth or allow"));
@@ -110,7 +110,7 @@ fn a_canary_neither_closes_its_route_nor_outlives_its_guard() {
 
 #[test]
 fn a_new_guarded_route_does_not_leave_its_requests_with_an_open_one() {
-    let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+    let mut w = World::three_nodes();
     let web = w.service(routed("web", &["a.test:80"]));
     w.orchestrate(vec![w.create(web, 1, Some(2))]);
     w.report(2, w.task(web, 1), TaskState::Running);
@@ -121,7 +121,7 @@ fn a_new_guarded_route_does_not_leave_its_requests_with_an_open_one() {
 
 #[test]
 fn a_pending_guarded_route_is_served_when_its_stand_in_opens() {
-    let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+    let mut w = World::three_nodes();
     w.apply(with("shop", &["host=a.test,port=80,allow=::1"], None)).unwrap();
     let web = w.state.find_service("shop_web").unwrap().id;
     w.orchestrate(vec![w.create(web, 1, Some(2))]);
@@ -134,7 +134,7 @@ fn a_pending_guarded_route_is_served_when_its_stand_in_opens() {
 
 #[test]
 fn no_prune_leaves_a_canary_without_its_guard() {
-    let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+    let mut w = World::three_nodes();
     w.apply(with("shop", &["host=a.test,port=80,allow=::1"], None)).unwrap();
     w.apply(with("new", &["host=a.test,port=80,weight=5"], None)).unwrap();
     let mut command = deploy("shop", routed("shop_other", &[]));
@@ -145,7 +145,7 @@ fn no_prune_leaves_a_canary_without_its_guard() {
 
 #[test]
 fn a_wildcard_takes_no_name_of_another_stack_and_loses_none_to_one() {
-    let mut w = World::at_level(Level::HAS_ROUTE_OPTIONS);
+    let mut w = World::three_nodes();
     let (ana, bob) = (w.user("ana", &["deploy:shop"]), w.user("bob", &["deploy:blog"]));
     let wildcard = || with("shop", &["host=*.a.test,port=80,cert=shop_users", "own.a.test:80"], Some(users("x")));
     w.by(bob, None, with("blog", &["blog.a.test:80"], None)).unwrap();

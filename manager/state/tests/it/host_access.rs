@@ -19,7 +19,6 @@ fn spec(name: &str, subnet: &str) -> NetworkSpec {
 
 fn world(subnet: &str) -> (World, NetworkId) {
     let mut w = World::three_nodes();
-    w.state.level = Level::HAS_HOST_ACCESS;
     let blue = w.network(spec("blue", subnet));
     (w, blue)
 }
@@ -40,7 +39,7 @@ fn members(w: &World, network: NetworkId) -> Vec<u64> {
 
 fn route(w: &mut World, to: &[&str]) {
     let routes = to.iter().map(|it| it.parse().unwrap()).collect();
-    let description = NodeDescription { routes, level: Level::KNOWN, ..description("w2") };
+    let description = NodeDescription { routes, ..description("w2") };
     w.apply(Command::DescribeNode { node: NodeId(2), description }).unwrap();
 }
 
@@ -73,9 +72,10 @@ fn a_host_without_any_way_knows_the_subnet() {
 
 #[test]
 fn only_host_access_that_is_new_keeps_its_subnet_off_the_default_route() {
-    let (mut w, blue) = world("10.20.0.0/24");
+    let mut w = World::at(Level(7));
+    let blue = w.network(spec("blue", "10.20.0.0/24"));
     let counts = |w: &World| [1, 2, 3].map(|n| assignment(&w.state, NodeId(n)).unwrap().node.unwrap().barriers.len());
-    w.state.level = Level::HAS_BARRIERS;
+    w.upgrade();
     w.apply(Command::SetHostAccess { network: blue, is_on: true }).unwrap();
     assert_eq!(counts(&w), [0, 0, 0]);
     for is_on in [false, true] {

@@ -19,8 +19,7 @@ const LAN: &str = "198.51.100.0/24";
 
 /// node-1 has the address .4 of the LAN.
 fn world(level: Level) -> World {
-    let mut w = World::three_nodes();
-    w.state.level = level;
+    let mut w = World::at(level);
     let description = NodeDescription { own: vec!["198.51.100.4".parse().unwrap()], ..description("m1") };
     w.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
     w
@@ -57,7 +56,7 @@ fn refusal(w: &mut World, wish: Attachment) -> String {
 
 #[test]
 fn no_container_gets_an_address_of_a_host_or_of_another_network_on_its_lan() {
-    let mut w = world(Level::KNOWS_LANS);
+    let mut w = world(Level::KNOWN);
     let [a, b, vlan] =
         [("a", "eth0"), ("b", "eth0"), ("c", "eth0.7")].map(|(name, on)| macvlan(&mut w, name, on, None));
     assert_eq!([a, b, a, b, vlan].map(|lan| next(&mut w, lan)), [2, 3, 5, 6, 2]);
@@ -67,7 +66,7 @@ fn no_container_gets_an_address_of_a_host_or_of_another_network_on_its_lan() {
 
 #[test]
 fn networks_without_a_common_host_avoid_each_others_addresses_unless_a_user_names_one() {
-    let mut w = world(Level::KNOWS_LANS);
+    let mut w = world(Level::KNOWN);
     let [a, b] = [("a", 2), ("b", 3)].map(|(name, node)| {
         let parents = [(NodeId(node), "eth0".parse().unwrap())].into();
         let driver = Driver::Macvlan(MacvlanOptions { parent: None, parents, mode: Default::default() });
@@ -89,7 +88,7 @@ fn an_earlier_level_allocates_as_it_did() {
 #[test]
 fn a_network_without_a_range_rotates_among_its_lowest_addresses() {
     for (range, highest, of_twenty) in [(None, 10, 29), (Some("198.51.100.0/27"), 31, 22)] {
-        let mut w = world(Level::KNOWS_LANS);
+        let mut w = world(Level::KNOWN);
         let lan = macvlan(&mut w, "a", "eth0", range);
         let lap = Vec::from_iter((2..=highest).filter(|it| *it != 4));
         for expected in lap.iter().cycle().take(lap.len() * 3) {
@@ -104,7 +103,7 @@ fn a_network_without_a_range_rotates_among_its_lowest_addresses() {
 
 #[test]
 fn no_two_endpoints_of_a_link_have_one_mac_address() {
-    let mut w = world(Level::KNOWS_LANS);
+    let mut w = world(Level::KNOWN);
     let (a, b) = (macvlan(&mut w, "a", "eth0", None), macvlan(&mut w, "b", "eth0", None));
     let with_mac_of =
         |lan, last| Attachment { mac: Some(MacAddr::of_v4([198, 51, 100, last].into())), ..Attachment::to(lan) };
@@ -118,7 +117,7 @@ fn no_two_endpoints_of_a_link_have_one_mac_address() {
 #[test]
 fn a_silent_hosts_address_stays_taken_until_its_report_or_its_removal() {
     for is_removed in [false, true] {
-        let mut w = world(Level::KNOWS_LANS);
+        let mut w = world(Level::KNOWN);
         let lan = macvlan(&mut w, "a", "eth0", Some("198.51.100.8/32"));
         let web = w.service(service("web", 1, &[lan]));
         w.orchestrate(vec![w.create(web, 1, Some(3))]);
@@ -141,7 +140,7 @@ fn a_silent_hosts_address_stays_taken_until_its_report_or_its_removal() {
 
 #[test]
 fn an_automatic_address_makes_way_for_another_machine_and_the_pool_is_never_used_up() {
-    let mut w = world(Level::KNOWS_LANS);
+    let mut w = world(Level::KNOWN);
     let lan = macvlan(&mut w, "a", "eth0", Some("198.51.100.8/31"));
     let (fixed, automatic) = (join(&mut w, at(lan, 50)).unwrap(), join(&mut w, Attachment::to(lan)).unwrap());
     assert_eq!([fixed, automatic, automatic].map(|id| answer_for(&mut w, id)), [50, 9, 9]);
@@ -156,7 +155,7 @@ fn answer_for(w: &mut World, id: WorkloadId) -> u8 {
 
 #[test]
 fn an_old_answer_keeps_no_container_from_an_address() {
-    let mut w = world(Level::KNOWS_LANS);
+    let mut w = world(Level::KNOWN);
     let lan = macvlan(&mut w, "a", "eth0", Some("198.51.100.8/31"));
     let waiting = join(&mut w, Attachment::to(lan)).unwrap();
     assert_eq!([(); 3].map(|()| answer_for(&mut w, waiting)), [9, 9, 9]);
@@ -167,7 +166,7 @@ fn an_old_answer_keeps_no_container_from_an_address() {
 
 #[test]
 fn a_running_task_whose_address_another_machine_has_taken_fails() {
-    let mut w = world(Level::KNOWS_LANS);
+    let mut w = world(Level::KNOWN);
     let lan = macvlan(&mut w, "a", "eth0", None);
     let web = w.service(service("web", 1, &[lan]));
     w.orchestrate(vec![w.create(web, 1, Some(2))]);
@@ -179,7 +178,7 @@ fn a_running_task_whose_address_another_machine_has_taken_fails() {
 
 #[test]
 fn a_running_container_stops_for_a_lost_address_but_not_for_one_that_it_has_just_been_given() {
-    let mut w = world(Level::KNOWS_LANS);
+    let mut w = world(Level::KNOWN);
     let lan = macvlan(&mut w, "a", "eth0", None);
     let own = w.network(NetworkSpec { attachable: true, ..network("own", &["10.9.0.0/24"]) });
     let [early, late] = [lan, own].map(|network| join(&mut w, Attachment::to(network)).unwrap());
@@ -206,9 +205,9 @@ fn two_bridges_of_one_host_never_share_a_subnet_that_the_host_forwards_to() {
         ..network(name, &["10.50.0.0/24"])
     };
     for (level, node, internal, is_accepted) in [
-        (Level::KNOWS_LANS, 2, false, false),
-        (Level::KNOWS_LANS, 3, false, true),
-        (Level::KNOWS_LANS, 2, true, true),
+        (Level::KNOWN, 2, false, false),
+        (Level::KNOWN, 3, false, true),
+        (Level::KNOWN, 2, true, true),
         (Level(6), 2, false, true),
     ] {
         let mut w = world(level);
@@ -221,7 +220,7 @@ fn two_bridges_of_one_host_never_share_a_subnet_that_the_host_forwards_to() {
 
 #[test]
 fn a_container_that_switches_ipv6_off_has_no_such_address_from_level_7_on() {
-    for level in [Level(6), Level::KNOWS_WAYS] {
+    for level in [Level(6), Level::KNOWN] {
         let mut w = world(level);
         let both = w.network(NetworkSpec { ipv6: true, attachable: true, ..network("both", &[]) });
         let mut spec = run("old", vec![Attachment::to(both)]);
@@ -232,9 +231,7 @@ fn a_container_that_switches_ipv6_off_has_no_such_address_from_level_7_on() {
         let ids = [create(&mut w, 2, spec).unwrap(), pod];
         let have_v6 = |w: &World| ids.map(|id| w.state.containers[&id].endpoints[0].v6.is_some());
         assert_eq!(have_v6(&w), [level == Level(6); 2]);
-        let description = NodeDescription { level: Level::KNOWN, ..description("m1") };
-        w.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
-        w.apply(Command::RaiseLevel { level: Level::KNOWS_WAYS }).unwrap();
+        w.upgrade();
         assert_eq!(have_v6(&w), [false; 2]);
     }
 }

@@ -35,7 +35,7 @@ fn promote(node: u64) -> Command {
 
 #[test]
 fn a_host_gets_the_steps_of_a_start_back_only_at_the_levels_that_expect_them() {
-    let mut w = World::with_files();
+    let mut w = World::at(Level(3));
     let web = w.service(service("web", 1, &[]));
     w.orchestrate(vec![w.create(web, 1, Some(2))]);
     w.apply(describe(1, "m1", Level::KNOWN.0)).unwrap();
@@ -48,7 +48,7 @@ fn a_host_gets_the_steps_of_a_start_back_only_at_the_levels_that_expect_them() {
     };
     w.report(2, task, TaskState::Preparing);
     assert_eq!(shown(&w.state), (TaskState::Preparing, true));
-    w.apply(Command::RaiseLevel { level: Level::STARTS_QUIETLY }).unwrap();
+    w.apply(Command::RaiseLevel { level: Level(4) }).unwrap();
     assert_eq!(shown(&w.state), (TaskState::Assigned, true));
     assert_eq!(w.report(2, task, TaskState::Starting), 1);
     assert_eq!(shown(&w.state), (TaskState::Assigned, false));
@@ -58,7 +58,7 @@ fn a_host_gets_the_steps_of_a_start_back_only_at_the_levels_that_expect_them() {
 
 #[test]
 fn a_new_level_tells_hosts_which_of_the_existing_endpoints_may_filter() {
-    let mut w = World::with_files();
+    let mut w = World::at(Level(3));
     let blue = w.network(crate::world::network("blue", &[]));
     let mut vpn = service("vpn", 1, &[blue]);
     vpn.container.privileges.privileged = true;
@@ -68,14 +68,16 @@ fn a_new_level_tells_hosts_which_of_the_existing_endpoints_may_filter() {
     let may_filter =
         |w: &World| shoal_state::assignment(&w.state, NodeId(2)).unwrap().endpoints[&blue][&w.task(vpn, 1)].may_filter;
     assert!(!may_filter(&w));
-    w.apply(Command::RaiseLevel { level: Level::PROBES_PATHS }).unwrap();
+    w.apply(Command::RaiseLevel { level: Level(5) }).unwrap();
     assert!(may_filter(&w));
 }
 
 #[test]
 fn a_level_is_raised_once_every_manager_knows_it_and_none_that_does_not_joins_later() {
-    let mut w = World::three_nodes();
-    assert_eq!(w.state.level, Level(1), "that of the first manager");
+    let mut w = World::at(Level(1));
+    for (node, name) in [(2, "w2"), (3, "w3")] {
+        w.apply(describe(node, name, 1)).unwrap();
+    }
     assert_eq!(w.apply(promote(2)), Ok(Reply::Done));
     w.apply(describe(1, "m1", 2)).unwrap();
     assert_eq!(w.state.known_by_all(), Level(1));
@@ -91,8 +93,9 @@ fn a_level_is_raised_once_every_manager_knows_it_and_none_that_does_not_joins_la
     // w3 runs an older version. It may be in the cluster, but gets no assignments.
     assert!(w.state.admits(&of("w3", 1)).is_err());
     assert!(matches!(w.apply(promote(3)), Err(Rejection::LevelUnknown { .. })));
-    assert!(matches!(w.apply(register("old", Role::Manager)), Err(Rejection::LevelUnknown { .. })));
-    assert!(w.apply(register("old", Role::Worker)).is_ok());
+    let old = |role| Command::RegisterNode { role, description: of("old", 1), public_key_sha256: "key".into() };
+    assert!(matches!(w.apply(old(Role::Manager)), Err(Rejection::LevelUnknown { .. })));
+    assert!(w.apply(old(Role::Worker)).is_ok());
     w.apply(describe(3, "w3", 2)).unwrap();
     assert_eq!(w.apply(promote(3)), Ok(Reply::Done));
 }
@@ -143,12 +146,11 @@ fn managers_digest_the_same_entry_even_after_reading_a_snapshot() {
 #[test]
 fn the_majority_of_the_managers_decides_who_differs() {
     let mut w = World::default();
-    let Command::InitCluster { cluster, .. } = init() else { unreachable!() };
-    w.apply(Command::InitCluster { cluster, node: of("m1", 1) }).unwrap();
+    w.apply(init()).unwrap();
     for n in 2..=3 {
         let command = Command::RegisterNode {
             role: Role::Manager,
-            description: of(&format!("m{n}"), 1),
+            description: description(&format!("m{n}")),
             public_key_sha256: n.to_string(),
         };
         w.apply(command).unwrap();
@@ -275,8 +277,7 @@ fn a_log_from_before_the_timelines_lacks_what_a_host_has_seen_after_them() {
         LogIndex,
         timeline::{Position, Timeline},
     };
-    let mut state = World::three_nodes().state;
-    state.level = Level(6);
+    let state = World::at(Level(6)).state;
     let at = |from: u64, timeline: bool| {
         let from = LogIndex(from);
         Position { index: from, timeline: timeline.then_some(Timeline { id: 1, from }) }

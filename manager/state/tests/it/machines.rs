@@ -1,7 +1,7 @@
 //! Nodes that get the address of another.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     machine::Machine,
     node::{NodeDescription, Role},
 };
@@ -32,7 +32,6 @@ fn at(last: u8) -> NodeDescription {
 fn replacements(steps: &[Step]) -> Vec<(usize, usize)> {
     let (mut w, mut ids) = (World::default(), Vec::<NodeId>::new());
     w.apply(init()).unwrap();
-    w.state.level = Level::KNOWS_MOVES;
     for step in steps {
         let command = match *step {
             Step::Join(last) => {

@@ -40,8 +40,7 @@ fn update(network: NetworkId, change: NetworkChange) -> Command {
 
 /// A stack with one task, on node-2.
 fn world(level: Level, network: NetworkSpec) -> (World, NetworkId) {
-    let mut w = World::three_nodes();
-    w.state.level = level;
+    let mut w = World::at(level);
     w.apply(deploy(network)).unwrap();
     let task = w.create(w.state.find_service("shop_web").unwrap().id, 1, Some(2));
     w.orchestrate(vec![task]);
@@ -71,7 +70,7 @@ fn a_deploy_and_an_update_change_labels_attachable_and_mtu_and_nothing_else() {
         attachable: Some(false),
         mtu: Some(MtuChoice::Bytes(Mtu::MIN)),
     };
-    let (before, id) = world(Level::CHANGES_NETWORKS, labelled("old", ""));
+    let (before, id) = world(Level::KNOWN, labelled("old", ""));
     for command in [deploy(wanted.clone()), update(id, change)] {
         let mut w = before.clone();
         w.apply(command).unwrap();
@@ -83,7 +82,7 @@ fn a_deploy_and_an_update_change_labels_attachable_and_mtu_and_nothing_else() {
 
 #[test]
 fn a_rollback_restores_a_network_in_place() {
-    let (mut w, id) = world(Level::CHANGES_NETWORKS, spec(&[]));
+    let (mut w, id) = world(Level::KNOWN, spec(&[]));
     assert_eq!(did(w.apply(deploy(labelled("owner", "ana")))), Did::Changed);
     w.apply(Command::RollBackStack { name: "shop".parse().unwrap(), to: None }).unwrap();
     assert_eq!(w.state.networks[&id].spec, spec(&[]));
@@ -91,7 +90,7 @@ fn a_rollback_restores_a_network_in_place() {
 
 #[test]
 fn a_file_may_spell_out_what_its_network_has() {
-    let (mut w, id) = world(Level::CHANGES_NETWORKS, spec(&[]));
+    let (mut w, id) = world(Level::KNOWN, spec(&[]));
     let mut pinned = NetworkSpec { encrypted: Some(false), ..spec(&["10.0.0.0/24"]) };
     pinned.subnets[0].gateway = Some("10.0.0.1".parse().unwrap());
     for same in [pinned, spec(&[])] {
@@ -103,7 +102,7 @@ fn a_file_may_spell_out_what_its_network_has() {
 #[test]
 fn any_other_change_is_refused_with_its_field_and_both_values() {
     let own = || spec(&["10.5.0.0/28"]);
-    let (mut w, id) = world(Level::CHANGES_NETWORKS, own());
+    let (mut w, id) = world(Level::KNOWN, own());
     let mut ranged = own();
     ranged.subnets[0].ip_range = Some("10.5.0.8/29".parse().unwrap());
     for (wanted, change) in [
@@ -132,7 +131,6 @@ fn any_other_change_is_refused_with_its_field_and_both_values() {
 #[test]
 fn an_unused_network_is_created_again_by_a_deploy_and_never_changes_its_stack_by_an_update() {
     let mut w = World::three_nodes();
-    w.state.level = Level::CHANGES_NETWORKS;
     let id = w.network(spec(&[]));
     let moved = NetworkChange { labels_add: [(label::STACK.into(), "bank".into())].into(), ..<_>::default() };
     let refusal = w.apply(update(id, moved)).unwrap_err().to_string();
@@ -143,7 +141,7 @@ fn an_unused_network_is_created_again_by_a_deploy_and_never_changes_its_stack_by
 
 #[test]
 fn guests_keep_the_mtu_and_whatever_is_attached_keeps_the_network_attachable() {
-    let (before, id) = world(Level::CHANGES_NETWORKS, spec(&[]));
+    let (before, id) = world(Level::KNOWN, spec(&[]));
     let refusals = |mut w: World| {
         let smaller = NetworkChange { mtu: Some(MtuChoice::Bytes(Mtu::MIN)), ..<_>::default() };
         let closed = NetworkChange { attachable: Some(false), ..<_>::default() };
@@ -167,7 +165,7 @@ fn guests_keep_the_mtu_and_whatever_is_attached_keeps_the_network_attachable() {
 
 #[test]
 fn only_its_team_changes_a_network_and_an_admins_host_access_stays() {
-    let (mut w, id) = world(Level::CHANGES_NETWORKS, spec(&[]));
+    let (mut w, id) = world(Level::KNOWN, spec(&[]));
     let (ana, bob) = (w.user("ana", &["deploy:shop"]), w.user("bob", &["deploy:bank", "use:shop"]));
     w.apply(Command::SetHostAccess { network: id, is_on: true }).unwrap();
     let change = || update(id, NetworkChange { attachable: Some(false), ..<_>::default() });
@@ -179,7 +177,7 @@ fn only_its_team_changes_a_network_and_an_admins_host_access_stays() {
 
 #[test]
 fn an_earlier_level_refuses_every_change() {
-    let (mut w, _) = world(Level::HAS_HOST_ACCESS, spec(&[]));
+    let (mut w, _) = world(Level(7), spec(&[]));
     let refusal = w.apply(deploy(labelled("owner", "ana"))).unwrap_err().to_string();
     assert_eq!(refusal, "network shop_net is in use by service shop_web; remove them first");
 }

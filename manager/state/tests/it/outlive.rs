@@ -3,7 +3,6 @@
 use shoal_common::{
     Level, NodeId, Timestamp,
     data::VolumeInstanceId,
-    node::NodeDescription,
     route::HostName,
     service::{Mode, Mount, MountSource, ServiceSpec},
     snapshot::{Listed, Snapshot},
@@ -17,25 +16,14 @@ use shoal_state::{
 };
 
 use crate::{
+    containers::world,
     rights::{deploy, lacking, mounting},
-    world::{World, description, run, service},
+    world::{World, run, service},
 };
 
 const UNNAMED: &str = "shop_eu_db.1-0123";
 
 impl World {
-    pub(crate) fn at_level(level: Level) -> Self {
-        let mut w = World::with_users();
-        let description = NodeDescription { level: Level::KNOWN, ..description("h1") };
-        w.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
-        w.apply(Command::RaiseLevel { level }).unwrap();
-        w
-    }
-
-    fn upgrade(&mut self) {
-        self.apply(Command::RaiseLevel { level: Level::KEEPS_OWNERS }).unwrap();
-    }
-
     fn upload(&mut self, by: Principal, name: &str, ids: &[Digest]) -> Outcome {
         let variant = |(digest, platform): (&Digest, &str)| Variant {
             platform: Some(platform.parse().unwrap()),
@@ -155,7 +143,7 @@ fn spellings(repository: &str, id: Digest) -> [String; 7] {
 
 #[test]
 fn an_upload_is_its_stacks_under_every_spelling_and_after_the_managers_have_forgotten_it() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = world();
     let (ana, guest) = (w.user("ana", &["deploy:shop"]), w.user("cy", &["deploy:shop", "use:bank"]));
     let [one, amd, arm, own, base, pulled] = [1, 2, 3, 4, 5, 6].map(|n| Digest([n; 32]));
     for (name, ids) in [("bank_web", &[one][..]), ("bank_api", &[amd, arm]), ("shop_web", &[own]), ("base", &[base])] {
@@ -176,7 +164,7 @@ fn an_upload_is_its_stacks_under_every_spelling_and_after_the_managers_have_forg
 
 #[test]
 fn an_own_upload_opens_only_its_own_id() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = world();
     let (ana, theirs, mut similar) = (w.user("ana", &["deploy:shop"]), Digest([1; 32]), Digest([1; 32]));
     similar.0[31] = 0;
     w.upload(Principal::Root, "bank_web", &[theirs]).unwrap();
@@ -188,7 +176,7 @@ fn an_own_upload_opens_only_its_own_id() {
 
 #[test]
 fn a_team_cannot_block_an_upload_by_naming_it_first() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = world();
     let (ana, bob) = (w.user("ana", &["deploy:shop"]), w.user("bob", &["deploy:bank"]));
     assert_eq!(lacking(w.by(ana, None, create(running("shop_x", "bank_web:2")))).as_deref(), Some("use:bank"));
     w.upload(bob, "bank_web:2", &[Digest([1; 32])]).unwrap();
@@ -197,7 +185,7 @@ fn a_team_cannot_block_an_upload_by_naming_it_first() {
 
 #[test]
 fn an_upload_stays_its_stacks_when_its_name_passes_to_another() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = world();
     let (ana, eve) = (w.user("ana", &["deploy:shop"]), w.user("eve", &["deploy:shop_eu"]));
     let (hers, theirs) = (Digest([1; 32]), Digest([2; 32]));
     w.upload(ana, "shop_eu_old", &[hers]).unwrap();
@@ -215,7 +203,7 @@ fn an_upload_stays_its_stacks_when_its_name_passes_to_another() {
 
 #[test]
 fn a_service_with_an_image_that_level_6_has_accepted_runs_on_and_is_closed_to_its_user() {
-    let mut w = World::at_level(Level::CONFINES_TEAMS);
+    let mut w = World::at(Level(6));
     let ana = w.user("ana", &["deploy:shop"]);
     w.upload(Principal::Root, "bank_web", &[Digest([1; 32])]).unwrap();
     w.by(ana, None, create(running("shop_a", "010101010101"))).unwrap();
@@ -229,7 +217,7 @@ fn a_service_with_an_image_that_level_6_has_accepted_runs_on_and_is_closed_to_it
 
 #[test]
 fn a_route_on_the_name_of_another_stack_needs_the_grant_for_as_long_as_it_stays() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = World::three_nodes();
     let ana = w.user("ana", &["deploy:shop", "use:bank"]);
     let [_, web] = ["bank_web", "shop_web"].map(|name| w.service(service(name, 1, &[])));
     w.set_routes(Principal::Root, "bank_web", &["bank.test:80"]).unwrap();
@@ -245,7 +233,7 @@ fn a_route_on_the_name_of_another_stack_needs_the_grant_for_as_long_as_it_stays(
 #[test]
 fn a_name_passes_to_the_stack_to_which_an_admin_moves_it() {
     let (root, share) = (Principal::Root, "host=pay.test,port=80,weight=100");
-    let mut first = World::at_level(Level::KEEPS_OWNERS);
+    let mut first = World::three_nodes();
     let (ana, bob) = (first.user("ana", &["deploy:shop"]), first.user("bob", &["deploy:bank"]));
     let guest = first.user("cy", &["deploy:bank", "use:shop"]);
     for stack in ["shop", "bank"] {
@@ -276,7 +264,7 @@ fn a_name_passes_to_the_stack_to_which_an_admin_moves_it() {
 #[test]
 fn the_upgrade_passes_on_a_name_that_an_admin_has_moved() {
     for (grants, owner) in [(&["deploy:bank"][..], "bank"), (&["deploy:bank", "use:shop"], "shop")] {
-        let mut w = World::at_level(Level::CONFINES_TEAMS);
+        let mut w = World::at(Level(6));
         w.user("bob", grants);
         ["shop_web", "bank_web"].into_iter().for_each(|name| _ = w.service(service(name, 1, &[])));
         for (name, routes) in [("shop_web", &["pay.test:80"][..]), ("shop_web", &[]), ("bank_web", &["pay.test:80"])] {
@@ -290,7 +278,7 @@ fn the_upgrade_passes_on_a_name_that_an_admin_has_moved() {
 
 #[test]
 fn another_team_gets_neither_the_claims_of_a_removed_service_nor_its_volume_without_a_name() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = World::three_nodes();
     let (ana, eve) = (w.user("ana", &["deploy:shop"]), w.user("eve", &["deploy:shop_eu"]));
     let db = || service("shop_eu_db", 1, &[]);
     let owners = |w: &World| [ana, eve].map(|user| w.state.rights(user).has(Right::Deploy, Object::Volume(UNNAMED)));
@@ -318,7 +306,7 @@ fn another_team_gets_neither_the_claims_of_a_removed_service_nor_its_volume_with
 #[test]
 fn a_claimed_volume_with_a_name_stays_its_stacks_and_does_not_pass_to_a_stack_that_uses_it() {
     for (volume, owners) in [("shop_eu_data", [true, false]), ("bank_data", [false, true])] {
-        let mut w = World::at_level(Level::KEEPS_OWNERS);
+        let mut w = World::three_nodes();
         let (ana, bob) = (w.user("ana", &["deploy:shop"]), w.user("bob", &["deploy:bank"]));
         w.leave_data("shop", mounting("shop_db", volume), (volume, volume));
         w.apply(deploy("shop_eu", service("shop_eu_web", 1, &[]))).unwrap();
@@ -328,7 +316,7 @@ fn a_claimed_volume_with_a_name_stays_its_stacks_and_does_not_pass_to_a_stack_th
 
 #[test]
 fn the_claims_that_level_6_has_left_keep_their_owner() {
-    let mut w = World::at_level(Level::CONFINES_TEAMS);
+    let mut w = World::at(Level(6));
     let ana = w.user("ana", &["deploy:shop"]);
     w.leave_data("shop_eu", mounting("shop_eu_db", "media"), ("media", "media"));
     w.upgrade();
@@ -338,7 +326,7 @@ fn the_claims_that_level_6_has_left_keep_their_owner() {
 
 #[test]
 fn a_team_sees_the_past_of_a_name_back_to_the_last_service_of_another_team() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = World::three_nodes();
     let ana = w.user("ana", &["deploy:shop"]);
     let mut services = Vec::new();
     for stack in ["shop", "shop_eu", "shop", "shop"] {
@@ -359,7 +347,7 @@ fn a_snapshot_without_tags_does_not_pass_to_another_team_with_the_name_of_its_se
     let snapshot = Snapshot { id: "0123abcd".parse().unwrap(), time: Timestamp(1), pause: Default::default() };
     let listed = Listed { host: "shop_eu_db.1".into(), snapshot, long_id: String::new(), tags: None };
     for stack in ["shop", "shop_eu"] {
-        let mut w = World::at_level(Level::KEEPS_OWNERS);
+        let mut w = World::three_nodes();
         let (ana, eve) = (w.user("ana", &["deploy:shop"]), w.user("eve", &["deploy:shop_eu"]));
         w.apply(deploy("shop_eu", service("shop_eu_db", 1, &[]))).unwrap();
         w.apply(remove("shop_eu")).unwrap();
@@ -377,7 +365,7 @@ fn a_snapshot_without_tags_does_not_pass_to_another_team_with_the_name_of_its_se
 #[test]
 fn the_names_of_a_removed_stack_stay_closed_while_it_has_a_team_or_has_left_something() {
     for (has_team, has_job) in [(true, false), (false, true), (false, false)] {
-        let mut w = World::at_level(Level::KEEPS_OWNERS);
+        let mut w = world();
         let ana = w.user("ana", &["deploy:shop"]);
         has_team.then(|| w.user("eve", &["deploy:shop_eu"]));
         w.apply(deploy("shop_eu", service("shop_eu_db", 1, &[]))).unwrap();
@@ -392,7 +380,7 @@ fn the_names_of_a_removed_stack_stay_closed_while_it_has_a_team_or_has_left_some
 
 #[test]
 fn only_the_newest_removed_services_and_those_with_claims_keep_their_owner() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = World::three_nodes();
     let bob = w.user("bob", &["deploy:bank"]);
     w.leave_data("bank", mounting("ledger", "media"), ("media", "media"));
     let mut jobs = Vec::new();

@@ -82,7 +82,6 @@ fn an_ingress_port_has_one_owner_and_an_automatic_one_survives_updates() {
 #[test]
 fn an_update_that_publishes_the_same_keeps_its_ports_although_a_later_service_wants_them_in_host_mode() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::KEEPS_PORTS;
     let publish = [at(None, Ingress), at(Some(8080), Ingress)];
     let web = create(&mut w, publishing("web", &publish)).unwrap();
     create(&mut w, publishing("late", &[at(Some(8080), Host), at(Some(30000), Host)])).unwrap();
@@ -186,7 +185,6 @@ fn a_port_at_one_address_has_a_mesh_port_that_all_hosts_may_use() {
 #[test]
 fn a_port_keeps_its_family_and_needs_a_mesh_port_only_beside_the_other() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::KNOWS_WAYS;
     let of = |ip: &str| Publish { host_ip: ip.parse().ok(), ..at(Some(8080), Ingress) };
     let mesh_ports =
         |w: &World, id| Vec::from_iter(w.state.services[&id].ingress.iter().map(|it| it.binding.unwrap().mesh_port));

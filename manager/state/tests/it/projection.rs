@@ -43,11 +43,19 @@ fn a_removed_service_leaves_names_at_once_and_its_endpoints_when_they_end() {
     assert_eq!(assignment(&w.state, NodeId(3)).unwrap().endpoints[&blue][&one].aliases, ["www"]);
     w.apply(Command::RemoveService { service: web }).unwrap();
     let seen = assignment(&w.state, NodeId(3)).unwrap();
-    assert!(seen.services.is_empty() && !seen.endpoints[&blue][&one].serving);
+    // The row has no names and no VIP. It only carries the rights of the tasks that are ending.
+    let rows = Vec::from_iter(seen.services.iter().map(|(key, row)| (*key, row.is_removed, row.vip4)));
+    assert_eq!(rows, [((blue, web), true, None)]);
+    assert!(!seen.endpoints[&blue][&one].serving);
     w.report(2, one, TaskState::Shutdown);
     let seen = assignment(&w.state, NodeId(3)).unwrap();
     assert_eq!(seen.endpoints[&blue].keys().copied().collect::<Vec<_>>(), [two]);
     w.report(3, two, TaskState::Shutdown);
+    let mut staying = w.clone();
+    let db = staying.service(service("db", 1, &[blue]));
+    staying.orchestrate(vec![staying.create(db, 1, Some(3))]);
+    let seen = assignment(&staying.state, NodeId(3)).unwrap();
+    assert_eq!(seen.services.keys().copied().collect::<Vec<_>>(), [(blue, db)], "the row goes with the last task");
     assert_eq!(w.orchestrate(vec![TaskChange::Forget { task: two }]), 1);
     assert!(assignment(&w.state, NodeId(3)).unwrap().networks.is_empty());
 }

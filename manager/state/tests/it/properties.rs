@@ -7,12 +7,12 @@ use proptest::prelude::*;
 use shoal_common::{
     Level, LogIndex, NodeId, Timestamp,
     assignment::{AssignmentDelta, MapDelta},
-    node::{Liveness, NodeDescription, Role},
+    node::{Liveness, Role},
 };
 use shoal_state::{Command, Node, Proposal, RequestId, State, View, digest, violations};
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::world::{description, init, network, register};
+use crate::world::{description, init, init_at, network, register};
 use dice::{Dice, KINDS, KINDS_OF_SERVICES, KINDS_OF_SNAPSHOTS, command};
 
 /// The state of a manager whose version of Shoal words its messages differently.
@@ -37,12 +37,10 @@ fn id_in(state: &State, message: &str) -> Option<String> {
     ids.find(|id| words.contains(&id.as_str()))
 }
 
-/// Three ready hosts and two networks at level 5. The managers know the newest level, so one command raises it.
-fn cluster() -> Vec<Command> {
-    let known = NodeDescription { level: Level::KNOWN, ..description("m1") };
-    let mut commands = vec![init(), register("h2", Role::Worker), register("w3", Role::Worker)];
-    commands.push(Command::DescribeNode { node: NodeId(1), description: known });
-    commands.push(Command::RaiseLevel { level: Level(5) });
+/// Three ready hosts and two networks. The managers know the newest level, so one command raises a lower one.
+fn cluster(level: Level) -> Vec<Command> {
+    let mut commands = vec![init_at(level), register("h2", Role::Worker), register("w3", Role::Worker)];
+    commands.push(Command::DescribeNode { node: NodeId(1), description: description("m1") });
     commands.push(Command::SetLiveness { nodes: [1, 2, 3].map(|node| (NodeId(node), Liveness::Ready)).into() });
     commands.extend(["blue", "red"].map(|name| Command::CreateNetwork { spec: network(name, &[]) }));
     commands
@@ -60,19 +58,26 @@ proptest! {
         holds(vec![init()], dice)?;
     }
 
+    #[test]
+    fn no_log_of_an_earlier_release_breaks_an_invariant(dice in dice(0..KINDS)) {
+        holds(vec![init_at(Level(1))], dice)?;
+    }
+
     /// Among all commands, a service seldom gets as far as running tasks of several versions.
     #[test]
     fn no_history_of_services_breaks_an_invariant(dice in dice(proptest::sample::select(KINDS_OF_SERVICES))) {
-        holds(cluster(), dice)?;
+        holds(cluster(Level::KNOWN), dice)?;
+    }
+
+    #[test]
+    fn no_history_of_services_breaks_an_invariant_in_an_upgrade(dice in dice(proptest::sample::select(KINDS_OF_SERVICES))) {
+        holds(cluster(Level(5)), dice)?;
     }
 
     #[test]
     fn no_history_of_snapshots_breaks_an_invariant(dice in dice(proptest::sample::select(KINDS_OF_SNAPSHOTS))) {
-        let mut first = cluster();
-        first.extend((2..=3).map(|n| (NodeId(n), description(["h2", "w3"][n as usize - 2]))).map(|(node, known)| {
-            Command::DescribeNode { node, description: NodeDescription { level: Level::KNOWN, ..known } }
-        }));
-        first.extend([Command::RaiseLevel { level: Level::KNOWN }, snapshots::set_up(0).into()]);
+        let mut first = cluster(Level::KNOWN);
+        first.push(snapshots::set_up(0).into());
         first.extend((0..3).map(snapshots::create_service));
         // Each service gets a task on the first host, which runs and claims its volume.
         let running = [(10, 0), (10, 1), (10, 2), (74, 0), (59, 0), (66, 0)].map(|(kind, nth)| (kind, 0, nth, 0, false));

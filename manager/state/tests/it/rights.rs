@@ -1,7 +1,7 @@
 //! What users may change, and the audit of it.
 
 use shoal_common::{
-    Level, NodeId, Timestamp,
+    NodeId, Timestamp,
     docker_socket::LABEL,
     file::{Content, FileKind, FileMount},
     service::{Backing, Mount, MountSource, NetworkAttachment, ServiceSpec},
@@ -14,12 +14,6 @@ use shoal_state::{
 use crate::world::{World, network, run, service};
 
 impl World {
-    pub(crate) fn with_users() -> Self {
-        let mut w = World::three_nodes();
-        w.state.level = Level::HAS_USERS;
-        w
-    }
-
     pub(crate) fn user(&mut self, name: &str, grants: &[&str]) -> Principal {
         let grants = grants.iter().map(|grant| grant.parse().unwrap()).collect();
         self.apply(Command::ChangeUser { change: UserChange::Create { name: name.parse().unwrap(), grants } }).unwrap();
@@ -67,7 +61,7 @@ pub(crate) fn lacking(outcome: Outcome) -> Option<String> {
 
 #[test]
 fn an_anonymous_volume_needs_no_grant_unless_its_name_could_be_somebodys() {
-    let mut w = World::with_users();
+    let mut w = World::three_nodes();
     let ana = w.user("ana", &["deploy:shop"]);
     for (name, grant) in [("9f86d081884c7d650000", None), ("bank_data", Some("use:bank")), ("cafe", Some("use:cafe"))] {
         let mut spec = service("shop_job", 1, &[]);
@@ -82,7 +76,7 @@ fn an_anonymous_volume_needs_no_grant_unless_its_name_could_be_somebodys() {
 
 #[test]
 fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
-    let mut w = World::with_users();
+    let mut w = World::three_nodes();
     let bank = w.network(network("bank_default", &[]));
     w.apply(secret("bank_key", "x")).unwrap();
     w.apply(deploy("shop_eu", service("shop_eu_web", 1, &[]))).unwrap();
@@ -161,8 +155,13 @@ fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
             Command::CreateContainer { node: NodeId(1), spec: Box::new(standalone) },
         ];
         let (without, with) = (w.user("ana", &["deploy:shop"]), w.user("bo", &["deploy:shop", grant]));
+        // A refusal names a stack that a template could reach only to a user who knows of that stack.
+        let viewer = w.user("cy", &["deploy:shop", "view:shop_eu"]);
+        let is_template = spec.container.mounts.iter().any(|it| matches!(it.source, MountSource::Template(_)));
+        let told = if is_template && grant == "use:shop_eu" { "use:*" } else { grant };
         for command in commands {
-            assert_eq!(lacking(w.clone().by(without, None, command.clone())).as_deref(), Some(grant), "{command:?}");
+            assert_eq!(lacking(w.clone().by(without, None, command.clone())).as_deref(), Some(told), "{command:?}");
+            assert_eq!(lacking(w.clone().by(viewer, None, command.clone())).as_deref(), Some(grant), "{command:?}");
             assert_eq!(lacking(w.clone().by(with, None, command.clone())), None, "{command:?}");
         }
         assert!(
@@ -174,7 +173,7 @@ fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
 
 #[test]
 fn an_object_belongs_to_the_stack_that_created_it_or_else_goes_by_its_name() {
-    let mut w = World::with_users();
+    let mut w = World::three_nodes();
     w.apply(deploy("bank", service("shop_till", 1, &[]))).unwrap();
     w.apply(deploy("shop_eu", service("shop_eu_web", 1, &[]))).unwrap();
     let (exact, wide) = (w.user("ana", &["view:shop"]), w.user("bo", &["view:shop*"]));
@@ -205,11 +204,14 @@ fn an_object_belongs_to_the_stack_that_created_it_or_else_goes_by_its_name() {
 
 #[test]
 fn the_audit_has_each_change_and_each_refusal_once_and_no_content() {
-    let mut w = World::with_users();
+    let mut w = World::three_nodes();
     let ana = w.user("ana", &["deploy:shop"]);
     for _ in 0..2 {
         w.by(ana, Some(1), secret("shop_key", "canary")).unwrap();
-        w.by(ana, Some(2), secret("bank_key", "canary")).unwrap_err();
+        // The manager that took the call notes a refusal, so `apply` must not record it too.
+        let refusal = Some(w.by(ana, Some(2), secret("bank_key", "canary")).unwrap_err().to_string());
+        let (action, target) = ("CreateFile".to_owned(), "secret bank_key".to_owned());
+        w.by(ana, Some(4), Command::Note { action, target, refusal }).unwrap();
     }
     // This fails because the secret exists, and not for lack of rights.
     w.by(ana, Some(3), secret("shop_key", "canary")).unwrap_err();
@@ -219,18 +221,18 @@ fn the_audit_has_each_change_and_each_refusal_once_and_no_content() {
     let line =
         |r: &Record| format!("{} {}, {}: {} {} {}", r.number, r.user, r.from, r.action, r.target, r.refusal.is_none());
     assert_eq!(
-        w.state.audit.iter().take(3).map(|record| line(record)).collect::<Vec<_>>(),
+        w.state.audit.iter().map(|record| line(record)).collect::<Vec<_>>(),
         [
             "1 ana, 192.0.2.7 via m1: CreateFile secret shop_key true",
             "2 ana, 192.0.2.7 via m1: CreateFile secret bank_key false",
             "3 root, 192.0.2.7 via m1: RemoveUser ana true",
         ]
     );
-    assert!(w.state.audit.len() == 4 && !format!("{:?}", w.state.audit).contains("canary"));
+    assert!(!format!("{:?}", w.state.audit).contains("canary"));
     for _ in 0..Record::KEPT {
         w.by(ana, None, Command::Note { action: "Exec".to_owned(), target: String::new(), refusal: None }).unwrap();
     }
-    assert_eq!((w.state.audit.len(), w.state.audit[0].number), (Record::KEPT, 5));
+    assert_eq!((w.state.audit.len(), w.state.audit[0].number), (Record::KEPT, 4));
 }
 
 pub(crate) fn mounting(name: &str, volume: &str) -> ServiceSpec {
@@ -241,7 +243,7 @@ pub(crate) fn mounting(name: &str, volume: &str) -> ServiceSpec {
 
 #[test]
 fn a_new_stack_takes_no_name_that_a_user_of_a_shorter_one_has_in_use() {
-    let mut w = World::with_users();
+    let mut w = World::three_nodes();
     let ana = w.user("ana", &["deploy:shop"]);
     let mut job = Box::new(run("shop_job", vec![]));
     job.networking = shoal_common::container::Networking::None;
@@ -271,7 +273,7 @@ fn a_new_stack_takes_no_name_that_a_user_of_a_shorter_one_has_in_use() {
 
 #[test]
 fn a_removed_stack_keeps_its_names_until_its_volumes_are_gone() {
-    let mut w = World::with_users();
+    let mut w = World::three_nodes();
     let ana = w.user("ana", &["deploy:shop"]);
     let pass = |w: &mut World, stack: &str| {
         w.apply(deploy(stack, service(&format!("{stack}_db"), 1, &[]))).unwrap();
@@ -289,7 +291,7 @@ fn a_removed_stack_keeps_its_names_until_its_volumes_are_gone() {
 
 #[test]
 fn a_new_epoch_is_in_the_audit_and_the_wording_of_records_in_no_digest() {
-    let w = World::with_users();
+    let w = World::three_nodes();
     let founder = shoal_state::Founder::Survivor { node: NodeId(1), answering: Default::default() };
     let (state, _) = w.state.in_next_epoch(Timestamp(1_800_000_000_000), &founder).unwrap();
     assert_eq!((&*state.audit[0].action, state.audit[0].entry), ("ContinueAlone", state.applied));

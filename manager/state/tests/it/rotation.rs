@@ -1,7 +1,7 @@
 //! The steps of a rotation of the CA.
 
 use shoal_common::{
-    Level, LogIndex, NodeId,
+    LogIndex, NodeId,
     node::Liveness,
     trust::{Certificate, Trust},
 };
@@ -34,15 +34,9 @@ impl World {
     }
 }
 
-fn world() -> World {
-    let mut w = World::three_nodes();
-    w.state.level = Level::ROTATES_CA;
-    w
-}
-
 #[test]
 fn each_step_waits_for_all_hosts_and_the_last_one_replaces_the_join_secrets() {
-    let mut w = world();
+    let mut w = World::three_nodes();
     let secrets = |w: &World| {
         let settings = &w.state.cluster.as_ref().unwrap().settings;
         format!("{} {}", settings.ca_key_pem, settings.worker_join_secret)
@@ -60,7 +54,7 @@ fn each_step_waits_for_all_hosts_and_the_last_one_replaces_the_join_secrets() {
 
 #[test]
 fn force_leaves_only_hosts_behind_that_are_down_and_the_lineage_is_bounded() {
-    let mut w = world();
+    let mut w = World::three_nodes();
     w.apply(Command::SetLiveness { nodes: vec![(NodeId(3), Liveness::Down)] }).unwrap();
     for _ in 0..=Trust::ROTATIONS {
         w.begin().unwrap();

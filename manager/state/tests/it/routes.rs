@@ -32,7 +32,7 @@ pub(crate) fn remove(stack: &str) -> Command {
 #[test]
 fn whoever_comes_second_to_the_ports_of_the_proxies_is_refused() {
     for (port, mode) in [(80, PublishMode::Ingress), (443, PublishMode::Host)] {
-        let mut w = World::with_users().raised();
+        let mut w = World::three_nodes();
         let (traefik, shop) =
             (deploy("edge", publishing("edge_proxy", port, mode)), deploy("shop", routed("shop_web", &["a.test:80"])));
         w.apply(traefik.clone()).unwrap();
@@ -47,7 +47,7 @@ fn whoever_comes_second_to_the_ports_of_the_proxies_is_refused() {
 
 #[test]
 fn a_route_is_shared_only_by_weights() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     let mut add = |name: &str, route| w.apply(deploy(name, routed(&format!("{name}_web"), &[route])));
     add("a", "a.test:80").unwrap();
     add("b", "a.test/api:80").unwrap();
@@ -58,7 +58,7 @@ fn a_route_is_shared_only_by_weights() {
 
 #[test]
 fn a_name_stays_with_its_stack_after_its_last_route() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     let (ana, bob) = (w.user("ana", &["deploy:shop"]), w.user("bob", &["deploy:blog"]));
     let guest = w.user("cy", &["deploy:blog", "use:shop"]);
     let blog = || deploy("blog", routed("blog_web", &["a.test/blog:80"]));
@@ -72,7 +72,7 @@ fn a_name_stays_with_its_stack_after_its_last_route() {
 
 #[test]
 fn the_port_of_an_ended_task_is_not_given_to_the_next_one() {
-    let mut w = World::three_nodes().raised();
+    let mut w = World::three_nodes();
     let web = w.service(routed("web", &["a.test:80", "b.test:80", "a.test/api:81"]));
     let mut ports = Vec::new();
     for _ in 0..2 {
@@ -87,7 +87,7 @@ fn the_port_of_an_ended_task_is_not_given_to_the_next_one() {
 
 #[test]
 fn a_restart_on_the_same_host_gets_its_port_again() {
-    let mut w = World::at_level(Level::MARKS_RESTARTS);
+    let mut w = World::three_nodes();
     let web = w.service(routed("web", &["a.test:80"]));
     let mut ports = Vec::new();
     for slot in [1, 2, 1, 1] {
@@ -102,7 +102,7 @@ fn a_restart_on_the_same_host_gets_its_port_again() {
 
 #[test]
 fn the_refusal_of_a_hidden_stacks_name_asks_for_one_stack_and_names_none() {
-    let mut w = World::at_level(Level::KEEPS_OWNERS);
+    let mut w = World::three_nodes();
     w.apply(deploy("shop", routed("shop_web", &["a.test:80"]))).unwrap();
     let (bob, viewer) = (w.user("bob", &["deploy:blog"]), w.user("cy", &["deploy:blog", "view:*"]));
     let blog = || deploy("blog", routed("blog_web", &["a.test/blog:80"]));
@@ -113,9 +113,8 @@ fn the_refusal_of_a_hidden_stacks_name_asks_for_one_stack_and_names_none() {
 
 #[test]
 fn a_second_copy_of_a_project_is_first_advised_to_route_another_name() {
-    for (level, advice) in [(Level::CONFINES_TEAMS, "; to take a share"), (Level::KEEPS_OWNERS, "; route another name")]
-    {
-        let mut w = World::at_level(level);
+    for (level, advice) in [(Level(6), "; to take a share"), (Level::KNOWN, "; route another name")] {
+        let mut w = World::at(level);
         w.apply(deploy("shop", routed("shop_web", &["a.test:80"]))).unwrap();
         let said = refusal(w.apply(deploy("staging", routed("staging_web", &["a.test:80"]))));
         assert!(said.contains(advice), "{said}");

@@ -53,7 +53,6 @@ fn deploy(w: &mut World, spec: StackSpec, prune: bool) -> Outcome {
 #[test]
 fn a_stack_takes_over_nothing_that_it_has_not_created() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::KEEPS_DATA;
     deploy(&mut w, shop("one"), false).unwrap();
     let StackSpec { networks, files, services, .. } = shop("two");
     let none = StackSpec::default;
@@ -92,7 +91,6 @@ fn a_stack_takes_over_nothing_that_it_has_not_created() {
 #[test]
 fn a_stack_lets_go_of_what_its_file_calls_external() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::HAS_OWNERS;
     deploy(&mut w, shop("one"), false).unwrap();
     let network = w.state.find_network("shop_default", None).unwrap().id;
     let mut external = StackSpec { networks: vec![], files: vec![], ..shop("one") };
@@ -112,7 +110,7 @@ fn done(outcome: Outcome) -> Vec<String> {
 
 #[test]
 fn a_second_deploy_of_the_same_changes_nothing() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     let first = done(deploy(&mut w, shop("one"), false));
     assert_eq!(first, ["secret shop_key Created", "network shop_default Created", "service shop_db Created"]);
     let before = w.state.services.clone();
@@ -127,7 +125,7 @@ fn a_second_deploy_of_the_same_changes_nothing() {
 
 #[test]
 fn a_deploy_that_fails_leaves_the_old_stack() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     deploy(&mut w, shop("one"), false).unwrap();
     let before = w.state.clone();
     let mut broken = shop("two");
@@ -138,7 +136,7 @@ fn a_deploy_that_fails_leaves_the_old_stack() {
 
 #[test]
 fn what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     let mut both = shop("one");
     both.services.push(on_own(service("shop_web", 1, &[])));
     deploy(&mut w, both.clone(), false).unwrap();
@@ -177,9 +175,19 @@ fn what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
     assert!(done(deploy(&mut w, shop("one"), true)).contains(&"service shop_web Removed".to_owned()));
     assert_eq!(w.state.services.len(), 1);
 
-    let idle = StackSpec { files: vec![], ..shop("one") };
-    let refused = deploy(&mut w, idle, true).unwrap_err().to_string();
-    assert!(refused.contains("shop_db"), "its secret is in use: {refused}");
+    let external = StackSpec { files: vec![], ..shop("one") };
+    let mut shared = w.clone();
+    let mut backup = service("backup", 1, &[]);
+    backup.container.files = vec![crate::world::secret("shop_key")];
+    shared.service(backup);
+    let unused = StackSpec { services: vec![on_own(service("shop_db", 1, &[]))], ..external.clone() };
+    let refused = deploy(&mut shared, unused, true).unwrap_err().to_string();
+    assert!(refused.contains("backup"), "its secret is in use: {refused}");
+
+    // A secret that the file uses without defining it is external: it stays, but leaves the stack.
+    assert_eq!(done(deploy(&mut w, external, true)), ["network shop_default Kept", "service shop_db Kept"]);
+    assert!(w.state.files.contains_key(&(FileKind::Secret, "shop_key".parse().unwrap())));
+    assert!(w.state.stacks[&name("shop")].files.is_empty());
 }
 
 #[test]
@@ -190,10 +198,6 @@ fn a_network_keeps_its_policy_until_the_stack_names_another() {
         policies: mode.map(|mode| (name("shop_default"), mode)).into_iter().collect(),
         ..StackSpec::default()
     };
-    let spec = Box::new(of(false, Some(PolicyMode::Enforce)));
-    w.state.level =
-        Command::DeployStack { name: name("shop"), spec, prune: false, unnamed: None, commit: None }.level();
-    assert_eq!(w.state.level, shoal_common::Level::HAS_POLICIES);
     for (spec, did, mode) in [
         (of(false, Some(PolicyMode::Enforce)), Did::Created, PolicyMode::Enforce),
         (of(false, None), Did::Kept, PolicyMode::Enforce),
@@ -209,12 +213,17 @@ fn a_network_keeps_its_policy_until_the_stack_names_another() {
 
 #[test]
 fn a_changed_network_needs_no_users() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     deploy(&mut w, shop("one"), false).unwrap();
     let mut other = shop("one");
     other.networks = vec![NetworkSpec { internal: true, ..network("shop_default", &[]) }];
     let refused = deploy(&mut w, other.clone(), false).unwrap_err().to_string();
-    assert_eq!(refused, "network shop_default is in use by service shop_db; remove them first");
+    assert_eq!(
+        refused,
+        "network shop_default cannot change internal from false to true while it is in use by service shop_db; to keep \
+         them running, add a new network with another name and subnet to all of them, and then take the old one away \
+         (in a stack: two deploys); or remove them first, as 'shoal down' and 'shoal stack rm' do"
+    );
     let idle = StackSpec { services: vec![], ..other };
     w.apply(Command::RemoveStack { name: name("shop") }).unwrap();
     assert!(w.state.networks.values().all(|n| n.name().as_str() != "shop_default"), "no task had started");
@@ -223,7 +232,7 @@ fn a_changed_network_needs_no_users() {
 
 #[test]
 fn a_stack_can_be_deployed_again_while_its_old_tasks_end() {
-    let mut w = World::with_files();
+    let mut w = World::three_nodes();
     deploy(&mut w, shop("one"), false).unwrap();
     let db = *w.state.services.keys().next().unwrap();
     let started = w.create(db, 1, Some(2));
@@ -246,7 +255,6 @@ fn a_stack_can_be_deployed_again_while_its_old_tasks_end() {
 #[test]
 fn a_rollback_brings_back_the_last_deploy_that_has_not_failed() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::KNOWN;
     let roll_back = |w: &mut World| w.apply(Command::RollBackStack { name: name("shop"), to: None });
     let with = |content: &str, more: &str| {
         let mut spec = shop(content);
@@ -290,7 +298,6 @@ fn a_rollback_brings_back_the_last_deploy_that_has_not_failed() {
 #[test]
 fn a_rollback_restarts_no_task_whose_secret_is_right_and_runs_no_completed_job() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::KNOWN;
     let with = |content: &str| {
         let mut job =
             ServiceSpec { job: Some(Job { max_concurrent: 0, schedule: None }), ..service("shop_job", 1, &[]) };
@@ -317,7 +324,6 @@ fn a_rollback_restarts_no_task_whose_secret_is_right_and_runs_no_completed_job()
 #[test]
 fn an_object_with_the_label_of_a_stack_is_a_member_and_the_stack_ends_with_the_last_one() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::HAS_OWNERS;
     let labels = shoal_common::name::Labels::from([("com.docker.stack.namespace".to_owned(), "shop".to_owned())]);
     let create = |w: &mut World| w.service(ServiceSpec { labels: labels.clone(), ..service("shop_db", 1, &[]) });
     let service = create(&mut w);
@@ -339,7 +345,6 @@ fn an_object_with_the_label_of_a_stack_is_a_member_and_the_stack_ends_with_the_l
 #[test]
 fn a_rollback_to_a_listed_release_brings_back_its_secret() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::KNOWN;
     for content in ["1", "2", "2", "3", "4", "5", "6", "7"] {
         deploy(&mut w, shop(content), false).unwrap();
     }
@@ -356,7 +361,6 @@ fn a_rollback_to_a_listed_release_brings_back_its_secret() {
 #[test]
 fn a_rollback_to_a_partial_deploy_brings_back_the_rest_of_the_stack_too() {
     let mut w = World::three_nodes();
-    w.state.level = shoal_common::Level::KNOWN;
     deploy(&mut w, shop("good"), false).unwrap();
     let mut tool = on_own(service("shop_tool", 0, &[]));
     tool.spec.container.files = vec![crate::world::secret("shop_key")];

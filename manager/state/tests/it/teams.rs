@@ -4,7 +4,6 @@ use shoal_common::{
     Level, NodeId,
     file::{Content, FileKind},
     floating::FloatingSpec,
-    node::NodeDescription,
     owner::Owner,
     quota::Resource,
     service::{Mode, Publish, ServiceSpec},
@@ -14,18 +13,12 @@ use shoal_common::{
 use shoal_state::{Command, Object, Outcome, Rejection, TaskChange, UserChange, VolumesReport, assignment};
 
 use crate::{
+    containers::world,
     rights::{deploy, lacking, mounting},
-    world::{World, description, network, run, service},
+    world::{World, network, run, service},
 };
 
 impl World {
-    pub(crate) fn raised(mut self) -> Self {
-        let description = NodeDescription { level: Level::KNOWN, ..description("h1") };
-        self.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
-        self.apply(Command::RaiseLevel { level: Level::CONFINES_TEAMS }).unwrap();
-        self
-    }
-
     fn has_volumes(&mut self, names: &[&str]) {
         let volumes = names.iter().map(|name| (name.parse().unwrap(), None)).collect();
         let report = VolumesReport {
@@ -82,7 +75,7 @@ fn error(outcome: Outcome) -> String {
 
 #[test]
 fn a_volume_is_its_creators_for_as_long_as_it_exists() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     let (ana, bob) = (w.user("ana", &["deploy:shop*"]), w.user("bob", &["deploy:bank"]));
     let may =
         |w: &World| [ana, bob].map(|user| w.state.rights(user).has(Right::Deploy, Object::Volume("shopping-ledger")));
@@ -103,14 +96,14 @@ fn a_volume_is_its_creators_for_as_long_as_it_exists() {
 
 #[test]
 fn stacks_without_teams_may_define_the_same_volume() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     w.apply(defining("shop", "media")).unwrap();
     w.apply(defining("blog", "media")).unwrap();
 }
 
 #[test]
 fn the_upgrade_gives_everything_an_owner_and_each_team_keeps_what_it_uses() {
-    let mut w = World::with_users();
+    let mut w = World::at(Level(5));
     let ana = w.user("ana", &["deploy:shop*"]);
     w.user("bob", &["deploy:bank"]);
     w.log_in("registry.test");
@@ -137,7 +130,7 @@ fn the_upgrade_gives_everything_an_owner_and_each_team_keeps_what_it_uses() {
         "level 5 is as it was"
     );
 
-    let mut w = w.raised();
+    w.upgrade();
     let owner = |name| w.state.find_service(name).unwrap().owner.clone();
     assert_eq!([owner("shop_web"), owner("bank_web")], [team("shop"), team("bank")]);
     assert!(owner("blog_db").is_some_and(|owner| !owner.is_team));
@@ -151,7 +144,7 @@ fn the_upgrade_gives_everything_an_owner_and_each_team_keeps_what_it_uses() {
 
 #[test]
 fn a_login_is_used_only_for_the_stacks_and_repositories_that_it_is_granted_for() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     let ana = w.user("ana", &["deploy:team-a"]);
     ["registry.test", "docker.io"].into_iter().for_each(|registry| w.log_in(registry));
     let grant = |revokes| Command::GrantLogin {
@@ -171,7 +164,7 @@ fn a_login_is_used_only_for_the_stacks_and_repositories_that_it_is_granted_for()
 
 #[test]
 fn hosts_learn_the_team_of_a_task_when_it_gets_one_and_until_it_has_ended() {
-    let mut w = World::with_users().raised();
+    let mut w = world();
     let web = w.service(service("shop_web", 1, &[]));
     w.orchestrate(vec![w.create(web, 1, Some(1))]);
     let task = w.task(web, 1);
@@ -203,7 +196,7 @@ fn hosts_learn_the_team_of_a_task_when_it_gets_one_and_until_it_has_ended() {
 
 #[test]
 fn a_stack_cannot_grow_beyond_a_quota_and_can_always_shrink() {
-    let mut w = World::with_users().raised();
+    let mut w = world();
     let ana = w.user("ana", &["deploy:shop*"]);
     let web = |replicas, mebibytes: u64| {
         let mut spec = service("shop_web", replicas, &[]);
@@ -244,7 +237,7 @@ fn a_stack_cannot_grow_beyond_a_quota_and_can_always_shrink() {
 
 #[test]
 fn a_user_without_the_grant_host_leaves_most_of_the_address_pools_to_others() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     let (ana, bo) = (w.user("ana", &["deploy:shop"]), w.user("bo", &["deploy:shop", "host:shop"]));
     let lay = |name, subnets: &[&str]| Command::CreateNetwork { spec: network(name, subnets) };
     for subnet in ["10.128.0.0/10", "fd5a:1:2::/48"] {

@@ -57,7 +57,7 @@ impl World {
 
 #[test]
 fn a_name_is_pinned_when_a_command_gives_it_and_not_when_a_service_is_scaled() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     w.service(running("old", "app"));
     w.apply(add("app", 1)).unwrap();
     w.service(running("new", "app:latest"));
@@ -75,7 +75,7 @@ fn a_name_is_pinned_when_a_command_gives_it_and_not_when_a_service_is_scaled() {
 
 #[test]
 fn a_team_uploads_and_runs_only_its_own_names() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     let ana = w.user("ana", &["deploy:shop"]);
     ["bank_app", "postgres:17"].into_iter().for_each(|name| _ = w.apply(add(name, 1)).unwrap());
     let mut privileged = running("shop_agent", "shop_agent");
@@ -99,7 +99,7 @@ fn a_team_uploads_and_runs_only_its_own_names() {
 
 #[test]
 fn the_manager_with_the_only_copy_is_not_demoted() {
-    let mut w = World::with_users().raised();
+    let mut w = World::three_nodes();
     let give = |node, role| Command::UpdateNode {
         node: NodeId(node),
         availability: None,
@@ -124,7 +124,7 @@ proptest! {
     /// The law reads the state as text, so that it also finds a digest in a field that the cleanup has forgotten.
     #[test]
     fn the_cleanup_takes_exactly_the_images_that_nothing_names(steps in prop::collection::vec(0..8u8, 1..60)) {
-        let mut w = World::with_users().raised();
+        let mut w = World::three_nodes();
         for (version, step) in (1..).zip(steps) {
             let change = |change| Command::ChangeUploads { change };
             let _ = match step {
@@ -149,7 +149,7 @@ proptest! {
 
 #[test]
 fn an_upload_that_only_a_task_names_is_swept_when_that_task_is_forgotten() {
-    let (mut w, mut sweeps) = (World::with_users().raised(), Sweeps::default());
+    let (mut w, mut sweeps) = (World::three_nodes(), Sweeps::default());
     w.apply(add("app", 1)).unwrap();
     w.apply(Command::CreateService { spec: Box::new(running("web", "app")) }).unwrap();
     let web = w.state.find_service("web").unwrap().id;

@@ -4,22 +4,14 @@ use shoal_common::{
     Level, LogIndex, NetworkId, NodeId, ServiceId,
     assignment::Assignment,
     file::{Content, FileKind},
-    node::NodeDescription,
     policy::PolicyMode,
     service::{Job, Publish, PublishMode, ServiceSpec, UpdateState},
     task::{Slot, TaskState},
 };
 use shoal_state::{Command, Outcome, Rejection, TaskChange};
+use std::sync::Arc;
 
-use crate::world::{World, description, network, secret, service};
-
-fn at(level: Level) -> World {
-    let mut w = World::three_nodes();
-    let description = NodeDescription { level: Level::KNOWN, ..description("m1") };
-    w.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
-    w.apply(Command::RaiseLevel { level }).unwrap();
-    w
-}
+use crate::world::{World, network, secret, service};
 
 fn enforcing(w: &mut World, name: &str) -> NetworkId {
     let network = w.network(network(name, &[]));
@@ -80,7 +72,7 @@ fn ports(w: &World, service: ServiceId, version: LogIndex) -> Vec<(u16, Option<u
 
 #[test]
 fn a_task_keeps_the_ports_vips_and_rules_of_its_version_until_it_has_ended() {
-    let mut w = at(Level::KNOWN);
+    let mut w = World::three_nodes();
     let (blue, red) = (enforcing(&mut w, "blue"), enforcing(&mut w, "red"));
     let (id, old) = running(&mut w, web(&[blue], (8080, 80), "early"));
     let vip = w.state.services[&id].vips[&blue];
@@ -110,7 +102,7 @@ fn a_task_keeps_the_ports_vips_and_rules_of_its_version_until_it_has_ended() {
 
 #[test]
 fn the_ending_task_of_a_removed_service_keeps_its_rules_and_its_slot() {
-    let mut w = at(Level::KNOWN);
+    let mut w = World::three_nodes();
     let blue = enforcing(&mut w, "blue");
     let (removed, _) = running(&mut w, web(&[blue], (8080, 80), "early"));
     let task = w.task(removed, 1);
@@ -128,7 +120,7 @@ fn the_ending_task_of_a_removed_service_keeps_its_rules_and_its_slot() {
 
 #[test]
 fn a_secret_is_in_use_while_a_task_has_it_and_returns_with_a_rollback() {
-    let mut w = at(Level::KNOWN);
+    let mut w = World::three_nodes();
     let (kind, name, content) = (FileKind::Secret, secret("key").name, Content(b"old".into()));
     let (labels, template) = (Default::default(), false);
     w.apply(Command::CreateFile { kind, name: name.clone(), labels, content: content.clone(), template }).unwrap();
@@ -153,7 +145,7 @@ fn a_secret_is_in_use_while_a_task_has_it_and_returns_with_a_rollback() {
 #[test]
 fn a_job_that_is_rolled_back_runs_again_only_if_it_had_not_completed() {
     for (end, is_done) in [(TaskState::Complete, true), (TaskState::Failed, false)] {
-        let mut w = at(Level::KNOWN);
+        let mut w = World::three_nodes();
         let first = ServiceSpec { job: Some(Job { max_concurrent: 0, schedule: None }), ..service("migrate", 1, &[]) };
         let (job, _) = running(&mut w, first.clone());
         w.report(2, w.task(job, 1), end);
@@ -172,14 +164,17 @@ fn a_job_that_is_rolled_back_runs_again_only_if_it_had_not_completed() {
 
 #[test]
 fn an_update_that_was_paused_before_level_6_leaves_its_slots_their_good_version() {
-    let mut w = at(Level(5));
+    let mut w = World::at(Level(5));
     let (id, good) = running(&mut w, web(&[], (8080, 80), "early"));
     change(&mut w, id, web(&[], (8080, 81), "early"), false);
     step(&mut w, id, UpdateState::Paused);
-    let before = seen(&w);
+    let mut expected = seen(&w);
 
-    w.apply(Command::RaiseLevel { level: Level::KEEPS_VERSIONS }).unwrap();
-    assert_eq!((seen(&w).tasks, seen(&w).ingress), (before.tasks, before.ingress), "the host has nothing to do");
+    w.upgrade();
+    // The host only learns the policy by which it restarts the task while no manager answers.
+    let task = Arc::make_mut(expected.tasks.get_mut(&w.task(id, 1)).unwrap());
+    assert_eq!(task.restart.replace(w.state.services[&id].spec.restart), None);
+    assert_eq!((seen(&w).tasks, seen(&w).ingress), (expected.tasks, expected.ingress), "the host has nothing to do");
     w.report(2, w.task(id, 1), TaskState::Failed);
     let slot = Slot::Replica(1);
     assert_eq!(w.state.good_version(&w.state.services[&id], slot), good);

@@ -27,8 +27,13 @@ pub(crate) struct World {
 impl World {
     /// node-1 is a manager; node-2 and node-3 are workers; all are ready.
     pub(crate) fn three_nodes() -> World {
+        World::at(Level::KNOWN)
+    }
+
+    /// Like [`Self::three_nodes`], for a test of what an earlier release has logged. [`Self::upgrade`] ends that level.
+    pub(crate) fn at(level: Level) -> World {
         let mut w = World::default();
-        w.apply(init()).unwrap();
+        w.apply(init_at(level)).unwrap();
         for n in 2..=3 {
             w.apply(register(&format!("w{n}"), Role::Worker)).unwrap();
         }
@@ -37,11 +42,10 @@ impl World {
         w
     }
 
-    /// At the level that has secrets, configs and stacks.
-    pub(crate) fn with_files() -> World {
-        let mut w = World::three_nodes();
-        w.state.level = Level::HAS_GUESTS;
-        w
+    pub(crate) fn upgrade(&mut self) {
+        let description = NodeDescription { level: Level::KNOWN, ..self.state.nodes[&NodeId(1)].description.clone() };
+        self.apply(Command::DescribeNode { node: NodeId(1), description }).unwrap();
+        self.apply(Command::RaiseLevel { level: Level::KNOWN }).unwrap();
     }
 
     pub(crate) fn apply(&mut self, command: Command) -> Outcome {
@@ -109,6 +113,10 @@ fn made(outcome: Outcome) -> usize {
 }
 
 pub(crate) fn init() -> Command {
+    init_at(Level::KNOWN)
+}
+
+pub(crate) fn init_at(level: Level) -> Command {
     let cluster = ClusterSettings {
         encryption: Default::default(),
         id: "c1".into(),
@@ -121,7 +129,7 @@ pub(crate) fn init() -> Command {
         ula_prefix: "fd5a:1:2::/48".parse().unwrap(),
         data_path_port: 4789,
     };
-    Command::InitCluster { cluster: Box::new(cluster), node: description("m1") }
+    Command::InitCluster { cluster: Box::new(cluster), node: NodeDescription { level, ..description("m1") } }
 }
 
 pub(crate) fn register(name: &str, role: Role) -> Command {
@@ -145,7 +153,7 @@ pub(crate) fn description(hostname: &str) -> NodeDescription {
         os: "linux".into(),
         arch: "x86_64".into(),
         version: "0.1.0".into(),
-        level: shoal_common::Level(1),
+        level: Level::KNOWN,
         addresses: vec![],
         default_bridge: hostname.starts_with('h').then(Default::default),
         floating: Default::default(),

@@ -109,13 +109,13 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
         if n == 6 {
             spec.mode = Mode::Global;
         }
-        if state.level >= Level::KEEPS_ADDRESSES && b % 3 == 0 {
+        if state.level >= Level(8) && b % 3 == 0 {
             let v4 = Some([10, 20, 0, 1 + (a % 5) as u8].into());
             spec.networks[0].fixed = FixedAddresses { v4, v6: None, is_required: flag };
             spec.endpoint_mode = if a % 2 == 0 { spec.endpoint_mode } else { EndpointMode::DnsRr };
         }
         spec.publish = publish(n);
-        if state.level >= Level::HAS_POLICIES {
+        if state.level >= Level(5) {
             spec.allowed.from.insert(format!("s{a}").parse().unwrap());
             spec.resolve_early = flag;
             spec.mode = if n == 6 { Mode::Global } else { Mode::Replicated { replicas: (a % 3) as u32 } };
@@ -125,12 +125,12 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             let path = MountSource::Bind(PATHS[a as usize % 2].to_owned());
             spec.container.mounts.extend((a > 3).then(|| Mount::new(path, "/data")));
         }
-        if state.level >= Level::KNOWS_DIRECTORIES && a > 6 {
+        if state.level >= Level(6) && a > 6 {
             spec.container.mounts[0].bind.data = Some(data_kind(b));
             let after = [ReplaceAfter::Never, ReplaceAfter::Silence(Duration::from_secs(30))];
             spec.placement.replace_after = after.get(n as usize % 3).copied();
         }
-        if state.level >= Level::HAS_ROUTES && a % 3 == 1 {
+        if state.level >= Level(6) && a % 3 == 1 {
             let weight = if flag { ",weight=60" } else { "" };
             spec.routes.push(format!("host=r{}.test,port={}{weight}", b % 2, 80 + n % 2).parse().unwrap());
             spec.publish
@@ -224,7 +224,7 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             ],
         },
         49 | 50 => {
-            let refused = (n > 5 && state.level >= Level::PREPARES_TASKS).then(|| node(b)).into_iter().collect();
+            let refused = (n > 5 && state.level >= Level(6)).then(|| node(b)).into_iter().collect();
             let spec_version = state.tasks.get(&task(b)).map_or(LogIndex(1), |task| version(task.service));
             let prepare = TaskChange::Prepare { old: task(b), spec_version, node: node(a), is_ready: n == 0, refused };
             let name = TaskChange::NameTask { task: task(a), hostname: "mq".into() };
