@@ -74,7 +74,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     };
     ship(&client, &mut request, &builds, &packed, a).await?;
     unmarked.keep_unchanged(&client, &mut request).await;
-    let outdated = recreate::loaded_again(&client, &mut request, &present, hosts.level()).await;
+    recreate::loaded_again(&client, &mut request, &present).await;
     let stack = request.name.clone();
     let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request).await };
     let mut reply = deploy::send(&client, request).await?;
@@ -82,7 +82,6 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     let mut accepted = Accepted::announce(&client, reply).await?;
     accepted.services.retain(|(name, _)| selection.deployed.contains(name));
     ended::start_again(&client, &mut accepted, &present).await?;
-    recreate::afterwards(&client, &mut accepted, &outdated, &present).await?;
     accepted.allow_for_dependencies(&present);
     let goes_back = |name: &str, why: &Unconverged| {
         !a.no_rollback && why.is_of_service && accepted.changed.contains(name) && !staying.contains(name)

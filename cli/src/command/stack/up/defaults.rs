@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 
 use super::layout::Deployed;
 
-/// `specs` have the defaults of release 0.3 so far. `follows_compose` says that all hosts know that release's settings.
-pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, follows_compose: bool) {
+/// `specs` have the defaults of release 0.3 so far.
+pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed) {
     for spec in specs {
         let defaults = defaults_of(spec, deployed);
         let file = &stack.project.services[spec.name.as_str()].up;
@@ -32,7 +32,7 @@ pub(super) fn apply(specs: &mut [Spec], stack: &Stack, deployed: &Deployed, foll
             let mut claims = deployed.claims.iter();
             spec.update.waits_for_health &= spec.mounts().any(|it| !it.read_only && it.claimed_source().is_some())
                 || claims.any(|it| it.used && it.service() == spec.name.as_str());
-        } else if follows_compose {
+        } else {
             RESOLVE_SELF.turn_on(&mut spec.labels);
         }
         let replaces_unhealthy = match defaults {
@@ -125,7 +125,7 @@ mod tests {
         let stack = loaded.project.in_stack("shop").unwrap();
         let mut specs = draft(&stack, &|_| Ok(Vec::new())).specs;
         let before = labels.map(|labels| Spec { labels, ..specs[0].clone() });
-        apply(&mut specs, &stack, &Deployed { specs: Vec::from_iter(before), ..Default::default() }, true);
+        apply(&mut specs, &stack, &Deployed { specs: Vec::from_iter(before), ..Default::default() });
         specs.remove(0)
     }
 

@@ -3,7 +3,6 @@
 
 use shoal_client::{Client, services, state::Outcome, volumes};
 use shoal_common::{
-    Level,
     service::MountSource,
     setting::{SENT_FILES, SOURCES},
 };
@@ -16,7 +15,6 @@ use std::{
 };
 
 use super::{
-    hosts::Hosts,
     layout::{Deployed, Scope, is_same},
     mounts,
     names::Names,
@@ -67,11 +65,9 @@ impl Edited {
         services: &[&str],
         restarted: &[&str],
     ) -> Result<Self, Failure> {
-        let (hosts, present, claims) =
-            tokio::join!(Hosts::list(client), services::list(client, &[]), volumes::claims(client, ""));
-        let (scope, present) =
-            (Scope { level: hosts?.level(), services: services.iter().map(|it| (*it).to_owned()).collect() }, present?);
-        let (may_send, deployed) = (scope.level >= Level::FOLLOWS_COMPOSE, Deployed::of(&present, claims?));
+        let (present, claims) = tokio::try_join!(services::list(client, &[]), volumes::claims(client, ""))?;
+        let scope = Scope { services: services.iter().map(|it| (*it).to_owned()).collect() };
+        let deployed = Deployed::of(&present, claims);
         let mut files = find::project(&recorded::flags(client, flags, None).await?)?;
         files.activate(keys);
         let (loaded, mut stack, mut draft) = files.mounted(services)?;
@@ -86,7 +82,7 @@ impl Edited {
             let Some(old) = deployed.service(new) else { continue };
             let had = |line: &String| SOURCES.items(&old.labels).any(|it| it == line);
             let (same, other): (BTreeMap<_, _>, BTreeMap<_, _>) =
-                sources(given, &stack, &names).into_iter().partition(|(_, line)| may_send && had(line));
+                sources(given, &stack, &names).into_iter().partition(|(_, line)| had(line));
             let is_shown = |target: &&String| {
                 old.files().any(|it| it.target == **target)
                     || old.mounts().any(|it| it.target == **target && it.sent().is_some())
@@ -133,7 +129,7 @@ impl Edited {
             .into_iter()
             .filter_map(|it| it.spec)
             .filter(|it| scope.services.contains(&it.name) || restarted.contains(&it.name.as_str()));
-        for mut spec in specs.filter(|_| scope.level >= Level::NAMES_COPIES) {
+        for mut spec in specs {
             edited.put_into(&mut spec);
             let own = spec.container.iter_mut().flat_map(|it| &mut it.files);
             own.filter(|it| wanted_files.contains(&(it.kind.clone(), it.name.clone()))).for_each(|it| it.version = 0);

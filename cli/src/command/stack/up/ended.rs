@@ -34,7 +34,7 @@ pub(super) async fn start_again(
 }
 
 /// Gives a service new tasks, and returns it as it is then.
-pub(super) async fn force(client: &Client, name: &str) -> Result<pb::Service, Failure> {
+async fn force(client: &Client, name: &str) -> Result<pb::Service, Failure> {
     let force = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
         spec.forced += 1;
         Ok::<_, Failure>(())

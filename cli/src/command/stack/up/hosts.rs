@@ -2,7 +2,7 @@
 
 use shoal_client::{Client, servers::is_public};
 use shoal_common::{
-    Level, NodeId, Platform,
+    NodeId, Platform,
     docker_socket::DockerSocket,
     service::{Constraint, ConstraintKey, Mode},
 };
@@ -22,15 +22,6 @@ impl Hosts {
     pub(super) async fn list(client: &Client) -> Result<Self, Failure> {
         let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
         Ok(Self(nodes.into_iter().filter_map(|mut node| node.description.take().map(|it| (node, it))).collect()))
-    }
-
-    /// The lowest level that a host knows.
-    pub(super) fn level(&self) -> Level {
-        self.0.iter().map(|(_, host)| Level(host.level)).min().unwrap_or(Level::KNOWN)
-    }
-
-    pub(super) fn all_know(&self, level: Level) -> bool {
-        self.level() >= level
     }
 
     /// The platforms of the hosts that may run the service. If there is no such host yet, those of all hosts.

@@ -11,7 +11,7 @@ mod notes;
 mod refusals;
 
 use shoal_common::{
-    Invalid, Level,
+    Invalid,
     service::{Mode, Mount, MountSource},
     setting::CREATE_SUBPATH,
     upload::SENT_ENTRY,
@@ -32,11 +32,9 @@ pub(super) use deployed::Deployed;
 /// The key with which a user decides that a path is code.
 pub(super) const SEND_ALL: &str = "'bind: {x-shoal-send: all}' on its mount";
 
-/// What a command deploys, and what the hosts can do.
+/// What a command deploys.
 #[derive(Debug)]
 pub(super) struct Scope {
-    /// The lowest level that a host knows.
-    pub(super) level: Level,
     /// The names of the services that are deployed. The others only count for the layout, and nothing of theirs is refused.
     pub(super) services: BTreeSet<String>,
 }
@@ -189,7 +187,7 @@ impl<'a> Layout<'a> {
                 && paths.all(|local| local.has_files() && !local.is_written && local.send.is_none())
         };
         let mounted = self.deployed.specs.iter().flat_map(Spec::mounts).filter_map(Mount::kept_source);
-        mounted.filter(|_| self.scope.level >= Level::NAMES_COPIES).filter(is_unwritten).map(str::to_owned).collect()
+        mounted.filter(is_unwritten).map(str::to_owned).collect()
     }
 
     fn is_copy(&self, place: &Place) -> bool {
@@ -207,11 +205,9 @@ impl<'a> Layout<'a> {
     /// The error follows the name of the path.
     fn place(&self, path: &Path, local: &Local) -> Result<Place, String> {
         let place = self.choose_place(path, local)?;
-        // Hosts before level 8 would replace some files of a database, and leave others.
-        let may_be_code = self.scope.level >= Level::NAMES_COPIES
-            && (local.send.is_some()
-                || local.contents.tracked.is_some()
-                || place.volume().is_some_and(|name| self.deployed.volumes().contains(name)));
+        let may_be_code = local.send.is_some()
+            || local.contents.tracked.is_some()
+            || place.volume().is_some_and(|name| self.deployed.volumes().contains(name));
         let is_data = local.found() == Found::Data && local.is_written;
         match is_data && !may_be_code && (self.is_copy(&place) || place == Place::Sent) {
             true => Err(self.looks_like_data(path, local)),
@@ -254,9 +250,7 @@ impl<'a> Layout<'a> {
         }
         match (found, is_written, own) {
             (Found::Directory | Found::Data, true, Some(own)) => Ok(own),
-            (Found::Directory | Found::Data, true, None) if self.scope.level >= Level::FOLLOWS_COMPOSE => {
-                Ok(self.copy(path, local))
-            }
+            (Found::Directory | Found::Data, true, None) => Ok(self.copy(path, local)),
             (Found::File | Found::Directory | Found::Data, ..) => Ok(Place::Sent),
             (Found::Nothing | Found::EmptyDirectory, is_written, own) => {
                 let new = is_written.then(|| whole(self.names.volume(path, local.is_home)));

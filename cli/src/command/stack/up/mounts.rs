@@ -7,7 +7,6 @@ use shoal_client::{
     volumes,
 };
 use shoal_common::{
-    Level,
     copy::{CopyPath, Sent},
     service::{Mount, MountSource},
     setting::SENT_FILES,
@@ -189,7 +188,6 @@ pub(super) fn locals(
                 _ => None,
             });
             let refusal = match (send, local.send) {
-                (Some(_), _) if scope.level < Level::NAMES_COPIES => "needs this version of Shoal on all hosts",
                 (Some(SentPart::Nothing), _) if local.found() == Found::File => "cannot be none for a file",
                 (Some(own), Some(other)) if own != other => "is all for one mount, and none for another",
                 _ => "",

@@ -22,11 +22,8 @@ pub(in crate::command::stack) async fn provide(
     key: &str,
     start: impl AsyncFnOnce(&[String]) -> Result<(), Failure>,
 ) -> Result<pb::ServiceSpec, Failure> {
-    let Prepared { client, hosts, mut request, mut builds, packed, present, selection, .. } =
+    let Prepared { client, mut request, mut builds, packed, present, selection, .. } =
         prepare(daemon, a, Purpose::OneOff).await?;
-    if !hosts.all_know(shoal_common::Level::RUNS_ONE_OFFS) {
-        return Err(Failure::new(Exit::Conflict, "one-off containers need this version of Shoal on all hosts"));
-    }
     let (stack, name) = (request.name.clone(), service_name(&request.name, key));
     let deployed = || present.iter().flat_map(|it| &it.spec);
     let needed = deployed().map(|it| it.name.clone()).filter(|it| *it != name && selection.deployed.contains(it));

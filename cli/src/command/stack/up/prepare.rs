@@ -1,7 +1,7 @@
 //! Turns a project into the request that deploys it. It builds and sends nothing.
 
 use shoal_client::{Client, projects, services, uploads};
-use shoal_common::{Level, Reference, service::FailureAction, setting::NEVER_PULLS};
+use shoal_common::{Reference, service::FailureAction, setting::NEVER_PULLS};
 use shoal_flags::args::stack::Up;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
@@ -22,14 +22,11 @@ use super::{
     together,
 };
 use crate::{
-    command::{
-        network::need_level,
-        stack::{
-            deploy::{Resolve, pin},
-            files::failed,
-            find, history,
-            recorded::{self, Notes},
-        },
+    command::stack::{
+        deploy::{Resolve, pin},
+        files::failed,
+        find, history,
+        recorded::{self, Notes},
     },
     connection::Connection,
     failure::Failure,
@@ -104,15 +101,12 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     let (loaded, mut stack, mut draft) = files.project(&mut |note| notes.of_file(note))?;
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
     absolute::keep_deployed(&draft.specs, &mut stack, &deployed).iter().for_each(|note| notes.once(note));
-    let follows_compose = hosts.all_know(Level::FOLLOWS_COMPOSE);
     let unmarked = Unmarked::of(&draft.specs, &deployed);
     defaults::keep_words(&mut draft.specs, &loaded, &deployed);
     recreate::scale(&mut draft.specs, &stack, a)?;
-    defaults::apply(&mut draft.specs, &stack, &deployed, follows_compose);
-    if follows_compose {
-        edited::label(&mut draft.specs, &stack, &names);
-    }
-    let scope = Scope { level: hosts.level(), services: selection.deployed.clone() };
+    defaults::apply(&mut draft.specs, &stack, &deployed);
+    edited::label(&mut draft.specs, &stack, &names);
+    let scope = Scope { services: selection.deployed.clone() };
     let examiner = (purpose != Purpose::OneOff).then_some(&client);
     let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner).await {
         Ok((packed, said)) => {
@@ -128,15 +122,11 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
             return Err(Failure { message, ..of_mounts });
         }
     };
-    if hosts.all_know(Level::TAKES_OVER) {
-        owner::label(&mut draft.specs, &stack, &deployed);
-    }
-    if follows_compose {
-        absolute::create_missing(&mut draft.specs, &stack, &deployed);
-        for spec in &mut draft.specs {
-            if stack.project.services[spec.name.as_str()].up.never_pulls {
-                NEVER_PULLS.turn_on(&mut spec.labels);
-            }
+    owner::label(&mut draft.specs, &stack, &deployed);
+    absolute::create_missing(&mut draft.specs, &stack, &deployed);
+    for spec in &mut draft.specs {
+        if stack.project.services[spec.name.as_str()].up.never_pulls {
+            NEVER_PULLS.turn_on(&mut spec.labels);
         }
     }
     let mut warnings = hosts.partial_views(&draft.specs);
@@ -152,16 +142,12 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     request.retried_jobs = defaults::retried_jobs(&request, &stack);
     request.commit = history::commit(files.directory());
     request.copies = packed.iter().filter_map(|it| it.copy.clone()).collect();
-    recreate::by_flags(&mut request, a, &deployed.claims, scope.level)?;
+    recreate::by_flags(&mut request, a, &deployed.claims);
     selection.restrict(&mut request, &stack, &present);
     let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
     let networks = Vec::from_iter(networks.into_iter().filter_map(|it| it.spec));
     hosts.encrypt(&networks, &mut request);
-    let mut without_ipv4 = hosts.without_ipv4();
-    if without_ipv4.is_some() && need_level(&client, Level::HAS_OUTGOING_IPV6, "IPv6 for egress").await.is_err() {
-        without_ipv4 = None;
-    }
-    ipv6::choose(&stack, &networks, without_ipv4, &mut request).iter().for_each(|note| notes.once(note));
+    ipv6::choose(&stack, &networks, hosts.without_ipv4(), &mut request).iter().for_each(|note| notes.once(note));
     request.project = project.map(|it| pb::Project { notes: notes.digests(!a.services.is_empty()), ..it });
     let builds = Build::all(&stack, &loaded, (&request, &selection.deployed), &hosts)?;
     let of_flag = if a.of_compose.pull == Some(true) { Resolve::Always } else { Resolve::of_flag(&a.resolve_image) };

@@ -1,14 +1,13 @@
 //! The services that get new tasks although their file is unchanged, and the scale that flags give them.
 
 use shoal_client::Client;
-use shoal_common::{Level, service::Mode};
+use shoal_common::service::Mode;
 use shoal_compose::{Stack, service_name};
 use shoal_flags::{args::stack::Up, service::Spec};
 use shoal_proto::pb;
 
-use super::{ended::force, loaded};
+use super::loaded;
 use crate::{
-    command::stack::converge::Accepted,
     failure::{Exit, Failure},
     out,
 };
@@ -31,17 +30,8 @@ pub(super) fn scale(specs: &mut [Spec], stack: &Stack, a: &Up) -> Result<(), Fai
 }
 
 /// Names the services that the flags choose. `claims` are those of the cluster.
-pub(super) fn by_flags(
-    request: &mut pb::DeployStackRequest,
-    a: &Up,
-    claims: &[pb::Claim],
-    level: Level,
-) -> Result<(), Failure> {
+pub(super) fn by_flags(request: &mut pb::DeployStackRequest, a: &Up, claims: &[pb::Claim]) {
     let flags = &a.of_compose;
-    if (flags.force_recreate || flags.always_recreate_deps || flags.renew_anon_volumes) && level < Level::NAMES_COPIES {
-        let why = "--force-recreate, --always-recreate-deps and -V need this version of Shoal on all hosts; 'shoal compose restart' replaces tasks";
-        return Err(Failure::new(Exit::Conflict, why));
-    }
     for spec in request.services.iter().filter(|it| it.job.iter().all(|job| job.schedule.is_empty())) {
         let is_named =
             a.services.is_empty() || a.services.iter().any(|key| service_name(&request.name, key) == spec.name);
@@ -61,42 +51,12 @@ pub(super) fn by_flags(
     if flags.renew_anon_volumes && request.renewed.is_empty() {
         out::note("warning: -V renews nothing, because no host has reported a write to a volume without a name");
     }
-    Ok(())
 }
 
-/// Adds the services whose images have been loaded again. Returns those that managers before level 8 cannot recreate in a deploy.
-pub(super) async fn loaded_again(
-    client: &Client,
-    request: &mut pb::DeployStackRequest,
-    present: &[pb::Service],
-    level: Level,
-) -> Vec<String> {
-    let mut outdated = loaded::outdated(client, request, present).await;
-    // Nothing would make the other services wait for a job.
-    outdated.retain(|name| {
-        level >= Level::NAMES_COPIES || request.services.iter().any(|it| it.name == *name && it.job.is_none())
-    });
-    for name in &outdated {
+/// Adds the services whose images have been loaded again.
+pub(super) async fn loaded_again(client: &Client, request: &mut pb::DeployStackRequest, present: &[pb::Service]) {
+    for name in loaded::outdated(client, request, present).await {
         out::note(format!("the image of {name} has been loaded again, so its tasks are replaced"));
+        request.recreated.push(name);
     }
-    if level >= Level::NAMES_COPIES {
-        request.recreated.append(&mut outdated);
-    }
-    outdated
-}
-
-/// Gives new tasks to those of these services that the deploy has not.
-pub(super) async fn afterwards(
-    client: &Client,
-    accepted: &mut Accepted,
-    names: &[String],
-    present: &[pb::Service],
-) -> Result<(), Failure> {
-    for (name, service) in accepted.services.iter_mut().filter(|(name, _)| names.contains(name)) {
-        if present.iter().any(|was| (was.id, was.spec_version) == (service.id, service.spec_version)) {
-            *service = force(client, name).await?;
-            accepted.changed.insert(name.clone());
-        }
-    }
-    Ok(())
 }

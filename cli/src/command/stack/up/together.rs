@@ -51,7 +51,7 @@ pub(super) fn label(specs: &mut [Spec], deployed: &Deployed, has_host: HasHost<'
         if spec.mode != Mode::Global && !sources.is_empty() && !stays_apart && !is_apart {
             ONE_HOST.turn_on(&mut spec.labels);
         }
-        // Managers below feature level 7 know the label only on a mount.
+        // A deployed mount keeps its labels as they are, because a change would restart its service.
         for mount in spec
             .container
             .mounts

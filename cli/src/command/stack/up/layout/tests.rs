@@ -54,7 +54,7 @@ impl Project {
         };
         let services =
             draft.specs.iter().map(|it| it.name.to_string()).filter(|it| !it.ends_with("unchosen")).collect();
-        let scope = Scope { level: Level::KNOWN, services };
+        let scope = Scope { services };
         absolute::keep_deployed(&draft.specs, &mut stack, &self.cluster);
         let locals = locals(&draft.specs, &stack, &names, &scope, &find).unwrap();
         let mut layout = Layout::plan(&locals, &names, &self.cluster, &scope).map_err(|wrong| wrong.join("\n"))?;
