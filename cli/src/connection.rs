@@ -113,7 +113,7 @@ impl Connection {
                 Ok(client)
             }
         };
-        self.client.get_or_try_init(dial).await.cloned()
+        self.client.get_or_try_init(async || dial().await.map(Client::checking_level)).await.cloned()
     }
 
     /// A user who has contexts and no daemon has most likely not chosen a context yet.
@@ -151,7 +151,7 @@ impl Connection {
         let Choice::Context(name) = self.choice()? else { return self.client().await.map(Ok) };
         let (context, key) = stored(&name)?;
         match context.dial_for_diagnosis(self.attendance, &key).await {
-            Ok(client) => Ok(Ok(self.client.get_or_init(async || client).await.clone())),
+            Ok(client) => Ok(Ok(self.client.get_or_init(async || client.checking_level()).await.clone())),
             Err(why @ context::Error::NoQuorum { .. }) => Ok(Err(why)),
             Err(other) => Err(other.into()),
         }

@@ -85,6 +85,8 @@ impl Level {
     /// names the files of writable copies, a release has its project, a deploy can recreate services, and a drain records the tasks
     /// that it has listed. 9: nothing yet.
     pub const KNOWN: Self = Self(9 + cfg!(feature = "next-level") as u32);
+    /// The level of the last release. A cluster mixes only that release and this one, and managers serve no lower level.
+    pub const OLDEST: Self = Self(8);
     /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
     pub const ENCRYPTS: Self = Self(2);

@@ -25,6 +25,7 @@ mod outbound;
 mod peer;
 mod probes;
 mod propose;
+pub mod raise;
 mod refusal;
 mod routes;
 mod schedule;

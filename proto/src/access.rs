@@ -312,6 +312,20 @@ impl Call {
         }
     }
 
+    /// Whether a manager answers the call from the cluster's state. Raft, and what a host does by itself, need no state.
+    pub fn needs_state(self) -> bool {
+        let service = self.path().trim_start_matches("/shoal.v1.");
+        !["Raft", "LocalNode", "Node", "Guests"].iter().any(|own| service.starts_with(own))
+    }
+
+    /// Whether a user changes the cluster with this call. Those that hand out a secret are the same in every release.
+    pub fn changes_cluster(self) -> bool {
+        let (Needs::Somewhere(right) | Needs::Named(right) | Needs::Everywhere(right)) = self.needs() else {
+            return false;
+        };
+        right != Right::View && self.needs_state() && !self.is_noted()
+    }
+
     /// The name of the method without its service, such as `Exec`.
     pub fn method(self) -> &'static str {
         self.path().rsplit('/').next().unwrap_or_default()
@@ -354,6 +368,20 @@ mod tests {
             [Call::ControlBackup, Call::ControlGetJoinToken, Call::ControlGetUnlockKey, Call::DispatcherGetFiles]
         {
             assert!(!is_for_viewers(call), "{call:?}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_that_is_too_old_can_be_shown_saved_and_repaired_but_not_changed() {
+        use Call::*;
+        for call in [ControlDeployStack, ControlRemoveNode, HostControlCreateContainer, UsersAddKey, UploadsAddUpload] {
+            assert!(call.changes_cluster() && call.needs_state(), "{call:?}");
+        }
+        for call in [ControlGetCluster, ControlListTasks, ControlBackup, ControlGetUnlockKey, DispatcherAssignments] {
+            assert!(!call.changes_cluster() && call.needs_state(), "{call:?}");
+        }
+        for call in [RaftVote, LocalNodeUnlock, LocalNodeContinueAlone, NodeContainersExec, NodePeersExchangeKeys] {
+            assert!(!call.changes_cluster() && !call.needs_state(), "{call:?}");
         }
     }
 

@@ -2,7 +2,7 @@
 //! `tests/scripts/upgrade.sh`.
 #![allow(clippy::print_stdout, reason = "it prints a report")]
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{Upgrade, release};
@@ -20,6 +20,9 @@ fn main() -> anyhow::Result<ExitCode> {
     if !release::surface::commands(&old)?.contains("shoal cluster upgrade") {
         return Ok(ExitCode::SUCCESS);
     }
+    if Upgrade::skips_a_release(&old)? {
+        return Upgrade::each_way_to_skip(&old, &new, |way, report| println!("# {way}\n{report}")).map(|()| ExitCode::SUCCESS);
+    }
     let upgrade = Upgrade::begin(&old, &new)?;
     let show = || -> anyhow::Result<()> {
         let manager = ["m1", "m2", "m3"].into_iter().find_map(|manager| {
@@ -31,8 +34,18 @@ fn main() -> anyhow::Result<ExitCode> {
         Ok(())
     };
     show()?;
-    upgrade.all(|_| {
+    let mut went_back = BTreeSet::new();
+    upgrade.all(|host| {
         upgrade.back()?;
+        // The first manager and the first worker go back for a while, because the level has not risen yet.
+        if went_back.insert(host.starts_with('m')) {
+            upgrade.downgrade(host)?;
+            upgrade.back()?;
+            println!("# {host} runs the old version again");
+            show()?;
+            upgrade.upgrade(host)?;
+            upgrade.back()?;
+        }
         show()
     })?;
     let (_stage, report) = upgrade.report()?;

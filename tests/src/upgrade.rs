@@ -1,6 +1,8 @@
 //! A rolling upgrade of a whole cluster from one build of Shoal to another, host by host in the order that
 //! `shoal cluster upgrade --check` gives. Meanwhile clients write, and a container asks services for pages.
 
+mod skip;
+
 use std::{
     collections::BTreeMap,
     fmt,
@@ -16,6 +18,7 @@ use serde::Deserialize;
 use crate::{
     Output, eventually,
     faults::{Harm, Load, Stage},
+    release::cluster::User,
 };
 
 /// Until the next host may be upgraded: an election, or the time that a manager takes to catch up.
@@ -106,8 +109,9 @@ impl Upgrade {
         let stage = Stage::running(Some(old))?;
         let front = ["service", "create", "--name", "front", "--replicas", "2", "--publish", "8080:80"];
         let place = ["--constraint", "node.role==worker", "--network", "stage", "page", "serve"];
-        stage.shoal("m1", &[&front[..], &place].concat())?;
-        stage.shoal("m1", &["service", "create", "--name", "spare", "page", "idle"])?;
+        let user = User { lab: &stage.lab, program: old };
+        user.run("m1", &[&front[..], &place].concat().join(" "))?.success()?;
+        user.run("m1", "service create --name spare page idle")?.success()?;
         let tasks = processes(&stage)?;
         let requests = Requests::start(&stage)?;
         let load = stage.load(0, CLIENTS)?;

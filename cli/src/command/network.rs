@@ -6,7 +6,7 @@ use shoal_client::{
     networks::{checked, list, remove},
     request_id,
 };
-use shoal_common::{Level, NetworkId};
+use shoal_common::NetworkId;
 use shoal_docker::{
     filters::network::{fits, truth},
     network::{NetworkChecks, PREDEFINED, inspected as shown, predefined, row},
@@ -39,7 +39,6 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
     let client = &daemon.client().await?;
     match verb {
         Network::Create(c) => {
-            need_host_access(client, created.iter().any(|spec| spec.host_access)).await?;
             let request = pb::CreateNetworkRequest { spec: created, request_id: request_id() };
             let pb::CreateNetworkReply { id, warnings } =
                 client.hosts().create_host_network(request).await?.into_inner();
@@ -109,10 +108,6 @@ async fn change(client: &Client, u: &Update) -> Result<(), Failure> {
     let (labels_add, labels_remove) = (shoal_flags::map(&u.label_add), u.label_rm.clone());
     let change = Some(pb::NetworkChange { labels_add, labels_remove, attachable: u.attachable, mtu: u.mtu });
     let change = change.filter(|it| *it != pb::NetworkChange::default());
-    if change.is_some() {
-        need_level(client, Level::CHANGES_NETWORKS, "this change of a network").await?;
-    }
-    need_host_access(client, u.host_access.is_some()).await?;
     let requests = [
         change.map(|it| pb::UpdateNetworkRequest { change: Some(it), ..update(&u.network) }),
         u.policy.map(|it| pb::UpdateNetworkRequest { policy: it.to_string(), ..update(&u.network) }),
@@ -126,22 +121,6 @@ async fn change(client: &Client, u: &Update) -> Result<(), Failure> {
         shown.extend(warnings);
     }
     out::line(&u.network)
-}
-
-pub(super) async fn need_host_access(client: &Client, is_asked_for: bool) -> Result<(), Failure> {
-    if is_asked_for { need_level(client, Level::HAS_HOST_ACCESS, "host access").await } else { Ok(()) }
-}
-
-/// A manager of an earlier release would ignore a new option without a word.
-pub(super) async fn need_level(client: &Client, Level(needed): Level, what: &str) -> Result<(), Failure> {
-    // A worker has no cluster to show, and refuses the change itself.
-    match client.control().get_cluster(pb::GetClusterRequest {}).await.map(|reply| reply.into_inner().level()) {
-        Ok(level) if level < needed => {
-            let why = format!("{what} needs feature level {needed}, and the cluster has {level}: upgrade all hosts");
-            Err(tonic::Status::failed_precondition(why).into())
-        }
-        Ok(_) | Err(_) => Ok(()),
-    }
 }
 
 /// A request that changes nothing yet.

@@ -8,7 +8,7 @@ use shoal_client::{
     services::{self, list},
 };
 use shoal_common::service::UpdateState;
-use shoal_common::{Level, NetworkId, ServiceId, service::HOST_NETWORK};
+use shoal_common::{NetworkId, ServiceId, service::HOST_NETWORK};
 use shoal_docker::service::{Row, inspected, row, update_note};
 use shoal_flags::{
     args::{
@@ -16,12 +16,11 @@ use shoal_flags::{
         service::{Create, Rebalance, Scale, Service, Update, Wait},
     },
     service::Spec,
-    units::Attachment,
 };
 use shoal_proto::pb;
 use std::{cell::Cell, collections::BTreeSet};
 
-use super::{clear_ports, each, inspect_each, logs, network::need_level, pinned, report_all, show, tasks};
+use super::{clear_ports, each, inspect_each, logs, pinned, report_all, show, tasks};
 use crate::{
     connection::Connection,
     failure::Failure,
@@ -83,7 +82,6 @@ async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
     let spec = shoal_flags::service::create(c, rand::random())?;
     warn_of_hostname(c.settings.hostname.as_deref());
     let (client, mut spec) = (&daemon.client().await?, pb::ServiceSpec::from(spec));
-    need_fixed_addresses(client, &c.network).await?;
     let name = spec.name.clone();
     if let Some(container) = spec.container.as_ref().filter(|_| !c.settings.no_resolve_image) {
         pinned(client, &container.image).await.map_err(or_without_digest)?.put_into(&mut spec);
@@ -109,13 +107,6 @@ pub(super) async fn note_paths(client: &Client, services: Vec<String>) {
         && let Ok(reply) = client.control().list_mounts(pb::ListMountsRequest { services }).await
     {
         reply.into_inner().notes.into_iter().for_each(out::note);
-    }
-}
-
-async fn need_fixed_addresses(client: &Client, networks: &[Attachment]) -> Result<(), Failure> {
-    match networks.iter().any(|it| it.fixed.is_required) {
-        true => need_level(client, Level::KEEPS_ADDRESSES, "a fixed address of a service").await,
-        false => Ok(()),
     }
 }
 
@@ -191,7 +182,6 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
         return roll_back(client, &u.service, None, &u.wait).await;
     }
     warn_of_hostname(u.settings.hostname.as_deref());
-    need_fixed_addresses(client, &u.network_add).await?;
     // The spec has networks by id; the user may have typed names.
     let (mut networks_gone, named): (Vec<_>, Vec<_>) =
         u.network_rm.iter().cloned().partition(|name| name == HOST_NETWORK);

@@ -10,6 +10,7 @@ pub mod engine;
 pub mod events;
 pub mod findings;
 pub mod images;
+mod level;
 pub mod logins;
 pub mod networks;
 pub mod nodes;
@@ -50,8 +51,10 @@ use tokio::{
 use tonic::{
     Request, Status,
     service::{Interceptor, interceptor::InterceptedService},
-    transport::{self, Channel, Endpoint, Uri},
+    transport::{self, Endpoint, Uri},
 };
+
+pub use level::Checked;
 
 /// The daemon's default socket.
 pub const DEFAULT_SOCKET: &str = "/run/shoal/shoal.sock";
@@ -62,7 +65,7 @@ pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 #[derive(Debug, Clone)]
 pub struct Client {
-    channel: Channel,
+    channel: Checked,
     is_remote: bool,
 }
 
@@ -117,11 +120,18 @@ impl Client {
         let endpoint =
             Endpoint::from_static("http://shoal.local").initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let channel = endpoint.connect_with_connector(connector).await?;
-        Ok(Self { channel, is_remote: false })
+        Ok(Self { channel: Checked { channel, passed: None }, is_remote: false })
     }
 
     fn remote(self) -> Self {
         Self { is_remote: true, ..self }
+    }
+
+    /// Makes this client refuse to change a cluster that is too old for it.
+    #[must_use]
+    pub fn checking_level(mut self) -> Self {
+        self.channel.passed = Some(Default::default());
+        self
     }
 
     /// True if the daemon runs on another machine, which has other files and maybe another architecture.
@@ -129,46 +139,46 @@ impl Client {
         self.is_remote
     }
 
-    pub fn control(&self) -> ControlClient<Channel> {
+    pub fn control(&self) -> ControlClient<Checked> {
         ControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    pub fn hosts(&self) -> HostControlClient<Channel> {
+    pub fn hosts(&self) -> HostControlClient<Checked> {
         HostControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// The containers of the daemon's host, or of the given node.
-    pub fn containers(&self, node: Option<u64>) -> NodeContainersClient<InterceptedService<Channel, OnNode>> {
+    pub fn containers(&self, node: Option<u64>) -> NodeContainersClient<InterceptedService<Checked, OnNode>> {
         NodeContainersClient::with_interceptor(self.channel.clone(), OnNode(node))
     }
 
     /// The images and the disk of the daemon's host, or of the given node.
-    pub fn disk(&self, node: Option<u64>) -> NodeDiskClient<InterceptedService<Channel, OnNode>> {
+    pub fn disk(&self, node: Option<u64>) -> NodeDiskClient<InterceptedService<Checked, OnNode>> {
         NodeDiskClient::with_interceptor(self.channel.clone(), OnNode(node))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    pub fn diagnosis(&self) -> DiagnosisClient<Channel> {
+    pub fn diagnosis(&self) -> DiagnosisClient<Checked> {
         DiagnosisClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    pub fn users(&self) -> UsersClient<Channel> {
+    pub fn users(&self) -> UsersClient<Checked> {
         UsersClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    pub fn snapshots(&self) -> SnapshotsClient<Channel> {
+    pub fn snapshots(&self) -> SnapshotsClient<Checked> {
         SnapshotsClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    pub fn uploads(&self) -> UploadsClient<Channel> {
+    pub fn uploads(&self) -> UploadsClient<Checked> {
         UploadsClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    pub fn guests(&self) -> GuestsClient<Channel> {
+    pub fn guests(&self) -> GuestsClient<Checked> {
         GuestsClient::new(self.channel.clone())
     }
 
-    pub fn local(&self) -> LocalNodeClient<Channel> {
+    pub fn local(&self) -> LocalNodeClient<Checked> {
         LocalNodeClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 }

@@ -24,7 +24,7 @@ use shoal_common::{
     node::{Availability, NodeDescription, Role},
 };
 use shoal_manager::{
-    Encryption, Fault, Heard, Level, Manager, ManagerHandle, NO_CLUSTER, blobs::Blobs, membership::bootstrap,
+    Encryption, Fault, Heard, Level, Manager, ManagerHandle, NO_CLUSTER, blobs::Blobs, membership::bootstrap, raise,
 };
 use shoal_proto::pb::{self};
 use shoal_rt::not_a_manager;
@@ -367,6 +367,9 @@ impl Cluster {
                  {applied}. To recover, {}",
                 Code::NoQuorum.remedy()
             );
+        }
+        if let Some(why) = raise::refusal(&manager.consensus.state().borrow()) {
+            return why;
         }
         let dir = self.config.raft_dir();
         match manager.consensus.space() {

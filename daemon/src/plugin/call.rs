@@ -9,7 +9,7 @@ use shoal_guest::{Address, Attached, Wish};
 use shoal_proto::pb::{self, host_control_client::HostControlClient};
 use std::{collections::BTreeMap, io, net::IpAddr, path::PathBuf, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Status};
 
 use super::journal::Journal;
 
@@ -126,7 +126,7 @@ impl Daemon {
     }
 
     /// Returns a client that reaches the managers through this host's daemon.
-    pub(super) async fn managers(&self) -> Result<HostControlClient<Channel>, CallError> {
+    pub(super) async fn managers(&self) -> Result<HostControlClient<shoal_client::Checked>, CallError> {
         Ok(self.client().await?.hosts())
     }
 

@@ -89,7 +89,7 @@ fn description(hostname: &str) -> NodeDescription {
         os: "linux".into(),
         arch: "x86_64".into(),
         version: "0.1.0".into(),
-        level: Default::default(),
+        level: shoal_common::Level::KNOWN,
         addresses: vec![],
         default_bridge: None,
         floating: Default::default(),

@@ -17,6 +17,7 @@ use super::{
     machines::Machines,
     pace,
 };
+use crate::raise;
 
 /// Adds the access check to a server.
 #[derive(Debug, Clone)]
@@ -70,8 +71,28 @@ impl Guard {
         self.members.admit(call.who(), identity).await.inspect_err(|status| {
             tracing::debug!(addr = %peer.addr, identity = ?peer.identity, path, reason = status.message(), "a call is refused");
         })?;
+        if waits_for_raise(call)
+            && let Ok(manager) = self.members.handle.manager()
+            && let Some(why) = raise::refusal(&manager.consensus.state().borrow())
+        {
+            return Err(Status::unavailable(why));
+        }
         Ok((call, permit))
     }
+}
+
+/// Managers must be able to unlock each other and compare their epochs. Certificates and leases need no entry in the log, and must
+/// not run out. A join is refused when it is proposed, so that a stranger learns no names.
+fn waits_for_raise(call: Call) -> bool {
+    call.needs_state()
+        && !matches!(
+            call,
+            Call::DispatcherOfferedUnlockKey
+                | Call::DispatcherGetEpoch
+                | Call::DispatcherRenewLeases
+                | Call::CertificateAuthorityRenew
+                | Call::CertificateAuthorityJoin
+        )
 }
 
 impl Middleware for Guard {

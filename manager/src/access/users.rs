@@ -29,7 +29,7 @@ use super::{
     body::{READ_TIMEOUT, too_slow, with_deadline},
     named::{Named, hide_images, hide_volumes},
 };
-use crate::{Manager, ManagerHandle, audit, refusal::Denial, refused};
+use crate::{Manager, ManagerHandle, audit, raise, refusal::Denial, refused};
 
 /// The rate at which the refusals of one caller are recorded. Without a limit, a script in a loop would push all history
 /// out of the audit.
@@ -123,6 +123,9 @@ impl Gate {
         let call = attempt.call;
         attempt.calling = Some(calling);
         permit(Rights::of_socket(principal), call).map_err(refused)?;
+        if let Ok(manager) = self.handle.manager() {
+            wait_for_raise(&manager, call).await?;
+        }
         if let Some(manager) = self.handle.manager().ok().filter(|_| call.is_noted()) {
             let named = Named::read(call, request).await?;
             let target = named.target(&manager.consensus.state().borrow());
@@ -154,6 +157,7 @@ impl Gate {
         let (call, calling) = (attempt.call, Calling { principal, origin: Origin::Address(address) });
         attempt.calling = Some(calling);
         authenticate(&state, &user, call.needs() == Needs::Key)?;
+        wait_for_raise(&manager, call).await?;
         let rights = state.rights(principal);
         let permitted = permit(rights, call).map_err(refused);
         // These requests are read even for a refusal, so that its record has a target. None of them is a stream.
@@ -238,6 +242,17 @@ impl Middleware for Gate {
             self.record(attempt, &status).await;
         }
         answer
+    }
+}
+
+/// In a cluster that cannot be raised, users may still see its hosts, take a backup and unlock the managers.
+async fn wait_for_raise(manager: &Manager, call: Call) -> Result<(), Status> {
+    match call {
+        Call::ControlGetCluster | Call::ControlListNodes | Call::ControlBackup | Call::ControlGetUnlockKey => {
+            raise::wait(manager).await.or(Ok(()))
+        }
+        _ if call.needs_state() => raise::wait(manager).await,
+        _ => Ok(()),
     }
 }
 

@@ -197,7 +197,7 @@ mod tests {
             os: "linux".to_owned(),
             arch: "x86_64".to_owned(),
             version: "0.1.0".to_owned(),
-            level: Default::default(),
+            level: shoal_common::Level::KNOWN,
             addresses: vec![],
             default_bridge: None,
             floating: Default::default(),

@@ -28,7 +28,7 @@ use shoal_state::{Command, Proposal, command::Hook};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-use crate::{Heard, Manager, ManagerHandle, api::diagnosis::Diagnosis, snapshots::Storage};
+use crate::{Heard, Manager, ManagerHandle, api::diagnosis::Diagnosis, raise, snapshots::Storage};
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_LIMIT: Duration = Duration::from_secs(2);
@@ -37,7 +37,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long duties may take to end when the leadership changes. They end at their next await.
 const DUTIES_END: Duration = Duration::from_secs(1);
 
-/// Runs the leader's duties while this member leads. Otherwise it forwards heartbeats to the leader.
+/// Runs the leader's duties while this member leads. Otherwise it forwards heartbeats to the leader. Both wait for the
+/// [raise] of an old cluster.
 ///
 /// Each loop has its own task, so that a long decision or a proposal on a slow disk delays no heartbeat.
 pub async fn run(
@@ -50,6 +51,9 @@ pub async fn run(
 ) {
     let mut leadership = manager.consensus.leadership();
     let shutdown = tasks.shutdown();
+    if shutdown.run_until_cancelled(raise::run(&manager)).await.is_none() {
+        return;
+    }
     loop {
         let (leads, term) = {
             let now = leadership.borrow_and_update();

@@ -15,7 +15,7 @@
 //! - A level is never lowered. A host that does not know it cannot join, and gets no assignments ([`State::admits`]).
 
 use shoal_common::{
-    Alias, Level, ServiceId,
+    Alias, Level,
     container::{Kind, RunSpec},
     network::NetworkSpec,
     node::NodeDescription,
@@ -25,7 +25,7 @@ use shoal_common::{
 
 use crate::{
     command::{Command, StackService, StackSpec, TaskChange, TaskReport, VolumesReport},
-    reply::{Outcome, Rejection, Reply},
+    reply::Rejection,
     state::State,
 };
 
@@ -424,40 +424,5 @@ impl State {
             knows: description.level,
             level: self.level,
         })
-    }
-
-    /// Raises the level. If this manager's version does not know it, the caller of `apply` stops the manager, because
-    /// it could not apply what follows.
-    pub(crate) fn raise_level(&mut self, to: Level) -> Outcome {
-        if to <= self.level {
-            return Ok(Reply::Done);
-        }
-        let raised = State { level: to, ..self.clone() };
-        for manager in self.managers() {
-            raised.admits(&manager.description)?;
-        }
-        let from = std::mem::replace(&mut self.level, to);
-        if from == Level::FIRST {
-            self.leave_first_level();
-        }
-        if from < Level::KNOWS_FAILURES && to >= Level::KNOWS_FAILURES {
-            self.note_past_failures();
-        }
-        if from < Level::RESUMES_TASKS || (from < Level::JUDGES_HOSTS && to >= Level::JUDGES_HOSTS) {
-            let services: Vec<ServiceId> = self.services.keys().copied().collect();
-            services.into_iter().for_each(|service| self.settle_resumes(service));
-        }
-        if from < Level::KEEPS_VERSIONS && to >= Level::KEEPS_VERSIONS {
-            self.adopt_versions();
-            self.adopt_tasks();
-        }
-        if from < Level::CONFINES_TEAMS && to >= Level::CONFINES_TEAMS {
-            self.adopt_owners();
-        }
-        if from < Level::KNOWS_LANS && to >= Level::KNOWS_LANS {
-            self.adopt_endpoints();
-            self.release_all_unusable();
-        }
-        Ok(Reply::Done)
     }
 }

@@ -18,6 +18,7 @@ pub mod digest;
 mod first_level;
 mod ipam;
 mod level;
+mod migration;
 pub mod pool;
 pub mod reply;
 mod rights;

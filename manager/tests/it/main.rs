@@ -5,5 +5,6 @@
 mod access;
 mod divergence;
 mod one_manager;
+mod raise;
 mod stage;
 mod users;

@@ -45,7 +45,7 @@ impl Stage {
         key
     }
 
-    async fn as_user(&self, key: &UserKey) -> Channel {
+    pub(crate) async fn as_user(&self, key: &UserKey) -> Channel {
         let (key, addr) = (key.clone(), self.addr);
         let connector = tower::service_fn(move |_| {
             let key = key.clone();

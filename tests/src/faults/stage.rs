@@ -63,13 +63,15 @@ impl Stage {
         let lab = Lab::up_with(Shape { managers: 3, workers: 2 }, None, &flags)?;
         lab.import("page")?;
         let stage = Self { traffic: None, disks: BTreeMap::new(), images: tempfile::tempdir()?, lab };
-        stage.shoal("m1", &["network", "create", "-d", "overlay", "stage"])?;
+        // This build's client does not change the cluster of every release.
+        let create = |args: &[&str]| stage.lab.exec("m1", [&[program.unwrap_or("shoal")], args].concat())?.success();
+        create(&["network", "create", "-d", "overlay", "stage"])?;
         let on_workers = ["--constraint", "node.role==worker", "--network", "stage"];
         let web: Vec<&str> =
             ["service", "create", "--name", "web", "--replicas", "2"].into_iter().chain(on_workers).collect();
-        stage.shoal("m1", &[&web[..], &["page", "serve"]].concat())?;
+        create(&[&web[..], &["page", "serve"]].concat())?;
         let client: Vec<&str> = ["service", "create", "--name", "client"].into_iter().chain(on_workers).collect();
-        stage.shoal("m1", &[&client[..], &["page", "idle"]].concat())?;
+        create(&[&client[..], &["page", "idle"]].concat())?;
         Ok(stage)
     }
 

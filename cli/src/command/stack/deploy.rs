@@ -19,7 +19,7 @@ use super::{
     plan,
 };
 use crate::{
-    command::{network::need_host_access, pinned},
+    command::pinned,
     failure::{Exit, Failure},
     out,
 };
@@ -120,7 +120,6 @@ pub(super) async fn pin(
 
 /// Sends the request. The reply has its dependencies.
 pub(super) async fn send(client: &Client, request: pb::DeployStackRequest) -> Result<pb::StackReply, Failure> {
-    need_host_access(client, request.networks.iter().any(|spec| spec.host_access)).await?;
     let request = pb::DeployStackRequest { request_id: request_id(), ..request };
     let dependencies = request.dependencies.clone();
     Ok(pb::StackReply { dependencies, ..client.control().deploy_stack(request).await?.into_inner() })

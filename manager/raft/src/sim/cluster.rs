@@ -200,7 +200,7 @@ impl Cluster {
                     ended.store(true, Ordering::Relaxed);
                 });
                 self.net.join(&host.disk, &host.owner, member.clone());
-                rt::spawn(align(member, host.disk.clone()));
+                rt::spawn(align(node, member, host.disk.clone()));
             }
             Err(OpenError::Refused { refusal, .. }) => {
                 oracle::note(&format!("{node} refuses to start: {refusal}"));
@@ -400,17 +400,25 @@ async fn raise(member: &Consensus, state: &State) {
     }
 }
 
-/// Like the daemon's leader, aligns the members with the nodes that are managers.
-async fn align(member: Consensus, disk: Disk) {
+/// Like the daemon's leader, aligns the members with the nodes that are managers. This version first raises an old cluster.
+async fn align(node: NodeId, member: Consensus, disk: Disk) {
     let life = disk.life();
     while disk.life() == life && !disk.is_off() {
         rt::sleep(ALIGN).await;
+        let state = member.state().borrow().clone();
+        if state.needs_raise() && oracle::level_of(node) == Level::KNOWN {
+            if let Some(command) = member.read().await.ok().and_then(|newest| newest.next_raise_step(node)) {
+                let _ = member.propose(Proposal { request: None, ..commands::proposal(0, command) }).await;
+            }
+            continue;
+        }
         let leads = member.leadership().borrow().is_self;
         if !leads {
             continue;
         }
-        let state = member.state().borrow().clone();
-        raise(&member, &state).await;
+        if !state.needs_raise() {
+            raise(&member, &state).await;
+        }
         let wanted: BTreeMap<NodeId, SocketAddr> =
             state.managers().map(|m| (m.id, m.description.control_addr)).collect();
         if let Err(error) = member.align_membership(&wanted).await {

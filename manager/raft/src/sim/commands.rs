@@ -126,7 +126,7 @@ fn pick(dice: &mut Dice, ids: impl Iterator<Item = u64>) -> Option<u64> {
     dice.pick(&ids).copied()
 }
 
-/// A command that only managers of a newer level know. The simulation does not compare its digest.
+/// The simulation does not compare the digest.
 fn checkpoint(dice: &mut Dice, node: NodeId) -> Command {
     Command::Checkpoint { node, checkpoint: Checkpoint { index: LogIndex(dice.below(1000)), digest: String::new() } }
 }

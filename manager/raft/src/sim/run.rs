@@ -30,7 +30,7 @@ use super::{
     oracle,
     runtime::Runtime,
 };
-use crate::{Consensus, ProposeError, rt};
+use crate::{Consensus, ProposeError, rt, types::Logged};
 
 /// The time between two checks of the cluster.
 const TICK: Duration = Duration::from_millis(50);
@@ -117,7 +117,7 @@ async fn scenario(seed: u64, mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) ->
     let mut scenario = Scenario {
         cluster: Cluster::new(dice.fork(2)),
         changes_members: dice.percent(50),
-        old: if dice.percent(50) { Level(0) } else { Level::KNOWN },
+        old: *dice.pick(&[Level(0), Level(7), Level::OLDEST, Level::KNOWN]).unwrap_or(&Level::KNOWN),
         rots: dice.percent(40),
         dice: dice.fork(3),
         ending: Arc::default(),
@@ -175,6 +175,9 @@ impl Scenario {
             return Vec::new();
         }
         let clients = (0..dice.between(2, 4)).map(|nth| self.client(nth, dice.fork(10 + nth))).collect();
+        if self.old < Level::OLDEST && !self.skip_releases().await {
+            return clients;
+        }
         let faults = dice.between(6, 16);
         for _ in 0..faults {
             let pause = self.dice.between(50, 1200);
@@ -201,10 +204,15 @@ impl Scenario {
         if let Err(error) = member.bootstrap(commands::address(1)).await {
             oracle::wrong(format!("the first manager cannot begin: {error}"));
         }
-        let mut request = 0;
+        let (old, mut request) = (self.old, 0);
         let mut propose = async |command| {
             request += 1;
-            member.propose(commands::proposal(request, command)).await
+            let proposal = commands::proposal(request, command);
+            match old < Level::OLDEST && request > 1 {
+                // An earlier release has logged these, which this one would refuse to.
+                true => member.propose_as_leader(Logged(Arc::new(proposal))).await.map_err(|why| format!("{why:?}")),
+                false => member.propose(proposal).await.map_err(|why| why.to_string()),
+            }
         };
         if let Err(error) = propose(commands::init(self.old)).await {
             oracle::wrong(format!("the cluster cannot be initialised: {error}"));
@@ -219,6 +227,23 @@ impl Scenario {
         let ready = self.cluster.hosts.keys().map(|n| (*n, shoal_common::node::Liveness::Ready)).collect();
         let _ = propose(Command::SetLiveness { nodes: ready }).await;
         self.until(MEMBERSHIP_TIMEOUT, "all managers vote", |scenario| scenario.is_settled()).await
+    }
+
+    /// Upgrades the managers of a cluster below [`Level::OLDEST`], one after the other and amid faults. Nobody can change the
+    /// members meanwhile, so no disk rots.
+    async fn skip_releases(&mut self) -> bool {
+        let allowed = (std::mem::take(&mut self.rots), std::mem::take(&mut self.changes_members));
+        for node in self.cluster.managers() {
+            self.inject_fault().await;
+            let pause = self.dice.between(50, 1200);
+            self.pass(Duration::from_millis(pause)).await;
+            self.cluster.crash(node, Loss::Nothing);
+            oracle::knows(node, Level::KNOWN);
+        }
+        self.end_faults().await;
+        (self.rots, self.changes_members) = allowed;
+        self.old = Level::OLDEST;
+        self.until(MEMBERSHIP_TIMEOUT, "the level is raised", |_| !oracle::state().needs_raise()).await
     }
 
     /// All wanted managers vote, and no others do; and the last change of the members is committed.
@@ -341,8 +366,7 @@ impl Scenario {
         })
     }
 
-    /// Ends all faults.
-    async fn heal(&mut self) {
+    async fn end_faults(&mut self) {
         oracle::note("all faults end");
         self.cluster.net.end_faults();
         for host in self.cluster.hosts.values_mut() {
@@ -352,6 +376,11 @@ impl Scenario {
             }
         }
         self.step().await;
+    }
+
+    /// Ends all faults, and checks that the managers recover.
+    async fn heal(&mut self) {
+        self.end_faults().await;
         let led = |scenario: &Self| {
             scenario.cluster.net.members().iter().filter(|(_, m)| m.leadership().borrow().is_self).count() == 1
         };
@@ -392,11 +421,7 @@ impl Scenario {
         let is_changing = |node: &NodeId| self.changing.iter().any(|c| c.node == *node);
         let managers: Vec<NodeId> = self.cluster.managers().into_iter().filter(|node| !is_changing(node)).collect();
         for node in managers {
-            let state = oracle::state();
-            let mut command = commands::any(&mut self.dice, &state);
-            while command.level() > state.level {
-                command = commands::any(&mut self.dice, &state);
-            }
+            let command = commands::any(&mut self.dice, &oracle::state());
             let proposal = commands::proposal(u128::from(self.dice.next()), command);
             let floor = oracle::floor();
             if let Some((index, outcome)) =

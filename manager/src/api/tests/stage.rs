@@ -203,7 +203,7 @@ pub(super) fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
         os: "linux".into(),
         arch: "x86_64".into(),
         version: "0.1.0".into(),
-        level: Default::default(),
+        level: shoal_common::Level::KNOWN,
         addresses: vec![],
         default_bridge: None,
         floating: Default::default(),

@@ -4,7 +4,7 @@ use shoal_common::{
     Level, LogIndex, NetworkId, NodeId, ServiceId, Timestamp,
     condition::{Condition, Effect},
     container::RunSpec,
-    node::Role,
+    node::{NodeDescription, Role},
     service::{HostAddress, Job, NetworkAttachment, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
 };
@@ -15,8 +15,8 @@ use shoal_state::{
 
 use crate::world::{World, description, init, register, service};
 
-fn of(name: &str, level: u32) -> shoal_common::node::NodeDescription {
-    shoal_common::node::NodeDescription { level: Level(level), ..description(name) }
+fn of(name: &str, level: u32) -> NodeDescription {
+    NodeDescription { level: Level(level), ..description(name) }
 }
 
 fn describe(node: u64, name: &str, level: u32) -> Command {
@@ -98,6 +98,53 @@ fn a_level_is_raised_once_every_manager_knows_it_and_none_that_does_not_joins_la
     assert!(w.apply(old(Role::Worker)).is_ok());
     w.apply(describe(3, "w3", 2)).unwrap();
     assert_eq!(w.apply(promote(3)), Ok(Reply::Done));
+}
+
+/// Three managers and a worker of this level. The third manager has left if `third_has_left`.
+fn old_cluster(level: u32, third_has_left: bool) -> World {
+    let mut w = World::at(Level(level));
+    w.apply(register("w4", Role::Worker)).unwrap();
+    for (node, name) in [(2, "w2"), (3, "w3"), (4, "w4")] {
+        w.apply(describe(node, name, level)).unwrap();
+    }
+    [2, 3].into_iter().for_each(|node| _ = w.apply(promote(node)).unwrap());
+    if third_has_left {
+        w.apply(Command::LeaveCluster { node: NodeId(3) }).unwrap();
+    }
+    w
+}
+
+/// The manager gets this version, and proposes what it has to.
+fn start_manager(w: &mut World, node: u64) {
+    while let Some(command) = w.state.next_raise_step(NodeId(node)) {
+        assert!(command.level() <= w.state.level, "{command:?}");
+        w.apply(command).unwrap();
+    }
+}
+
+#[test]
+fn the_last_manager_raises_an_old_cluster_and_leaves_its_workers_behind() {
+    for level in 0..Level::OLDEST.0 {
+        let mut w = old_cluster(level, false);
+        let before = w.state.nodes[&NodeId(2)].description.clone();
+        for (node, outdated) in [(2, &[1, 3][..]), (1, &[3]), (2, &[3]), (3, &[])] {
+            assert_eq!((w.state.level, w.state.needs_raise()), (Level(level), true));
+            start_manager(&mut w, node);
+            assert_eq!(Vec::from_iter(w.state.outdated_managers().map(|it| it.id.0)), outdated);
+        }
+        assert_eq!((w.state.level, w.state.needs_raise()), (Level::OLDEST, false));
+        assert!(w.state.admits(&w.state.nodes[&NodeId(4)].description).is_err());
+        let after = w.state.nodes[&NodeId(2)].description.clone();
+        assert_eq!(NodeDescription { level: before.level, version: before.version.clone(), ..after }, before);
+    }
+}
+
+#[test]
+fn a_manager_that_has_left_does_not_hold_the_raise_back() {
+    let mut w = old_cluster(6, true);
+    assert!(w.state.is_manager(NodeId(3)));
+    [1, 2].into_iter().for_each(|node| start_manager(&mut w, node));
+    assert_eq!(w.state.level, Level::OLDEST);
 }
 
 #[test]
@@ -218,7 +265,7 @@ fn older_managers_can_read_a_service_that_uses_nothing_new() {
 fn a_description_fits_the_level_of_its_cluster() {
     let conditions = vec![Condition::new("DiskLow", "no space", Effect::Avoid).unwrap()];
     let routes = vec!["10.0.0.0/16".parse().unwrap()];
-    let whole = shoal_common::node::NodeDescription { conditions, routes, ..of("w2", 5) };
+    let whole = NodeDescription { conditions, routes, ..of("w2", 5) };
     let needs = |level| Command::DescribeNode { node: NodeId(2), description: whole.clone().for_level(level) }.level();
     assert_eq!([Level::STARTS_QUIETLY, Level::PULLS_FIRST].map(needs), [Level(0), Level::PULLS_FIRST]);
 }

@@ -1,7 +1,7 @@
 //! A manager on loopback, served like in the daemon.
 
 use shoal_common::{
-    Mtu,
+    Level, LogIndex, Mtu,
     node::{Availability, NodeDescription},
     service::Amount,
 };
@@ -37,19 +37,37 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) async fn set() -> Self {
+        Self::after(Level::KNOWN, |_, _| {}).await
+    }
+
+    /// A manager that starts on the log of a release of this level. `logged` applies what that release has logged.
+    pub(crate) async fn after(level: Level, logged: impl FnOnce(&mut State, &JoinToken)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
+        let incarnation = bootstrap::new_incarnation();
         let founding = Founding {
             encryption: Default::default(),
-            incarnation: bootstrap::new_incarnation(),
-            description: description("m1", addr),
+            incarnation: incarnation.clone(),
+            description: NodeDescription { level, ..description("m1", addr) },
             address_pools: vec!["10.0.0.0/16".parse().unwrap()],
             subnet_prefix_len: 24,
             data_path_port: 4789,
             availability: Availability::Active,
         };
-        let founded = bootstrap::found(dir.path(), founding, Default::default()).await.unwrap();
+        let mut founded = bootstrap::found(dir.path(), founding, Default::default()).await.unwrap();
+        if level < Level::KNOWN {
+            let Manager { node, consensus, credentials } = founded.manager;
+            let mut state = State::clone(&consensus.read().await.unwrap());
+            consensus.shutdown().await;
+            drop(consensus);
+            logged(&mut state, &founded.worker_token);
+            let cluster = credentials.current().first_ca.to_string();
+            let owner = shoal_raft::Owner { cluster, node: node.0, incarnation: incarnation.clone() };
+            shoal_raft::continue_alone(dir.path(), owner, addr, move |_| Ok::<_, ()>(state)).await.unwrap().unwrap();
+            founded.manager =
+                bootstrap::open(dir.path(), credentials, incarnation, LogIndex(0), Default::default()).await.unwrap();
+        }
         let (handle, handles) = shoal_manager::handle();
         let tasks = Tasks::new(Fatal::default());
         let shutdown = tasks.shutdown();
@@ -178,7 +196,7 @@ pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescripti
         os: "linux".to_owned(),
         arch: "x86_64".to_owned(),
         version: "0.1.0".to_owned(),
-        level: shoal_common::Level::KNOWN,
+        level: Level::KNOWN,
         addresses: vec![],
         default_bridge: None,
         floating: Default::default(),
