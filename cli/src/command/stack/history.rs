@@ -14,7 +14,7 @@ use std::{
 use super::{converge::converge, copies};
 use crate::{
     command::show,
-    failure::{Exit, Failure},
+    failure::Failure,
     out,
     table::release::{Cells, changes},
 };
@@ -45,7 +45,7 @@ pub(super) fn commit(directory: &Path) -> String {
 pub(super) async fn print(client: &Client, a: &Data) -> Result<(), Failure> {
     let all = releases(client, &a.stack).await?;
     if all.is_empty() {
-        out::note("releases are listed from the first deploy at feature level 7");
+        out::note("no release of this stack is recorded yet; its next change is the first");
     }
     if a.listing.quiet {
         return all.iter().rev().try_for_each(|it| out::line(it.number.to_string()));
@@ -67,10 +67,6 @@ pub(super) async fn print(client: &Client, a: &Data) -> Result<(), Failure> {
 }
 
 pub(super) async fn roll_back(client: &Client, a: &Rollback) -> Result<(), Failure> {
-    // A manager of an earlier release would ignore the number, and go back by one deploy.
-    if a.to.is_some() && releases(client, &a.stack).await?.is_empty() {
-        return Err(Failure::new(Exit::NotFound, format!("the stack {} has no list of releases yet", a.stack)));
-    }
     let request =
         pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id(), to: a.to.unwrap_or(0) };
     let reply = client.control().roll_back_stack(request).await?.into_inner();

@@ -190,17 +190,3 @@ fn proxy(answer: &Result<Answer, Unanswered>) -> (String, Option<Code>) {
         (Some(task), _) => (format!("{task} answers with {status}"), None),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The `up` of release 0.3 finds a canary's task in these sentences.
-    #[test]
-    fn a_fault_of_a_task_begins_with_its_name() {
-        for status in [500, 502, 504] {
-            let answer = Answer { status, task: Some("next.1".to_owned()), has_other_certificate: false };
-            assert!(proxy(&Ok(answer)).0.starts_with("next.1 "), "{status}");
-        }
-    }
-}

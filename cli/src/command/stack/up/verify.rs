@@ -37,7 +37,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Answered(BTreeMap<String, u32>);
 
 enum Answer {
-    /// A status below 500, or 0 from managers before 0.4.
+    /// A status below 500, or 0 if no proxy has answered.
     Good(u32),
     Error(String),
     None(String),
@@ -143,11 +143,7 @@ async fn ask(client: &Client, url: &str) -> Answer {
 }
 
 fn has_failed_at(reply: &pb::TraceReply, service: &str) -> bool {
-    match &reply.failed_task {
-        Some(task) => task.rsplit_once('.').is_some_and(|(of, _)| of == service),
-        // Managers before 0.4 name the task only in the message.
-        None => reply.message.contains(&format!(" {service}.")),
-    }
+    reply.failed_task().rsplit_once('.').is_some_and(|(of, _)| of == service)
 }
 
 fn answer(pb::TraceReply { code, message, status, .. }: pb::TraceReply) -> Answer {
@@ -244,9 +240,9 @@ mod tests {
             failed_task: failed_task.map(str::to_owned),
             ..Default::default()
         };
-        assert!(has_failed_at(&reply(Some("shop_next.1")), "shop_next") && has_failed_at(&reply(None), "shop_next"));
-        for other in ["", "shop_web.1", "shop_next.old.1"] {
-            assert!(!has_failed_at(&reply(Some(other)), "shop_next"), "{other}");
+        assert!(has_failed_at(&reply(Some("shop_next.1")), "shop_next"));
+        for other in [None, Some(""), Some("shop_web.1"), Some("shop_next.old.1")] {
+            assert!(!has_failed_at(&reply(other), "shop_next"), "{other:?}");
         }
     }
 }
