@@ -33,38 +33,17 @@ pub const SOURCES: List = List("shoal.sources");
 /// On a service whose stop is not confirmed: each host that had a task then, with its id, the task and its name.
 pub const LAST_TASKS: List = List("shoal.stopped.tasks");
 
-/// The release whose defaults `shoal up` gives a service where its file is silent: the one that deployed it first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Defaults {
-    V0_2,
-    V0_3,
-    V0_4,
+/// On a service of `shoal up`. The client of release 0.4 chooses the service's defaults by its value.
+pub const DEFAULTS: Text = Text("shoal.defaults");
+
+/// Any other value would change each deployed service, and could give it other defaults under the client of 0.4.
+pub fn mark_as_of_up(labels: &mut Labels) {
+    DEFAULTS.set(labels, "0.4".to_owned());
 }
 
-impl Defaults {
-    const KEY: Text = Text("shoal.defaults");
-
-    /// Only 0.4 writes the label. Release 0.3 gave each service [`RESOLVE_SELF`], and 0.2 left no sign.
-    pub fn of(labels: &Labels) -> Self {
-        match Self::KEY.get(labels).map(String::as_str) {
-            None if RESOLVE_SELF.is_on(labels) => Self::V0_3,
-            None | Some("0.2") => Self::V0_2,
-            Some(_) => Self::V0_4,
-        }
-    }
-
-    pub fn note(self, labels: &mut Labels) {
-        match self {
-            Self::V0_2 => Self::KEY.set(labels, "0.2".to_owned()),
-            Self::V0_3 => drop(Self::KEY.take(labels)),
-            Self::V0_4 => Self::KEY.set(labels, "0.4".to_owned()),
-        }
-    }
-}
-
-/// Whether `shoal up` has deployed the service with these labels. Release 0.2 left no sign of that.
+/// Whether `shoal up` has deployed the service with these labels. Release 0.3 wrote only [`RESOLVE_SELF`], and 0.2 left no sign.
 pub fn is_of_up(labels: &Labels) -> bool {
-    RESOLVE_SELF.is_on(labels) || Defaults::KEY.is_set(labels)
+    RESOLVE_SELF.is_on(labels) || DEFAULTS.is_set(labels)
 }
 
 /// The settings of a service that its one-off commands have too. Other labels could make a proxy send them requests.

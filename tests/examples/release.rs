@@ -6,7 +6,7 @@ use std::path::absolute;
 use shoal_tests::release::{self, behaviour};
 
 const USAGE: &str =
-    "usage: release record PROGRAM SOURCES DIR | behaviour PROGRAM DIR | judge PROGRAM [RELEASE OLD_PROGRAM]";
+    "usage: release record PROGRAM SOURCES DIR | behaviour PROGRAM DIR | judge PROGRAM [OLD_PROGRAM]";
 
 fn main() -> anyhow::Result<()> {
     let args = Vec::from_iter(std::env::args().skip(1));
@@ -14,7 +14,7 @@ fn main() -> anyhow::Result<()> {
         ["record", program, sources, dir] => release::record(&absolute(program)?, &absolute(sources)?, &absolute(dir)?),
         ["behaviour", program, dir] => behaviour::record(&absolute(program)?, &absolute(dir)?),
         ["judge", program] => behaviour::judge(&absolute(program)?, None),
-        ["judge", program, release, old] => behaviour::judge(&absolute(program)?, Some((release, &absolute(old)?))),
+        ["judge", program, old] => behaviour::judge(&absolute(program)?, Some(&absolute(old)?)),
         _ => anyhow::bail!(USAGE),
     }
 }

@@ -1,16 +1,13 @@
 #!/usr/bin/env bash
-# Checks that the projects of tests/testdata/behaviour behave as the releases have recorded, or as docs/upgrade.md lists.
-#     behaviour.sh [--from new | --from COMMIT] [PROGRAM]      (default: all of these, and a build of this checkout)
+# Checks that the projects of tests/testdata/behaviour behave as the last release has recorded.
+#     behaviour.sh [--from new | --from COMMIT] [PROGRAM]      (default: new and the last release, and a build of this checkout)
 # With `new`, the program runs them in a new cluster. With a commit, that release deploys them. Then its hosts are upgraded to the
 # program, which repeats each deploy unchanged. Needs root.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . deploy/build.sh
 
-clusters=(new)
-for record in tests/testdata/releases/*/behaviour.json; do
-    clusters+=("$(basename "$(dirname "$record")")")
-done
+clusters=(new "$(basename -a tests/testdata/releases/* | git rev-list --max-count=1 --stdin)")
 if [ "${1:-}" = --from ] && [ $# -ge 2 ]; then
     clusters=("$2")
     shift 2
@@ -30,7 +27,7 @@ for cluster in "${clusters[@]}"; do
     from=()
     if [ "$cluster" != new ]; then
         old=$(tests/scripts/release.sh --build "$cluster")
-        from=("${old##*/shoal-}" "$old")
+        from=("$old")
     fi
     "$built/examples/release" judge "$program" "${from[@]}" || failed+=("$cluster")
 done

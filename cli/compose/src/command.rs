@@ -1,9 +1,9 @@
 //! Splits a `command` or `entrypoint` that is given as one text into its words.
 //!
 //! `docker stack deploy` splits much as a shell does, and so does the dialect of Swarm. Compose has its own rules, those of
-//! go-shellwords 1.0.14. `shoal up` follows them, but a service that an earlier release has deployed keeps its words.
+//! go-shellwords 1.0.14. `shoal up` follows them.
 
-use shoal_common::{Invalid, service::ContainerSpec, text};
+use shoal_common::{Invalid, text};
 
 use crate::{
     Position,
@@ -18,8 +18,6 @@ const MAX_SHOWN_BYTES: usize = 100;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandLine {
     pub words: Vec<String>,
-    /// The words that releases up to 0.3 give, if they differ.
-    pub earlier_words: Option<Vec<String>>,
     /// What works differently than the text says, and what to write instead.
     pub note: Option<(String, &'static str)>,
 }
@@ -31,50 +29,28 @@ impl CommandLine {
             // Earlier releases ran such a command, so it is not refused.
             let advice = "Shoal passes them on as text; write it as a list, which is the same in both";
             let note = (format!("Compose refuses the parentheses or backticks of this `{key}`"), advice);
-            return Ok(Self { words: as_shell(key, line)?, earlier_words: None, note: Some(note) });
+            return Ok(Self { words: as_shell(key, line)?, note: Some(note) });
         };
-        let earlier_words = as_shell(key, line).ok().filter(|earlier| *earlier != words);
         let note = (!dropped.is_empty()).then(|| {
             let dropped = text::cut(dropped.trim_end().to_owned(), MAX_SHOWN_BYTES);
-            let advice = "as in Compose, no shell reads it, so write sh -c '…' to run the rest; a service that Shoal 0.3 or \
-                          earlier has deployed still gets the rest as arguments";
+            let advice = "as in Compose, no shell reads it, so write sh -c '…' to run the rest";
             (format!("`{key}` ends before {dropped:?}"), advice)
         });
-        Ok(Self { words, earlier_words, note })
-    }
-}
-
-/// The words that releases up to 0.3 give one service, where they differ from Compose's.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EarlierWords {
-    command: Option<Vec<String>>,
-    entrypoint: Option<Vec<String>>,
-}
-
-impl EarlierWords {
-    pub fn put_into(&self, container: &mut ContainerSpec) {
-        if let Some(command) = &self.command {
-            container.args.clone_from(command);
-        }
-        if self.entrypoint.is_some() {
-            container.entrypoint.clone_from(&self.entrypoint);
-        }
+        Ok(Self { words, note })
     }
 }
 
 /// Splits the texts of a service for `shoal up`. The files are merged already, so an overridden text gets no note.
-pub(crate) fn split_texts(service: &mut Node, report: &mut Report) -> Option<EarlierWords> {
-    let [command, entrypoint] = ["command", "entrypoint"].map(|key| {
-        let node = service.keys().get_mut(key)?;
-        let line = CommandLine::split(key, node.as_text()?).map_err(|invalid| report.invalid(&node.at, invalid)).ok();
+pub(crate) fn split_texts(service: &mut Node, report: &mut Report) {
+    for key in ["command", "entrypoint"] {
+        let Some(node) = service.keys().get_mut(key) else { continue };
+        let Some(text) = node.as_text() else { continue };
+        let line = CommandLine::split(key, text).map_err(|invalid| report.invalid(&node.at, invalid)).ok();
         node.value = line.as_ref().map_or(Value::Null, |line| list(&line.words, &node.at));
-        let CommandLine { words: _, earlier_words, note } = line?;
-        if let Some((problem, advice)) = note {
+        if let Some((problem, advice)) = line.and_then(|line| line.note) {
             report.note(&node.at, problem, advice);
         }
-        earlier_words
-    });
-    (command.is_some() || entrypoint.is_some()).then_some(EarlierWords { command, entrypoint })
+    }
 }
 
 pub(crate) fn list(words: &[String], at: &Position) -> Value {

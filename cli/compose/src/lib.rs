@@ -53,7 +53,7 @@ mod up_config;
 use shoal_common::Invalid;
 use std::{collections::BTreeMap, io};
 
-pub use command::{CommandLine, EarlierWords};
+pub use command::CommandLine;
 pub use diagnostic::{Diagnostic, Position, Severity, Spanned};
 pub use keys::KEYS;
 pub use limits::MAX_FILE_BYTES;
@@ -112,8 +112,6 @@ pub struct Loaded {
     pub inactive: Vec<String>,
     /// The environment together with the files of variables.
     pub variables: BTreeMap<String, String>,
-    /// The services whose commands earlier releases of `shoal up` split differently, by their names in the cluster.
-    pub earlier_words: BTreeMap<String, EarlierWords>,
     tree: Node,
     directory: Directory,
 }
@@ -168,10 +166,10 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
     }
     let inactive = normal::activate(&mut tree, around, &mut loader);
     up::outline_unchecked(tree.slot("services").keys(), &around.checked);
-    let earlier_words = match around.dialect {
-        Dialect::Swarm => BTreeMap::new(),
+    match around.dialect {
+        Dialect::Swarm => {}
         Dialect::Up { .. } => up::translate(&mut tree, around, &mut loader),
-    };
+    }
     check::check(keys::root(), &mut tree, &mut loader.report);
     normal::normalize(&mut tree, &mut loader);
     let project = read::root::<Project>(tree.clone(), &mut loader.report);
@@ -179,15 +177,9 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         references::check(project, &mut loader.report);
     }
     match (project, loader.report.finish()) {
-        (Some(project), notes) if notes.iter().all(|d| d.severity == Severity::Note) => Ok(Loaded {
-            project,
-            notes,
-            inactive,
-            variables: loader.variables,
-            earlier_words,
-            tree,
-            directory: Directory::of(around),
-        }),
+        (Some(project), notes) if notes.iter().all(|d| d.severity == Severity::Note) => {
+            Ok(Loaded { project, notes, inactive, variables: loader.variables, tree, directory: Directory::of(around) })
+        }
         (_, diagnostics) => Err(diagnostics),
     }
 }

@@ -43,7 +43,7 @@ keys! {
         pub waits_for_health: bool,
         pub stays_on_data: bool,
         pub has_failure_action: bool,
-        /// Whether the file names no restart condition where the defaults of releases differ: for a job, or beside `deploy`.
+        /// Whether it is a job whose file names no restart condition, so that a stack's first deploy may retry it.
         pub leaves_restart_open: bool,
         pub always_pulls: bool,
         pub never_pulls: bool,

@@ -6,10 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     Source, Surroundings,
     canonical::{CREATED, HOME, LOCAL, PWD},
-    command::{self, EarlierWords},
-    normal,
+    command, normal,
     sources::Loader,
-    stack::service_name,
     tree::{Map, Node, Value},
 };
 
@@ -42,13 +40,7 @@ pub(crate) fn project_name(
     named.unwrap_or_else(|| of_directory(&around.directory))
 }
 
-/// Returns [`crate::Loaded::earlier_words`].
-pub(crate) fn translate(
-    tree: &mut Node,
-    around: &Surroundings,
-    loader: &mut Loader<'_>,
-) -> BTreeMap<String, EarlierWords> {
-    let mut earlier_words = BTreeMap::new();
+pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) {
     let name = loader.variables.get(PROJECT_NAME).cloned().unwrap_or_default();
     *tree.slot("name") = Node::text(&name, &tree.at.clone());
     depend_on_links(tree.slot("services").keys());
@@ -56,14 +48,13 @@ pub(crate) fn translate(
     for (key, service) in tree.slot("services").keys() {
         build(service, &format!("{name}_{key}").to_lowercase(), &around.directory, loader);
         list_targets(service);
-        earlier_words
-            .extend(command::split_texts(service, &mut loader.report).map(|it| (service_name(&name, key), it)));
+        command::split_texts(service, &mut loader.report);
         // Compose restarts nothing unless the file says so. A cluster has to replace what fails, but a failed migration
         // may have done half of its work.
         let mode = service.get("deploy.mode").and_then(Node::as_text);
         let is_job = mode.map_or(awaited.contains(key), |mode| mode.ends_with("-job"));
         let has_restart = service.get("restart").or(service.get("deploy.restart_policy")).is_some();
-        choose(service, "leaves_restart_open", !has_restart && (is_job || service.get("deploy").is_some()));
+        choose(service, "leaves_restart_open", is_job && !has_restart);
         if service.get("restart").is_none() {
             *service.slot("restart") = Node::text(if is_job { "no" } else { "on-failure" }, &service.at.clone());
         }
@@ -102,7 +93,6 @@ pub(crate) fn translate(
             network.take("driver");
         }
     }
-    earlier_words
 }
 
 /// See [`Surroundings::checked`]. The mounts of the other services still decide which volume a path of the project becomes.

@@ -92,7 +92,7 @@ mod tests {
             let (mut state, mut spec) = (cluster_at(Level::KNOWN), spec(Mode::Replicated { replicas: 1 }));
             spec.restart.condition = condition;
             if is_of_up {
-                setting::Defaults::V0_4.note(&mut spec.labels);
+                setting::mark_as_of_up(&mut spec.labels);
             }
             let id = create(&mut state, spec);
             let task = start(&mut state, id, Slot::Replica(1), 2);

@@ -12,6 +12,9 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::ensure;
 
+/// The folder of the last release, 0.4, which is the only one that may share a cluster with this build.
+pub const LAST_RELEASE: &str = "0aa9f90";
+
 /// Records the release with this program and these sources in a new directory.
 pub fn record(program: &Path, sources: &Path, dir: &Path) -> anyhow::Result<()> {
     ensure!(!dir.exists(), "{} exists, and the record of a release never changes", dir.display());

@@ -1,14 +1,9 @@
-//! Projects that lean on defaults behave as they did with each release. See [`shoal_tests::release::behaviour`].
+//! Projects that lean on defaults behave as they did with the last release. See [`shoal_tests::release::behaviour`].
 //! `tests/scripts/behaviour.sh` also checks that after an upgrade.
 
 use shoal_tests::{built, release::behaviour};
 
 #[test]
-fn the_manual_lists_each_case_in_which_releases_differ() -> anyhow::Result<()> {
-    behaviour::promise().map(drop)
-}
-
-#[test]
-fn in_a_new_cluster_projects_differ_from_the_releases_only_as_the_manual_lists() -> anyhow::Result<()> {
+fn in_a_new_cluster_projects_behave_as_with_the_last_release() -> anyhow::Result<()> {
     behaviour::judge(&built()?, None)
 }

@@ -130,25 +130,10 @@ fn up_says_what_it_drops_and_a_stack_drops_nothing() {
 }
 
 #[test]
-fn an_overridden_command_leaves_neither_a_note_nor_earlier_words() {
+fn an_overridden_command_leaves_no_note() {
     let loaded =
         loaded(&["services: {app: {image: i, command: a && b}}", "services: {app: {command: [c]}}"], UP).unwrap();
-    assert_eq!((notes(&loaded).len(), loaded.earlier_words.len()), (0, 0));
-}
-
-#[test]
-fn the_earlier_words_of_a_service_are_those_of_a_stack() {
-    let container = |loaded: &Loaded| {
-        let stack = loaded.project.clone().in_stack("shop").unwrap();
-        stack.spec("shop_app", &stack.project.services["shop_app"]).unwrap().0.container
-    };
-    for keys in ["command: a && b, entrypoint: c", r#"command: [a], entrypoint: 'c "\."'"#, "command: 'a #b'"] {
-        let up = app(keys, UP);
-        let (mut kept, before) = (container(&up), container(&app(keys, Dialect::Swarm)));
-        assert_ne!(kept, before, "{keys}");
-        up.earlier_words["shop_app"].put_into(&mut kept);
-        assert_eq!(kept, before, "{keys}");
-    }
+    assert_eq!(notes(&loaded), [""; 0]);
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn each_project_becomes_the_recorded_specs() {
     let first = golden.lines().zip(text.lines()).enumerate().find(|(_, (was, is))| was != is);
     assert!(
         golden == text,
-        "a default has changed, first at {first:#?}. Deployed services must keep their behaviour, and docs/upgrade.md must \
-         list what differs for new ones. Then run this test with SHOAL_WRITE_DEFAULTS=1"
+        "a default has changed, first at {first:#?}. Each deployed service gets it with its next deploy, so the \
+         changelog and `cluster upgrade` must say how to prepare. Then run this test with SHOAL_WRITE_DEFAULTS=1"
     );
 }

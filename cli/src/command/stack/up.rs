@@ -59,7 +59,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     if a.dry_run {
         return dry_run(daemon, a).await.map_err(of_dry_run);
     }
-    let Prepared { client, hosts, mut request, builds, packed, present, choices, selection, unmarked } =
+    let Prepared { client, hosts, mut request, builds, packed, present, choices, selection } =
         prepare(daemon, a, Purpose::Release).await?;
     let staying = &choices.staying;
     let timeout = a.wait.timeout.or(a.of_compose.wait_timeout.filter(|it| *it > 0).map(Duration::from_secs));
@@ -73,7 +73,6 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         tried => tried?,
     };
     ship(&client, &mut request, &builds, &packed, a).await?;
-    unmarked.keep_unchanged(&client, &mut request).await;
     recreate::loaded_again(&client, &mut request, &present).await;
     let stack = request.name.clone();
     let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request).await };
@@ -172,7 +171,7 @@ async fn send_mounts(client: &Client, packed: &[Packed], is_quiet: bool) -> Resu
 }
 
 async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
-    let Prepared { client, mut request, builds, present, unmarked, .. } = prepare(daemon, a, Purpose::DryRun).await?;
+    let Prepared { client, mut request, builds, present, .. } = prepare(daemon, a, Purpose::DryRun).await?;
     for image in builds.iter().flat_map(|build| &build.names) {
         out::note(format!("{image} is not built in a dry run, so a change of its sources does not show"));
         // Without an upload of this name, the managers would not know its digest.
@@ -184,6 +183,5 @@ async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
             users.for_each(|spec| before.put_into(spec));
         }
     }
-    unmarked.keep_unchanged(&client, &mut request).await;
     diff(&client, request, None).await
 }

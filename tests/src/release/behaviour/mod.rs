@@ -1,14 +1,13 @@
 //! What users of a release see when their projects lean on its defaults: exit statuses, where tasks run, who answers, and
 //! what happens after an exit, a hang and a lost host.
 //!
-//! The cases are in `tests/testdata/behaviour`, and the answers of each release in its `behaviour.json`.
+//! The cases are in `tests/testdata/behaviour`, and the answers of the last release in its `behaviour.json`.
 
 mod case;
 mod clusters;
 mod phases;
 mod process;
 mod project;
-mod promise;
 
 use std::{
     collections::BTreeMap,
@@ -18,8 +17,8 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
+use super::LAST_RELEASE;
 use case::Case;
-pub use promise::Promise;
 
 const FILE: &str = "behaviour.json";
 
@@ -40,45 +39,28 @@ pub fn record(program: &Path, dir: &Path) -> anyhow::Result<()> {
     Ok(fs::write(dir.join(FILE), serde_json::to_string_pretty(&record)? + "\n")?)
 }
 
-/// Reads the records of all releases, and the list of differences.
-pub fn promise() -> anyhow::Result<Promise> {
-    let mut records = BTreeMap::new();
-    for entry in fs::read_dir(data().with_file_name("releases"))? {
-        let entry = entry?;
-        records.extend(read(&entry.path())?.map(|record| (entry.file_name().to_string_lossy().into_owned(), record)));
-    }
-    let page = fs::read_to_string(data().join("../../../docs/upgrade.md"))?;
-    Promise::new(records, &page).context("the list of differences in docs/upgrade.md is wrong")
-}
-
-/// Fails unless `program` gives the promised answers. With `from`, the name and the program of a release, that release
-/// deploys the cases, and is then upgraded. `SHOAL_TEST_SCENARIO` selects the cases whose names contain its value.
-pub fn judge(program: &Path, from: Option<(&str, &Path)>) -> anyhow::Result<()> {
-    let (promise, release) = (promise()?, from.map(|(name, _)| name));
-    let (mut cases, mut expected) = (Vec::new(), BTreeMap::new());
+/// Fails unless `program` gives the answers of the last release. If `old` is that release's program, it deploys the cases, and
+/// is then upgraded. `SHOAL_TEST_SCENARIO` selects the cases whose names contain its value.
+pub fn judge(program: &Path, old: Option<&Path>) -> anyhow::Result<()> {
+    let dir = data().with_file_name("releases").join(LAST_RELEASE);
+    let expected = read(&dir)?.with_context(|| format!("{} has no {FILE}", dir.display()))?;
     let selected = env::var("SHOAL_TEST_SCENARIO").unwrap_or_default();
-    for case in Case::all(&data().join("cases"))?.into_iter().filter(|case| case.name.contains(&selected)) {
-        // A release need not have every case, but some release must.
-        promise.answers(&case.name, None)?.with_context(|| format!("no release has answers for {}", case.name))?;
-        if let Some(answers) = promise.answers(&case.name, release)? {
-            expected.insert(case.name.clone(), answers);
-            cases.push(case);
-        }
+    let mut cases = Case::all(&data().join("cases"))?;
+    cases.retain(|case| case.name.contains(&selected));
+    ensure!(!cases.is_empty(), "no case is selected");
+    for Case { name, .. } in &cases {
+        ensure!(expected.contains_key(name), "{name} has no answers: run 'release.sh --behaviour {LAST_RELEASE}'");
     }
-    ensure!(!cases.is_empty(), "no selected case has recorded answers");
     let mut wrong = Vec::new();
-    for project in phases::run(&cases, from.map_or(program, |(_, old)| old), program)? {
+    for project in phases::run(&cases, old.unwrap_or(program), program)? {
         let (name, seen) = (&project.case.name, &project.answers);
-        if !promise::agree(seen, expected[name]) {
+        let expected = &expected[name];
+        if seen != expected {
             eprintln!("--- {name}\n{}", project.transcript);
             let only = |these: &[String], others: &[String], word: &str| -> String {
                 these.iter().filter(|it| !others.contains(it)).map(|it| format!("\n  {word:<8} {it}")).collect()
             };
-            wrong.push(format!(
-                "{name}{}{}",
-                only(expected[name], seen, "promised"),
-                only(seen, expected[name], "seen")
-            ));
+            wrong.push(format!("{name}{}{}", only(expected, seen, "recorded"), only(seen, expected, "seen")));
         }
     }
     ensure!(wrong.is_empty(), "{} of {} cases differ:\n{}", wrong.len(), cases.len(), wrong.join("\n"));

@@ -2,7 +2,6 @@
 
 use nix::unistd::dup2_stdout;
 use shoal_client::one_off::OneOff;
-use shoal_common::setting::Defaults;
 use shoal_compose::CommandLine;
 use shoal_flags::args::{compose::Run, stack};
 use std::{
@@ -45,12 +44,9 @@ pub(super) async fn run(daemon: &Connection, project: stack::Project, a: &Run) -
         .await
     };
     let mut base = on_stderr(provide(daemon, &up, key, start)).await?;
-    let entrypoint = entrypoint.map(|line| match line.earlier_words {
-        Some(words) if Defaults::of(&base.labels) != Defaults::V0_4 => words,
-        Some(_) | None => {
-            line.note.iter().for_each(|(problem, advice)| out::note(format!("{problem}: {advice}")));
-            line.words
-        }
+    let entrypoint = entrypoint.map(|line| {
+        line.note.iter().for_each(|(problem, advice)| out::note(format!("{problem}: {advice}")));
+        line.words
     });
 
     let tty = !a.detach && !a.no_tty && stdin().is_terminal() && stdout().is_terminal();

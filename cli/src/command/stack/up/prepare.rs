@@ -10,8 +10,7 @@ use super::{
     absolute,
     back::Choices,
     build::Build,
-    defaults::{self, Unmarked},
-    edited, executable,
+    defaults, edited, executable,
     hosts::Hosts,
     ipv6,
     layout::{Deployed, Scope},
@@ -52,7 +51,6 @@ pub(super) struct Prepared {
     pub(super) present: Vec<pb::Service>,
     pub(super) choices: Choices,
     pub(super) selection: Selection,
-    pub(super) unmarked: Unmarked,
 }
 
 pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Result<Prepared, Failure> {
@@ -101,10 +99,8 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     let (loaded, mut stack, mut draft) = files.project(&mut |note| notes.of_file(note))?;
     let (deployed, names) = (Deployed::of(&present, claims), Names::new(&stack.name, files.directory(), files.home()));
     absolute::keep_deployed(&draft.specs, &mut stack, &deployed).iter().for_each(|note| notes.once(note));
-    let unmarked = Unmarked::of(&draft.specs, &deployed);
-    defaults::keep_words(&mut draft.specs, &loaded, &deployed);
     recreate::scale(&mut draft.specs, &stack, a)?;
-    defaults::apply(&mut draft.specs, &stack, &deployed);
+    defaults::apply(&mut draft.specs);
     edited::label(&mut draft.specs, &stack, &names);
     let scope = Scope { services: selection.deployed.clone() };
     let examiner = (purpose != Purpose::OneOff).then_some(&client);
@@ -174,5 +170,5 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     let staying = staying.map(|(name, _)| name.clone()).collect();
     let built = stack.project.services.iter().filter(|(_, it)| it.build.is_some()).map(|(name, _)| name.clone());
     let choices = Choices { staying, built: built.collect(), renewed: request.renewed.clone() };
-    Ok(Prepared { client, hosts, request, builds, packed, present, choices, selection, unmarked })
+    Ok(Prepared { client, hosts, request, builds, packed, present, choices, selection })
 }

@@ -10,19 +10,15 @@ pub(crate) struct Deployed {
     pub(crate) specs: Vec<Spec>,
     /// They outlast services, so they also know the volumes of a stack that was removed.
     pub(crate) claims: Vec<pb::Claim>,
-    /// The names of the services that `stack deploy` has deployed last, since release 0.3.
-    pub(crate) of_stack_deploy: BTreeSet<String>,
     /// The copies that have only what was sent. A path need not keep such a volume.
     pub(crate) as_sent: BTreeSet<String>,
 }
 
 impl Deployed {
     pub(crate) fn of(services: &[pb::Service], claims: Vec<pb::Claim>) -> Self {
-        let discarding = services.iter().filter(|it| it.discards_unnamed);
         Self {
             specs: services.iter().filter_map(|it| it.spec.clone()?.try_into().ok()).collect(),
             claims,
-            of_stack_deploy: discarding.filter_map(|it| Some(it.spec.as_ref()?.name.clone())).collect(),
             as_sent: BTreeSet::new(),
         }
     }
