@@ -50,7 +50,7 @@ pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
 async fn examine(client: &Client) -> Result<Check, Failure> {
     let cluster = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
     let request = pb::ListNodesRequest { ask_managers: true, ..Default::default() };
-    Ok(check(&client.control().list_nodes(request).await?.into_inner().nodes, cluster.level))
+    Ok(check(&client.control().list_nodes(request).await?.into_inner().nodes, cluster.level()))
 }
 
 async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {

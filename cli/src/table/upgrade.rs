@@ -71,7 +71,7 @@ pub(crate) struct UpgradeRow {
     pub(crate) hostname: String,
     pub(crate) role: Turn,
     pub(crate) engine_version: String,
-    /// The digest of its sources. Empty before 0.3.
+    /// The digest of its sources.
     pub(crate) build: String,
     #[serde(skip)]
     build_time: u64,
@@ -86,7 +86,7 @@ pub(crate) struct UpgradeRow {
 impl UpgradeRow {
     fn of(n: &pb::Node, furthest: u64, cluster: u32) -> Self {
         let description = n.description.clone().unwrap_or_default();
-        // The log index is 0 if the leader is older than this program and does not report it.
+        // A worker has no log.
         let behind = if n.log_index == 0 { 0 } else { furthest.saturating_sub(n.log_index) };
         let problem = match n.liveness() {
             pb::Liveness::Down => "is down".to_owned(),
@@ -133,12 +133,9 @@ impl UpgradeRow {
     }
 }
 
-/// Decides which host is upgraded next. `level` is the cluster's feature level, or `None` if its managers are too old
-/// to report it.
-pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
+/// Decides which host is upgraded next. `level` is the cluster's feature level.
+pub(crate) fn check(nodes: &[pb::Node], level: u32) -> Check {
     let furthest = nodes.iter().map(|n| n.log_index).max().unwrap_or_default();
-    let lowest = || nodes.iter().map(|n| n.description.as_ref().map_or(0, |d| d.level)).min().unwrap_or_default();
-    let level = level.unwrap_or_else(lowest);
     let mut hosts: Vec<UpgradeRow> = nodes.iter().map(|n| UpgradeRow::of(n, furthest, level)).collect();
     hosts.sort_by_key(|host| host.role);
     let newest = hosts
@@ -180,14 +177,7 @@ pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
         });
         names.collect::<Vec<_>>().join(", ")
     };
-    let first = names(&|host| host.level == 0);
-    if !first.is_empty() {
-        notes.push(format!(
-            "These hosts run the first release, which cannot work beside later ones: {first}. Upgrade them together, the \
-             managers first, and do not wait for this check in between. Containers run on. A manager migrates its log \
-             when it starts, and cannot go back."
-        ));
-    } else if known > level {
+    if known > level {
         let old = names(&|host| host.level < known);
         notes.push(match old.as_str() {
             "" => format!("All hosts know feature level {known}, so the leader raises it now."),
@@ -258,7 +248,7 @@ mod tests {
                 node.description.as_mut().unwrap().version =
                     shoal_common::build::Build { digest, commit: "", time }.node_version();
             }
-            let check = check(&nodes[..3], Some(7));
+            let check = check(&nodes[..3], 7);
             assert_eq!((&*check.next, &*check.nodes[0].engine_version), (next, shoal_common::VERSION));
         }
     }
@@ -273,7 +263,7 @@ mod tests {
             ([2, 2, 2, 2, 1], "w2"),
             ([2, 2, 2, 2, 2], ""),
         ] {
-            let check = check(&cluster(levels), Some(1));
+            let check = check(&cluster(levels), 1);
             assert_eq!((check.next.as_str(), check.ready), (next, true), "{levels:?}");
         }
     }
@@ -286,7 +276,7 @@ mod tests {
             ([1, 2, 2, 2, 2], "m1 m2 m3", Some("m1")),
             ([1, 2, 2, 2, 2], "", None),
         ] {
-            let check = check(&cluster(levels), Some(2));
+            let check = check(&cluster(levels), 2);
             let found = check.first_of(|host| waiting.contains(&host.hostname));
             assert_eq!(found.map(|host| host.hostname.as_str()), first, "{levels:?} {waiting}");
         }
@@ -297,7 +287,7 @@ mod tests {
         for (levels, package, rises) in
             [([2, 1, 2, 2, 2], 2, true), ([2, 1, 2, 2, 1], 2, false), ([2, 1, 2, 2, 2], 1, false), ([2; 5], 3, false)]
         {
-            let check = check(&cluster(levels), Some(1));
+            let check = check(&cluster(levels), 1);
             let m2 = check.nodes.iter().find(|host| host.hostname == "m2").unwrap();
             assert_eq!(check.rises_with(m2, package), rises, "{levels:?} {package}");
         }
@@ -309,7 +299,7 @@ mod tests {
         for (node, version) in nodes.iter_mut().zip(["0.10.0", "0.9.0", "0.10.0", "0.10.0", "0.10.0"]) {
             node.description.as_mut().unwrap().version = version.to_owned();
         }
-        assert_eq!(check(&nodes, Some(2)).next, "m2");
+        assert_eq!(check(&nodes, 2).next, "m2");
     }
 
     #[test]
@@ -317,7 +307,7 @@ mod tests {
         let with = |nth: usize, change: fn(&mut pb::Node)| {
             let mut nodes = cluster([1, 2, 1, 2, 1]);
             change(&mut nodes[nth]);
-            check(&nodes, Some(1)).reasons
+            check(&nodes, 1).reasons
         };
         let down: fn(&mut pb::Node) = |n| n.liveness = pb::Liveness::Down.into();
         assert_eq!(with(1, down), ["m2 is down"]);
@@ -334,19 +324,17 @@ mod tests {
     fn it_says_what_holds_the_level_back_and_who_is_too_old_for_it() {
         let mut nodes = cluster([2, 2, 2, 2, 1]);
         nodes[4].liveness = pb::Liveness::Down.into();
-        let notes = check(&nodes, Some(1)).notes;
+        let notes = check(&nodes, 1).notes;
         assert!(notes[0].contains("until these hosts know level 2: w2 (which is down)"), "{notes:?}");
-        let notes = check(&cluster([2, 2, 2, 2, 1]), Some(2)).notes;
+        let notes = check(&cluster([2, 2, 2, 2, 1]), 2).notes;
         assert!(notes[0].contains("does not know: w2. They get no assignments"), "{notes:?}");
-        assert_eq!(check(&cluster([2; 5]), Some(2)).notes, [""; 0]);
+        assert_eq!(check(&cluster([2; 5]), 2).notes, [""; 0]);
         // A manager that went back to a version that is too old is itself the next one.
         let mut nodes = cluster([2, 2, 1, 1, 2]);
         nodes[2].raft_fault = "E-LEVEL: install the newer version again".into();
-        let back = check(&nodes, Some(2));
+        let back = check(&nodes, 2);
         assert_eq!((back.next.as_str(), back.ready), ("m3", true), "{:?}", back.reasons);
-        // Managers of level 1 do not say the cluster's level.
-        assert_eq!(check(&cluster([1, 2, 1, 1, 1]), None).level, 1);
-        let notes = check(&[node(1, "m1", 1)], Some(1)).notes;
+        let notes = check(&[node(1, "m1", 1)], 1).notes;
         assert!(notes[0].contains("1 of the 3 managers"), "{notes:?}");
     }
 }
