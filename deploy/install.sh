@@ -6,6 +6,7 @@
 #     curl -fsS URL/install.sh | sh -s -- --from URL
 # It can run again at any time. Containers keep running. install.sh --check only checks the host, on any Linux.
 # install.sh --check FILE.deb also checks that package, and installs nothing.
+# In a cluster, it refuses to skip a release. To upgrade all managers together, and then the workers, add --skip-releases.
 set -eu
 
 fail() { echo "install: $*" >&2; exit 1; }
@@ -158,6 +159,7 @@ try_package() {
     [ ! -e $settings ] || said=$("$new" config check 2>&1 </dev/null) || fail "the new daemon would not start with these settings: $said"
     rm -r "$work/files"
     check_level
+    [ $may_skip = yes ] || check_step
 }
 
 # info NAME: prints that line of `shoal info`.
@@ -176,6 +178,21 @@ check_level() {
     fi
 }
 
+# A cluster mixes only two releases in a row, and each release raises the feature level by one.
+check_step() {
+    from=$needed
+    if [ -z "$from" ]; then
+        installed=$(build_of Client shoal)
+        is_member && [ -n "$installed" ] || return 0
+        # The cluster has left this host behind, so only a newer release brings it back.
+        ! shoal info 2>&1 </dev/null | grep -qE 'E-LEVEL|install a newer version' || return 0
+        from=$(level_in "$installed")
+    fi
+    [ "$level" -le $((from + 1)) ] ||
+        fail "feature level $from to $level would skip a release: go through each release in turn without downtime," \
+            "or upgrade all managers together by hand and then the workers at once, with 'install.sh --skip-releases'"
+}
+
 # A policy-rc.d may keep apt from restarting the daemon, and a changed unit may run another program.
 start_daemon() {
     systemctl enable --now --quiet shoal && { runs_package || systemctl restart shoal; } ||
@@ -189,10 +206,15 @@ apt_install() {
         -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$package" </dev/null
 }
 
-usage() { fail "usage: install.sh [--package FILE.deb | --program FILE | --from URL | --check [FILE.deb]]"; }
+usage() { fail "usage: install.sh [--skip-releases] [--package FILE.deb | --program FILE | --from URL | --check [FILE.deb]]"; }
 
 main() {
     [ "$(id -u)" = 0 ] || fail "run it as root"
+    may_skip=no
+    for word; do
+        shift
+        if [ "$word" = --skip-releases ]; then may_skip=yes; else set -- "$@" "$word"; fi
+    done
     [ "$*" != --check ] || { preflight; return; }
     have apt-get && [ -d /run/systemd/system ] || fail "this needs Debian with systemd"
     architecture=$(dpkg --print-architecture)

@@ -2,6 +2,7 @@
 # Upgrades three hosts with systemd from an earlier release, under load: upgrade-packages.sh COMMIT [PROGRAM]      (default: target/release/shoal)
 # That release's package and client make a cluster with its tutorial's shop, a snapshot and a confined user. Then this version's
 # `cluster upgrade` installs the files in RELEASE=DIRECTORY, or else a package of PROGRAM. curl and psql are the judges.
+# From a release before the last, that must be refused, and `install.sh --skip-releases` upgrades all hosts together.
 # shellcheck disable=SC2317 # `check` calls the functions
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../.." && pwd)
@@ -55,7 +56,30 @@ for n in 11 12 13; do
     done >"asked-$n" &
     clients+=($!)
 done
-check "cluster upgrade" shoal cluster upgrade --package new --yes
+level_of() { "$1" version --format '{{.Client.FeatureLevel}}'; }
+refuses_to_skip() { ! "$@" >refusal 2>&1 </dev/null && grep -om1 'would skip a release' refusal; }
+all_together() {
+    local host installers=() installer status=0
+    for host in $hosts; do
+        on "$host" sh /files/new/install.sh --skip-releases </dev/null &
+        installers+=($!)
+    done
+    for installer in "${installers[@]}"; do wait "$installer" || status=1; done
+    return $status
+}
+has_level() { shoal info | grep -x "Feature level: $(level_of shoal)"; }
+if [ "$(level_of shoal)" -le $(($(level_of "$old") + 1)) ]; then
+    check "cluster upgrade" shoal cluster upgrade --package new --yes
+else
+    cp -r new files/new || exit 1
+    check "cluster upgrade refuses to skip a release" refuses_to_skip shoal cluster upgrade --package new --yes
+    check "so does its check" refuses_to_skip shoal cluster upgrade --check
+    check "and the installer" refuses_to_skip on m1 sh /files/new/install.sh
+    check "the installer upgrades all hosts together" all_together
+    check "the feature level rises" within 120 has_level
+    # A cluster serves only the clients of two releases, so the users upgrade theirs too.
+    old=$shoal && ln -sf "$old" old/shoal
+fi
 # The proxies of the earlier release go on until their successors serve.
 # shellcheck disable=SC2016 # for the shell of the machine
 check "no proxy of the earlier release is left" within 60 each sh -c '! ls -l /proc/$(pgrep -of "^shoal proxy")/exe | grep deleted'

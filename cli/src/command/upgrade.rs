@@ -5,7 +5,7 @@ use shoal_client::{
     endpoint::ssh::Destination,
     servers::{self, SSH_LABEL, Server},
 };
-use shoal_common::{NodeId, finding};
+use shoal_common::{Level, NodeId, finding};
 use shoal_flags::args::cluster::Upgrade;
 use shoal_proto::pb;
 use std::{
@@ -25,6 +25,8 @@ use crate::{
     table::upgrade::{Check, UpgradeRow, check},
 };
 
+/// The level of the last release.
+const OLDEST: Level = Level(8);
 /// How long a host may take to come back, and the cluster to be ready for the next one.
 const HOST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a new daemon has to stay up before the next host is changed.
@@ -39,12 +41,27 @@ pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
             "give --package with a release's directory to upgrade all hosts over ssh, or --check to see which one is next",
         ));
     }
-    let check = examine(client).await?;
+    let mut check = examine(client).await?;
+    if let Some(why) = skipped_release(check.level, OLDEST.0 + 1) {
+        check.ready = false;
+        check.reasons.insert(0, why);
+    }
     show::one(a.format.format.as_ref(), &check, || words(&check))?;
     if check.ready {
         return Ok(());
     }
     Err(Failure::new(Exit::NotConverged, format!("no host may be upgraded now: {}", check.reasons.join("; "))))
+}
+
+/// Why a cluster of this feature level cannot take a release of the level `next` host by host. Each release raises the level by one.
+fn skipped_release(level: u32, next: u32) -> Option<String> {
+    (next > level.saturating_add(1)).then(|| {
+        format!(
+            "the cluster is at feature level {level}, so level {next} would skip a release: go through each release in turn \
+             without downtime, or upgrade all managers together by hand and then the workers at once, with \
+             'install.sh --skip-releases'"
+        )
+    })
 }
 
 async fn examine(client: &Client) -> Result<Check, Failure> {
@@ -65,7 +82,7 @@ async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         }
         false => None,
     };
-    let mut all = staged(&up, &a.package, cluster.level.unwrap_or_default()).await?;
+    let mut all = staged(&up, &a.package, cluster.level()).await?;
     let level = one_by_one(client, &mut all, unlock_key.as_deref(), a.yes).await;
     for server in all.values().filter(|server| server.needs_package) {
         server.clean().await;
@@ -115,7 +132,10 @@ async fn staged(nodes: &[pb::Node], packages: &[PathBuf], level: u32) -> Result<
     let all = servers::examine(nodes.iter().map(destination).collect::<Result<_, _>>()?, packages, ATTENDED).await?;
     let problem = |(server, node): (&Server, &pb::Node)| {
         if servers::is_node(server, node) {
-            return server.too_old_for(level);
+            let skipped = server.package_level.and_then(|next| skipped_release(level, next));
+            let skipped =
+                skipped.map(|why| servers::Error::Server(server.to.clone(), format!("cannot take the package: {why}")));
+            return server.too_old_for(level).or(skipped);
         }
         let why = format!("is not {}, whose label {SSH_LABEL} names it", NodeId(node.id));
         Some(servers::Error::Server(server.to.clone(), why))
@@ -266,5 +286,17 @@ fn words(check: &Check) -> Result<(), Failure> {
             ))
         }
         (true, next) => out::line(format!("{next} may be upgraded now.")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_package_may_be_one_level_ahead_and_a_refusal_names_both_ways() {
+        assert_eq!([7, 8, 9].map(|next| skipped_release(8, next)), [None, None, None]);
+        let why = skipped_release(7, 9).unwrap();
+        assert!(why.contains("each release in turn") && why.contains("all managers together"), "{why}");
     }
 }
