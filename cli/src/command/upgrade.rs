@@ -1,5 +1,8 @@
 //! `cluster upgrade`: says which host is next, or upgrades one after the other over ssh.
 
+pub(super) mod notices;
+
+use serde::Serialize;
 use shoal_client::{
     Client,
     endpoint::ssh::Destination,
@@ -24,6 +27,7 @@ use crate::{
     out,
     table::upgrade::{Check, UpgradeRow, check},
 };
+use notices::{Answers, Notice};
 
 /// The level of the last release.
 const OLDEST: Level = Level(8);
@@ -32,6 +36,15 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a new daemon has to stay up before the next host is changed.
 const WATCH: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(500);
+
+/// What `--check` prints.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report<'a> {
+    #[serde(flatten)]
+    check: &'a Check,
+    notices: &'a [Notice],
+}
 
 pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
     if !a.package.is_empty() {
@@ -46,7 +59,11 @@ pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         check.ready = false;
         check.reasons.insert(0, why);
     }
-    show::one(a.format.format.as_ref(), &check, || words(&check))?;
+    let notices = ask_notices(client).await?;
+    show::one(a.format.format.as_ref(), &Report { check: &check, notices: &notices }, || {
+        print_notices(&notices)?;
+        words(&check)
+    })?;
     if check.ready {
         return Ok(());
     }
@@ -70,7 +87,23 @@ async fn examine(client: &Client) -> Result<Check, Failure> {
     Ok(check(&client.control().list_nodes(request).await?.into_inner().nodes, cluster.level()))
 }
 
+async fn ask_notices(client: &Client) -> Result<Vec<Notice>, Failure> {
+    Ok(notices::of_cluster(&Answers { services: shoal_client::services::list(client, &[]).await? }))
+}
+
+fn print_notices(notices: &[Notice]) -> Result<(), Failure> {
+    if notices.is_empty() {
+        return Ok(());
+    }
+    out::line("What this cluster will notice of this release:")?;
+    notices.iter().try_for_each(|notice| out::row(format!("  - {notice}")))?;
+    out::line(
+        "'shoal cluster upgrade --check --format json' has all names. In a project, 'shoal up --dry-run' shows its changes.\n",
+    )
+}
+
 async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
+    print_notices(&ask_notices(client).await?)?;
     let is_down = |node: &pb::Node| node.liveness() == pb::Liveness::Down && node.role() == pb::Role::Worker;
     let (down, up): (Vec<_>, Vec<_>) = shoal_client::nodes::list(client, &[]).await?.into_iter().partition(is_down);
     leave_out(&down, &a.package).await?;

@@ -21,11 +21,14 @@ use super::{
     together,
 };
 use crate::{
-    command::stack::{
-        deploy::{Resolve, pin},
-        files::failed,
-        find, history,
-        recorded::{self, Notes},
+    command::{
+        stack::{
+            deploy::{Resolve, pin},
+            files::failed,
+            find, history,
+            recorded::{self, Notes},
+        },
+        upgrade::notices,
     },
     connection::Connection,
     failure::Failure,
@@ -131,6 +134,9 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     warnings.extend(together::copies(&draft.specs, &deployed));
     warnings.iter().for_each(|warning| notes.once(&format!("warning: {warning}")));
     draft.specs.retain(|spec| scope.has(spec));
+    if purpose != Purpose::OneOff {
+        notices::of_deploy(&present, &draft.specs).iter().for_each(|notice| out::note(format!("warning: {notice}")));
+    }
     let needed_volumes = mounts::external(draft.specs.iter(), &stack);
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
