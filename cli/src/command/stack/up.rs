@@ -3,8 +3,8 @@
 //! Nothing in the cluster changes before the deploy has been tried and every image has been built.
 
 mod absolute;
-mod back;
 mod build;
+mod colocation;
 mod defaults;
 pub(super) mod edited;
 mod ended;
@@ -22,8 +22,8 @@ mod owner;
 mod pack;
 mod prepare;
 mod recreate;
+mod rollback;
 mod selection;
-mod together;
 mod verify;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -110,7 +110,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         });
     }
     if is_refuted {
-        back::go_back(&client, &stack, &accepted, &present, &choices, &answered, timeout).await;
+        rollback::go_back(&client, &stack, &accepted, &present, &choices, &answered, timeout).await;
     } else if !failures.is_empty() {
         out::note("no service has gone back, so the stack may run parts of two releases");
     }

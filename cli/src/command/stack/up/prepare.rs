@@ -8,17 +8,16 @@ use std::collections::BTreeSet;
 
 use super::{
     absolute,
-    back::Choices,
     build::Build,
-    defaults, edited, executable,
+    colocation, defaults, edited, executable,
     hosts::Hosts,
     ipv6,
     layout::{Deployed, Scope},
     mounts::{self, Packed},
     names::Names,
     owner, recreate,
+    rollback::Choices,
     selection::Selection,
-    together,
 };
 use crate::{
     command::{
@@ -130,8 +129,8 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     }
     let mut warnings = hosts.partial_views(&draft.specs);
     executable::mark(&mut draft.specs, &stack, &deployed);
-    warnings.extend(together::label(&mut draft.specs, &deployed, &|specs| hosts.have_one_for(specs)));
-    warnings.extend(together::copies(&draft.specs, &deployed));
+    warnings.extend(colocation::label(&mut draft.specs, &deployed, &|specs| hosts.have_one_for(specs)));
+    warnings.extend(colocation::copies(&draft.specs, &deployed));
     warnings.iter().for_each(|warning| notes.once(&format!("warning: {warning}")));
     draft.specs.retain(|spec| scope.has(spec));
     if purpose != Purpose::OneOff {

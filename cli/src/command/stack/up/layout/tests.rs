@@ -3,7 +3,7 @@ use shoal_compose::{Dialect, Source, Surroundings};
 use shoal_proto::pb;
 
 use super::{
-    super::{absolute, mounts::locals, together},
+    super::{absolute, colocation, mounts::locals},
     *,
 };
 use crate::command::stack::request::draft;
@@ -65,7 +65,7 @@ impl Project {
         let has_host = |specs: &[&Spec]| {
             BTreeSet::from_iter(specs.iter().flat_map(|it| &it.placement.constraints).map(|it| &it.value)).len() <= 1
         };
-        together::label(&mut draft.specs, &self.cluster, &has_host);
+        colocation::label(&mut draft.specs, &self.cluster, &has_host);
         let specs = draft.specs.clone();
         draft.specs.retain(|it| scope.has(it));
         draft.checked(&loaded, &stack).map_err(|wrong| wrong[0].to_string())?;
@@ -263,9 +263,9 @@ fn the_keys_of_snapshots_are_checked_after_the_paths_have_become_volumes() {
 fn a_later_writer_is_told_of_readers_that_stay_spread() {
     let (mut project, reader) = (Project::new(), ("web", "volumes: ['/srv/assets:/a:ro'], deploy: {replicas: 2}"));
     project.up(&[reader]).unwrap();
-    assert_eq!(together::copies(&project.cluster.specs, &project.cluster), [""; 0]);
+    assert_eq!(colocation::copies(&project.cluster.specs, &project.cluster), [""; 0]);
     project.up(&[reader, ("build", "volumes: ['/srv/assets:/a']")]).unwrap();
-    let said = together::copies(&project.cluster.specs, &project.cluster).concat();
+    let said = colocation::copies(&project.cluster.specs, &project.cluster).concat();
     assert!(said.contains("what shop_build writes to /srv/assets only if"), "{said}");
 }
 
@@ -292,7 +292,7 @@ fn services_with_shared_files_ask_for_one_host_unless_they_are_deployed_apart() 
         ..Default::default()
     };
     project.cluster.claims = [(1, "w1"), (2, "w2"), (4, "w3")].map(claim).into();
-    let warnings = together::copies(&project.cluster.specs, &project.cluster);
+    let warnings = colocation::copies(&project.cluster.specs, &project.cluster);
     assert!(
         warnings.len() == 1 && warnings[0].starts_with("w1 and w2 each have their own shop_dir-spread"),
         "{warnings:?}"
