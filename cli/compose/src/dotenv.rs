@@ -40,7 +40,7 @@ pub(crate) fn entries(
     let file: Arc<str> = source.name.as_str().into();
     let mut known = environment.clone();
     let mut entries = Vec::new();
-    let mut lines = source.text.trim_start_matches('\u{feff}').lines().enumerate();
+    let mut lines = source.text.lines().enumerate();
     while let Some((index, line)) = lines.next() {
         let statement = line.trim_start();
         if statement.is_empty() || statement.starts_with('#') {

@@ -69,6 +69,7 @@ use tree::Node;
 #[derive(Debug, Clone)]
 pub struct Source {
     pub name: String,
+    /// Without a byte order mark, as [`shoal_common::encoding::text`] returns it.
     pub text: String,
 }
 

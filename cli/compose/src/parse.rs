@@ -14,7 +14,7 @@ use crate::{
 /// The documents of a file. Most files have one.
 pub(crate) fn documents(source: &Source, budget: &mut Budget) -> Result<Vec<Node>, Diagnostic> {
     let file: Arc<str> = source.name.as_str().into();
-    let text = indent::mended(source.text.trim_start_matches('\u{feff}'));
+    let text = indent::mended(&source.text);
     let mut reader =
         Reader { file, text: &text, events: Parser::new_from_str(&text), anchors: BTreeMap::new(), budget };
     let mut documents = Vec::new();

@@ -245,6 +245,27 @@ mod tests {
     }
 
     #[test]
+    fn each_file_of_a_project_may_begin_with_a_byte_order_mark() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            (
+                "compose.yaml",
+                "services: {app: {extends: {file: base.yaml, service: a}, image: $SHOP_IMAGE, env_file: app.env}}",
+            ),
+            ("base.yaml", "services: {a: {user: ana}}"),
+            (".env", "SHOP_IMAGE=shop"),
+            ("app.env", "MODE=fast"),
+        ] {
+            fs::write(dir.path().join(name), format!("\u{feff}{text}\n")).unwrap();
+        }
+        let compose_file = vec![dir.path().join("compose.yaml")];
+        let flags = Files { compose_file, env_file: Vec::new(), profile: Vec::new(), strict: false };
+        let mut request = StackFiles::read(&flags).unwrap().request(&"shop".parse().unwrap()).unwrap();
+        let container = request.services.remove(0).container.unwrap();
+        assert_eq!((&*container.image, container.user(), &*container.env["MODE"]), ("shop", "ana", "fast"));
+    }
+
+    #[test]
     fn config_and_deploy_give_the_same_verdict() {
         for (service, is_strict, refusal) in [
             ("logging: {driver: fluentd}", false, ""),
