@@ -5,8 +5,7 @@ use std::path::absolute;
 
 use shoal_tests::release::{self, behaviour};
 
-const USAGE: &str =
-    "usage: release record PROGRAM SOURCES DIR | behaviour PROGRAM DIR | judge PROGRAM [OLD_PROGRAM]";
+const USAGE: &str = "usage: release record PROGRAM SOURCES DIR | behaviour PROGRAM DIR | judge PROGRAM [OLD_PROGRAM]";
 
 fn main() -> anyhow::Result<()> {
     let args = Vec::from_iter(std::env::args().skip(1));

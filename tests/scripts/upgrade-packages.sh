@@ -65,7 +65,7 @@ all_together() {
         installers+=($!)
     done
     for installer in "${installers[@]}"; do wait "$installer" || status=1; done
-    return $status
+    return "$status"
 }
 has_level() { shoal info | grep -x "Feature level: $(level_of shoal)"; }
 if [ "$(level_of shoal)" -le $(($(level_of "$old") + 1)) ]; then

@@ -29,8 +29,6 @@ use crate::{
 };
 use notices::{Answers, Notice};
 
-/// The level of the last release.
-const OLDEST: Level = Level(8);
 /// How long a host may take to come back, and the cluster to be ready for the next one.
 const HOST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a new daemon has to stay up before the next host is changed.
@@ -55,11 +53,12 @@ pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         ));
     }
     let mut check = examine(client).await?;
-    if let Some(why) = skipped_release(check.level, OLDEST.0 + 1) {
+    if let Some(why) = skipped_release(check.level, Level::OLDEST.0 + 1) {
         check.ready = false;
         check.reasons.insert(0, why);
     }
-    let notices = ask_notices(client).await?;
+    // An upgraded manager of an older cluster lists no services.
+    let notices = if check.level < Level::OLDEST.0 { Vec::new() } else { ask_notices(client).await? };
     show::one(a.format.format.as_ref(), &Report { check: &check, notices: &notices }, || {
         print_notices(&notices)?;
         words(&check)

@@ -60,7 +60,8 @@ impl fmt::Display for Notice {
 }
 
 pub(super) fn of_cluster(Answers { services }: &Answers) -> Vec<Notice> {
-    changed_defaults(services, &|_, _| true)
+    let later = |it: Notice| Notice { change: format!("from the next 'up' on, {}", it.change), ..it };
+    changed_defaults(services, &|_, _| true).into_iter().map(later).collect()
 }
 
 /// The changed defaults that take effect if `up` deploys these specs. `present` are the cluster's services.
@@ -114,14 +115,14 @@ const CHANGED_DEFAULTS: [ChangedDefault; 7] = [
         origins: &[Origin::V0_2],
         may_apply: |old| old.job.is_none() && has_only_condition(old, RestartCondition::Any),
         applies: |_, new| new.restart.condition == RestartCondition::OnFailure,
-        change: "from the next 'up' on, a task that exits with 0 stays down, unless the file has `restart`",
+        change: "a task that exits with 0 stays down, unless the file has `restart`",
         preparation: "to restart it, add `restart: always`",
     },
     ChangedDefault {
         origins: &[Origin::V0_2],
         may_apply: |old| old.job.is_some() && has_only_condition(old, RestartCondition::OnFailure),
         applies: |_, new| new.restart.condition == RestartCondition::None,
-        change: "from the next 'up' on, a failed job is not repeated, unless the file has `restart`",
+        change: "a failed job is not repeated, unless the file has `restart`",
         preparation: "to repeat it, add `restart: on-failure`",
     },
     ChangedDefault {
@@ -133,14 +134,14 @@ const CHANGED_DEFAULTS: [ChangedDefault; 7] = [
                 && REPLACE_UNHEALTHY.is_on(&old.labels) == DEFAULTS.is_set(&old.labels)
         },
         applies: |_, new| !REPLACE_UNHEALTHY.is_on(&new.labels),
-        change: "from the next 'up' on, a task that fails its own or its image's health check runs on",
+        change: "a task that fails its own or its image's health check runs on",
         preparation: "to replace it, add `shoal.replace-unhealthy: \"true\"` under `deploy.labels`",
     },
     ChangedDefault {
         origins: &[Origin::V0_2],
         may_apply: |old| may_be_checked(old) && !old.update.waits_for_health && has_usual_timeout(old),
         applies: |_, new| has_usual_timeout(new),
-        change: "from the next 'up' on, a new task with a health check has 10 minutes to pass it, whatever `retries` says",
+        change: "a new task with a health check has 10 minutes to pass it, whatever `retries` says",
         preparation: "to fail a release sooner, add `x-shoal-timeout: 1m` under `deploy.update_config`",
     },
     ChangedDefault {
@@ -150,7 +151,7 @@ const CHANGED_DEFAULTS: [ChangedDefault; 7] = [
             old.job.is_none() && has_peers && !RESOLVE_SELF.is_on(&old.labels)
         },
         applies: |_, _| true,
-        change: "from the next 'up' on, the service's own name leads each of its tasks to itself",
+        change: "the service's own name leads each of its tasks to itself",
         preparation: "to reach the other replicas, let them look up `tasks.NAME`",
     },
     ChangedDefault {
@@ -162,14 +163,14 @@ const CHANGED_DEFAULTS: [ChangedDefault; 7] = [
             may_be_checked(old) && may_restart && !old.routes.is_empty() && labels != old.labels
         },
         applies: |_, new| REPLACE_UNHEALTHY.is_on(&new.labels),
-        change: "from the next 'up' on, a task with a route is replaced if it fails its own or its image's health check",
+        change: "a task with a route is replaced if it fails its own or its image's health check",
         preparation: "to keep it, add `shoal.replace-unhealthy: \"false\"` under `deploy.labels`",
     },
     ChangedDefault {
         origins: &[Origin::V0_2, Origin::V0_3],
         may_apply: |old| words(old).any(|word| may_be_split_differently(word)),
         applies: |old, new| !words(old).eq(words(new)),
-        change: "from the next 'up' on, a `command` or `entrypoint` in one text is split as Compose does, so it ends at an \
+        change: "a `command` or `entrypoint` in one text is split as Compose does, so it ends at an \
                  unquoted ; & | < or > and may lose backslashes, which replaces its tasks or runs its job again",
         preparation: "to keep its words, write it as a list, such as `command: [echo, 'a;b']`",
     },

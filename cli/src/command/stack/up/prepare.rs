@@ -134,7 +134,9 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     warnings.iter().for_each(|warning| notes.once(&format!("warning: {warning}")));
     draft.specs.retain(|spec| scope.has(spec));
     if purpose != Purpose::OneOff {
-        notices::of_deploy(&present, &draft.specs).iter().for_each(|notice| out::note(format!("warning: {notice}")));
+        notices::of_deploy(&present, &draft.specs)
+            .iter()
+            .for_each(|notice| out::note(format!("a default has changed for {notice}")));
     }
     let needed_volumes = mounts::external(draft.specs.iter(), &stack);
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
