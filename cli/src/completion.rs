@@ -1,12 +1,14 @@
 //! Completion in shells. Their scripts call this program for each Tab, so it can ask the daemon for names.
 
 use clap::{Command, CommandFactory as _};
-use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, env::Shells};
+use clap_complete::{
+    ArgValueCandidates, ArgValueCompleter, CompleteEnv, CompletionCandidate, engine::ValueCompleter, env::Shells,
+};
 use shoal_client::{
     context::store::{DEFAULT, Store},
     endpoint::Attendance,
 };
-use std::{env, io};
+use std::{env, ffi::OsStr, io};
 
 use crate::{
     args::{self, Cli, Destination},
@@ -46,8 +48,28 @@ fn with_names(command: Command) -> Command {
             "context_name" | "context_names" => return arg.add(ArgValueCandidates::new(contexts)),
             _ => return arg,
         };
-        arg.add(ArgValueCandidates::new(move || candidates(kind)))
+        match arg.is_trailing_var_arg_set() {
+            true => arg.add(ArgValueCompleter::new(BeforeCommand { kind })),
+            false => arg.add(ArgValueCandidates::new(move || candidates(kind))),
+        }
     })
+}
+
+/// Completes the name of an image or container, and not the words of the command that follows it.
+struct BeforeCommand {
+    kind: &'static str,
+}
+
+impl ValueCompleter for BeforeCommand {
+    fn complete(&self, typed: &OsStr) -> Vec<CompletionCandidate> {
+        let mut names = candidates(self.kind);
+        names.retain(|name| name.get_value().as_encoded_bytes().starts_with(typed.as_encoded_bytes()));
+        names
+    }
+
+    fn complete_at(&self, index: usize, typed: &OsStr) -> Vec<CompletionCandidate> {
+        if index == 0 { self.complete(typed) } else { Vec::new() }
+    }
 }
 
 fn candidates(kind: &str) -> Vec<CompletionCandidate> {

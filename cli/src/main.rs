@@ -59,11 +59,8 @@ fn parse() -> Result<Cli, clap::Error> {
     let plain = || args::with_negatives(Cli::command());
     // Only the help needs the groups and examples, so they are not built for a command line that parses.
     let matches = plain().try_get_matches().or_else(|error| {
-        args::help::grouped(plain()).try_get_matches_from(args::late::with_cpu_shares(&error, std::env::args_os()))
+        args::help::grouped(plain()).try_get_matches_from(args::shares::with_cpu_shares(&error, std::env::args_os()))
     })?;
-    if let Some(warning) = args::late::warning(&matches) {
-        out::note(format!("warning: {warning}"));
-    }
     Cli::from_arg_matches(&matches)
 }
 

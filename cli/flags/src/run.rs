@@ -95,9 +95,9 @@ pub fn container(c: &Create) -> Result<ContainerSpec, Usage> {
     let mut labels = env::labels(&c.label_file)?;
     labels.extend(map(&c.label));
     let mut spec = ContainerSpec {
-        image: c.image.clone(),
+        image: c.program.image().to_owned(),
         entrypoint: c.entrypoint.clone().map(|words| words.0),
-        args: c.command.clone(),
+        args: c.program.command().to_vec(),
         env: env::collect(&c.env_file, &c.env)?,
         hostname: c.hostname.clone(),
         workdir: c.workdir.clone(),
@@ -182,12 +182,13 @@ pub fn refuse_without_command(c: &Create, image: &pb::InspectImageReply) -> Resu
         Some(own) => (&own.0, &[][..]),
         None => (&image.entrypoint, &image.cmd[..]),
     };
-    let command = if c.command.is_empty() { command } else { &c.command };
+    let command = if c.program.command().is_empty() { command } else { c.program.command() };
     match entrypoint.iter().chain(command).next() {
         Some(program) if !program.is_empty() => Ok(()),
-        Some(_) | None => {
-            Err(Usage::new(format!("no command specified: give one after the image, as in {} COMMAND", c.image)))
-        }
+        Some(_) | None => Err(Usage::new(format!(
+            "no command specified: give one after the image, as in {} COMMAND",
+            c.program.image()
+        ))),
     }
 }
 

@@ -32,11 +32,11 @@ pub fn create(c: &Create, random: u64) -> Result<Spec, Usage> {
         ));
     }
     let name: Name = c.name.clone().map_or_else(|| name::name(random).parse(), Ok)?;
-    let usual = Spec::new(name, c.image.clone(), mode, c.mode.ends_with("-job"));
+    let usual = Spec::new(name, c.program.image().to_owned(), mode, c.mode.ends_with("-job"));
     let mut spec = Spec {
         labels: map(&c.label),
         container: ContainerSpec {
-            args: c.command.clone(),
+            args: c.program.command().to_vec(),
             env: env::collect(&c.env_file, &c.env)?,
             labels: map(&c.container_label),
             ports: c.service_port.iter().map(port).collect::<Result<_, _>>()?,

@@ -55,7 +55,7 @@ pub struct Single {
     #[arg(long, value_name = "NAMESPACE", value_parser = ipc)]
     pub ipc: Option<Ipc>,
     /// Weight of the container while the cores are busy; 'run' and 'create' also take -c [default: 1024]
-    // Docker's short form `-c` is not declared: clap would mistake the `-c` in `run --entrypoint sh IMAGE -c …` for it.
+    // Only `run` and `create` have Docker's short form `-c`: see `with_cpu_shares`.
     #[arg(long, value_name = "WEIGHT")]
     pub cpu_shares: Option<u32>,
     /// json-file, local, or none; journald and syslog send the output there too

@@ -7,7 +7,7 @@ mod fuzz;
 pub(crate) mod help;
 #[cfg(feature = "host")]
 pub(crate) mod lab;
-pub(crate) mod late;
+pub(crate) mod shares;
 pub(crate) mod unbuilt;
 
 use clap::{Args, Parser, Subcommand};
@@ -255,7 +255,7 @@ pub(crate) fn endpoint(text: &str) -> Result<Endpoint, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
+    use clap::{CommandFactory as _, FromArgMatches as _};
 
     #[test]
     fn an_extra_host_of_a_service_is_not_taken_for_the_daemons_socket() {
@@ -274,7 +274,45 @@ mod tests {
         let cli = Cli::try_parse_from("shoal --context prod run builder --context src".split(' ')).unwrap();
         let Command::Run(run) = cli.command else { panic!("{cli:?}") };
         assert_eq!(cli.to.context, Some("prod".parse().unwrap()));
-        assert_eq!(run.create.command, ["--context", "src"]);
+        assert_eq!(run.create.program.command(), ["--context", "src"]);
+    }
+
+    #[test]
+    fn every_word_after_the_image_or_the_container_belongs_to_the_program() {
+        use container::Container;
+        let command = |line: &str| {
+            let matches = with_negatives(Cli::command()).try_get_matches_from(line.split(' ')).expect(line);
+            let cli = Cli::from_arg_matches(&matches).expect(line);
+            assert_eq!(cli.to.host, None, "{line}");
+            let parts = |it: &shoal_flags::args::Program| (it.image().to_owned(), it.command().join(" "));
+            match cli.command {
+                Command::Run(a) | Command::Container(Container::Run(a)) => Some(parts(&a.create.program)),
+                Command::Create(a) | Command::Container(Container::Create(a)) => Some(parts(&a.program)),
+                Command::Service(service::Service::Create(a)) => Some(parts(&a.program)),
+                Command::Exec(a) | Command::Container(Container::Exec(a)) => {
+                    a.split().ok().map(|it| (it.container, it.command.join(" ")))
+                }
+                other => panic!("{other:?}"),
+            }
+        };
+        for verb in ["run", "create", "container run", "container create", "service create", "exec", "container exec"] {
+            for (after, expected) in [
+                ("-e production", "-e production"),
+                ("-i in.mp4 out.mp4", "-i in.mp4 out.mp4"),
+                ("--user=1000", "--user=1000"),
+                ("-d", "-d"),
+                ("--help", "--help"),
+                ("--host /s", "--host /s"),
+                ("-- -e x", "-e x"),
+                ("-- -- x", "-- x"),
+                ("ls -- x", "ls -- x"),
+            ] {
+                let line = format!("shoal {verb} -e A=1 web {after}");
+                assert_eq!(command(&line), Some(("web".to_owned(), expected.to_owned())), "{line}");
+            }
+        }
+        assert_eq!(command("shoal run web --"), Some(("web".to_owned(), String::new())));
+        assert_eq!(command("shoal exec web --"), None);
     }
 
     #[test]

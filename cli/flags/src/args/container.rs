@@ -7,8 +7,9 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Format, Inspection, Rows, Tail};
+use super::{Format, Inspection, Program, Rows, Tail, program};
 use crate::{
+    Usage,
     health::Health,
     tuning::Tuning,
     units::{KeyValue, Since, Words, bytes, cpus, ip, ip4, ip6, key_value, pids, seconds, since, words},
@@ -200,9 +201,8 @@ pub struct Create {
     /// Create the container on this host, by name or id (default: the host of the daemon)
     #[arg(long, default_value = "", hide_default_value = true)]
     pub node: String,
-    pub image: String,
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
-    pub command: Vec<String>,
+    #[command(flatten)]
+    pub program: Program,
 }
 
 /// The network of a container or pod.
@@ -383,10 +383,22 @@ pub struct Exec {
     pub all: bool,
     #[command(flatten)]
     pub on: On,
-    /// Container or task; a service stands for any of its tasks
+    // clap puts the container into `command`, for the reason in `program.rs`. `split` moves it here.
+    #[arg(skip)]
     pub container: String,
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    /// The container or task (a service stands for any of its tasks); all words after it are the command
+    #[arg(id = "container", required = true, num_args = 2.., trailing_var_arg = true, value_names = ["CONTAINER", "COMMAND"])]
     pub command: Vec<String>,
+}
+
+impl Exec {
+    /// Separates the container from the command, in the arguments that clap has parsed.
+    pub fn split(self) -> Result<Self, Usage> {
+        match program::split(&self.command) {
+            (container, []) => Err(Usage::new(format!("no command specified: give one, as in {container} COMMAND"))),
+            (container, command) => Ok(Self { container: container.to_owned(), command: command.to_vec(), ..self }),
+        }
+    }
 }
 
 #[derive(Debug, Args)]

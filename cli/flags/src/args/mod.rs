@@ -19,6 +19,7 @@ pub mod node;
 pub mod pod;
 pub mod policy;
 pub mod port_forward;
+mod program;
 pub mod registry;
 pub mod route;
 pub mod secret;
@@ -33,6 +34,7 @@ use clap::Args;
 
 pub use form::Form;
 pub use lines::{Lines, Tail};
+pub use program::Program;
 
 /// Options of a listing with filters.
 #[derive(Debug, Clone, Default, Args)]

@@ -247,11 +247,8 @@ pub struct Create {
     pub settings: Settings,
     #[command(flatten)]
     pub wait: Wait,
-    /// Image, such as nginx:1.27 or registry:5000/team/app
-    pub image: String,
-    /// Replaces the image's command
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    pub command: Vec<String>,
+    #[command(flatten)]
+    pub program: super::Program,
 }
 
 #[derive(Debug, Args)]

@@ -108,7 +108,7 @@ async fn create_container(client: &Client, a: &Create) -> Result<WorkloadId, Fai
         if let Some((own, host)) =
             platforms.filter(|_| !client.is_remote()).filter(|(own, host)| a.platform.is_none() && !host.runs(own))
         {
-            out::note(format!("warning: image {} is built for {own}, and this host is {host}", a.image));
+            out::note(format!("warning: image {} is built for {own}, and this host is {host}", a.program.image()));
         }
         image.exposed_ports
     } else {
@@ -172,20 +172,26 @@ async fn image(client: &Client, a: &Create) -> Result<pb::InspectImageReply, Fai
         a.platform.as_ref().zip(image.platform.parse::<Platform>().ok()).is_none_or(|(wanted, own)| own.is(wanted))
     };
     if a.pull != "always" {
-        match images::settings(client, &a.image).await {
+        match images::settings(client, a.program.image()).await {
             Ok(found) if fits(&found) => return Ok(found),
             Ok(found) if a.pull == "never" || found.is_loaded => {
-                let why = format!("image {} is built for {} on this host", a.image, found.platform);
+                let why = format!("image {} is built for {} on this host", a.program.image(), found.platform);
                 return Err(Failure::new(Exit::Conflict, format!("platform: {why}")));
             }
             Ok(_) => {}
             Err(s) if s.code() == Code::NotFound && a.pull != "never" => {
                 if !a.quiet {
-                    out::note(format!("Unable to find image '{}' locally", a.image));
+                    out::note(format!("Unable to find image '{}' locally", a.program.image()));
                 }
             }
             Err(s) => return Err(s.into()),
         }
     }
-    pull(client, &a.image, a.platform.as_ref(), if a.quiet { PullDisplay::Nothing } else { PullDisplay::Notes }).await
+    pull(
+        client,
+        a.program.image(),
+        a.platform.as_ref(),
+        if a.quiet { PullDisplay::Nothing } else { PullDisplay::Notes },
+    )
+    .await
 }
