@@ -1,7 +1,4 @@
 //! Gives the fields that a request leaves out the defaults of the command line.
-//!
-//! Clients and managers of earlier releases send no 0. So the conversions take an absent number for 0, and only a request that
-//! names a later revision gets the defaults.
 
 use shoal_common::{
     file::FileMount,
@@ -10,9 +7,6 @@ use shoal_common::{
 };
 
 use crate::pb::{self, service_spec::Mode};
-
-/// The first revision in which an absent number is its default.
-const HAS_DEFAULTS: u32 = 4;
 
 fn fill_container(container: &mut pb::ContainerSpec) {
     container
@@ -24,18 +18,8 @@ fn fill_container(container: &mut pb::ContainerSpec) {
 }
 
 impl pb::ServiceSpec {
-    /// Fills in the defaults. Returns a warning if the request is too old for that, and so sets to 0 what the `present` spec
-    /// of the service has otherwise.
-    pub fn fill_defaults(&mut self, revision: u32, present: impl FnOnce() -> Option<Self>) -> Option<String> {
-        if revision < HAS_DEFAULTS {
-            let mut zeros = self.zeros();
-            let known = (!zeros.is_empty()).then(present).flatten().map(|it| it.zeros()).unwrap_or_default();
-            zeros.retain(|field| !known.contains(field));
-            let (name, fields) = (&self.name, zeros.join(", "));
-            return (!zeros.is_empty()).then(|| {
-                format!("service {name} gets 0 for {fields}; in a request with revision {HAS_DEFAULTS}, an absent number has its default")
-            });
-        }
+    /// Fills in the defaults. `present` is the spec that the service has now.
+    pub fn fill_defaults(&mut self, present: impl FnOnce() -> Option<Self>) {
         let sidecars = self.sidecars.iter_mut().filter_map(|it| it.container.as_mut());
         self.container.iter_mut().chain(sidecars).for_each(fill_container);
         if self.job.is_some() && self.restart.get_or_insert_default().condition.is_empty() {
@@ -56,29 +40,12 @@ impl pb::ServiceSpec {
         }
         // A service keeps its number, or an oversight would stop tasks.
         self.mode = self.mode.or_else(|| present()?.mode).or(Some(Mode::Replicas(1)));
-        None
-    }
-
-    /// The fields that are 0 or absent, although their default is not 0.
-    fn zeros(&self) -> Vec<&'static str> {
-        let mut containers = self.container.iter().chain(self.sidecars.iter().filter_map(|it| it.container.as_ref()));
-        let is_at_once = |policy: &Option<pb::UpdatePolicy>| policy.as_ref().is_some_and(|it| it.parallelism() == 0);
-        let all = [
-            ("stop_grace_ms", containers.any(|it| it.stop_grace_ms() == 0)),
-            ("restart.delay_ms", self.restart.as_ref().is_some_and(|it| it.delay_ms() == 0)),
-            ("update.parallelism", is_at_once(&self.update)),
-            ("rollback.parallelism", is_at_once(&self.rollback)),
-        ];
-        all.into_iter().filter(|(_, is_zero)| *is_zero).map(|(field, _)| field).collect()
     }
 }
 
 impl pb::RunSpec {
-    /// Fills in the defaults, unless the request is too old for that.
-    pub fn fill_defaults(&mut self, revision: u32) {
-        if let Some(container) = self.container.as_mut().filter(|_| revision >= HAS_DEFAULTS) {
-            fill_container(container);
-        }
+    pub fn fill_defaults(&mut self) {
+        self.container.iter_mut().for_each(fill_container);
     }
 }
 
@@ -92,17 +59,17 @@ mod tests {
     }
 
     #[test]
-    fn a_zero_stays_and_an_earlier_client_hears_of_it_once() {
-        for (sent, revision, present, expected, warns) in [
-            (None, 4, None, 10_000, false),
-            (Some(0), 4, None, 0, false),
-            (None, 3, None, 0, true),
-            (None, 0, Some(spec(Some(5))), 0, true),
-            (None, 3, Some(spec(Some(0))), 0, false),
-        ] {
-            let mut asked = spec(sent);
-            let warning = asked.fill_defaults(revision, || present);
-            assert_eq!((asked.container.unwrap().stop_grace_ms(), warning.is_some()), (expected, warns));
+    fn an_absent_number_has_its_default_and_a_zero_stays() {
+        for (sent, expected) in [(None, (10_000, 5_000, 1)), (Some(0), (0, 0, 0))] {
+            let mut asked = pb::ServiceSpec {
+                restart: Some(pb::RestartPolicy { delay_ms: sent.map(u64::from), ..Default::default() }),
+                update: Some(pb::UpdatePolicy { parallelism: sent, ..Default::default() }),
+                ..spec(sent.map(u64::from))
+            };
+            asked.fill_defaults(|| Some(spec(Some(5))));
+            let (container, restart, update) =
+                (asked.container.unwrap(), asked.restart.unwrap(), asked.update.unwrap());
+            assert_eq!((container.stop_grace_ms(), restart.delay_ms(), update.parallelism()), expected);
         }
     }
 
@@ -110,7 +77,7 @@ mod tests {
     fn the_smallest_job_with_a_secret_can_run_and_be_sent_again() {
         let container = Some(pb::ContainerSpec { files: vec![pb::FileMount::default()], ..Default::default() });
         let mut asked = pb::ServiceSpec { container, job: Some(pb::Job::default()), ..Default::default() };
-        asked.fill_defaults(4, || Some(spec(None)));
+        asked.fill_defaults(|| Some(spec(None)));
         assert_eq!((asked.mode, asked.restart.unwrap().condition.as_str()), (Some(Mode::Replicas(2)), "on-failure"));
         assert_eq!(asked.container.unwrap().files[0].mode, Some(0o444));
     }

@@ -29,10 +29,9 @@ pub(super) async fn create(
     let request = request(&asked.request_id, caller, Call::ControlCreateService, &asked)?;
     let make = |state: &CallerState| {
         let mut filled = asked.spec.clone();
-        let zeros = filled.as_mut().and_then(|it| it.fill_defaults(asked.revision, || None));
+        filled.iter_mut().for_each(|it| it.fill_defaults(|| None));
         let spec = Box::new(spec(state, filled, manager.node, None)?);
         let mut warnings = warnings(state, &spec, None);
-        warnings.extend(zeros);
         warnings.extend(asked.spec.iter().flat_map(|it| until_upgrade(state, it)));
         let has_consequences = spec.mounts().next().is_some()
             || !spec.publish.is_empty()
@@ -64,14 +63,13 @@ pub(super) async fn update(
         let version = if asked.version == 0 { service.version } else { LogIndex(asked.version) };
         let present = || pb::ServiceSpec::from(service.spec.clone());
         let mut completed = asked.completed_spec(present);
-        let zeros = completed.as_mut().and_then(|it| it.fill_defaults(asked.revision, || Some(present())));
+        completed.iter_mut().for_each(|it| it.fill_defaults(|| Some(present())));
         let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
         let rollback = asked.rollback && state.level >= Level::HAS_GUESTS;
         if rollback && asked.revision == 0 {
             check_rollback(service, &spec)?;
         }
         let mut warnings = warnings(state, &spec, Some(&service.spec));
-        warnings.extend(zeros);
         warnings.extend(asked.spec.iter().flat_map(|it| until_upgrade(state, it)));
         let command = Command::UpdateService { service: service.id, version, spec, rollback };
         warnings.extend(match rollback {

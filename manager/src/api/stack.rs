@@ -44,10 +44,10 @@ pub(super) async fn deploy(
     let needed = asked.needed_volumes.clone();
     let omitted = std::mem::take(&mut asked.omitted_services).into_iter().collect();
     let opened = Vec::from_iter(asked.services.iter().flat_map(|it| service::until_upgrade(&state, it)));
-    let zeros = Vec::from_iter(asked.services.iter_mut().filter_map(|it| {
+    for it in &mut asked.services {
         let present = state.find_service(&it.name);
-        it.fill_defaults(asked.revision, || present.map(|service| service.spec.clone().into()))
-    }));
+        it.fill_defaults(|| present.map(|service| service.spec.clone().into()));
+    }
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
@@ -63,7 +63,6 @@ pub(super) async fn deploy(
         .chain(of_policies)
         .chain(of_names)
         .chain(opened)
-        .chain(zeros)
         .collect();
     let command = Command::DeployStack { name, spec, prune, unnamed, commit };
     consequences::need_volumes(manager, caller, &command, &needed).await?;

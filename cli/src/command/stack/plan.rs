@@ -11,6 +11,8 @@ const MAGIC: &str = "shoal plan ";
 /// The version of the plan format. Raise it when the request gets a field, which an earlier release would silently drop. Format 1
 /// has no line with the version.
 const FORMAT: u32 = 2;
+/// A plan with an earlier revision leaves out each 0.
+const WRITES_ZEROS: u32 = 4;
 /// A change has at most 1 MiB, but the plan also contains its description.
 const PLAN_MAX_BYTES: usize = 32 << 20;
 
@@ -33,7 +35,21 @@ fn decode(bytes: &[u8]) -> Result<pb::DeployStackRequest, &'static str> {
             .ok_or("is the plan of another version of Shoal: apply it with that version")?,
         None => bytes,
     };
-    pb::DeployStackRequest::decode(encoded).map_err(|_| "is not a plan of 'stack deploy --plan'")
+    let mut request = pb::DeployStackRequest::decode(encoded).map_err(|_| "is not a plan of 'stack deploy --plan'")?;
+    if request.revision < WRITES_ZEROS {
+        request.services.iter_mut().for_each(spell_out_zeros);
+    }
+    Ok(request)
+}
+
+/// The managers would give these numbers their defaults.
+fn spell_out_zeros(spec: &mut pb::ServiceSpec) {
+    for container in spec.container.iter_mut().chain(spec.sidecars.iter_mut().flat_map(|it| &mut it.container)) {
+        container.stop_grace_ms.get_or_insert(0);
+        container.files.iter_mut().for_each(|file| _ = file.mode.get_or_insert(0));
+    }
+    spec.restart.iter_mut().for_each(|policy| _ = policy.delay_ms.get_or_insert(0));
+    spec.update.iter_mut().chain(&mut spec.rollback).for_each(|policy| _ = policy.parallelism.get_or_insert(0));
 }
 
 #[cfg(test)]
@@ -43,6 +59,24 @@ mod tests {
     #[test]
     fn a_file_without_an_end_is_no_plan() {
         assert!(read(Path::new("/dev/zero")).unwrap_err().message.contains("larger than the limit"));
+    }
+
+    #[test]
+    fn a_zero_that_an_earlier_release_has_left_out_stays_a_zero() {
+        let spec = pb::ServiceSpec {
+            container: Some(pb::ContainerSpec { files: vec![Default::default()], ..Default::default() }),
+            restart: Some(Default::default()),
+            update: Some(Default::default()),
+            ..Default::default()
+        };
+        for (revision, expected) in [(3, (0, 0, 0, 0)), (WRITES_ZEROS, (10_000, 0o444, 5_000, 1))] {
+            let plan = pb::DeployStackRequest { services: vec![spec.clone()], revision, ..Default::default() };
+            let mut read = decode(&plan.encode_to_vec()).unwrap().services.remove(0);
+            read.fill_defaults(|| None);
+            let (container, restart, update) = (read.container.unwrap(), read.restart.unwrap(), read.update.unwrap());
+            let mode = container.files[0].mode();
+            assert_eq!((container.stop_grace_ms(), mode, restart.delay_ms(), update.parallelism()), expected);
+        }
     }
 
     #[test]

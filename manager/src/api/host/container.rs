@@ -38,7 +38,7 @@ pub(super) async fn create(
         )));
     }
     let mut spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a container"))?;
-    spec.fill_defaults(asked.revision);
+    spec.fill_defaults();
     let network = |name: &str| state.network_for(Right::Use, name, node).map(|n| n.id);
     let container = |name: &str| {
         let found = either(&state, name, node, false)?;

@@ -73,9 +73,10 @@ for name, fields in [('a', {}), ('b', more)]:
     spec = types_pb2.ServiceSpec(name=name, container={'image': 'nginx'}, **fields)
     assert not control.CreateService(control_pb2.CreateServiceRequest(spec=spec, revision=REVISION)).warnings
     assert spec_of(name) == expected, (spec_of(name), expected)
-old = types_pb2.ServiceSpec(name='c', replicas=0, container={'image': 'nginx'})
-assert 'stop_grace_ms' in control.CreateService(control_pb2.CreateServiceRequest(spec=old)).warnings[0]
-assert spec_of('c').container.stop_grace_ms == 0";
+for name, fields, expected in [('c', {}, 10_000), ('d', {'stop_grace_ms': 0}, 0)]:
+    spec = types_pb2.ServiceSpec(name=name, replicas=0, container={'image': 'nginx', **fields})
+    assert not control.CreateService(control_pb2.CreateServiceRequest(spec=spec)).warnings
+    assert spec_of(name).container.stop_grace_ms == expected, spec_of(name)";
     python(guide, compare)?.success().map(drop)
 }
 
