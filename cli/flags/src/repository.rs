@@ -1,7 +1,7 @@
 //! Reads the env-file that opens the repositories of snapshots.
 //!
-//! Users also give this file to a shell, to run restic by themselves. So each line is read as a shell reads it, if possible.
-//! Version 0.2 took the values literally, and the repositories that it created have that password.
+//! Users also give this file to a shell, to run restic by themselves. So each line is read as a shell reads it, or refused.
+//! Unlike a shell, this reader accepts CRLF line ends.
 
 use shoal_common::snapshot::{Access, PASSWORD};
 use shoal_compose::MAX_FILE_BYTES;
@@ -11,40 +11,20 @@ use crate::{Usage, bounded::text_at_most, env};
 
 type Variables = BTreeMap<String, String>;
 
-/// What may open the repositories at one location.
-#[derive(Debug)]
-pub struct Readings {
-    /// The file as a shell reads it.
-    pub access: Result<Access, Usage>,
-    /// The file as version 0.2 read it, if that differs. It may create a repository only if `access` is refused.
-    pub literal: Option<Access>,
-}
-
 /// Without a file, only the password of this process counts.
-pub fn read(url: &str, env_file: Option<&PathBuf>) -> Result<Readings, Usage> {
+pub fn read(url: &str, env_file: Option<&PathBuf>) -> Result<Access, Usage> {
     let checked = |variables| Ok(Access::new(url.to_owned(), variables)?);
     let Some(path) = env_file else {
         let variables = env::collect(&[], &[PASSWORD.to_owned()])?;
         if variables.is_empty() {
             return Err(Usage::new(format!("give --env-file, or set {PASSWORD}")));
         }
-        return Ok(Readings { access: checked(variables), literal: None });
+        return checked(variables);
     };
-    // The file may be a pipe, so it is read only once.
     let text = File::open(path)
         .and_then(|file| text_at_most(file, MAX_FILE_BYTES))
         .map_err(|error| Usage::new(format!("cannot read the env-file {}: {error}", path.display())))?;
-    let access = as_a_shell(&text).and_then(checked);
-    let literal = literally(&text).and_then(|variables| checked(variables).ok());
-    Ok(Readings { literal: literal.filter(|literal| access.as_ref().ok() != Some(literal)), access })
-}
-
-/// `None` if version 0.2 refused the file.
-fn literally(text: &str) -> Option<Variables> {
-    let is_quoted =
-        |it: &String| it.len() > 1 && ['"', '\''].iter().any(|mark| it.starts_with(*mark) && it.ends_with(*mark));
-    let lines = text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    env::collect(&[], &Vec::from_iter(lines.map(str::to_owned))).ok().filter(|all| !all.values().any(is_quoted))
+    checked(as_a_shell(&text)?)
 }
 
 fn is_blank(letter: char) -> bool {
@@ -54,13 +34,11 @@ fn is_blank(letter: char) -> bool {
 /// A name without a value takes that of this process. No message shows a value.
 fn as_a_shell(text: &str) -> Result<Variables, Usage> {
     let mut variables = Variables::new();
-    for (line, number) in text.split('\n').map(|line| line.trim_start_matches(is_blank)).zip(1..) {
+    for (line, number) in text.split('\n').map(|line| line.trim_start_matches(is_blank).trim_end_matches('\r')).zip(1..)
+    {
         let refused = |why: &str| Usage::new(format!("--env-file: line {number} {why}"));
         if line.trim().is_empty() || line.starts_with('#') {
             continue;
-        }
-        if line.ends_with('\r') {
-            return Err(refused("ends with a carriage return, which a shell would keep; give the file Unix line ends"));
         }
         let exported = line.strip_prefix("export").filter(|rest| rest.starts_with(is_blank));
         let line = exported.map_or(line, |rest| rest.trim_start_matches(is_blank));
@@ -82,6 +60,8 @@ fn as_a_shell(text: &str) -> Result<Variables, Usage> {
 fn value(text: &str) -> Result<String, &'static str> {
     const SPECIAL: &str =
         "has a blank or a character that a shell would interpret; put the value in single quotation marks";
+    const UNCLOSED: &str =
+        "has a quotation mark that is not closed; if it is part of the value, put it in marks of the other kind";
     let (mut value, mut quote) = (String::new(), None);
     for (at, letter) in text.char_indices() {
         match (quote, letter) {
@@ -98,7 +78,7 @@ fn value(text: &str) -> Result<String, &'static str> {
             _ => value.push(letter),
         }
     }
-    if quote.is_some() { Err("has a quotation mark that is not closed") } else { Ok(value) }
+    if quote.is_some() { Err(UNCLOSED) } else { Ok(value) }
 }
 
 #[cfg(test)]
@@ -121,28 +101,27 @@ mod tests {
             let shell = Command::new("sh").args(["-c", &format!("{line}\nprintf %s \"$A\"")]).output().unwrap();
             assert_eq!(as_a_shell(line).unwrap()["A"].as_bytes(), shell.stdout, "{line}");
         }
-        for line in
-            ["A=s3 cret", "A=$s3", "A=\"s3$\"", "A=s3&", "A=s3\\", "A='s3", "A=~s3", "A=s3\r", "A =s3", "A s3", "=s3"]
-        {
+        for line in ["A=s3 cret", "A=$s3", "A=\"s3$\"", "A=s3&", "A=s3\\", "A='s3", "A=~s3", "A =s3", "A s3", "=s3"] {
             let said = as_a_shell(&format!("# keys\n{line}\n")).expect_err(line).message;
             assert!(said.contains("line 2") && !said.contains("s3"), "{said}");
         }
     }
 
     #[test]
-    fn a_file_of_version_0_2_keeps_its_password_as_a_second_reading() {
-        for (value, by_shell, literal) in [
-            ("made-up-password", Some("made-up-password"), None),
-            ("'made-up-password'", Some("made-up-password"), None),
-            ("made-up-password ", Some("made-up-password"), Some("made-up-password ")),
-            ("made-up-pa$$word", None, Some("made-up-pa$$word")),
-            ("made-up-password\r", None, Some("made-up-password")),
-        ] {
+    fn a_password_with_a_dollar_or_a_blank_needs_single_quotation_marks() {
+        let password = |value: &str, end: &str| {
             let mut file = tempfile::NamedTempFile::new().unwrap();
-            writeln!(file, "{PASSWORD}={value}").unwrap();
-            let found = read("/backup", Some(&file.path().to_owned())).unwrap();
-            let passwords = [found.access.ok(), found.literal].map(|it| Some(it?.variables()[PASSWORD].clone()));
-            assert_eq!(passwords, [by_shell, literal].map(|it| it.map(str::to_owned)), "{value:?}");
+            write!(file, "# keys{end}{end}{PASSWORD}={value}{end}").unwrap();
+            read("/backup", Some(&file.path().to_owned())).map(|access| access.variables()[PASSWORD].clone())
+        };
+        for end in ["\n", "\r\n"] {
+            assert_eq!(password("made-up-password", end).unwrap(), "made-up-password");
+            assert_eq!(password("'made-up-password '", end).unwrap(), "made-up-password ");
+            for value in ["made-up-pa$$word", "a made up password"] {
+                let said = password(value, end).expect_err(value).message;
+                assert!(said.contains("line 3") && said.contains("single quotation marks"), "{said}");
+                assert_eq!(password(&format!("'{value}'"), end).unwrap(), value);
+            }
         }
     }
 }

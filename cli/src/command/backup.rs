@@ -18,7 +18,7 @@ use std::{
     path::Path,
 };
 
-use super::{cluster::invite, repository};
+use super::cluster::invite;
 use crate::{connection::Connection, failure::Failure, out};
 #[cfg(not(feature = "host"))]
 use envelope as format;
@@ -111,19 +111,16 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
 }
 
 async fn restore_from(daemon: &Connection, a: &cluster::Restore) -> Result<(), Failure> {
-    let readings = repository::readings(a.from.as_deref().unwrap_or_default(), a.env_file.as_ref())?;
+    let access = shoal_flags::repository::read(a.from.as_deref().unwrap_or_default(), a.env_file.as_ref())?;
     let client = &daemon.client_of_one_host().await?;
-    let restored = repository::open(readings, |access, _| {
-        out::note(format!("reading {access}"));
-        let request = pb::RestoreFromRequest {
-            access: Some(access.into()),
-            advertise_addr: a.advertise_addr.clone(),
-            availability: a.availability.to_string(),
-            dry_run: a.dry_run,
-        };
-        async move { client.local().restore_from(request).await }
-    });
-    let reply = restored.await?.1.into_inner();
+    out::note(format!("reading {access}"));
+    let request = pb::RestoreFromRequest {
+        access: Some((&access).into()),
+        advertise_addr: a.advertise_addr.clone(),
+        availability: a.availability.to_string(),
+        dry_run: a.dry_run,
+    };
+    let reply = client.local().restore_from(request).await?.into_inner();
     out::warnings(&reply.warnings);
     reply.summary.lines().try_for_each(out::line)?;
     let Some(manager) = reply.manager else { return out::line("The saved state is intact. Nothing was changed.") };

@@ -31,7 +31,6 @@ mod policy;
 mod port_forward;
 mod prune;
 mod registry;
-mod repository;
 mod route;
 mod servers;
 mod service;

@@ -12,7 +12,7 @@ use shoal_rt::clock::now;
 use std::time::{Duration, Instant};
 use tonic::Response;
 
-use super::{report_all, repository, show};
+use super::{report_all, show};
 use crate::{
     failure::{Exit, Failure},
     out,
@@ -52,18 +52,14 @@ async fn finish(client: &Client, request: Response<pb::SnapshotRequest>) -> Resu
 }
 
 async fn set_up(client: &Client, a: &Setup) -> Result<(), Failure> {
-    let (access, request) =
-        repository::open(repository::readings(&a.url, a.env_file.as_ref())?, |access, must_exist| {
-            let request = pb::SetUpSnapshotsRequest {
-                access: Some(access.into()),
-                take_over: a.take_over,
-                request_id: request_id(),
-                must_exist,
-            };
-            async move { client.snapshots().set_up_snapshots(request).await }
-        })
-        .await?;
-    finish(client, request).await?;
+    let access = shoal_flags::repository::read(&a.url, a.env_file.as_ref())?;
+    let request = pb::SetUpSnapshotsRequest {
+        access: Some((&access).into()),
+        take_over: a.take_over,
+        request_id: request_id(),
+        must_exist: false,
+    };
+    finish(client, client.snapshots().set_up_snapshots(request).await?).await?;
     out::line(format!("The state of the cluster is saved at {access}, and stays up to date there."))?;
     out::line("Keep the URL, the password and the keys outside the cluster: nothing can be restored without them.")?;
     out::line("To give the volumes of a service snapshots: shoal service update --snapshot-every 1h SERVICE")?;

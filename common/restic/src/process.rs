@@ -149,6 +149,9 @@ impl Run<'_> {
             why if why.is_empty() || status.code().is_none() => {
                 Err(Error::Failed(format!("it has ended with {status}")))
             }
+            why if why.starts_with("wrong password") => Err(Error::Failed(format!(
+                "{why}; in an env-file, blanks at the end of a password count only in single quotes"
+            ))),
             why => Err(Error::Failed(why)),
         }
     }

@@ -22,7 +22,8 @@ async fn snapshots_expire_for_each_host_and_a_check_finds_damage() {
     let (own, other) = (repository(dir.path(), "the user's password"), repository(dir.path(), "a service's password"));
     assert!(own.open().await.is_err());
     own.create().await.unwrap();
-    assert!(other.create().await.unwrap_err().to_string().contains("wrong password"));
+    let refusal = other.create().await.unwrap_err().to_string();
+    assert!(refusal.contains("wrong password") && refusal.contains("single quotes"), "{refusal}");
 
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();

@@ -8,7 +8,8 @@ use shoal_tests::{Lab, Shape, eventually, in_lab};
 use super::{SETTLE_TIMEOUT, ask, faults, has, sh};
 
 /// A shell drops the blank.
-const KEYS: &str = "export RESTIC_PASSWORD=a-long-random-password \n";
+/// A shell and Shoal read the same password from it.
+const KEYS: &str = "export RESTIC_PASSWORD='a long $random password' \n";
 /// The task writes a last mark when it is asked to stop.
 const TASK: &str = "trap 'echo stopped >/d/last; exit' TERM; while :; do usleep 100000; done";
 
@@ -98,7 +99,9 @@ fn a_host_that_comes_late_keeps_its_data(lab: &Lab) -> anyhow::Result<()> {
     fs::remove_dir_all(lab.data("m1")?)?;
     fs::create_dir(lab.data("m1")?)?;
     lab.lab(["start", "m1"])?.success()?;
-    let said = ask(lab, "shoal restore --from $PWD/repository --env-file keys")?;
+    let unquoted = r#"tr -d "'" <keys >unquoted; ! shoal restore --from $PWD/repository --env-file unquoted"#;
+    has(ask(lab, unquoted)?, "single quotation marks")?;
+    let said = ask(lab, r"sed 's/$/\r/' keys >crlf; shoal restore --from $PWD/repository --env-file crlf")?;
     ensure!(said.contains("'shoal snapshot recover'"), "{said}");
     lab.import("page")?;
     eventually("the remedy is named", SETTLE_TIMEOUT, || {
