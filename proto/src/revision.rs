@@ -2,21 +2,30 @@
 //!
 //! A client reads a spec, changes it, and sends all of it back. Protobuf libraries drop the fields that they do not know, so
 //! the manager puts those back. A new field gets a number above all others of its message, and a new revision here.
+//! A released revision never changes.
 
 use prost::{
     Message,
     encoding::{DecodeContext, decode_key, skip_field},
 };
-use shoal_common::route::{self, Route};
+use shoal_common::{
+    Invalid, NetworkId,
+    route::{self, Route},
+};
 use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::pb;
 
 /// What this build's client sends as the `revision` of an update or a deploy.
-pub const SPEC_REVISION: u32 = 4;
+pub const SPEC_REVISION: u32 = 5;
+
+/// The clients of 0.3 and of 0.4 both send this revision, but only those of 0.4 know fixed addresses.
+const AMBIGUOUS: u32 = 4;
+/// The first revision whose clients know the guards of routes, and ports at the address of a whole family.
+const KNOWS_GUARDS: u32 = 4;
 
 /// The highest field numbers that a revision has.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Known {
     service: u32,
     container: u32,
@@ -29,10 +38,11 @@ struct Known {
 
 /// The fields that each earlier revision knows. The first two releases send no revision number.
 const REVISIONS: [Known; SPEC_REVISION as usize] = [
-    Known { service: 12, container: 29, mount: 9, placement: 9, update: 9, publish: 4, network: 2 },
+    Known { service: 12, container: 24, mount: 5, placement: 2, update: 2, publish: 4, network: 2 },
     Known { service: 22, container: 50, mount: 22, placement: 11, update: 14, publish: 4, network: 2 },
     Known { service: 25, container: 66, mount: 22, placement: 12, update: 14, publish: 6, network: 2 },
     Known { service: 27, container: 66, mount: 23, placement: 13, update: 14, publish: 6, network: 2 },
+    Known { service: 27, container: 66, mount: 23, placement: 13, update: 17, publish: 6, network: 2 },
 ];
 
 /// The fields of [`SPEC_REVISION`]. Once it is released, it moves to the list above before a field is added.
@@ -63,10 +73,10 @@ impl pb::UpdateServiceRequest {
             // first release.
             0 if self.version != 0 && spec.rollback.is_none() => 0,
             0 => 1,
-            named => named as usize,
+            named => named,
         };
-        if let Some(known) = REVISIONS.get(revision) {
-            complete_service(&mut spec, present(), *known);
+        if revision < SPEC_REVISION {
+            complete_service(&mut spec, present(), revision);
         }
         Some(spec)
     }
@@ -76,16 +86,45 @@ impl pb::DeployStackRequest {
     /// Completes each service with those fields of its `present` spec that the client cannot know. The first release
     /// had no stacks.
     pub fn complete(&mut self, present: impl Fn(&str) -> Option<pb::ServiceSpec>) {
-        let Some(known) = REVISIONS.get(self.revision.max(1) as usize) else { return };
-        for spec in &mut self.services {
+        let revision = self.revision.max(1);
+        for spec in self.services.iter_mut().filter(|_| revision < SPEC_REVISION) {
             if let Some(present) = present(&spec.name) {
-                complete_service(spec, present, *known);
+                complete_service(spec, present, revision);
             }
         }
     }
 }
 
-fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, known: Known) {
+impl pb::ServiceSpec {
+    /// Refuses to remove a fixed address if the `revision` does not tell whether the client means that. A request may still
+    /// change the address, or leave the network. `id_of` finds the network that the request names.
+    pub fn check_fixed_addresses(
+        &self,
+        revision: u32,
+        present: impl FnOnce() -> Option<Self>,
+        id_of: impl Fn(&str) -> Option<NetworkId>,
+    ) -> Result<(), Invalid> {
+        let Some(present) = (revision == AMBIGUOUS).then(present).flatten() else { return Ok(()) };
+        for sent in &self.networks {
+            let id = id_of(&sent.network).map(|id| id.to_string());
+            let Some(has) = present.networks.iter().find(|it| Some(&it.network) == id.as_ref()) else { continue };
+            let families = [(&has.ip, &sent.ip), (&has.ip6, &sent.ip6)];
+            if let Some((address, _)) = families.into_iter().find(|(has, sent)| !has.is_empty() && sent.is_empty()) {
+                let reason = format!(
+                    "the request would remove this fixed address of service {}, and a client of 0.3 or 0.4 may do that by \
+                     accident; to keep or to remove it, repeat the command with the client of Shoal 0.5 or later (write a \
+                     saved plan again; in the gRPC API, send revision {SPEC_REVISION})",
+                    present.name
+                );
+                return Err(Invalid::because("networks", address, reason));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, revision: u32) {
+    let known = REVISIONS[revision as usize];
     for sidecar in &mut spec.sidecars {
         let same = present.sidecars.iter().find(|other| other.name == sidecar.name);
         if let Some((container, present)) = sidecar.container.as_mut().zip(same.and_then(|s| s.container.as_ref())) {
@@ -107,17 +146,22 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
             let present = present.publish.remove(same);
             complete(publish, &present, known.publish);
             // Earlier clients read `0.0.0.0` and `::` as no address, which would open the other family.
-            if publish.host_ip.is_empty() && present.host_ip.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+            if revision < KNOWS_GUARDS
+                && publish.host_ip.is_empty()
+                && present.host_ip.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+            {
                 publish.host_ip = present.host_ip;
             }
         }
     }
-    for attachment in &mut spec.networks {
+    for attachment in spec.networks.iter_mut().filter(|_| revision != AMBIGUOUS) {
         if let Some(same) = present.networks.iter().find(|other| other.network == attachment.network) {
             complete(attachment, same, known.network);
         }
     }
-    keep_guards(&mut spec.routes, &present.routes);
+    if revision < KNOWS_GUARDS {
+        keep_guards(&mut spec.routes, &present.routes);
+    }
     for (policy, present) in [(&mut spec.update, present.update), (&mut spec.rollback, present.rollback)] {
         if let Some((policy, present)) = policy.as_mut().zip(present) {
             complete(policy, &present, known.update);
@@ -125,7 +169,7 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
     }
 }
 
-/// No earlier client can write `auth` or `allow`, so it must not open a route by leaving them out.
+/// A client before [`KNOWS_GUARDS`] cannot write `auth` or `allow`, so it must not open a route by leaving them out.
 fn keep_guards(texts: &mut Vec<String>, present: &[String]) {
     let parsed = |texts: &[String]| texts.iter().map(|text| text.parse()).collect::<Result<Vec<Route>, _>>().ok();
     let Some((sent, present)) = parsed(texts).zip(parsed(present)) else { return };
@@ -187,8 +231,76 @@ mod tests {
         let fixed = pb::NetworkAttachment { ip: "10.0.0.9".into(), requires_ip: true, ..plain.clone() };
         let with = |network| pb::ServiceSpec { networks: vec![network], ..Default::default() };
         let mut sent = with(plain);
-        complete_service(&mut sent, with(fixed.clone()), REVISIONS[3]);
+        complete_service(&mut sent, with(fixed.clone()), 3);
         assert_eq!(sent, with(fixed));
+    }
+
+    #[test]
+    fn revision_4_may_do_all_but_remove_a_fixed_address() {
+        let with = |network: &str, ip: &str, ip6: &str, requires_ip| {
+            let (network, ip, ip6) = (network.into(), ip.into(), ip6.into());
+            let networks = vec![pb::NetworkAttachment { network, ip, ip6, requires_ip, aliases: Vec::new() }];
+            pb::ServiceSpec { name: "web".into(), networks, ..rich() }
+        };
+        let present = || with("net-4", "10.0.0.9", "fd00::9", true);
+        let id_of = |name: &str| Some(NetworkId(if ["blue", "net-4"].contains(&name) { 4 } else { 5 }));
+        for (sent, removed) in [
+            (with("net-4", "", "", false), Some("10.0.0.9")),
+            (with("blue", "", "", false), Some("10.0.0.9")),
+            (with("blue", "10.0.0.9", "", true), Some("fd00::9")),
+            (with("net-4", "10.0.0.9", "fd00::9", false), None),
+            (with("blue", "10.0.0.8", "fd00::8", true), None),
+            (with("green", "", "", false), None),
+            (rich(), None),
+        ] {
+            for revision in [4, SPEC_REVISION] {
+                let request = pb::UpdateServiceRequest { spec: Some(sent.clone()), revision, ..Default::default() };
+                assert_eq!(request.completed_spec(present).as_ref(), Some(&sent));
+                let said = sent.check_fixed_addresses(revision, || Some(present()), id_of).map_err(|it| it.to_string());
+                match removed.filter(|_| revision == 4) {
+                    Some(address) => assert!(said.is_err_and(|it| it.contains(address) && it.contains("Shoal 0.5"))),
+                    None => assert_eq!(said, Ok(())),
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn each_revision_has_the_fields_of_the_releases_that_sent_it() {
+        let row = |revision: usize| REVISIONS.get(revision).copied().unwrap_or(PRESENT);
+        let releases = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/testdata/releases");
+        let mut compared = BTreeSet::new();
+        for entry in std::fs::read_dir(releases).unwrap().map(Result::unwrap) {
+            let release = entry.file_name().into_string().unwrap();
+            let revision = match release.as_str() {
+                "65deef2" => 0,
+                "ba15643" => 1,
+                "bc1714e" => 2,
+                "580a2f8" => 3,
+                "8fdda33" => 4,
+                // It sends the ambiguous revision, but has the fields of the next.
+                "0aa9f90" => 5,
+                _ => panic!("add the revision that release {release} sends"),
+            };
+            let api = std::fs::read_to_string(entry.path().join("api.txt")).unwrap();
+            let highest = |message: &str| {
+                let prefix = format!("field {message}.");
+                let numbers = api.lines().filter_map(|line| line.strip_prefix(&prefix)?.split(' ').nth(2));
+                numbers.map(|number| number.parse::<u32>().unwrap()).max().unwrap()
+            };
+            let recorded = Known {
+                service: highest("ServiceSpec"),
+                container: highest("ContainerSpec"),
+                mount: highest("Mount"),
+                placement: highest("Placement"),
+                update: highest("UpdatePolicy"),
+                publish: highest("Publish"),
+                network: highest("NetworkAttachment"),
+            };
+            assert_eq!(row(revision), recorded, "revision {revision} was released with {release}, and cannot change");
+            compared.insert(revision);
+        }
+        assert!((0..REVISIONS.len()).all(|revision| compared.contains(&revision)), "{compared:?}");
     }
 
     fn rich() -> pb::ServiceSpec {
@@ -272,7 +384,7 @@ mod tests {
     #[test]
     fn an_earlier_client_does_not_open_a_route() {
         let with = |route: &str| pb::ServiceSpec { routes: vec![route.into()], ..rich() };
-        for (revision, expected) in [(3, "host=a,port=81,auth=users"), (SPEC_REVISION, "a:81")] {
+        for (revision, expected) in [(3, "host=a,port=81,auth=users"), (4, "a:81"), (SPEC_REVISION, "a:81")] {
             let request =
                 pb::UpdateServiceRequest { spec: Some(with("a:81")), version: 7, revision, ..Default::default() };
             assert_eq!(request.completed_spec(|| with("host=a,port=80,auth=users")), Some(with(expected)));

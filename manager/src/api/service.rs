@@ -63,7 +63,11 @@ pub(super) async fn update(
         let version = if asked.version == 0 { service.version } else { LogIndex(asked.version) };
         let present = || pb::ServiceSpec::from(service.spec.clone());
         let mut completed = asked.completed_spec(present);
-        completed.iter_mut().for_each(|it| it.fill_defaults(|| Some(present())));
+        if let Some(it) = &mut completed {
+            it.fill_defaults(|| Some(present()));
+            let id_of = |name: &str| state.find_network(name, Some(manager.node)).map(|network| network.id);
+            it.check_fixed_addresses(asked.revision, || Some(present()), id_of)?;
+        }
         let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
         let rollback = asked.rollback && state.level >= Level::HAS_GUESTS;
         if rollback && asked.revision == 0 {

@@ -46,7 +46,10 @@ pub(super) async fn deploy(
     let opened = Vec::from_iter(asked.services.iter().flat_map(|it| service::until_upgrade(&state, it)));
     for it in &mut asked.services {
         let present = state.find_service(&it.name);
-        it.fill_defaults(|| present.map(|service| service.spec.clone().into()));
+        let present = || present.map(|service| service.spec.clone().into());
+        it.fill_defaults(present);
+        let id_of = |name: &str| state.find_network(name, Some(manager.node)).map(|network| network.id);
+        it.check_fixed_addresses(asked.revision, present, id_of)?;
     }
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
