@@ -52,15 +52,9 @@ pub(super) fn name_of(route: &str) -> &str {
     route.split('/').next().unwrap_or_default()
 }
 
-/// Prints what the CA has answered to this change.
-pub(super) fn show_answer(change: Option<&pb::ProxyChange>, answer: Option<pb::CaAnswer>) -> Result<(), Failure> {
-    let Some(pb::CaAnswer { directory, account, error, warnings }) = answer else {
-        // A manager of an earlier release ignores a binding without an error.
-        return match change.and_then(|it| it.acme_eab_kid.as_ref()).is_some_and(|id| !id.is_empty()) {
-            true => Err(Failure::new(Exit::Conflict, "this manager cannot bind an account yet: upgrade it first")),
-            false => Ok(()),
-        };
-    };
+/// Prints what the CA has answered to a change, if it was asked.
+pub(super) fn show_answer(answer: Option<pb::CaAnswer>) {
+    let Some(pb::CaAnswer { directory, account, error, warnings }) = answer else { return };
     out::note(match error.is_empty() {
         true => format!("The CA has registered this cluster as {account}"),
         false => format!(
@@ -68,5 +62,4 @@ pub(super) fn show_answer(change: Option<&pb::ProxyChange>, answer: Option<pb::C
         ),
     });
     warnings.iter().for_each(|warning| out::note(format!("warning: {warning}")));
-    Ok(())
 }

@@ -145,7 +145,7 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
         names,
         autolock: None,
         task_history_limit: a.task_history_limit,
-        proxy: proxy.clone(),
+        proxy,
         notify_url: a.notify.as_deref().map(read_url).transpose()?,
         heartbeat_url: a.heartbeat_url.as_deref().map(read_url).transpose()?,
     };
@@ -153,9 +153,13 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
         return Err(Failure::usage("nothing to change: see 'shoal cluster update --help'"));
     }
     let reply = client.control().update_cluster(request).await?.into_inner();
-    certificates::show_answer(proxy.as_ref(), reply.ca)?;
-    if a.notify.is_some() || a.heartbeat_url.is_some() {
-        confirm_urls(client, a).await?;
+    certificates::show_answer(reply.ca);
+    for (what, url) in [("Notifications", &a.notify), ("Heartbeats", &a.heartbeat_url)] {
+        match url.as_deref() {
+            None => {}
+            Some("") => out::line(format!("{what} are off."))?,
+            Some(_) => out::line(format!("{what} are on. The receiver has accepted a test."))?,
+        }
     }
     match a.autolock {
         Some(true) => lock(client).await,
@@ -174,22 +178,6 @@ fn read_url(given: &str) -> Result<String, Failure> {
     }
     let line = stdin().lines().next().transpose()?.filter(|line| !line.trim().is_empty());
     line.ok_or_else(|| Failure::usage("standard input has no URL"))
-}
-
-/// A manager of an earlier release ignores the URLs without an error.
-async fn confirm_urls(client: &Client, a: &Update) -> Result<(), Failure> {
-    let now = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
-    for (what, given, is_set) in
-        [("Notifications", &a.notify, now.has_notify_url), ("Heartbeats", &a.heartbeat_url, now.has_heartbeat_url)]
-    {
-        match given.as_deref() {
-            None => {}
-            Some("") => out::line(format!("{what} are off."))?,
-            Some(_) if is_set => out::line(format!("{what} are on. The receiver has accepted a test."))?,
-            Some(_) => return Err(Failure::new(Exit::Conflict, "this manager cannot call URLs yet: upgrade it first")),
-        }
-    }
-    Ok(())
 }
 
 async fn lock(client: &Client) -> Result<(), Failure> {
@@ -228,10 +216,7 @@ pub(super) async fn leave(client: &Client, a: &Leave) -> Result<(), Failure> {
         return out::line("This host is in its cluster again. If its managers are locked, run 'shoal unlock'.");
     }
     let request = pb::LeaveRequest { force: a.force };
-    // A daemon of an earlier release does not know this call. Any other failure comes again with the next.
-    if let Ok(described) = client.local().describe_leave(request).await {
-        out::warnings(&described.into_inner().warnings);
-    }
+    out::warnings(&client.local().describe_leave(request).await?.into_inner().warnings);
     out::warnings(&client.local().leave(request).await?.into_inner().warnings);
     out::line("This host left the cluster.")
 }

@@ -36,8 +36,8 @@ pub(super) async fn of_services(daemon: &Connection, services: Vec<String>, line
             let explain = join_all(services.iter().map(|service| note_waiting(&client, service)));
             print(stream.into_inner(), lines, explain.map(drop)).await
         }
-        // The manager runs an earlier release, or the services have too many tasks for one call.
-        Err(status) if matches!(status.code(), Code::NotFound | Code::ResourceExhausted) => {
+        // The services have too many tasks for one call.
+        Err(status) if status.code() == Code::ResourceExhausted => {
             let each = |service| Logs { lines: lines.clone(), sidecar: String::new(), service };
             let all = Vec::from_iter(services.into_iter().map(each));
             try_join_all(all.iter().map(|it| run(daemon, it))).await.map(drop)

@@ -34,9 +34,6 @@ pub(super) async fn run(client: &Client, a: &PortForward) -> Result<(), Failure>
             accepted = listener.accept(), if open.len() < CONNECTIONS => open.push(serve(client, &service, port.get(), accepted?.0)),
             Some(ended) = open.next() => match ended {
                 Err(refusal) if matches!(refusal.code(), Code::PermissionDenied | Code::Unauthenticated) => return Err(refusal.into()),
-                Err(status) if status.code() == Code::Unimplemented => {
-                    return Err(Failure::new(Exit::General, "this needs a newer Shoal on the manager and on the task's host"));
-                }
                 Err(status) => out::note(format!("a connection has failed: {}", status.message())),
                 Ok(()) => {}
             },

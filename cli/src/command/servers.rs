@@ -25,9 +25,9 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<ExitCode, 
     let pools = Pools::new(&a.pools.default_addr_pool, a.pools.default_addr_pool_mask_length);
     let pools = pools.map_err(|why| Failure::usage(why.to_string()))?;
     let (all, subnet) = (examine(&a.servers).await?, a.servers.subnet);
-    let (client, answer) = servers::create(&store, &a.name, all, subnet, &pools, proxy.clone(), ATTENDED).await?;
+    let (client, answer) = servers::create(&store, &a.name, all, subnet, &pools, proxy, ATTENDED).await?;
     store.set_current(&a.name)?;
-    certificates::show_answer(proxy.as_ref(), answer)?;
+    certificates::show_answer(answer);
     if daemon.choice().ok() != Some(Choice::Context(a.name.clone())) {
         out::note("warning: SHOAL_HOST and SHOAL_CONTEXT override the current context: unset them");
     }

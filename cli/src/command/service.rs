@@ -100,8 +100,8 @@ async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
     waited
 }
 
-/// Says what becomes of the paths that these services write to without having named a volume. The managers of an earlier
-/// release cannot tell, and the deploy has succeeded all the same.
+/// Says what becomes of the paths that these services write to without having named a volume. If the managers do not
+/// answer, the deploy has succeeded all the same.
 pub(super) async fn note_paths(client: &Client, services: Vec<String>) {
     if !services.is_empty()
         && let Ok(reply) = client.control().list_mounts(pb::ListMountsRequest { services }).await

@@ -12,7 +12,7 @@ use shoal_proto::pb;
 use shoal_rt::{PemKey, UserKey, peer::MANAGER_NAME, token::CaDigest};
 use std::{
     fs,
-    io::{self, Write as _},
+    io::Write as _,
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::Path,
     time::Duration,
@@ -200,9 +200,6 @@ async fn write_pem(client: &Client, user: &str, life: Duration, directory: &Path
     let key = PemKey::generate()?;
     let reply = register(client, user, key.digest, KeyKind::Token, life).await?;
     let write = || {
-        if reply.ca_pem.is_empty() {
-            return Err(io::Error::other("the manager is of an earlier release, and accepts only Shoal's own client"));
-        }
         fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         paths.iter().zip([&reply.ca_pem, &key.certificate, &key.private]).try_for_each(|(path, text)| {
             fs::File::options().write(true).create_new(true).mode(0o600).open(path)?.write_all(text.as_bytes())

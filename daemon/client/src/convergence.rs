@@ -9,7 +9,6 @@
 //! or an unchanged service converges without it, as long as another task runs. Any wait does so without a replica
 //! that has ended with 0, as long as not all have.
 
-pub(crate) mod derived;
 mod later;
 mod observe;
 mod reported;

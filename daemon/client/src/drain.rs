@@ -40,7 +40,7 @@ impl<'a> Drain<'a> {
         Ok(Self { client, node: node.to_owned(), tasks })
     }
 
-    /// The tasks that the drain will stop without a successor. A manager of an earlier release names none that are tied.
+    /// The tasks that the drain will stop without a successor.
     pub fn stops(&self, force: bool) -> Vec<pb::StoppedTask> {
         let stopped = self.tasks.iter().filter(|task| task.is_wanted()).filter_map(|task| {
             let why = Some(task.tie()).filter(|tie| !tie.is_empty()).or(force.then_some("the drain is forced"))?;

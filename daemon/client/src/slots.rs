@@ -4,17 +4,11 @@ use shoal_common::{service::RestartCondition, task::TaskState};
 use shoal_proto::pb::{self, SlotState};
 use tonic::Status;
 
-use crate::{
-    Client,
-    convergence::{derived, restart},
-    state::TaskExt as _,
-    volumes, wait,
-};
+use crate::{Client, convergence::restart, state::TaskExt as _, wait};
 
 /// The tasks of a service, each with its `slot_state`.
 pub async fn tasks(client: &Client, service: &pb::Service) -> Result<Vec<pb::Task>, Status> {
-    let tasks = wait::tasks(client, service.spec.as_ref().map_or("", |spec| &spec.name), "").await?;
-    Ok(derived::with_states(service, &tasks).into_owned())
+    wait::tasks(client, service.spec.as_ref().map_or("", |spec| &spec.name), "").await
 }
 
 /// Whether nothing runs, and `up` or `compose start` has to start the service again. A slot that has used up its attempts needs a
@@ -25,12 +19,4 @@ pub fn has_ended(service: &pb::Service, tasks: &[pb::Task]) -> bool {
             && (task.state() == Some(TaskState::Complete) || restart(service) == RestartCondition::None)
     };
     tasks.iter().any(starts_again) && tasks.iter().all(|task| task.state().is_some_and(TaskState::is_terminal))
-}
-
-/// Whether a task of the service's newest version may change data so that the version `before` cannot use it.
-pub async fn may_convert_data(client: &Client, service: &pb::Service, before: &pb::Service) -> Result<bool, Status> {
-    match service.may_convert_data {
-        Some(answer) => Ok(answer),
-        None => Ok(derived::may_convert_data(service, before, &volumes::claims(client, "").await?)),
-    }
 }

@@ -98,7 +98,7 @@ async fn attempt(
 ) -> Result<pb::Upload, Status> {
     let digests = image.layers.keys().map(ToString::to_string).collect();
     let asked = pb::FindMissingBlobsRequest { image: target.name.clone(), digests };
-    let missing = client.uploads().find_missing_blobs(asked).await.map_err(too_old)?.into_inner().missing;
+    let missing = client.uploads().find_missing_blobs(asked).await?.into_inner().missing;
     let counts = &Mutex::new((sent, progress));
     let layers = image.layers.iter().filter_map(|(digest, path)| {
         let (offset, path) = (*missing.get(&digest.to_string())?, path.clone());
@@ -129,15 +129,6 @@ async fn attempt(
     Ok(client.uploads().add_upload(asked).await?.into_inner())
 }
 
-fn too_old(failed: Status) -> Status {
-    match failed.code() {
-        Code::Unimplemented => {
-            Status::failed_precondition("this manager is too old to keep images: upgrade the cluster")
-        }
-        _ => failed,
-    }
-}
-
 async fn send(
     client: &Client,
     digest: Digest,
@@ -164,11 +155,11 @@ async fn send(
     chunks::upload(packed.inspect_ok(|chunk| count(chunk.len())), call).await.map(drop)
 }
 
-/// The upload of this name, or without a name all that the caller may see. A worker, and a manager of an earlier release, have none.
+/// The upload of this name, or without a name all that the caller may see. A worker has none.
 pub async fn list(client: &Client, image: &str) -> Result<Vec<pb::Upload>, Status> {
     match client.uploads().list_uploads(pb::ListUploadsRequest { image: image.to_owned() }).await {
         Ok(reply) => Ok(reply.into_inner().uploads),
-        Err(failed) if failed.code() == Code::Unimplemented || not_a_manager::is_in(&failed) => Ok(Vec::new()),
+        Err(failed) if not_a_manager::is_in(&failed) => Ok(Vec::new()),
         Err(failed) => Err(failed),
     }
 }

@@ -92,12 +92,9 @@ async fn examine(client: &Client, claims: &[&pb::Claim], compares: bool) -> Vec<
     join_all(Vec::from_iter(each)).await
 }
 
-/// Lists the claims on one node, or on all if `node` is empty. A daemon of an earlier release has none.
+/// Lists the claims on one node, or on all if `node` is empty.
 pub async fn claims(client: &Client, node: &str) -> Result<Vec<pb::Claim>, Status> {
-    match client.control().list_claims(pb::ListClaimsRequest { node: node.to_owned() }).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-        answer => Ok(answer?.into_inner().claims),
-    }
+    Ok(client.control().list_claims(pb::ListClaimsRequest { node: node.to_owned() }).await?.into_inner().claims)
 }
 
 /// Like [`claims`], but lists only those of replicas that have to wait if the node takes no tasks.

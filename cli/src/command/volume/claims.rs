@@ -14,14 +14,9 @@ pub(in crate::command) async fn note_removed(client: &Client, claimed: Vec<pb::C
     }
     let Ok(left) = volumes::replica_claims(client, "").await else { return };
     for before in claimed {
-        match left.iter().find(|claim| (&claim.slot, &claim.volume) == (&before.slot, &before.volume)) {
-            Some(claim) if claim.is_missing() => note_waiting(std::slice::from_ref(claim)),
-            Some(_) => {}
-            // A cluster with hosts of an earlier release ends the claims of a removed node.
-            None => out::note(format!(
-                "{} has given up volume {} of {}, and starts with an empty one, or with one that another host has",
-                before.slot, before.volume, before.host
-            )),
+        let same = left.iter().find(|claim| (&claim.slot, &claim.volume) == (&before.slot, &before.volume));
+        if let Some(claim) = same.filter(|claim| claim.is_missing()) {
+            note_waiting(std::slice::from_ref(claim));
         }
     }
 }

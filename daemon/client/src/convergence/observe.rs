@@ -13,7 +13,6 @@ use std::{
 
 use super::{
     Ended, FAILURES, SETTLE, Update, Verdict, Watch,
-    derived::with_states,
     reported::{ParsedTask, Slot, monitor, next_check, restart, why_ended},
     summary::{Summary, TaskLine},
 };
@@ -34,8 +33,7 @@ impl Watch {
         // A global service wants no task on a silent host.
         let counts = |t: &ParsedTask<'_>| !t.task.is_unknown || (t.wanted && matches!(t.slot, Slot::Replica(_)));
         let counts = |t: &ParsedTask<'_>| counts(t) && !(service.has_completed_before && t.state.is_terminal());
-        let reported = with_states(service, &reply.tasks);
-        let mut tasks: Vec<ParsedTask<'_>> = reported.iter().filter_map(ParsedTask::of).filter(counts).collect();
+        let mut tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).filter(counts).collect();
         let stranded = self.do_without(service, &mut tasks);
         let wanted = service.wanted.saturating_sub(count(stranded.len()));
         self.note_failures(service, &tasks);

@@ -1,10 +1,17 @@
 use super::*;
-use shoal_proto::pb::{self, DesiredState as D, TaskState as S};
+use shoal_proto::pb::{self, DesiredState as D, SlotState, TaskState as S};
 
 const T0: Timestamp = Timestamp(1_000_000);
 
 fn task(id: u64, slot: u32, spec: u64, desired: D, state: S, message: &str) -> pb::Task {
+    let slot_state = match (desired, state) {
+        (D::Running, S::Running) => SlotState::Serving,
+        (D::Running, S::Complete) => SlotState::Completed,
+        (D::Running, _) => SlotState::Starting,
+        _ => SlotState::Past,
+    };
     pb::Task {
+        slot_state: slot_state.into(),
         id,
         name: format!("web.{slot}"),
         slot: Some(pb::Slot { slot: Some(pb::slot::Slot::Replica(slot)) }),
@@ -14,6 +21,10 @@ fn task(id: u64, slot: u32, spec: u64, desired: D, state: S, message: &str) -> p
         node_name: "n1".into(),
         ..Default::default()
     }
+}
+
+fn in_state(state: SlotState, task: pb::Task) -> pb::Task {
+    pb::Task { slot_state: state.into(), ..task }
 }
 
 fn reply(version: u64, spec_version: u64, wanted: u32, restart: &str, tasks: Vec<pb::Task>) -> pb::WatchServiceReply {
@@ -125,10 +136,11 @@ fn tasks_that_were_there_before_are_not_watched_again() {
 
 #[test]
 fn a_completed_task_counts_unless_its_policy_restarts_it() {
-    let complete = |restart| reply(5, 5, 1, restart, vec![task(1, 1, 5, D::Running, S::Complete, "")]);
-    assert_eq!(verdict_after(5, &[(0, complete("none"))], 1000), Verdict::Converged);
-    assert_eq!(verdict_after(5, &[(0, complete("on-failure"))], 1000), Verdict::Converged);
-    assert!(waits(&verdict_after(5, &[(0, complete("any"))], 1000)));
+    let complete =
+        |restart, state| reply(5, 5, 1, restart, vec![in_state(state, task(1, 1, 5, D::Running, S::Complete, ""))]);
+    assert_eq!(verdict_after(5, &[(0, complete("none", SlotState::Completed))], 1000), Verdict::Converged);
+    assert_eq!(verdict_after(5, &[(0, complete("on-failure", SlotState::Completed))], 1000), Verdict::Converged);
+    assert!(waits(&verdict_after(5, &[(0, complete("any", SlotState::Starting))], 1000)));
 }
 
 #[test]
@@ -263,7 +275,10 @@ fn a_task_that_cannot_be_replaced_ends_the_wait_with_its_reason() {
 
 #[test]
 fn a_task_of_a_silent_host_neither_counts_nor_holds_up_the_wait() {
-    let unknown = |desired| pb::Task { is_unknown: true, ..task(1, 1, 5, desired, S::Running, "") };
+    let unknown = |desired| pb::Task {
+        is_unknown: true,
+        ..in_state(SlotState::Starting, task(1, 1, 5, desired, S::Running, ""))
+    };
     assert!(waits(&verdict_after(5, &[(0, reply(5, 5, 1, "any", vec![unknown(D::Running)]))], 30_000)));
     assert_eq!(verdict_after(5, &[(0, reply(5, 5, 0, "any", vec![unknown(D::Shutdown)]))], 1000), Verdict::Converged);
     let global = pb::Task { slot: Some(pb::Slot { slot: Some(pb::slot::Slot::Node(2)) }), ..unknown(D::Running) };
@@ -283,7 +298,12 @@ fn a_release_does_without_a_host_on_which_the_service_already_failed() {
 
 #[test]
 fn only_a_release_does_without_a_replica_that_nothing_can_replace() {
-    let lost = || blocked(pb::Task { is_unknown: true, ..task(1, 1, 5, D::Running, S::Running, "") });
+    let lost = || {
+        blocked(pb::Task {
+            is_unknown: true,
+            ..in_state(SlotState::Stranded, task(1, 1, 5, D::Running, S::Running, ""))
+        })
+    };
     let both = |version| reply(7, version, 2, "any", vec![lost(), task(2, 2, version, D::Running, S::Running, "")]);
     let mut watch = Watch::new(7, None, T0);
     watch.observe(&updating(both(7), "completed"), T0);
@@ -296,11 +316,13 @@ fn only_a_release_does_without_a_replica_that_nothing_can_replace() {
 
 #[test]
 fn a_release_does_without_a_pending_replica_only_if_that_has_lost_its_host() {
-    for (last, converges) in [(S::Orphaned, true), (S::Shutdown, false)] {
+    for (last, state, converges) in
+        [(S::Orphaned, SlotState::Stranded, true), (S::Shutdown, SlotState::Starting, false)]
+    {
         let tasks = vec![
-            task(1, 1, 5, D::Running, last, ""),
+            in_state(SlotState::Past, task(1, 1, 5, D::Running, last, "")),
             task(2, 2, 7, D::Running, S::Running, ""),
-            task(3, 1, 7, D::Running, S::Pending, "no host fits"),
+            in_state(state, task(3, 1, 7, D::Running, S::Pending, "no host fits")),
         ];
         let said = updating(reply(7, 7, 2, "any", tasks), "completed");
         assert_eq!(verdict_after(7, &[(0, said)], 10_000) == Verdict::Converged, converges);
@@ -319,8 +341,7 @@ fn a_rebalance_converges_during_a_paused_update() {
 
 #[test]
 fn a_server_that_ends_with_0_fails_the_wait_unless_another_replica_goes_on() {
-    let said = |state, task: pb::Task| pb::Task { slot_state: i32::from(state), ..task };
-    let ended = || said(pb::SlotState::Ended, task(1, 1, 5, D::Running, S::Complete, ""));
+    let ended = || in_state(SlotState::Ended, task(1, 1, 5, D::Running, S::Complete, ""));
     let alone = reply(5, 5, 1, "on-failure", vec![ended()]);
     assert!(matches!(verdict_after(5, &[(0, alone)], 0), Verdict::Ended { .. }));
 
@@ -329,7 +350,7 @@ fn a_server_that_ends_with_0_fails_the_wait_unless_another_replica_goes_on() {
         "a scaling has added a slot"
     );
 
-    let other = said(pb::SlotState::Serving, task(2, 2, 5, D::Running, S::Running, ""));
+    let other = in_state(SlotState::Serving, task(2, 2, 5, D::Running, S::Running, ""));
     let mut watch = Watch::new(5, None, T0);
     watch.observe(&reply(5, 5, 2, "on-failure", vec![ended(), other]), T0);
     assert_eq!(watch.verdict(after(5000)), Verdict::Converged);

@@ -7,7 +7,6 @@ use shoal_tests::{Lab, Shape, eventually, in_lab};
 
 use super::{SETTLE_TIMEOUT, ask, faults, has, sh};
 
-/// A shell drops the blank.
 /// A shell and Shoal read the same password from it.
 const KEYS: &str = "export RESTIC_PASSWORD='a long $random password' \n";
 /// The task writes a last mark when it is asked to stop.

@@ -5,7 +5,7 @@
 
 use futures::future::join_all;
 use shoal_client::{
-    Client, projects, services, slots,
+    Client, projects, services,
     state::{ClaimExt as _, TaskExt as _},
     volumes,
     wait::tasks,
@@ -136,8 +136,8 @@ async fn take_back(
     wait: &Wait,
 ) -> Result<Step, Failure> {
     let now = &services::one(client, name).await?;
-    let (tasks, has_data) = tokio::try_join!(tasks(client, name, ""), slots::may_convert_data(client, now, before))?;
-    let has_data = has_data && !(is_site && has_no_database(client, now).await);
+    let tasks = tasks(client, name, "").await?;
+    let has_data = now.may_convert_data() && !(is_site && has_no_database(client, now).await);
     let step = decide(Facts { before, deployed, now, tasks: &tasks, has_data });
     let version = match step {
         Step::Nothing | Step::Stay(_) => return Ok(step),
