@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 use tokio::sync::{Notify, watch};
-use tonic::{Code, Status};
+use tonic::{Status};
 
 use crate::{
     Guests, Host,
@@ -278,11 +278,7 @@ impl Agent {
         let mut manager = self.manager.clone();
         let client = manager.wait_for(Option::is_some).await.ok().and_then(|client| client.clone());
         let mut client = client.ok_or_else(|| Status::unavailable("this host has no session with a manager"))?;
-        match client.announce_restart(pb::AnnounceRestartRequest {}).await {
-            // The manager runs an earlier release.
-            Err(status) if status.code() == Code::Unimplemented => Ok(()),
-            reply => reply.map(drop),
-        }
+        client.announce_restart(pb::AnnounceRestartRequest {}).await.map(drop)
     }
 
     /// The containers of other runtimes on this host.

@@ -17,7 +17,7 @@ use tokio::{
     sync::{OnceCell, watch},
     time::timeout,
 };
-use tonic::{Code, transport::Channel};
+use tonic::transport::Channel;
 
 use crate::{
     Host, copies,
@@ -46,8 +46,6 @@ async fn find(mut manager: watch::Receiver<ManagerClient>, credentials: Credenti
         let asked = async {
             match client.find_upload(pb::FindUploadRequest { image: image.canonical() }).await {
                 Ok(reply) => reply.into_inner().upload,
-                // An older manager has no uploads.
-                Err(status) if status.code() == Code::Unimplemented => None,
                 Err(_) => std::future::pending().await,
             }
         };

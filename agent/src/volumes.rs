@@ -54,7 +54,7 @@ fn inventory(known: &Volumes, removed: &[VolumeInstanceId], assignment: &Assignm
 /// are left out first.
 fn task_mounts(made: &MadeMounts, assignment: &Assignment) -> HostMounts {
     let mut all = HostMounts::new();
-    for (id, mounts) in made.iter().filter(|_| assignment.node.as_ref().is_some_and(|node| node.reports_mounts)) {
+    for (id, mounts) in made {
         let task = task_of(assignment, *id);
         if assignment.tasks.contains_key(&task) && !mounts.is_empty() {
             all.entry(task).or_default().extend(mounts.iter().cloned());
@@ -192,8 +192,8 @@ fn name(host: &Host, id: &str) -> String {
     host.runtime().labels(id, named).flatten().unwrap_or_else(|| id.to_owned())
 }
 
-/// How often the agent repeats its report although nothing has changed. Managers record no volumes before all hosts
-/// know the feature, and a slow manager may write an old report after a newer one.
+/// How often the agent repeats its report although nothing has changed. A slow manager may write an old report
+/// after a newer one.
 const RESEND_EVERY: Duration = Duration::from_secs(60);
 
 /// Tracks which inventory of volumes the managers have received in this session.
@@ -222,11 +222,7 @@ impl InventoryReporter {
     pub(crate) async fn news(&mut self) {
         loop {
             let again = sleep_until(self.at + RESEND_EVERY);
-            let reports_mounts = |it: &Arc<Assignment>| it.node.as_ref().is_some_and(|node| node.reports_mounts);
-            let is_awaited = !reports_mounts(&self.assignment.borrow());
-            let is_asked = async { self.assignment.wait_for(reports_mounts).await.is_ok() };
             tokio::select! {
-                true = is_asked, if is_awaited => {}
                 Ok(()) = self.mounts.changed() => {}
                 changed = self.known.changed() => if changed.is_err() { std::future::pending().await },
                 () = again => (self.sent, self.at) = (None, Instant::now()),

@@ -19,7 +19,7 @@ use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{Agent, Host, files::ManagerClient};
 pub use plan::Marks;
@@ -151,9 +151,6 @@ impl Disk {
         let mut client = client.ok_or("this host has no session with a manager")?;
         match client.find_needed_images(pb::FindNeededImagesRequest { images }).await {
             Ok(reply) => Ok(reply.into_inner().ids),
-            Err(status) if status.code() == Code::Unimplemented => {
-                Err("the manager runs a release that cannot answer this; upgrade it".to_owned())
-            }
             Err(status) => Err(format!("no manager answers: {}", status.message())),
         }
     }

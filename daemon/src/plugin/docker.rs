@@ -293,11 +293,8 @@ impl Plugin {
 async fn publish(daemon: &Daemon, endpoint: String, ports: &[PortSpec]) -> Result<(), CallError> {
     let ports = ports.iter().copied().map(Into::into).collect();
     let spec = pb::GuestSpec { container: endpoint, link: LINK.to_owned(), ports, ..Default::default() };
-    match daemon.managers().await?.take_guest(pb::TakeGuestRequest { spec: Some(spec), only_ports: true }).await {
-        // A manager of an earlier release takes this for an incomplete guest. The endpoint has had its ports all along.
-        Err(status) if status.code() != tonic::Code::InvalidArgument => Err(status.into()),
-        Ok(_) | Err(_) => Ok(()),
-    }
+    daemon.managers().await?.take_guest(pb::TakeGuestRequest { spec: Some(spec), only_ports: true }).await?;
+    Ok(())
 }
 
 /// Whether the host cannot open this port now.
