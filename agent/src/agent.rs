@@ -16,12 +16,12 @@ use std::{
     sync::{Arc, OnceLock},
 };
 use tokio::sync::{Notify, watch};
-use tonic::{Status};
+use tonic::Status;
 
 use crate::{
     Guests, Host,
     api::listing,
-    containers,
+    bind_sources, containers,
     corrections::{Corrections, Peers},
     failover,
     files::{self, Files},
@@ -31,7 +31,6 @@ use crate::{
         progress::{Converged, LinkFacts},
         reconcile::Reconciler,
     },
-    paths,
     probes::{self, health_report},
     proxy, registries, routes,
     session::{Session, SessionState, departures::Departures, managers::Managers, report::Reports},
@@ -165,7 +164,7 @@ impl Agent {
         let (store, volumes) = (host.store().clone(), host.runtime().known_volumes());
         let (removed_instances, mounts) = (host.runtime().removed_instances(), tasks.mounts());
         let (checked, paths) = (host.paths().clone(), host.paths().subscribe());
-        forever(owner, "agent: paths", paths::run(assignment_rx.clone(), host.runtime().changes(), checked));
+        forever(owner, "agent: paths", bind_sources::run(assignment_rx.clone(), host.runtime().changes(), checked));
         forever(owner, "agent: kept logs", host.kept_logs().clone().run(assignment_rx.clone()));
         forever(owner, "agent: preparations", tasks.prepare());
         forever(owner, "agent: leases", tasks.leases().clone().run(manager_rx.clone(), reports.clone()));

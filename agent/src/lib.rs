@@ -34,6 +34,7 @@
 mod agent;
 mod api;
 mod attach;
+mod bind_sources;
 mod boot;
 mod containers;
 mod copies;
@@ -54,7 +55,6 @@ mod learned_keys;
 mod leases;
 mod network;
 mod network_check;
-mod paths;
 mod probes;
 pub mod proxy;
 mod pulls;

@@ -7,8 +7,8 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{activity::Activity, assigned::Assigned, mounts::slot_volumes};
 use crate::{
+    bind_sources::Mounts,
     containers::{self, task_of},
-    paths::Mounts,
 };
 
 /// How often to check again if the runtime reports no change.

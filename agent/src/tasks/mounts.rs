@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 use super::assigned::Assigned;
 use crate::{
+    bind_sources::Mounts,
     containers::{self, task_of},
-    paths::Mounts,
     unnamed::SlotVolumes,
 };
 
