@@ -65,11 +65,11 @@ pub use config::{
     ContainerConfig, ContainerState, ContainerStatus, Exit, Fault, Mount, MountSource, Options, RuntimeConfig,
     SentFiles, Size,
 };
-pub use container::mountinfo::mount_point;
+pub use container::mountinfo::MountEntry;
 pub use error::{Error, SetAside};
 pub use lease::BootTime;
 pub use log::{LogLine, LogStream, keep::read_kept_log, reader::LogOptions};
-pub use process::{boot_id, has_ended, open_pid};
+pub use process::{boot_id, has_ended, open_pid, stat::ProcessStat};
 pub use runtime::{ContainerUsage, Export, Keep, Mirror, Runtime, Socket, WritableMounts};
 pub use session::{Session, Stdin, Terminal};
 pub use shoal_image::{Image, ImageSummary, Images, Reference};

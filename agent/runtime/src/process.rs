@@ -6,6 +6,7 @@ pub(crate) mod family;
 pub(crate) mod inherited;
 pub(crate) mod limits;
 pub(crate) mod program;
+pub(crate) mod stat;
 pub(crate) mod user;
 
 use rustix::{
@@ -85,15 +86,7 @@ pub(crate) fn reap() -> rustix::io::Result<Option<(i32, Ended)>> {
 
 /// When a process started, in clock ticks since boot; `None` if there is no such process.
 pub(crate) fn start_ticks(pid: i32) -> io::Result<Option<u64>> {
-    let stat = match fs::read_to_string(format!("/proc/{pid}/stat")) {
-        Ok(stat) => stat,
-        Err(e) if e.kind() == io::ErrorKind::NotFound || e.raw_os_error() == Some(nix::libc::ESRCH) => {
-            return Ok(None);
-        }
-        Err(e) => return Err(e),
-    };
-    // The second field is a name in parentheses, which may contain anything. The 22nd field is the 20th after it.
-    Ok(stat.rsplit_once(')').and_then(|(_, rest)| rest.split_ascii_whitespace().nth(19)?.parse().ok()))
+    Ok(stat::ProcessStat::read(pid)?.and_then(|stat| stat.start_ticks()))
 }
 
 /// Returns the free memory of the system's allocator to the kernel. A start needs much more than the wait that follows.

@@ -5,6 +5,7 @@ use rustix::{
     io::Errno,
 };
 use shoal_common::directory::{DataKind, HostPath};
+use shoal_runtime::MountEntry;
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -76,24 +77,15 @@ impl Mounts {
     }
 
     pub(super) fn read() -> io::Result<Self> {
-        Ok(Self::parse(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?)))
+        Ok(Self::parse(fs::read("/proc/self/mountinfo")?))
     }
 
-    /// See proc_pid_mountinfo(5).
-    fn parse(text: &str) -> Self {
-        let row = |line: &str| {
-            let (mount, file_system) = line.split_once(" - ")?;
-            let mut fields = mount.split(' ');
-            let (id, point) = (fields.next()?.parse().ok()?, fields.nth(3)?);
-            let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-            let point = escapes.into_iter().fold(point.to_owned(), |point, (code, text)| point.replace(code, text));
-            Some((id, point, file_system.split(' ').next()?.to_owned()))
-        };
+    fn parse(table: impl AsRef<[u8]>) -> Self {
         let mut mounts = Self::default();
-        for (id, point, name) in text.lines().filter_map(row) {
-            mounts.points.insert(point.clone().into(), kind_of(&name));
+        for MountEntry { id, point, file_system: name } in MountEntry::parse_all(table.as_ref()) {
+            mounts.points.insert(point.clone(), kind_of(&name));
             if kind_of(&name) == DataKind::Shared || name == "autofs" || name.starts_with("fuse") {
-                mounts.remote.push(point.into());
+                mounts.remote.push(point);
             }
             mounts.types.insert(id, name);
         }
@@ -232,7 +224,7 @@ mod tests {
             .map(|it| fs::read_to_string(format!("/proc/self/fdinfo/{}", it.as_raw_fd())).unwrap())
             .unwrap();
         let id = about.lines().find_map(|line| line.strip_prefix("mnt_id:")).unwrap().trim();
-        let mounts = Mounts::parse(&format!("{id} 0 0:9 / /nas rw - nfs4 nas:/ rw\n"));
+        let mounts = Mounts::parse(format!("{id} 0 0:9 / /nas rw - nfs4 nas:/ rw\n"));
         assert_eq!(mounts.examine(file.path()).unwrap(), HostPath { exists: true, kind: DataKind::Shared });
     }
 
@@ -242,7 +234,7 @@ mod tests {
         let root = dir.path().canonicalize().unwrap();
         symlink("my nas/db", root.join("link")).unwrap();
         symlink("loop", root.join("loop")).unwrap();
-        let mounts = Mounts::parse(&format!(
+        let mounts = Mounts::parse(format!(
             "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:9 / {}/my\\040nas rw shared:3 - nfs4 nas:/ rw\n",
             root.display()
         ));

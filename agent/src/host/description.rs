@@ -8,7 +8,6 @@ use shoal_common::{
 use shoal_plan::{Namespace, Ns, names};
 use std::{
     collections::BTreeSet,
-    fs,
     net::{IpAddr, SocketAddr},
 };
 
@@ -91,13 +90,7 @@ fn may_have_bridge(host: &Namespace, wanted: &DefaultBridge) -> Result<(), Inval
 }
 
 pub(super) fn total_memory_bytes() -> Result<u64, Error> {
-    memory_bytes(&fs::read_to_string("/proc/meminfo").map_err(Error::Memory)?).ok_or(Error::NoMemTotal)
-}
-
-fn memory_bytes(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|l| l.strip_prefix("MemTotal:"))?;
-    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    kib.checked_mul(1024)
+    Ok(crate::memory::HostMemory::read().map_err(Error::Memory)?.total_bytes)
 }
 
 #[cfg(test)]
@@ -131,11 +124,5 @@ mod tests {
         // An existing bridge stays, even if another link has its subnet by now.
         host.links.insert(names::default_bridge(), Link::new(LinkKind::Bridge, Mtu::ETHERNET).into());
         assert_eq!(may_have_bridge(&host, &bridge("192.0.2.129/25", "")), Ok(()));
-    }
-
-    #[test]
-    fn the_hosts_memory_is_what_the_kernel_says() {
-        assert_eq!(memory_bytes("MemTotal:       16384 kB\nMemFree: 1 kB\n"), Some(16 << 20));
-        assert_eq!(memory_bytes("MemFree: 1 kB\n"), None);
     }
 }

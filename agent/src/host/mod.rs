@@ -98,8 +98,6 @@ pub enum Error {
     Boot(#[source] io::Error),
     #[error("cannot read how much memory this host has from /proc/meminfo")]
     Memory(#[source] io::Error),
-    #[error("/proc/meminfo does not say how much memory this host has")]
-    NoMemTotal,
     #[error(transparent)]
     Bridge(Invalid),
     #[error("this host's hostname cannot be used")]

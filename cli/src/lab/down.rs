@@ -2,11 +2,7 @@
 
 use nix::mount::{MntFlags, umount2};
 use rustix::process::Signal;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, path::Path, time::Duration};
 
 use super::{
     cgroup,
@@ -63,26 +59,11 @@ fn unmount_below(dir: &Path) -> Result<(), Failure> {
     let text = fs::read(table).map_err(|e| cannot("read", table, &e))?;
     let mut first = Ok(());
     // In reverse order, because later mounts may lie on earlier ones.
-    for point in mount_points(&text).into_iter().rev().filter(|point| point.starts_with(dir)) {
+    let points = shoal_runtime::MountEntry::parse_all(&text).into_iter().map(|mount| mount.point);
+    for point in points.rev().filter(|point| point.starts_with(dir)) {
         if let Err(e) = umount2(&point, MntFlags::MNT_DETACH) {
             first = first.and(Err(cannot("unmount", &point, &e.into())));
         }
     }
     first
-}
-
-fn mount_points(mountinfo: &[u8]) -> Vec<PathBuf> {
-    mountinfo.split(|b| *b == b'\n').filter_map(shoal_runtime::mount_point).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn mount_points_are_read_with_blanks_in_them() {
-        let text =
-            b"36 35 98:0 / /var/lib/a\\040b rw - ext3 /dev/root rw\n37 36 0:1 / /var/lib/a\\040b/c rw - tmpfs t rw\n";
-        assert_eq!(mount_points(text), [PathBuf::from("/var/lib/a b"), PathBuf::from("/var/lib/a b/c")]);
-    }
 }

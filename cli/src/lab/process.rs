@@ -5,7 +5,7 @@ use rustix::{
     io::Errno,
     process::{Signal, pidfd_send_signal},
 };
-use shoal_runtime::open_pid;
+use shoal_runtime::{ProcessStat, boot_id, open_pid};
 use std::{
     fmt, fs, io,
     os::fd::OwnedFd,
@@ -26,7 +26,7 @@ impl Process {
     /// The process that has this pid now.
     pub(super) fn of(pid: u32) -> io::Result<Self> {
         let (_, start) = stat(pid.cast_signed())?.ok_or_else(|| io::Error::other(format!("process {pid} is gone")))?;
-        Ok(Self { pid: pid.cast_signed(), start, boot: boot()? })
+        Ok(Self { pid: pid.cast_signed(), start, boot: boot_id()? })
     }
 
     pub(super) fn pid(&self) -> i32 {
@@ -35,7 +35,7 @@ impl Process {
 
     /// A pidfd, if the process still runs.
     pub(super) fn open(&self) -> io::Result<Option<OwnedFd>> {
-        if self.boot != boot()? {
+        if self.boot != boot_id()? {
             return Ok(None);
         }
         // Open the pidfd before checking the start time, so that both refer to the same process.
@@ -125,30 +125,9 @@ impl FromStr for Process {
     }
 }
 
-fn boot() -> io::Result<String> {
-    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
-}
-
 /// The state and start time. `None` if there is no such process.
 fn stat(pid: i32) -> io::Result<Option<(char, u64)>> {
-    match fs::read_to_string(format!("/proc/{pid}/stat")) {
-        Ok(text) => {
-            parse_stat(&text).map(Some).ok_or_else(|| io::Error::other(format!("cannot read /proc/{pid}/stat: {text}")))
-        }
-        // ESRCH: the process ended between open and read.
-        Err(e) if e.kind() == io::ErrorKind::NotFound || e.raw_os_error() == Some(Errno::SRCH.raw_os_error()) => {
-            Ok(None)
-        }
-        Err(e) => Err(e),
-    }
-}
-
-/// proc(5): the name in parentheses may contain anything; the state is the third field, the start time the 22nd.
-fn parse_stat(text: &str) -> Option<(char, u64)> {
-    let (_, rest) = text.rsplit_once(')')?;
-    let mut fields = rest.split_whitespace();
-    let state = fields.next()?.chars().next()?;
-    Some((state, fields.nth(18)?.parse().ok()?))
+    Ok(ProcessStat::read(pid)?.and_then(|stat| stat.state().zip(stat.start_ticks())))
 }
 
 /// proc(5): `NSpid` lists the pids of a process; the last one is that in its own PID namespace.
@@ -160,12 +139,6 @@ fn innermost(status: &str) -> Option<i32> {
 mod tests {
     use super::*;
     use std::process::Command;
-
-    #[test]
-    fn a_name_with_parentheses_and_blanks_does_not_confuse() {
-        let text = "7 (a) Z 1 (b) S 1 7 7 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 998 1 2 3";
-        assert_eq!(parse_stat(text), Some(('S', 998)));
-    }
 
     #[test]
     fn a_process_is_found_by_its_number_in_its_own_namespace() {

@@ -6,6 +6,8 @@ use nix::{
 };
 use std::{collections::BTreeSet, fs};
 
+use super::stat::ProcessStat;
+
 /// Kills our child `leader`, the members of its session, and their descendants. All are stopped before the first is killed.
 /// Otherwise the second program of a pipeline could take the death of the first for the end of its input.
 pub(crate) fn kill_all(leader: i32) {
@@ -27,9 +29,6 @@ fn pids() -> impl Iterator<Item = i32> {
 }
 
 fn parent_and_session(pid: i32) -> Option<(i32, i32)> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    // After the name come the state, the parent, the process group and the session.
-    let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace();
-    Some((fields.nth(1)?.parse().ok()?, fields.nth(1)?.parse().ok()?))
+    let stat = ProcessStat::read(pid).ok()??;
+    stat.parent().zip(stat.session())
 }

@@ -58,7 +58,7 @@ impl Engine {
         Ok(HostInfo {
             info: shoal_docker::swarm::cluster::info(status, cluster),
             cpus: thread::available_parallelism().map_or(1, usize::from),
-            mem_total: memory_bytes(&read("/proc/meminfo")),
+            mem_total: shoal_agent::HostMemory::read().unwrap_or_default().total_bytes,
             kernel_version: kernel(),
             operating_system: operating_system(&read("/etc/os-release")).to_owned(),
             os_type: "linux",
@@ -99,12 +99,6 @@ fn kernel() -> String {
     read("/proc/sys/kernel/osrelease").trim().to_owned()
 }
 
-fn memory_bytes(meminfo: &str) -> u64 {
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib: Option<u64> = total.and_then(|total| total.trim().trim_end_matches(" kB").parse().ok());
-    kib.unwrap_or(0) * 1024
-}
-
 fn operating_system(os_release: &str) -> &str {
     let name = os_release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="));
     name.map_or("Linux", |name| name.trim_matches('"'))
@@ -116,9 +110,8 @@ mod tests {
 
     #[test]
     fn facts_of_the_host_are_read_from_its_files() {
-        assert_eq!(memory_bytes("MemFree: 1 kB\nMemTotal:       16384 kB\n"), 16 << 20);
         assert_eq!(operating_system("ID=debian\nPRETTY_NAME=\"Debian GNU/Linux 12\"\n"), "Debian GNU/Linux 12");
-        assert_eq!((memory_bytes(""), operating_system("")), (0, "Linux"));
+        assert_eq!(operating_system(""), "Linux");
     }
 
     #[test]

@@ -5,9 +5,9 @@
 //! Its memory has only the container's record. Its program is read-only, like that of every supervisor.
 
 use nix::{libc, sys::prctl::set_dumpable};
-use std::{fs, io};
+use std::io;
 
-use crate::process::user::Environment;
+use crate::process::{stat::ProcessStat, user::Environment};
 
 /// With one of these capabilities, a container could write to the host's libraries through `/proc/1/map_files`.
 const OPEN_MAPPED_FILES: [&str; 2] = ["CAP_SYS_ADMIN", "CAP_CHECKPOINT_RESTORE"];
@@ -38,10 +38,9 @@ struct MemoryMap {
 /// `/proc/1/environ` shows the environment of the last execve(2), which was the supervisor's. `PR_SET_MM_MAP` is the
 /// one way to change that without `CAP_SYS_RESOURCE`, and it requires all other addresses too.
 fn show_environment(env: &Environment) -> io::Result<()> {
-    let stat = fs::read_to_string("/proc/self/stat")?;
-    let fields: Vec<&str> = stat.rsplit_once(')').unwrap_or_default().1.split_ascii_whitespace().collect();
+    let stat = ProcessStat::read("self")?.ok_or(io::ErrorKind::NotFound)?;
     // The fields are numbered as in proc_pid_stat(5). The kernel refuses an address of 0.
-    let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok()).unwrap_or(0);
+    let field = |number: usize| stat.field(number).unwrap_or(0);
     let variables = env.iter().flat_map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes(), b"\0"].concat());
     let environment = variables.collect::<Vec<u8>>().leak().as_ptr_range();
     // SAFETY: with 0, brk(2) only returns the end of the heap.
